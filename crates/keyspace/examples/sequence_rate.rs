@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The window is kept at 500,000 writes: 100,000 commits a second for the five seconds a transaction may take. Times
-//! are this thread's time on a processor, so that a busy machine tells about the same.
+//! are this thread's CPU time, so that a busy machine gives about the same results.
 #![expect(clippy::print_stdout, reason = "an example prints what it found")]
 
 use bytes::Bytes;
@@ -21,10 +21,10 @@ use std::{error::Error, fs, sync::Arc, time::Duration};
 
 const WINDOW: u64 = 500_000;
 const LAP: u64 = 200_000;
-/// So that the window holds [`WINDOW`] commits.
-const BETWEEN: Duration = Duration::from_micros(10);
+/// The interval between commits at which the window holds [`WINDOW`] commits.
+const COMMIT_INTERVAL: Duration = Duration::from_micros(10);
 
-/// What is stored plays no part here.
+/// An empty state: stored data plays no part here.
 struct Nothing;
 
 impl Latest for Nothing {
@@ -80,9 +80,9 @@ fn sequencing(world: &SimWorld, shape: Shape) -> Result<u64, Box<dyn Error>> {
     for lap in 0..WINDOW / LAP + 3 {
         let first = sequencer.revision();
         let transactions: Vec<Transaction> = (0..LAP).map(|i| shape(world, first + i)).collect();
-        let began = on_processor_ns()?;
+        let began = cpu_time_ns()?;
         for transaction in transactions {
-            mono = mono.plus(BETWEEN);
+            mono = mono.plus(COMMIT_INTERVAL);
             match sequencer.sequence(mono, transaction, &Nothing) {
                 Ok(_) | Err(CommitError::Conflict) => {}
                 Err(error) => return Err(error.into()),
@@ -90,7 +90,7 @@ fn sequencing(world: &SimWorld, shape: Shape) -> Result<u64, Box<dyn Error>> {
         }
         // Until then the window is filling.
         if lap * LAP > WINDOW {
-            took = (on_processor_ns()? - began) / LAP;
+            took = (cpu_time_ns()? - began) / LAP;
         }
     }
     Ok(took)
@@ -99,11 +99,11 @@ fn sequencing(world: &SimWorld, shape: Shape) -> Result<u64, Box<dyn Error>> {
 async fn writing_to_memory(world: &Arc<SimWorld>) -> Result<u64, Box<dyn Error>> {
     let space = Space::new(Memory::new(world.clone()), world.clone());
     let writes: Vec<Vec<Write>> = (0..LAP).map(|_| vec![put(world, None)]).collect();
-    let began = on_processor_ns()?;
+    let began = cpu_time_ns()?;
     for writes in writes {
         space.write(writes).await?;
     }
-    Ok((on_processor_ns()? - began) / LAP)
+    Ok((cpu_time_ns()? - began) / LAP)
 }
 
 fn watching(world: &SimWorld) -> Result<(), Box<dyn Error>> {
@@ -118,19 +118,19 @@ fn watching(world: &SimWorld) -> Result<(), Box<dyn Error>> {
         ("no watches", (0..LAP).map(|_| key(world)).collect::<Vec<Bytes>>()),
         ("a watch", (0..LAP).map(|i| format!("0123456789/{:012}", i * 5).into()).collect()),
     ] {
-        let began = on_processor_ns()?;
+        let began = cpu_time_ns()?;
         for (key, revision) in keys.iter().zip(1..) {
             registry.notify([(revision, key)], []);
         }
-        let each = (on_processor_ns()? - began) / LAP;
+        let each = (cpu_time_ns()? - began) / LAP;
         println!("telling of a key that {name} among a million watches, ns: {each}");
     }
     let clear = KeyRange::new("0123456789/000000500000", "0123456789/000000501000");
-    let began = on_processor_ns()?;
+    let began = cpu_time_ns()?;
     for revision in 1..=1_000 {
         registry.notify([], [(LAP + revision, &clear)]);
     }
-    let each = (on_processor_ns()? - began) / 1_000 / 1_000;
+    let each = (cpu_time_ns()? - began) / 1_000 / 1_000;
     println!("telling of a range with 1,000 of a million watches in it, ns for each: {each}");
     drop(watches);
     Ok(())
@@ -144,13 +144,13 @@ fn put(world: &SimWorld, expires_at: Option<Wall>) -> Write {
     Write::Put { key: key(world), value: Bytes::from_static(&[7; 128]), expires_at }
 }
 
-/// Long alike, then different: as the keys of one state store are.
+/// A long common prefix and a random suffix, like the keys of one state store.
 fn key(world: &SimWorld) -> Bytes {
     format!("\u{1}orders-service\0\u{1}{:016x}", world.random()).into()
 }
 
-/// What the kernel says this thread has had of a processor.
-fn on_processor_ns() -> Result<u64, Box<dyn Error>> {
+/// This thread's CPU time, as the kernel reports it.
+fn cpu_time_ns() -> Result<u64, Box<dyn Error>> {
     let line = fs::read_to_string("/proc/thread-self/schedstat")?;
     Ok(line.split(' ').next().unwrap_or_default().parse()?)
 }

@@ -13,8 +13,8 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-/// A time that was known at one instant, and what it is later as far as can be told without a wall clock: nine tenths of what
-/// has passed are added, so that a wall clock that was set back catches up.
+/// A time estimate without the wall clock: a known time plus nine tenths of the monotonic time since. Running slow lets
+/// a wall clock that was set back catch up.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Reckoned {
     time: Wall,
@@ -22,52 +22,52 @@ pub struct Reckoned {
 }
 
 impl Reckoned {
-    /// It was `time` at `at`.
+    /// An estimate that starts from `time` at the monotonic instant `at`.
     #[must_use]
     pub fn new(time: Wall, at: Mono) -> Self {
         Self { time, at }
     }
 
-    /// What time it is at `now`, at least.
+    /// A lower bound of the time at the monotonic instant `now`.
     #[must_use]
     pub fn now(self, now: Mono) -> Wall {
         self.time.plus(now.since(self.at) / 10 * 9)
     }
 }
 
-/// The clock of a store. See the module's head.
+/// The clock of a store. See the module documentation.
 #[derive(Debug)]
 pub struct SteadyClock {
-    /// The latest time that was answered.
+    /// The latest time returned.
     latest: AtomicU64,
-    /// How time goes on while the wall clock is behind.
+    /// The estimate that is used while the wall clock is behind.
     reckoned: Mutex<Reckoned>,
 }
 
 impl SteadyClock {
-    /// A clock that says `time` at least.
+    /// A clock that never returns a time before `time`.
     #[must_use]
     pub fn from(time: Wall) -> Self {
         Self { latest: AtomicU64::new(time.0), reckoned: Mutex::default() }
     }
 
-    /// Makes it say `time` at least from now on: a commit was stamped with that by another clock.
+    /// Advances the clock to at least `time`, because another clock stamped a commit with that time.
     pub fn raise(&self, time: Wall) {
         self.latest.fetch_max(time.0, Ordering::Relaxed);
     }
 
-    /// What time it is, given the clocks of `world`. The monotonic one is asked only while the other is behind.
+    /// The current time, from the clocks of `world`. The monotonic clock is read only while the wall clock is behind.
     pub fn now(&self, world: &dyn World) -> Wall {
         let wall = world.wall();
         let latest = self.latest.load(Ordering::Relaxed);
         if wall.0 > latest {
             self.latest.fetch_max(wall.0, Ordering::Relaxed);
         }
-        if wall.0 >= latest { wall } else { self.go_on(world.mono()) }
+        if wall.0 >= latest { wall } else { self.estimate(world.mono()) }
     }
 
     #[cold]
-    fn go_on(&self, now: Mono) -> Wall {
+    fn estimate(&self, now: Mono) -> Wall {
         let mut reckoned = self.reckoned.lock().unwrap_or_else(PoisonError::into_inner);
         let latest = Wall(self.latest.load(Ordering::Relaxed));
         if reckoned.now(now) < latest {
@@ -98,7 +98,7 @@ mod tests {
             world.jump_wall(-3_600_000);
             let set_back = clock.now(&*world);
             assert_eq!(set_back, began.plus(HOUR / 10 * (jumps - 1) * 9), "it never goes back");
-            // Asked all the time, it loses nothing to rounding.
+            // Frequent reads lose no time to rounding.
             for _ in 0..1_000 {
                 world.sleep(HOUR / 1_000).await;
                 clock.now(&*world);
@@ -110,14 +110,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_clock_that_was_right_once_is_believed_again() {
+    async fn the_wall_clock_is_followed_again_once_it_is_ahead() {
         let world = SimWorld::new(1);
         let ahead = world.wall().plus(HOUR);
         let clock = SteadyClock::from(ahead);
         assert_eq!(clock.now(&*world), ahead);
         world.jump_wall(7_200_000);
         assert_eq!(clock.now(&*world), ahead.plus(HOUR));
-        // Long after it was behind for the first time.
+        // The wall clock falls behind again, long after the first time.
         world.sleep(HOUR).await;
         let latest = clock.now(&*world);
         world.jump_wall(-1_000);

@@ -10,7 +10,7 @@ use std::fmt;
 pub struct Stamp {
     /// Revision of the commit.
     pub revision: u64,
-    /// Which of the commit's stamped writes, from 0.
+    /// The index among the commit's stamped writes, from 0.
     pub index: u16,
 }
 
@@ -47,7 +47,7 @@ pub enum Write {
         key: Bytes,
         /// Its new value.
         value: Bytes,
-        /// When it becomes absent; to be counted from [`crate::KeySpace::now`].
+        /// When the key expires; compute it from [`crate::KeySpace::now`].
         expires_at: Option<Wall>,
     },
     /// Removes `key`, if present. Counts as a change of the key even if it was absent.
@@ -66,41 +66,41 @@ pub enum Write {
     Add {
         /// The key.
         key: Bytes,
-        /// What to add.
+        /// The amount to add.
         delta: i64,
     },
     /// Sets `prefix ++ stamp ++ suffix`, where the engine fills in the commit's stamp: order without a hot counter.
     PutStamped {
-        /// What comes before the stamp.
+        /// The part of the key before the stamp.
         prefix: Bytes,
-        /// What comes after it.
+        /// The part of the key after the stamp.
         suffix: Bytes,
         /// The value.
         value: Bytes,
-        /// When it becomes absent.
+        /// When the key expires.
         expires_at: Option<Wall>,
     },
 }
 
-/// What to commit, and what it was decided on.
+/// The writes to commit, and the reads that they depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transaction {
     /// The revision of the snapshot that was read. Ignored when nothing was read.
     pub read_revision: u64,
-    /// Keys whose value (or absence) the decision rests on.
+    /// The keys read; the commit depends on their values (or absence).
     pub read_keys: Vec<Bytes>,
-    /// Ranges whose contents (and gaps) the decision rests on.
+    /// The ranges read; the commit depends on their contents (and gaps).
     pub read_ranges: Vec<KeyRange>,
     /// The changes, in order.
     pub writes: Vec<Write>,
-    /// Whether the commit makes room, or leads to it: an acknowledgement, a cursor, a claim, a sweep. A store that is
-    /// too full for other commits still takes it, from the room it keeps for that purpose; so it must be small.
+    /// Whether the commit frees space, directly or later: an acknowledgement, a cursor, a claim, a sweep. A store that
+    /// is too full for other commits still accepts it, from reserved space; so it must be small.
     pub makes_room: bool,
-    /// A name for this attempt to write, so that it can be sent again when its outcome is unknown: within
-    /// [`limits::COMMIT_ID_AGE_MAX`] of its acceptance (and the last [`limits::COMMIT_IDS_MAX`] named commits) it is
-    /// answered as it was then and changes nothing. One that was refused runs again, and so does one that changed nothing.
+    /// An id that makes it safe to resend the commit when its outcome is unknown. Within [`limits::COMMIT_ID_AGE_MAX`]
+    /// of its acceptance (and the last [`limits::COMMIT_IDS_MAX`] commits with ids), a duplicate returns the original
+    /// result and changes nothing. A commit that was rejected, or that changed nothing, runs again.
     pub id: Option<CommitId>,
-    /// What its answer promises.
+    /// How durable the commit must be before it returns.
     pub durability: Durability,
 }
 
@@ -123,19 +123,19 @@ impl fmt::Debug for CommitId {
     }
 }
 
-/// What the answer to a commit promises. Whatever was asked for, commits are seen and survive in their order: one that
-/// is on disk brings all earlier ones with it.
+/// How durable a commit is when it returns. At either level, commits become visible and durable in order: if a commit
+/// is on disk, so are all earlier commits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Durability {
-    /// It is on disk: it survives a power cut.
+    /// The commit is on disk: it survives a power cut.
     #[default]
     Flush,
-    /// The operating system has it: it survives the end of the process, but for a moment not a power cut.
+    /// The operating system has the commit: it survives the end of the process, but for a moment not a power cut.
     Relaxed,
 }
 
 impl Durability {
-    /// Its name in settings, metadata and metrics.
+    /// The name used in settings, metadata and metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -148,9 +148,9 @@ impl Durability {
 /// An accepted commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// Its revision.
+    /// The commit's revision.
     pub revision: u64,
-    /// The time stamped on it; never before the time of an earlier commit.
+    /// The commit's timestamp; never before that of an earlier commit.
     pub time: Wall,
 }
 
@@ -165,14 +165,14 @@ impl Committed {
 /// Why a commit was not accepted. In every case but [`CommitError::Unknown`] nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommitError {
-    /// Something read has changed since; read again.
+    /// A key or range that the transaction read has changed since; read again.
     #[error("something this transaction read has changed since")]
     Conflict,
-    /// The snapshot is too old to tell whether something changed; read again.
+    /// The snapshot is too old to check for conflicts; read again.
     #[error("the transaction read revision {read}, older than the {max:?} a transaction may take",
         max = limits::TRANSACTION_AGE_MAX)]
     TooOld {
-        /// The revision it read at.
+        /// The transaction's read revision.
         read: u64,
     },
     /// A key is empty.
@@ -181,37 +181,37 @@ pub enum CommitError {
     /// A key is too long.
     #[error("a key of {bytes} bytes is longer than {max}", max = limits::KEY_BYTES_MAX)]
     KeyTooLong {
-        /// Its length.
+        /// The key's length in bytes.
         bytes: usize,
     },
     /// A value is too large.
     #[error("a value of {bytes} bytes is larger than {max}", max = limits::VALUE_BYTES_MAX)]
     ValueTooLarge {
-        /// Its size.
+        /// The value's size in bytes.
         bytes: usize,
     },
     /// The transaction is too large as a whole.
     #[error("a transaction of {bytes} bytes is larger than {max}", max = limits::TRANSACTION_BYTES_MAX)]
     TransactionTooLarge {
-        /// Its size.
+        /// The transaction's size in bytes.
         bytes: usize,
     },
     /// More stamped writes than a stamp can number.
     #[error("{count} stamped writes are more than {max}", max = limits::STAMPED_WRITES_MAX)]
     TooManyStamped {
-        /// How many.
+        /// The number of stamped writes.
         count: usize,
     },
-    /// `Add` met a value that is not a counter.
+    /// The value at the key of an `Add` is not a counter.
     #[error("the value at an added-to key is not a counter of 8 bytes")]
     NotACounter,
-    /// The store has no room for more; deletes still work, and so does what makes room ([`Transaction::makes_room`]).
+    /// The store is full. Deletes are still accepted, and so are commits with [`Transaction::makes_room`].
     #[error("the store is full: {0}")]
     Full(String),
-    /// Not accepted, and trying again may help.
+    /// The commit was not accepted; a retry may succeed.
     #[error("the store is unavailable: {0}")]
     Unavailable(String),
-    /// Whether it was accepted is unknown: it may or may not be there after a restart.
+    /// The outcome is unknown: the commit may or may not be there after a restart.
     #[error("the outcome of the commit is unknown: {0}")]
     Unknown(String),
 }

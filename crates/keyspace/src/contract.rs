@@ -17,34 +17,34 @@ use std::{
 
 /// An engine: a map of bytes to bytes with serializable commits.
 pub trait KeySpace: Send + Sync + 'static {
-    /// A consistent view. `Linearizable` sees every commit answered before the call; `AtLeast(r)` waits for revision
-    /// `r`; `Local` answers at once and may be stale on engines with replicas.
+    /// A consistent view. `Linearizable` sees every commit that returned before the call; `AtLeast(r)` waits for
+    /// revision `r`; `Local` returns at once and may be stale on engines with replicas.
     fn snapshot(&self, level: Level) -> BoxFuture<'_, Result<Arc<dyn Snapshot>, ReadError>>;
 
-    /// Commits `transaction` as a whole, durably (as it asks, see [`crate::Durability`]), iff nothing it read has changed
-    /// since its `read_revision`. One whose [`Transaction::id`] was accepted before is answered as it was then.
+    /// Commits `transaction` atomically, with its [`crate::Durability`], if and only if nothing it read has changed
+    /// since its `read_revision`. If its [`Transaction::id`] was accepted before, returns the original result.
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>>;
 
-    /// Tells that something in `range` has changed, and up to which revision. Level-triggered: the reader reads again.
+    /// Reports that a key in `range` has changed, and up to which revision. Level-triggered: the reader reads again.
     fn watch(&self, range: KeyRange) -> Watch;
 
-    /// What time it is for expiry: the world's, or the engine's own where that is ahead because the world's clock went
-    /// back. A lifetime is counted from here; counted from the world's clock it may be over before it begins.
+    /// The current time for expiry: the world's clock, or the engine's own if the world's clock was set back. Compute
+    /// expiry times from this; a time computed from the world's clock may already have passed.
     fn now(&self) -> Wall;
 
     /// The engine's kind and current status.
     fn status(&self) -> Status;
 
-    /// Writes a consistent copy into the empty or absent directory `target`, from which the same engine can be opened;
-    /// answers the revision it is consistent at. Where `target` holds an earlier copy of the same store, it is brought up
-    /// to date by adding only what is new. Whatever else stands there is left alone and refused.
+    /// Writes a consistent copy into the empty or absent directory `target`, from which the same engine can be opened,
+    /// and returns the copy's revision. An earlier copy of the same store in `target` is updated incrementally. Any
+    /// other content of `target` is left untouched and causes an error.
     fn checkpoint<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, Result<u64, ReadError>>;
 }
 
 /// A consistent, immutable view of the map at one revision.
 pub trait Snapshot: Send + Sync {
     /// The revision of the last commit in this view; 0 before the first commit. An engine reached over a socket may pin
-    /// its view with the first read, and says 0 until then: callers that need the revision ask after reading.
+    /// its view with the first read, and returns 0 until then: call this after reading.
     fn revision(&self) -> u64;
 
     /// The value at `key`, if present and not expired.
@@ -68,11 +68,11 @@ pub trait Snapshot: Send + Sync {
 /// How fresh a snapshot must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
-    /// Sees every commit that was answered before the call.
+    /// Sees every commit that returned before the call.
     Linearizable,
     /// Sees at least this revision: read your writes, monotonic reads, causal tokens.
     AtLeast(u64),
-    /// Whatever is here; may be stale where there are replicas.
+    /// The local state; may be stale on engines with replicas.
     Local,
 }
 
@@ -85,14 +85,14 @@ pub enum Direction {
     Backward,
 }
 
-/// A value with what the engine knows about it.
+/// A value with its revision and expiry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value {
     /// The bytes as written; for a counter, its sum as 8 bytes little-endian.
     pub bytes: Bytes,
     /// The revision of the commit that last wrote this key. Doubles as an etag and as a fencing token.
     pub revision: u64,
-    /// When the key becomes absent; `None` for never.
+    /// When the key expires; `None` for never.
     pub expires_at: Option<Wall>,
 }
 
@@ -150,7 +150,7 @@ impl KeyRange {
         Self { start, end: None }
     }
 
-    /// The same range without what comes before and at `key`: where the next page begins.
+    /// The part of the range after `key`, where the next page begins.
     #[must_use]
     pub fn after(&self, key: &[u8]) -> Self {
         let mut start = Vec::with_capacity(key.len() + 1);
@@ -172,8 +172,8 @@ impl KeyRange {
             && other.end.as_ref().is_none_or(|end| self.start < *end)
     }
 
-    /// The same keys between bounds no longer than they need to be: nothing that a key can be lies between a longer bound and
-    /// its first bytes.
+    /// The same range with its bounds truncated to one byte more than the longest key. No valid key lies between a
+    /// longer bound and its truncation.
     #[must_use]
     pub fn cut(&self) -> Self {
         let cut = |bound: &Bytes| bound.slice(..bound.len().min(limits::KEY_BYTES_MAX + 1));
@@ -190,10 +190,10 @@ impl KeyRange {
 /// Why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Stored bytes are not what was written.
+    /// Stored bytes are corrupt.
     #[error("stored data is damaged: {0}")]
     Damaged(String),
-    /// Trying again may help.
+    /// A retry may succeed.
     #[error("the store is unavailable: {0}")]
     Unavailable(String),
 }
@@ -205,8 +205,7 @@ pub struct Status {
     pub engine: &'static str,
     /// The last revision visible to readers.
     pub revision: u64,
-    /// Whether acknowledged commits survive `kill -9` and power loss, unless they asked for less
-    /// ([`crate::Durability::Relaxed`]).
+    /// Whether acknowledged commits survive `kill -9` and power loss, unless they are [`crate::Durability::Relaxed`].
     pub durable: bool,
     /// Bytes on disk, where the engine has a disk.
     pub disk_bytes: u64,
@@ -220,11 +219,11 @@ pub struct Watch {
     source: Box<dyn WatchSource>,
 }
 
-/// What an engine implements behind a [`Watch`], unless it leaves that to [`crate::watch::Registry`]. Dropped with the
-/// watch, which is when an engine forgets it.
+/// The engine's side of a [`Watch`], for engines that do not use [`crate::watch::Registry`]. Dropped with the watch,
+/// which is when the engine unregisters it.
 pub trait WatchSource: Send + Sync {
     /// Resolves with the latest revision that touched the range once that is greater than `seen`; never, if nothing
-    /// will change any more. Given up at any point and asked again, it must miss nothing.
+    /// will change any more. Must be cancel-safe: no change may be missed if the future is dropped and requested again.
     fn newer_than(&mut self, seen: u64) -> BoxFuture<'_, u64>;
 }
 
@@ -243,12 +242,12 @@ impl Watch {
         revision
     }
 
-    /// Waits until one of several tells of a change. Cancel-safe.
+    /// Waits until any of `watches` reports a change. Cancel-safe.
     pub async fn any(watches: &mut [Self]) {
         let mut changes: Vec<_> =
             watches.iter_mut().map(|watch| Box::pin(watch.changed())).collect();
         poll_fn(|context| {
-            // All of them: each has to know whom to wake.
+            // Poll every watch, so that each registers the waker.
             let mut ready = false;
             for change in &mut changes {
                 ready |= change.as_mut().poll(context).is_ready();

@@ -1,11 +1,11 @@
 //! [`StoreFault`]: read and commit errors, reduced to the few cases that a caller handles differently.
 //!
-//! A block has refusals of its own, and one variant for this. So the difference between "nothing happened", "it is not known" and "look
-//! at the disk" is drawn here once, for all blocks.
+//! Each block has its own errors, and one variant for a store fault. So the distinction between "nothing changed", "the
+//! outcome is unknown" and "check the disk" is made here once, for all blocks.
 
 use crate::{CommitError, Corrupt, ReadError, TransactError};
 
-/// Why a read or commit failed in the store. But for the cases that [`StoreFault::is_uncertain`], nothing changed.
+/// Why a read or commit failed in the store. Unless [`StoreFault::is_uncertain`] is true, nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreFault {
     /// The deadline passed while a commit was under way: it may or may not happen.
@@ -14,28 +14,28 @@ pub enum StoreFault {
     /// Whether a commit was accepted is not known.
     #[error("whether the store took the change is not known: {0}")]
     Unknown(String),
-    /// Others changed the same things until there was no more time.
+    /// Conflicts with other writers lasted until the deadline.
     #[error("conflicting writers kept the change from being committed in time")]
     Contended,
-    /// There is no room for more; deletes still work.
+    /// The store is full; deletes still work.
     #[error("the store is full: {0}")]
     Full(String),
-    /// Trying again may help.
+    /// A retry may succeed.
     #[error("the store is unavailable: {0}")]
     Unavailable(String),
-    /// No store takes such a commit.
+    /// The commit is invalid in any store.
     #[error("the store refuses the change: {0}")]
     Refused(CommitError),
-    /// Stored bytes are not what was written.
+    /// Stored bytes are corrupt.
     #[error("stored data is damaged: {0}")]
     Damaged(String),
 }
 
 impl StoreFault {
-    /// How the reason of [`StoreFault::Unavailable`] begins when a cluster has lost its majority.
+    /// The prefix of the reason in [`StoreFault::Unavailable`] when a cluster has lost its majority.
     pub const NO_MAJORITY: &'static str = "the cluster has no majority";
 
-    /// Whether a cluster refused because most of its voters do not answer.
+    /// Whether a cluster is unavailable because most of its voters do not respond.
     #[must_use]
     pub fn lacks_majority(&self) -> bool {
         matches!(self, Self::Unavailable(why) if why.starts_with(Self::NO_MAJORITY))
@@ -47,7 +47,7 @@ impl StoreFault {
         matches!(self, Self::Elapsed | Self::Unknown(_))
     }
 
-    /// Whether it is transient, so that a retry makes sense.
+    /// Whether the fault is transient, so that a retry makes sense.
     #[must_use]
     pub fn is_passing(&self) -> bool {
         self.is_uncertain() || matches!(self, Self::Contended | Self::Unavailable(_))

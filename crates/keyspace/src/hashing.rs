@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, Hasher, RandomState};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Makes hashers of one seed.
+/// Builds hashers that share one seed.
 #[derive(Clone, Debug)]
 pub(crate) struct Hashing(u64);
 
@@ -28,7 +28,7 @@ impl BuildHasher for Hashing {
     }
 }
 
-/// What was hashed so far is the seed of what comes next.
+/// A hasher whose hash so far is the seed for the next write.
 #[derive(Debug)]
 pub(crate) struct SeededHasher(u64);
 

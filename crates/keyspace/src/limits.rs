@@ -6,17 +6,17 @@ use std::time::Duration;
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 /// Largest value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Largest transaction: the sum of all keys, values and range ends written and all keys and range ends read, in bytes,
-/// each counted with [`OVERHEAD_BYTES`] for its keeping. What a range delete removes does not count.
+/// Largest transaction, in bytes: the sum of all keys, values and range bounds written and all keys and range bounds
+/// read, plus [`OVERHEAD_BYTES`] per key or range. Data that a range delete removes does not count.
 pub const TRANSACTION_BYTES_MAX: usize = VALUE_BYTES_MAX + 4 * 1024 * 1024;
-/// What every key or range counts for in a transaction beside its bytes.
+/// The bytes that each key or range adds to a transaction's size, beyond its own length.
 pub const OVERHEAD_BYTES: usize = 32;
-/// Oldest snapshot a commit may have read at.
+/// Maximum age of the snapshot that a commit has read.
 pub const TRANSACTION_AGE_MAX: Duration = Duration::from_secs(5);
-/// How long a commit's name is remembered after it was accepted ([`crate::Transaction::id`]), unless
+/// How long a commit's id ([`crate::Transaction::id`]) is remembered after the commit was accepted, unless
 /// [`COMMIT_IDS_MAX`] others were accepted since. Measured by the engine's monotonic clock.
 pub const COMMIT_ID_AGE_MAX: Duration = Duration::from_secs(60);
-/// Most commits' names that are remembered: the last ones.
+/// Maximum number of commit ids remembered; the newest are kept.
 pub const COMMIT_IDS_MAX: usize = 65_536;
 /// Most stamped writes in one transaction: their index must fit a [`crate::Stamp`].
 pub const STAMPED_WRITES_MAX: usize = 65_535;

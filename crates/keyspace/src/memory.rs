@@ -1,7 +1,8 @@
 //! The in-memory reference engine: nothing outlives the process. For tests, simulations and in-memory components.
 //!
 //! The map is persistent in the functional sense: a snapshot is a cheap clone that later commits do not change. Since
-//! nothing is written anywhere, a commit is sequenced and applied under one lock, and visible when the lock is let go.
+//! nothing is written anywhere, a commit is sequenced and applied under one lock, and visible when the lock is
+//! released.
 
 use crate::{
     CommitError, Committed, Direction, Entry, KeyRange, KeySpace, Level, Page, ReadError, Snapshot,
@@ -23,10 +24,10 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// What an entry takes beside the bytes of its key and value, about.
+/// The approximate memory of an entry beyond its key and value.
 const ENTRY_BYTES: usize = 128;
 
-/// An engine without a disk. See the module's head.
+/// An engine without a disk. See the module documentation.
 pub struct Memory {
     world: Arc<dyn World>,
     clock: SteadyClock,
@@ -38,7 +39,7 @@ pub struct Memory {
 struct State {
     sequencer: Sequencer,
     map: OrdMap<Bytes, Value>,
-    /// How many bytes keys and values take, and how many they may.
+    /// The bytes that keys and values use; `bytes_max` is the limit.
     bytes: usize,
     bytes_max: usize,
 }
@@ -50,7 +51,8 @@ impl Memory {
         Self::bounded(world, usize::MAX)
     }
 
-    /// The same for keys and values of `bytes_max` bytes together: at the bound it is full, and takes what makes room.
+    /// Like `new`, with a limit of `bytes_max` bytes for keys and values. At the limit, only commits that free space
+    /// are accepted.
     #[must_use]
     pub fn bounded(world: Arc<dyn World>, bytes_max: usize) -> Arc<Self> {
         let sequencer = Sequencer::new(0, Wall::default());
@@ -67,7 +69,7 @@ impl Memory {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Moves time to the present; answers what became absent.
+    /// Advances time to the present; returns the plans that removed expired keys.
     fn advance(&self, state: &mut State) -> Vec<Plan> {
         let (now, mono) = (self.clock.now(&*self.world), self.world.mono());
         let mut plans = Vec::new();
@@ -80,8 +82,8 @@ impl Memory {
         plans
     }
 
-    /// Wakes the watches. Called without the lock, so another commit's news may overtake; revisions only grow, so
-    /// the later news covers the earlier.
+    /// Wakes the watches. Called without the lock, so another commit's notification may overtake; revisions only grow,
+    /// so the later notification covers the earlier.
     fn publish(&self, plans: &[Plan]) {
         for plan in plans {
             let revision = plan.committed.revision;
@@ -118,7 +120,7 @@ impl Memory {
         if planted::is(Bug::KeepHalf) {
             put_first(state, &transaction.writes);
         }
-        let answer = match state.lacks_room(&transaction) {
+        let result = match state.lacks_room(&transaction) {
             Some(reason) => Err(CommitError::Full(reason)),
             None => state.sequencer.sequence(mono, transaction, &state.map).map(|plan| {
                 let committed = plan.committed;
@@ -131,12 +133,13 @@ impl Memory {
         };
         drop(guard);
         self.publish(&plans);
-        answer
+        result
     }
 }
 
 impl State {
-    /// Why there is no room for `transaction`. Deletes are always taken, and so is what was accepted before.
+    /// The reason why there is no space for `transaction`, if any. Deletes and duplicates of accepted commits always
+    /// pass.
     fn lacks_room(&self, transaction: &Transaction) -> Option<String> {
         let frees =
             |write: &Write| matches!(write, Write::Delete { .. } | Write::DeleteRange { .. });
@@ -153,9 +156,9 @@ impl State {
 fn apply(map: &mut OrdMap<Bytes, Value>, total: &mut usize, plan: &Plan) {
     let size = |key: &[u8], value: &Value| key.len() + value.bytes.len() + ENTRY_BYTES;
     for clear in &plan.clears {
-        let gone: Vec<Bytes> =
+        let removed: Vec<Bytes> =
             map.range::<_, [u8]>(bounds(clear)).map(|(k, _)| k.clone()).collect();
-        for key in &gone {
+        for key in &removed {
             let old = map.remove(key).map_or(0, |old| size(key, &old));
             *total = total.saturating_sub(old);
         }
@@ -163,7 +166,7 @@ fn apply(map: &mut OrdMap<Bytes, Value>, total: &mut usize, plan: &Plan) {
     for change in &plan.changes {
         let old = match &change.value {
             Some(value) => {
-                // Copies of their own: a key or value may be a slice that keeps a large request alive.
+                // Copy: a key or value may be a slice that keeps a large request alive.
                 let bytes = Bytes::copy_from_slice(&value.bytes);
                 let value = Value { bytes, ..*value };
                 *total += size(&change.key, &value);
@@ -175,7 +178,7 @@ fn apply(map: &mut OrdMap<Bytes, Value>, total: &mut usize, plan: &Plan) {
     }
 }
 
-/// For planted bugs: what happens too early, or although it must not.
+/// For planted bugs: applies the first write before the commit is decided.
 fn put_first(state: &mut State, writes: &[Write]) {
     if let Some(Write::Put { key, value, expires_at: None }) = writes.first() {
         let revision = state.sequencer.revision() + 1;
@@ -184,7 +187,7 @@ fn put_first(state: &mut State, writes: &[Write]) {
 }
 
 impl Memory {
-    /// For planted bugs: what happens before the commit is decided, with time for others to see it.
+    /// For planted bugs: shows or notifies a write before the commit is decided, and yields so that other tasks see it.
     async fn misbehave(&self, writes: &[Write]) {
         let before = self.state().map.clone();
         if planted::is(Bug::ShowBeforeDeciding) {
@@ -335,13 +338,13 @@ mod tests {
     use outrigger_sim::SimWorld;
 
     #[tokio::test]
-    async fn a_full_memory_takes_deletes_and_has_room_again() {
+    async fn a_full_store_accepts_deletes_and_then_writes_again() {
         let world = SimWorld::new(1);
         let space = Space::new(Memory::bounded(world.clone(), 3_000), world);
         let key = |n: usize| Bytes::from(n.to_string());
         let put = |n| Write::Put { key: key(n), value: vec![0; 900].into(), expires_at: None };
         for round in 0..3 {
-            // Overwriting takes no more room.
+            // Overwriting needs no more space.
             for n in [0, 0, 0, 1, 2] {
                 space.write(vec![put(n)]).await.unwrap();
             }

@@ -12,18 +12,18 @@ use bytes::Bytes;
 use outrigger_kernel::{Mono, Wall};
 use std::{io, path::Path, sync::Arc};
 
-/// Where a record begins in the log.
+/// The position of a record in the log.
 pub type LogPosition = [u8; 24];
 
 /// Recent commits by id, the oldest first.
 pub type CommitIds = Vec<(CommitId, Committed)>;
 
-/// When a key expires, and the key.
+/// An expiry time and its key.
 pub type Expiry = (Wall, Bytes);
 
 /// A storage that was just opened.
 pub struct Replica {
-    /// A random number that was made with the files and is lost with them.
+    /// A random id that is generated when the files are created and is lost with them.
     pub id: u64,
     /// The records since the last checkpoint; none in a storage that belongs to no cluster yet.
     pub records: Vec<Bytes>,
@@ -35,7 +35,7 @@ pub struct Replica {
     pub map: Arc<dyn ReplicaMap>,
 }
 
-/// The writing end of the log.
+/// The writer of the log.
 pub trait ReplicaLog: Send {
     /// Appends a record. The first one makes the storage part of a cluster for good.
     fn append(&mut self, record: &[u8]) -> io::Result<LogPosition>;
@@ -46,7 +46,7 @@ pub trait ReplicaLog: Send {
 
 /// The map: recent changes in memory, the rest on disk.
 pub trait ReplicaMap: Send + Sync {
-    /// Its present state.
+    /// A view of the current state.
     fn view(&self) -> Arc<dyn ReplicaView>;
 
     /// Applies plans, in memory.
@@ -55,45 +55,46 @@ pub trait ReplicaMap: Send + Sync {
     /// The bytes that the changes since the last [`ReplicaMap::seal`] take in memory.
     fn recent_bytes(&self) -> usize;
 
-    /// Sets the recent changes aside for a checkpoint, which must have succeeded before the next call.
+    /// Freezes the recent changes for a checkpoint, which must succeed before the next call.
     fn seal(&self);
 
-    /// Writes what was set aside, and releases the log before `from`, which must be synced. May be repeated after
-    /// [`io::ErrorKind::StorageFull`]. Where the map `is_idle`, compaction afterwards frees more space.
+    /// Writes the frozen changes, and releases the log before `from`, which must be synced. May be retried after
+    /// [`io::ErrorKind::StorageFull`]. If `is_idle`, the next compaction frees more space.
     fn checkpoint(&self, from: LogPosition, ids: CommitIds, is_idle: bool) -> io::Result<()>;
 
-    /// Does one step of compaction; answers whether there is more to do.
+    /// Does one step of compaction; returns whether there is more to do.
     fn compact(&self) -> io::Result<bool>;
 
-    /// Begins a map that is to take the place of this one.
+    /// Starts building a map that will replace this map.
     fn replacement(self: Arc<Self>) -> Box<dyn Replacement>;
 
-    /// Why the disk is too full for a commit of `bytes`; see [`crate::Transaction::makes_room`].
+    /// The reason why the disk is too full for a commit of `bytes`, if it is; see [`crate::Transaction::makes_room`].
     fn lacks_room(&self, bytes: usize, makes_room: bool, now: Mono) -> Option<String>;
 
-    /// The bytes of its files, and those that are free on their disk.
+    /// The size of the storage's files and the free space of their disk, in bytes.
     fn disk_bytes(&self) -> (u64, u64);
 }
 
-/// A map that is being received. Dropped, it leaves nothing behind.
+/// A map that is being received. Dropping it leaves nothing behind.
 pub trait Replacement: Send + Sync {
-    /// Adds rows whose keys come after all that were added before.
+    /// Adds rows whose keys sort after all keys added before.
     fn add(&mut self, rows: &[Entry]) -> io::Result<()>;
 
-    /// Makes it the map as of the commit `last`, in one atomic checkpoint. No other checkpoint may be under way.
+    /// Installs the rows as the map at the commit `last`, in one atomic checkpoint. No other checkpoint may be in
+    /// progress.
     fn install(&mut self, last: Committed, from: LogPosition, ids: CommitIds) -> io::Result<()>;
 }
 
 /// The map at one revision.
 pub trait ReplicaView: Snapshot + Latest {
-    /// The last commit in it.
+    /// The last commit in the view.
     fn last(&self) -> Committed;
 
-    /// The nearest expiries from `from` on, and where those begin that were left out. Reads all expiries.
+    /// The earliest expiries from `from` on, and the first expiry that was left out. Reads all expiries.
     fn expiries(&self, from: Expiry) -> Result<(Vec<Expiry>, Option<Expiry>), ReadError>;
 
-    /// Takes or continues a backup of the cluster with this id, as [`crate::KeySpace::checkpoint`] does. `since` has the plans
-    /// from a revision up to this view, if they are still kept.
+    /// Takes or updates a backup of the cluster with the id `cluster`, as [`crate::KeySpace::checkpoint`] does. `since`
+    /// returns the plans from a revision up to this view, if they are still retained.
     fn backup(
         &self,
         target: &Path,

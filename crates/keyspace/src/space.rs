@@ -1,7 +1,7 @@
 //! [`Space`], the handle that every block holds: a key space with a clock, and transactions that retry on conflict.
 //!
-//! `transact` runs a closure against one snapshot, remembers what it read and what it wants written, and commits. When
-//! another one changed what it read, it runs again on a fresh snapshot, within the caller's deadline.
+//! `transact` runs a closure against one snapshot, records its reads and writes, and commits. If another transaction
+//! changed what it read, it runs again on a fresh snapshot, within the caller's deadline.
 
 use crate::{
     CommitError, Committed, Corrupt, Direction, Durability, KeyRange, KeySpace, KeyTuple, Level,
@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-/// An engine and the world it lives in. Cheap to clone.
+/// An engine and its `World`. Cheap to clone.
 #[derive(Clone)]
 pub struct Space {
     engine: Arc<dyn KeySpace>,
@@ -24,13 +24,13 @@ pub struct Space {
     durability: Durability,
 }
 
-/// How often a transaction runs again because the store could not be read.
-const UNREADABLE_MAX: u32 = 2;
+/// How often a transaction is retried because the store could not be read.
+const READ_RETRIES_MAX: u32 = 2;
 
-/// Why a transaction did not happen.
+/// Why a transaction failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TransactError<E> {
-    /// The body refused; nothing was written.
+    /// The body returned an error; nothing was written.
     #[error(transparent)]
     Refused(E),
     /// The snapshot could not be read; nothing was written.
@@ -51,20 +51,19 @@ pub enum TransactError<E> {
 }
 
 impl Space {
-    /// A space over `engine`, timed by `world`, whose commits are on disk when they are answered.
+    /// A space over `engine`, timed by `world`, whose commits are on disk when they return.
     #[must_use]
     pub fn new(engine: Arc<dyn KeySpace>, world: Arc<dyn World>) -> Self {
         Self { engine, world, durability: Durability::Flush }
     }
 
-    /// The same space, all of whose commits promise `durability` and no more: how a store is made relaxed without its
-    /// code knowing.
+    /// The same space with `durability` for all commits. This makes a store relaxed without a change to its code.
     #[must_use]
     pub fn with_durability(self, durability: Durability) -> Self {
         Self { durability, ..self }
     }
 
-    /// What its commits promise.
+    /// The durability of this space's commits.
     #[must_use]
     pub fn durability(&self) -> Durability {
         self.durability
@@ -76,7 +75,7 @@ impl Space {
         &self.engine
     }
 
-    /// The world it lives in.
+    /// The `World` that provides clocks, randomness and tasks.
     #[must_use]
     pub fn world(&self) -> &Arc<dyn World> {
         &self.world
@@ -102,7 +101,7 @@ impl Space {
         self.engine.watch(range)
     }
 
-    /// Commits writes that were decided on nothing read.
+    /// Commits writes that depend on no read (blind writes).
     ///
     /// # Errors
     /// As [`KeySpace::commit`]; never a conflict.
@@ -110,7 +109,7 @@ impl Space {
         self.engine.commit(Transaction { writes, ..self.transaction() }).await
     }
 
-    /// Like [`Space::write`], for writes that make room or lead to it; see [`Transaction::makes_room`].
+    /// Like [`Space::write`], for writes that free space, directly or later; see [`Transaction::makes_room`].
     ///
     /// # Errors
     /// As [`KeySpace::commit`]; never a conflict.
@@ -123,9 +122,9 @@ impl Space {
         Transaction { durability: self.durability, ..Transaction::default() }
     }
 
-    /// Runs `body` as one serializable transaction, again on every conflict until `deadline`, and a few times when the
-    /// store could not be read. A body that wrote nothing commits nothing, and its answer is consistent at the revision
-    /// returned.
+    /// Runs `body` as one serializable transaction. Retries on every conflict until `deadline`, and a few times if the
+    /// store could not be read. A body that wrote nothing commits nothing, and its result is consistent at the returned
+    /// revision.
     ///
     /// # Errors
     /// See [`TransactError`].
@@ -138,20 +137,20 @@ impl Space {
         F: FnMut(Tx) -> Fut,
         Fut: Future<Output = Result<T, TransactError<E>>>,
     {
-        let (mut attempt, mut unreadable) = (0_u32, 0_u32);
+        let (mut attempt, mut read_retries) = (0_u32, 0_u32);
         loop {
-            let refusal = match within(&*self.world, deadline, self.attempt(&mut body)).await {
-                Ok(Ok((answer, transaction))) => {
-                    match self.conclude(deadline, transaction).await? {
-                        Some(committed) => return Ok((answer, committed)),
+            let last_error = match within(&*self.world, deadline, self.attempt(&mut body)).await {
+                Ok(Ok((output, transaction))) => {
+                    match self.try_commit(deadline, transaction).await? {
+                        Some(committed) => return Ok((output, committed)),
                         None => TransactError::Contended,
                     }
                 }
-                // A snapshot may end with the process that holds it; the next one is held by another.
+                // A snapshot may be lost when the process that holds it ends; another process serves the next snapshot.
                 Ok(Err(TransactError::Read(error @ ReadError::Unavailable(_))))
-                    if unreadable < UNREADABLE_MAX =>
+                    if read_retries < READ_RETRIES_MAX =>
                 {
-                    unreadable += 1;
+                    read_retries += 1;
                     error.into()
                 }
                 Ok(Err(error)) => return Err(error),
@@ -162,16 +161,16 @@ impl Space {
                 }
             };
             attempt += 1;
-            let pause = self.conflict_pause(attempt);
+            let pause = self.conflict_backoff(attempt);
             if deadline.remaining(self.world.mono()) <= pause {
-                return Err(refusal);
+                return Err(last_error);
             }
             self.world.sleep(pause).await;
         }
     }
 
-    /// Commits what a body wanted; `None` when it must run again.
-    async fn conclude<E>(
+    /// Commits the transaction that a body built; `None` if the body must run again.
+    async fn try_commit<E>(
         &self,
         deadline: Deadline,
         transaction: Transaction,
@@ -188,7 +187,7 @@ impl Space {
         }
     }
 
-    /// Everything of a transaction but its commit.
+    /// Runs `body` once on a new snapshot, without committing.
     async fn attempt<T, E, F, Fut>(
         &self,
         body: &mut F,
@@ -198,12 +197,12 @@ impl Space {
         Fut: Future<Output = Result<T, TransactError<E>>>,
     {
         let tx = Tx::new(self.engine.snapshot(Level::Linearizable).await?, self.transaction());
-        let answer = body(tx.clone()).await?;
-        Ok((answer, tx.into_transaction()))
+        let output = body(tx.clone()).await?;
+        Ok((output, tx.into_transaction()))
     }
 
     /// Full jitter up to 1 ms doubled per attempt, at most 64 ms: long enough for the winner to finish.
-    fn conflict_pause(&self, attempt: u32) -> Duration {
+    fn conflict_backoff(&self, attempt: u32) -> Duration {
         let ceiling_us = 1_000_u64 << attempt.min(6);
         Duration::from_micros(self.world.random() % ceiling_us)
     }
@@ -211,37 +210,37 @@ impl Space {
 
 impl fmt::Debug for Space {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Not the engine's status: that may look at a disk.
+        // Omit the engine's status: reading it may access the disk.
         f.debug_struct("Space").finish_non_exhaustive()
     }
 }
 
-/// A transaction under way: reads come from one snapshot, writes are gathered. Clones are the same transaction.
+/// A transaction in progress: reads come from one snapshot, writes are buffered. Clones are the same transaction.
 ///
 /// Reads do NOT see the transaction's own writes; a block that needs both keeps them itself.
 #[derive(Clone)]
 pub struct Tx {
     snapshot: Arc<dyn Snapshot>,
-    gathered: Arc<Mutex<Transaction>>,
+    pending: Arc<Mutex<Transaction>>,
 }
 
 impl Tx {
     fn new(snapshot: Arc<dyn Snapshot>, empty: Transaction) -> Self {
-        Self { snapshot, gathered: Arc::new(Mutex::new(empty)) }
+        Self { snapshot, pending: Arc::new(Mutex::new(empty)) }
     }
 
     fn into_transaction(self) -> Transaction {
-        let mut gathered = self.gathered.lock().unwrap_or_else(PoisonError::into_inner);
-        // Only now: a snapshot that is far away may learn its revision with the first read.
-        gathered.read_revision = self.snapshot.revision();
-        std::mem::take(&mut *gathered)
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        // Read the revision last: a remote snapshot may learn its revision with the first read.
+        pending.read_revision = self.snapshot.revision();
+        std::mem::take(&mut *pending)
     }
 
-    fn gather(&self, change: impl FnOnce(&mut Transaction)) {
-        change(&mut self.gathered.lock().unwrap_or_else(PoisonError::into_inner));
+    fn update(&self, change: impl FnOnce(&mut Transaction)) {
+        change(&mut self.pending.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// The revision this transaction reads at; to be asked after a read, see [`Snapshot::revision`].
+    /// The revision this transaction reads at; call it after a read, see [`Snapshot::revision`].
     #[must_use]
     pub fn read_revision(&self) -> u64 {
         self.snapshot.revision()
@@ -252,7 +251,7 @@ impl Tx {
     /// # Errors
     /// When the engine cannot be read.
     pub async fn get_raw(&self, key: &Bytes) -> Result<Option<Value>, ReadError> {
-        self.gather(|t| t.read_keys.push(key.clone()));
+        self.update(|t| t.read_keys.push(key.clone()));
         self.snapshot.get(key).await
     }
 
@@ -271,7 +270,7 @@ impl Tx {
         }
     }
 
-    /// Reads a record as [`Tx::get`] does, but the commit does not rest on it: it may have changed by then.
+    /// Reads a record as [`Tx::get`] does, but without a conflict check: the record may have changed by the commit.
     ///
     /// # Errors
     /// When the engine cannot be read or the record is damaged.
@@ -302,24 +301,23 @@ impl Tx {
             Some(last) if page.more => KeyRange { start: last.key.clone(), end: range.end.clone() },
             _ => range.clone(),
         };
-        self.gather(|t| t.read_ranges.push(covered));
+        self.update(|t| t.read_ranges.push(covered));
         Ok(page)
     }
 
-    /// Gathers a write as it is.
+    /// Adds a raw write to the transaction.
     pub fn write(&self, write: Write) {
-        self.gather(|t| t.writes.push(write));
+        self.update(|t| t.writes.push(write));
     }
 
-    /// Declares that this transaction makes room or leads to it; see [`Transaction::makes_room`].
+    /// Declares that this transaction frees space, directly or later; see [`Transaction::makes_room`].
     pub fn making_room(&self) {
-        self.gather(|t| t.makes_room = true);
+        self.update(|t| t.makes_room = true);
     }
 
-    /// Declares that what this transaction does is not worth waiting for the disk, whatever the space promises; see
-    /// [`Durability::Relaxed`].
+    /// Makes this transaction [`Durability::Relaxed`], whatever the durability of the space.
     pub fn relaxed(&self) {
-        self.gather(|t| t.durability = Durability::Relaxed);
+        self.update(|t| t.durability = Durability::Relaxed);
     }
 
     /// Sets a record.

@@ -6,7 +6,7 @@ use crate::{Corrupt, KeyRange, KeyReader, KeyTuple, Stamp};
 use bytes::Bytes;
 use std::marker::PhantomData;
 
-/// What a table stores.
+/// A value that a table can store.
 pub trait Record: Sized {
     /// The stored form.
     fn encode_record(&self) -> Bytes;
@@ -51,7 +51,7 @@ impl<K: KeyTuple, V: Record> Table<K, V> {
         KeyRange::prefix(self.start_with(prefix))
     }
 
-    /// The bytes that all keys beginning with the parts `prefix` begin with; what a stamped write puts first.
+    /// The encoded prefix of all keys that begin with the parts `prefix`; also the `prefix` of a stamped write.
     #[must_use]
     pub fn start_with<P: KeyTuple>(&self, prefix: &P) -> Bytes {
         let mut out = Vec::with_capacity(64);

@@ -5,9 +5,10 @@
 //!   cells: "abc" -> [range, its watches], ...   found by the longest prefix that all keys of the range begin with
 //! ```
 //!
-//! A watch holds one number: the last revision that touched its range. A change raises the number and wakes its reader if that
-//! waits, so a slow reader costs others nothing and changes in between fold into one wake-up. One call of
-//! [`Registry::notify`] raises a watch at most once, however many commits it tells of: a group of commits is one wake-up.
+//! A watch holds one number: the last revision that touched its range. A change raises the number and wakes the reader
+//! if it is waiting, so a slow reader costs others nothing and changes in between fold into one wake-up. One call of
+//! [`Registry::notify`] raises a watch at most once, however many commits it reports: a group of commits is one
+//! wake-up.
 //!
 //! For a changed key the registry looks up the key's own prefixes, only of lengths that are in use: the cost goes by the
 //! number of distinct lengths (a handful, since lengths come from tables' layouts), not by the number of watchers. For a
@@ -34,7 +35,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-/// The standing watches of one engine. Cheap to clone; clones are the same registry.
+/// The active watches of one engine. Cheap to clone; clones are the same registry.
 #[derive(Clone, Default)]
 pub struct Registry(Arc<Mutex<WatchIndex>>);
 
@@ -47,8 +48,8 @@ impl Registry {
         Watch::new(0, Box::new(Source { slot, cell_id, registry: self.clone() }))
     }
 
-    /// Tells which keys have changed and which ranges were cleared, each as of which revision; all of it visible by now.
-    /// Best called once for all commits that became visible together.
+    /// Reports changed keys and cleared ranges, each with its revision. The changes must already be visible. Best
+    /// called once for all commits that became visible together.
     pub fn notify<'a>(
         &self,
         changed: impl IntoIterator<Item = (u64, &'a Bytes)>,

@@ -9,23 +9,23 @@ use crate::{
 use bytes::Bytes;
 use outrigger_kernel::Wall;
 
-/// Most keys, ranges or writes in a list: each counts for that much in a transaction, whatever its length.
+/// Most keys, ranges or writes in a list: each adds at least the overhead to a transaction's size.
 const ITEMS_MAX: usize = limits::TRANSACTION_BYTES_MAX / limits::OVERHEAD_BYTES;
-/// Longest text of an error; what is longer is cut.
+/// Longest text of an error, in bytes; longer text is truncated.
 pub const TEXT_BYTES_MAX: usize = 4 * 1024;
 
-/// Bytes that mean nothing, and why.
+/// A decoding error, with its reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Malformed(pub &'static str);
 
-/// What can be written into a frame and is read from it as it was, or not at all.
+/// A type with a binary encoding. Decoding returns the encoded value or an error.
 pub trait Wire: Sized {
     fn put(&self, out: &mut Vec<u8>);
     fn take(frame: &mut Reader<'_>) -> Result<Self, Malformed>;
 }
 
-/// What is left to read of a frame.
+/// The unread rest of a frame.
 pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -40,7 +40,7 @@ impl<'a> Reader<'a> {
         Ok(slice)
     }
 
-    /// A list of at most `max` items. Memory is reserved only for what the frame can hold.
+    /// Reads a list of at most `max` items. Memory is reserved only for as many items as the frame can hold.
     pub fn list<T: Wire>(&mut self, max: usize) -> Result<Vec<T>, Malformed> {
         let count: usize = self.take()?;
         if count > max || count > self.0.len() {
@@ -54,7 +54,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The layout of a struct: its fields in this order. Or of an enum: for each variant a byte that names it, and its fields.
+/// Implements `Wire`. A struct is its fields in the given order; an enum is a tag byte, then the variant's fields.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __wire_layout {
@@ -180,7 +180,7 @@ impl Wire for usize {
     }
 }
 
-/// What is added to a counter: eight bytes.
+/// The delta of a counter: eight bytes.
 impl Wire for i64 {
     fn put(&self, out: &mut Vec<u8>) {
         self.to_le_bytes().put(out);
@@ -243,13 +243,13 @@ impl Wire for Bytes {
         self.len().put(out);
         out.extend_from_slice(self);
     }
-    /// A copy of its own: a slice would keep the whole frame for as long as one key of it is kept.
+    /// Copies the bytes: a slice would keep the whole frame alive for as long as one of its keys is kept.
     fn take(frame: &mut Reader<'_>) -> Result<Self, Malformed> {
         frame.slice().map(Self::copy_from_slice)
     }
 }
 
-/// The text of an error, cut where it is too long.
+/// The text of an error, truncated if it is too long.
 impl Wire for String {
     fn put(&self, out: &mut Vec<u8>) {
         let end = self.floor_char_boundary(TEXT_BYTES_MAX);
@@ -279,7 +279,7 @@ impl Wire for ReadError {
     }
 }
 
-/// A tag and a number, which some have no use for, or a text.
+/// A tag, then either a number (0 where unused) or a text.
 impl Wire for CommitError {
     fn put(&self, out: &mut Vec<u8>) {
         let mut number = |tag: u8, number: u64| {

@@ -48,11 +48,15 @@ pub(super) async fn each_bound_has_its_own_error_and_no_effect(fixture: &Fixture
     for (mut writes, expected) in cases {
         writes.push(put("witness", "1"));
         let outcome = fixture.try_write(writes).await;
-        fixture.same(outcome.map(|_| ()), Err(expected), "each bound has its own error");
+        fixture.check_eq(outcome.map(|_| ()), Err(expected), "each bound has its own error");
     }
     let everything = crate::KeyRange::all();
-    fixture.same(fixture.keys(&everything).await, Vec::new(), "a refused commit changes nothing");
-    fixture.same(fixture.snapshot().await.revision(), 0, "a refused commit takes no revision");
+    fixture.check_eq(
+        fixture.keys(&everything).await,
+        Vec::new(),
+        "a refused commit changes nothing",
+    );
+    fixture.check_eq(fixture.snapshot().await.revision(), 0, "a refused commit takes no revision");
 }
 
 pub(super) async fn the_bound_itself_is_within_bounds(fixture: &Fixture) {
@@ -60,10 +64,17 @@ pub(super) async fn the_bound_itself_is_within_bounds(fixture: &Fixture) {
     let stamped = of(KEY_BYTES_MAX - crate::Stamp::BYTES);
     let committed = fixture.write(vec![stamped_bytes(stamped.clone(), Bytes::new(), of(1))]).await;
     let snapshot = fixture.snapshot().await;
-    let value = fixture.sure(snapshot.get(&of(KEY_BYTES_MAX)).await);
-    fixture.same(value.map(|value| value.bytes.len()), Some(VALUE_BYTES_MAX), "the longest key");
+    let value = fixture.expect_ok(snapshot.get(&of(KEY_BYTES_MAX)).await);
+    fixture.check_eq(
+        value.map(|value| value.bytes.len()),
+        Some(VALUE_BYTES_MAX),
+        "the longest key",
+    );
     let longest = [&stamped[..], &committed.stamp(0).to_bytes()].concat();
-    fixture.check(fixture.sure(snapshot.get(&longest).await).is_some(), "the longest stamped key");
+    fixture.check(
+        fixture.expect_ok(snapshot.get(&longest).await).is_some(),
+        "the longest stamped key",
+    );
     let many = vec![stamped_bytes(key("s"), Bytes::new(), Bytes::new()); STAMPED_WRITES_MAX];
     fixture.write(many).await;
 }
@@ -78,7 +89,7 @@ pub(super) async fn a_transaction_is_bounded_as_a_whole(fixture: &Fixture) {
     };
     let outcome = fixture.engine.commit(exactly(1)).await.map(|_| ());
     let bytes = TRANSACTION_BYTES_MAX + OVERHEAD_BYTES + 1;
-    fixture.same(outcome, Err(CommitError::TransactionTooLarge { bytes }), "reads count too");
-    fixture.same(fixture.snapshot().await.revision(), 0, "a refused commit takes no revision");
-    fixture.sure(fixture.engine.commit(exactly(0)).await);
+    fixture.check_eq(outcome, Err(CommitError::TransactionTooLarge { bytes }), "reads count too");
+    fixture.check_eq(fixture.snapshot().await.revision(), 0, "a refused commit takes no revision");
+    fixture.expect_ok(fixture.engine.commit(exactly(0)).await);
 }

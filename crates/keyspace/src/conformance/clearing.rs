@@ -20,28 +20,36 @@ pub(super) async fn a_huge_range_goes_in_one_commit(fixture: &Fixture) {
     let before = fixture.pinned().await;
     let mut watch = fixture.engine.watch(KeyRange::new("q/050000", "q/050000\0"));
     let cleared = fixture.write(vec![Write::DeleteRange { range: range.clone() }]).await;
-    fixture.same(watch.changed().await, cleared.revision, "a clear wakes the watches in it");
-    fixture.same(fixture.keys(&range).await, Vec::new(), "a clear takes all of its range");
-    fixture.same(fixture.get("q/099999").await, None, "a clear takes the last key too");
-    fixture.same(fixture.keys(&KeyRange::all()).await, keys(&["q", "q0"]), "and nothing beside it");
-    fixture.same(
+    fixture.check_eq(watch.changed().await, cleared.revision, "a clear wakes the watches in it");
+    fixture.check_eq(fixture.keys(&range).await, Vec::new(), "a clear takes all of its range");
+    fixture.check_eq(fixture.get("q/099999").await, None, "a clear takes the last key too");
+    fixture.check_eq(
+        fixture.keys(&KeyRange::all()).await,
+        keys(&["q", "q0"]),
+        "and nothing beside it",
+    );
+    fixture.check_eq(
         count(fixture, &before, &range).await,
         COUNT,
         "an older snapshot still sees the rows",
     );
     fixture.write(vec![put("q/050000", "again")]).await;
-    fixture.same(
+    fixture.check_eq(
         fixture.keys(&range).await,
         keys(&["q/050000"]),
         "what is put later is all there is",
     );
-    fixture.same(count(fixture, &before, &range).await, COUNT, "an older snapshot never changes");
+    fixture.check_eq(
+        count(fixture, &before, &range).await,
+        COUNT,
+        "an older snapshot never changes",
+    );
 }
 
 async fn count(fixture: &Fixture, snapshot: &Arc<dyn Snapshot>, range: &KeyRange) -> usize {
     let (mut rest, mut found) = (range.clone(), 0);
     loop {
-        let page = fixture.sure(snapshot.scan(&rest, usize::MAX, Direction::Forward).await);
+        let page = fixture.expect_ok(snapshot.scan(&rest, usize::MAX, Direction::Forward).await);
         found += page.entries.len();
         match page.entries.last() {
             Some(last) if page.more => rest = rest.after(&last.key),
@@ -64,25 +72,25 @@ pub(super) async fn a_clear_conflicts_with_every_reader_of_its_range(fixture: &F
     let conflict = || Err(CommitError::Conflict);
     for inside in ["c", "d", "e", "ez"] {
         let outcome = reading(&[inside], &[]).await;
-        fixture.same(outcome, conflict(), "a clear changes every key in it, present or absent");
+        fixture.check_eq(outcome, conflict(), "a clear changes every key in it, present or absent");
     }
     for outside in ["b", "bz", "f", "x"] {
         let outcome = reading(&[outside], &[]).await;
-        fixture.same(outcome, Ok(()), "a clear changes nothing outside");
+        fixture.check_eq(outcome, Ok(()), "a clear changes nothing outside");
     }
     let ranges = [("a", "cc"), ("ca", "cb"), ("ez", "z"), ("a", "z"), ("c", "f")];
     for (from, to) in ranges {
         let outcome = reading(&[], &[KeyRange::new(key(from), key(to))]).await;
-        fixture.same(outcome, conflict(), "a clear changes every range that reaches into it");
+        fixture.check_eq(outcome, conflict(), "a clear changes every range that reaches into it");
     }
     for (from, to) in [("a", "c"), ("f", "z"), ("d", "d"), ("e", "d")] {
         let outcome = reading(&[], &[KeyRange::new(key(from), key(to))]).await;
-        fixture.same(outcome, Ok(()), "a clear changes no range beside it, and no empty one");
+        fixture.check_eq(outcome, Ok(()), "a clear changes no range beside it, and no empty one");
     }
     let fresh = fixture.pinned().await.revision();
     let (read_keys, writes) = (keys(&["d"]), vec![put("d", "2")]);
     let later = Transaction { read_revision: fresh, read_keys, writes, ..<_>::default() };
-    fixture.sure(fixture.engine.commit(later).await);
+    fixture.expect_ok(fixture.engine.commit(later).await);
 }
 
 pub(super) async fn a_clear_takes_what_came_before_it_and_nothing_after(fixture: &Fixture) {
@@ -110,14 +118,14 @@ pub(super) async fn a_clear_takes_what_came_before_it_and_nothing_after(fixture:
             clear("bb", "c"),
         ])
         .await;
-    fixture.same(
+    fixture.check_eq(
         fixture.keys(&KeyRange::all()).await,
         keys(&["b", "n", "text"]),
         "writes and clears take effect in their order",
     );
-    fixture.same(fixture.text("b").await.as_deref(), Some("2"), "a put after a clear stays");
+    fixture.check_eq(fixture.text("b").await.as_deref(), Some("2"), "a put after a clear stays");
     let n = fixture.get("n").await.map(|value| (value.bytes, value.expires_at));
-    fixture.same(
+    fixture.check_eq(
         n,
         Some((counter(2), None)),
         "an add after a clear begins anew, without an expiry",
@@ -126,7 +134,7 @@ pub(super) async fn a_clear_takes_what_came_before_it_and_nothing_after(fixture:
     fixture
         .check(fixture.get("n").await.is_some(), "and does not vanish when the old one would have");
     let text = fixture.get("text").await.map(|value| value.bytes);
-    fixture.same(text, Some(counter(1)), "what is cleared first may become a counter");
+    fixture.check_eq(text, Some(counter(1)), "what is cleared first may become a counter");
 }
 
 pub(super) async fn what_expired_in_a_clear_stays_dead(fixture: &Fixture) {
@@ -145,22 +153,22 @@ pub(super) async fn what_expired_in_a_clear_stays_dead(fixture: &Fixture) {
     let all = KeyRange::all();
     fixture.clock.advance_ms(50);
     let expected = keys(&["forever", "later", "same"]);
-    fixture.same(
+    fixture.check_eq(
         fixture.keys(&all).await,
         expected,
         "the last put decides about expiry, not the clear",
     );
     fixture.clock.advance_ms(50);
-    fixture.same(
+    fixture.check_eq(
         fixture.keys(&all).await,
         keys(&["forever", "later"]),
         "what was put again after a clear does not vanish at the old time",
     );
     fixture.clock.advance_ms(100);
-    fixture.same(fixture.keys(&all).await, keys(&["forever"]), "and does vanish at its own");
+    fixture.check_eq(fixture.keys(&all).await, keys(&["forever"]), "and does vanish at its own");
     fixture.write(vec![put("x", "1")]).await;
     let woken = futures_util::FutureExt::now_or_never(watch.changed());
-    fixture.same(woken, None, "what a clear took does not expire as well");
+    fixture.check_eq(woken, None, "what a clear took does not expire as well");
 }
 
 pub(super) async fn clears_add_up(fixture: &Fixture) {
@@ -180,23 +188,23 @@ pub(super) async fn clears_add_up(fixture: &Fixture) {
         fill().await;
         fixture.write(clears.iter().map(|(from, to)| clear(from, to)).collect()).await;
         let promise = format!("clears of one transaction add up: {clears:?}");
-        fixture.same(fixture.keys(&KeyRange::all()).await, keys(left), &promise);
+        fixture.check_eq(fixture.keys(&KeyRange::all()).await, keys(left), &promise);
         let backward = fixture.scan(&KeyRange::all(), Direction::Backward).await;
-        fixture.same(backward.len(), left.len(), "backward as well");
+        fixture.check_eq(backward.len(), left.len(), "backward as well");
     }
     let many = (0..2_000).map(|i| clear(&format!("b{i}"), &format!("b{i}\0"))).collect();
     fill().await;
     fixture.write(many).await;
-    fixture.same(fixture.keys(&KeyRange::all()).await, keys(&names), "a gap may be cleared");
+    fixture.check_eq(fixture.keys(&KeyRange::all()).await, keys(&names), "a gap may be cleared");
 }
 
 pub(super) async fn a_clear_of_nothing_changes_nothing(fixture: &Fixture) {
     let first = fixture.write(vec![put("a", "1")]).await;
     let nothing = fixture.write(vec![clear("b", "a"), clear("a", "a")]).await;
-    fixture.same(nothing.revision, first.revision, "an empty range takes no revision");
+    fixture.check_eq(nothing.revision, first.revision, "an empty range takes no revision");
     let mut watch = fixture.engine.watch(KeyRange::all());
     let gap = fixture.write(vec![clear("b", "c")]).await;
     fixture.check(gap.revision > first.revision, "a range without rows is a range all the same");
-    fixture.same(watch.changed().await, gap.revision, "and wakes the watch on it");
-    fixture.same(fixture.text("a").await.as_deref(), Some("1"), "what lies outside stays");
+    fixture.check_eq(watch.changed().await, gap.revision, "and wakes the watch on it");
+    fixture.check_eq(fixture.text("a").await.as_deref(), Some("1"), "what lies outside stays");
 }

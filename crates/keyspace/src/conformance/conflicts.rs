@@ -9,16 +9,16 @@ use bytes::Bytes;
 use outrigger_kernel::Deadline;
 use std::time::Duration;
 
-type Outcome = Result<Committed, CommitError>;
+type CommitResult = Result<Committed, CommitError>;
 
-/// Commits `writes`, decided on `read_keys` and `read_ranges` as of `read_revision`.
+/// Commits `writes` as a transaction that read `read_keys` and `read_ranges` at `read_revision`.
 async fn commit(
     fixture: &Fixture,
     read_revision: u64,
     read_keys: &[&str],
     read_ranges: &[KeyRange],
     writes: Vec<Write>,
-) -> Outcome {
+) -> CommitResult {
     let read_keys = read_keys.iter().map(|text| key(text)).collect();
     let read_ranges = read_ranges.to_vec();
     fixture
@@ -34,25 +34,29 @@ async fn commit(
 }
 
 #[track_caller]
-fn refused(fixture: &Fixture, outcome: Outcome, promise: &str) {
-    fixture.same(outcome.map(|_| ()), Err(CommitError::Conflict), promise);
+fn refused(fixture: &Fixture, outcome: CommitResult, promise: &str) {
+    fixture.check_eq(outcome.map(|_| ()), Err(CommitError::Conflict), promise);
 }
 
 pub(super) async fn a_lost_update_is_refused(fixture: &Fixture) {
     let first = fixture.write(vec![put("a", "1"), put("b", "1")]).await.revision;
-    let winner = fixture.sure(commit(fixture, first, &["a"], &[], vec![put("a", "2")]).await);
+    let winner = fixture.expect_ok(commit(fixture, first, &["a"], &[], vec![put("a", "2")]).await);
     let loser = commit(fixture, first, &["a"], &[], vec![put("a", "3"), put("b", "3")]).await;
     refused(fixture, loser, "of two that read the same value, the second is refused");
-    fixture.same(fixture.text("a").await.as_deref(), Some("2"), "the first one's value stands");
-    fixture.same(fixture.text("b").await.as_deref(), Some("1"), "a refused commit changes nothing");
-    fixture.sure(commit(fixture, winner.revision, &["a"], &[], vec![put("a", "4")]).await);
+    fixture.check_eq(fixture.text("a").await.as_deref(), Some("2"), "the first one's value stands");
+    fixture.check_eq(
+        fixture.text("b").await.as_deref(),
+        Some("1"),
+        "a refused commit changes nothing",
+    );
+    fixture.expect_ok(commit(fixture, winner.revision, &["a"], &[], vec![put("a", "4")]).await);
     let absent = fixture.snapshot().await.revision();
     fixture.write(vec![put("new", "1")]).await;
     let late = commit(fixture, absent, &["new"], &[], vec![put("x", "1")]).await;
     refused(fixture, late, "absence was read, and is no more");
-    let same = fixture.get("a").await.map_or(0, |value| value.revision);
+    let revision = fixture.get("a").await.map_or(0, |value| value.revision);
     fixture.write(vec![put("a", "4")]).await;
-    let late = commit(fixture, same, &["a"], &[], vec![put("x", "1")]).await;
+    let late = commit(fixture, revision, &["a"], &[], vec![put("x", "1")]).await;
     refused(fixture, late, "a put of the same bytes is a change");
 }
 
@@ -73,7 +77,11 @@ pub(super) async fn phantoms_are_refused(fixture: &Fixture) {
         let outcome = commit(fixture, read, &[], std::slice::from_ref(&range), witness()).await;
         refused(fixture, outcome, &format!("a range that was read has changed: {write:?}"));
         let outcome = commit(fixture, read, &[], std::slice::from_ref(&elsewhere), witness()).await;
-        fixture.same(outcome.is_err(), inside, &format!("only a change inside counts: {write:?}"));
+        fixture.check_eq(
+            outcome.is_err(),
+            inside,
+            &format!("only a change inside counts: {write:?}"),
+        );
     }
     let read = fixture.snapshot().await.revision();
     fixture.write(vec![put("r/9", "1")]).await;
@@ -86,11 +94,12 @@ pub(super) async fn write_skew_is_refused(fixture: &Fixture) {
     fixture.write(vec![put("on-call/ann", "1"), put("on-call/bob", "1")]).await;
     let range = KeyRange::prefix("on-call/");
     let snapshot = fixture.snapshot().await;
-    let on_call = fixture.sure(snapshot.scan(&range, 9, Direction::Forward).await).entries.len();
-    fixture.same(on_call, 2, "both are on call");
+    let on_call =
+        fixture.expect_ok(snapshot.scan(&range, 9, Direction::Forward).await).entries.len();
+    fixture.check_eq(on_call, 2, "both are on call");
     let read = snapshot.revision();
     let range = std::slice::from_ref(&range);
-    fixture.sure(commit(fixture, read, &[], range, vec![delete("on-call/ann")]).await);
+    fixture.expect_ok(commit(fixture, read, &[], range, vec![delete("on-call/ann")]).await);
     let second = commit(fixture, read, &[], range, vec![delete("on-call/bob")]).await;
     refused(fixture, second, "the last one may not leave: that was decided on two");
 }
@@ -106,21 +115,25 @@ pub(super) async fn blind_writes_never_conflict(fixture: &Fixture) {
 
 pub(super) async fn adds_conflict_with_readers_only(fixture: &Fixture) {
     let read = fixture.write(vec![add("n", 1), put("text", "abc")]).await.revision;
-    fixture.sure(commit(fixture, read, &["text"], &[], vec![add("n", 1)]).await);
-    fixture.sure(commit(fixture, read, &["text"], &[], vec![add("n", 1)]).await);
+    fixture.expect_ok(commit(fixture, read, &["text"], &[], vec![add("n", 1)]).await);
+    fixture.expect_ok(commit(fixture, read, &["text"], &[], vec![add("n", 1)]).await);
     let value = fixture.get("n").await.map(|value| value.bytes);
-    fixture.same(value, Some(Bytes::copy_from_slice(&3_i64.to_le_bytes())), "adds do not conflict");
+    fixture.check_eq(
+        value,
+        Some(Bytes::copy_from_slice(&3_i64.to_le_bytes())),
+        "adds do not conflict",
+    );
     let reader = commit(fixture, read, &["n"], &[], vec![put("x", "1")]).await;
     refused(fixture, reader, "a reader of the counter conflicts with an add");
     let outcome = fixture.try_write(vec![put("x", "1"), add("text", 1)]).await;
-    fixture.same(outcome.map(|_| ()), Err(CommitError::NotACounter), "text is not a counter");
-    fixture.same(fixture.text("x").await, None, "a refused commit changes nothing");
+    fixture.check_eq(outcome.map(|_| ()), Err(CommitError::NotACounter), "text is not a counter");
+    fixture.check_eq(fixture.text("x").await, None, "a refused commit changes nothing");
 }
 
 pub(super) async fn a_commit_without_writes_judges_its_reads(fixture: &Fixture) {
     let first = fixture.write(vec![put("a", "1")]).await.revision;
-    let fine = fixture.sure(commit(fixture, first, &["a"], &[], Vec::new()).await);
-    fixture.same(fine.revision, first, "a commit that changes nothing takes no revision");
+    let fine = fixture.expect_ok(commit(fixture, first, &["a"], &[], Vec::new()).await);
+    fixture.check_eq(fine.revision, first, "a commit that changes nothing takes no revision");
     fixture.write(vec![put("a", "2")]).await;
     let stale = commit(fixture, first, &["a"], &[], Vec::new()).await;
     refused(fixture, stale, "what it read has changed");
@@ -153,20 +166,24 @@ pub(super) async fn transact_runs_again_until_it_fits(fixture: &Fixture) {
             let value = tx.get_raw(&key("n")).await?;
             let bytes = value.and_then(|value| <[u8; 8]>::try_from(&value.bytes[..]).ok());
             let next = i64::from_le_bytes(bytes.unwrap_or_default()) + 1;
-            // Lets the others read the same value first.
+            // Lets the other tasks read the same value first.
             tokio::task::yield_now().await;
             let value = Bytes::copy_from_slice(&next.to_le_bytes());
             tx.write(Write::Put { key: key("n"), value, expires_at: None });
             Ok::<_, TransactError<std::convert::Infallible>>(())
         };
-        fixture.sure(fixture.space.transact(deadline(), body).await);
+        fixture.expect_ok(fixture.space.transact(deadline(), body).await);
     };
     futures_util::future::join_all((0..8).map(increment)).await;
     let sum = fixture.get("n").await.map(|value| value.bytes);
-    fixture.same(sum, Some(Bytes::copy_from_slice(&8_i64.to_le_bytes())), "no increment is lost");
+    fixture.check_eq(
+        sum,
+        Some(Bytes::copy_from_slice(&8_i64.to_le_bytes())),
+        "no increment is lost",
+    );
 
     let before = fixture.snapshot().await.revision();
-    let (found, read) = fixture.sure(
+    let (found, read) = fixture.expect_ok(
         fixture
             .space
             .transact(deadline(), async |tx| {
@@ -175,5 +192,5 @@ pub(super) async fn transact_runs_again_until_it_fits(fixture: &Fixture) {
             .await,
     );
     fixture.check(found.is_some(), "a transaction that only reads is answered");
-    fixture.same(read.revision, before, "a transaction that only reads takes no revision");
+    fixture.check_eq(read.revision, before, "a transaction that only reads takes no revision");
 }

@@ -17,26 +17,30 @@ pub(super) async fn a_key_is_absent_once_it_is_due(fixture: &Fixture) {
     fixture.clock.advance_ms(99);
     let before = fixture.pinned().await;
     let value = fixture.get("a").await;
-    fixture.same(value.and_then(|v| v.expires_at), fixture.in_ms(1), "a value knows its expiry");
+    fixture.check_eq(
+        value.and_then(|v| v.expires_at),
+        fixture.in_ms(1),
+        "a value knows its expiry",
+    );
     fixture.clock.advance_ms(1);
-    fixture.same(fixture.get("a").await, None, "a key is absent from the instant it is due");
+    fixture.check_eq(fixture.get("a").await, None, "a key is absent from the instant it is due");
     let all = KeyRange::all();
-    fixture.same(fixture.keys(&all).await, keys(&["b", "c"]), "a scan does not find it");
+    fixture.check_eq(fixture.keys(&all).await, keys(&["b", "c"]), "a scan does not find it");
     let snapshot = fixture.snapshot().await;
-    let many = fixture.sure(snapshot.get_many(&keys(&["a", "b"])).await);
-    fixture.same(
+    let many = fixture.expect_ok(snapshot.get_many(&keys(&["a", "b"])).await);
+    fixture.check_eq(
         many.iter().map(Option::is_some).collect(),
         vec![false, true],
         "nor does get_many",
     );
-    let old = fixture.sure(before.scan(&all, 9, Direction::Forward).await).entries.len();
-    fixture.same(old, 3, "a snapshot from before still holds it");
+    let old = fixture.expect_ok(before.scan(&all, 9, Direction::Forward).await).entries.len();
+    fixture.check_eq(old, 3, "a snapshot from before still holds it");
     fixture.check(snapshot.revision() > before.revision(), "its absence has a revision of its own");
     fixture.clock.advance_ms(1);
     let after = fixture.write(vec![put("x", "1")]).await;
-    let local = fixture.sure(fixture.engine.snapshot(Level::AtLeast(after.revision)).await);
-    fixture.same(
-        fixture.sure(local.get(b"b").await),
+    let local = fixture.expect_ok(fixture.engine.snapshot(Level::AtLeast(after.revision)).await);
+    fixture.check_eq(
+        fixture.expect_ok(local.get(b"b").await),
         None,
         "a commit after the expiry makes it absent",
     );
@@ -53,7 +57,7 @@ pub(super) async fn expiry_follows_the_last_write(fixture: &Fixture) {
             put_until("past", "1", Some(fixture.clock.wall())),
         ])
         .await;
-    fixture.same(fixture.get("past").await, None, "what is due when it is put is never there");
+    fixture.check_eq(fixture.get("past").await, None, "what is due when it is put is never there");
     fixture
         .write(vec![
             put_until("longer", "2", fixture.in_ms(100)),
@@ -67,12 +71,16 @@ pub(super) async fn expiry_follows_the_last_write(fixture: &Fixture) {
     fixture.clock.advance_ms(50);
     let all = KeyRange::all();
     let expected = keys(&["forever", "gone", "longer"]);
-    fixture.same(fixture.keys(&all).await, expected, "the last write decides about expiry");
+    fixture.check_eq(fixture.keys(&all).await, expected, "the last write decides about expiry");
     fixture.write(vec![add("n", 1)]).await;
     let sum = fixture.get("n").await.map(|value| value.bytes);
-    fixture.same(sum, Some(counter(1)), "an expired counter counts as 0");
+    fixture.check_eq(sum, Some(counter(1)), "an expired counter counts as 0");
     fixture.clock.advance_ms(1_000_000);
-    fixture.same(fixture.keys(&all).await, keys(&["forever", "gone", "n"]), "what has none stays");
+    fixture.check_eq(
+        fixture.keys(&all).await,
+        keys(&["forever", "gone", "n"]),
+        "what has none stays",
+    );
 }
 
 pub(super) async fn expiry_counts_as_a_change(fixture: &Fixture) {
@@ -88,9 +96,9 @@ pub(super) async fn expiry_counts_as_a_change(fixture: &Fixture) {
     fixture.clock.advance_ms(100);
     for transaction in [reading(&["a"], &[]), reading(&[], &[KeyRange::prefix("a")])] {
         let outcome = fixture.engine.commit(transaction).await.map(|_| ());
-        fixture.same(outcome, Err(CommitError::Conflict), "what was read has expired since");
+        fixture.check_eq(outcome, Err(CommitError::Conflict), "what was read has expired since");
     }
-    fixture.sure(fixture.engine.commit(reading(&["b"], &[KeyRange::prefix("b")])).await);
+    fixture.expect_ok(fixture.engine.commit(reading(&["b"], &[KeyRange::prefix("b")])).await);
     let mut watch = fixture.engine.watch(KeyRange::prefix("c"));
     fixture.write(vec![put_until("c", "1", fixture.in_ms(10))]).await;
     let written = watch.changed().await;
@@ -105,13 +113,13 @@ pub(super) async fn expiry_counts_as_a_change(fixture: &Fixture) {
 pub(super) async fn a_clock_that_jumps_back_resurrects_nothing(fixture: &Fixture) {
     fixture.write(vec![put_until("a", "1", fixture.in_ms(100))]).await;
     fixture.clock.advance_ms(100);
-    fixture.same(fixture.get("a").await, None, "it is due");
+    fixture.check_eq(fixture.get("a").await, None, "it is due");
     fixture.clock.jump_wall_ms(-1_000);
-    fixture.same(fixture.get("a").await, None, "a clock that jumps back resurrects nothing");
+    fixture.check_eq(fixture.get("a").await, None, "a clock that jumps back resurrects nothing");
     fixture.write(vec![put_until("a", "2", fixture.in_ms(500))]).await;
-    fixture.same(fixture.get("a").await, None, "due by the time already reached");
+    fixture.check_eq(fixture.get("a").await, None, "due by the time already reached");
     fixture.write(vec![put_until("a", "3", fixture.in_ms(1_500))]).await;
-    fixture.same(fixture.text("a").await.as_deref(), Some("3"), "and not due by that time");
+    fixture.check_eq(fixture.text("a").await.as_deref(), Some("3"), "and not due by that time");
 }
 
 pub(super) async fn a_clock_that_jumps_back_keeps_nothing_for_longer(fixture: &Fixture) {
@@ -126,7 +134,7 @@ pub(super) async fn a_clock_that_jumps_back_keeps_nothing_for_longer(fixture: &F
     }
     fixture.clock.advance_ms(3_000);
     let left = fixture.keys(&KeyRange::all()).await;
-    fixture.same(left, keys(&[]), "time goes on in a store though the clock has gone back");
+    fixture.check_eq(left, keys(&[]), "time goes on in a store though the clock has gone back");
 }
 
 pub(super) async fn many_keys_fall_due_at_once(fixture: &Fixture) {
@@ -137,7 +145,7 @@ pub(super) async fn many_keys_fall_due_at_once(fixture: &Fixture) {
     }
     fixture.write(vec![put_until("t/9", "v", fixture.in_ms(11))]).await;
     fixture.clock.advance_ms(10);
-    fixture.same(
+    fixture.check_eq(
         fixture.keys(&KeyRange::prefix("t/")).await,
         keys(&["t/9"]),
         "all that is due is gone",

@@ -1,7 +1,7 @@
 //! The reference model of the key space, as simple as possible: a map, and for every key and every cleared range the
 //! revision of its last change.
 //!
-//! It shares no code with the sequencer on purpose. What it costs does not matter; that it is obviously right does.
+//! It shares no code with the sequencer on purpose. It need not be fast, but it must be obviously right.
 
 use crate::{CommitError, KeyRange, Stamp, Transaction, Value, Write};
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// A key space without an engine.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
-    /// What is there.
+    /// The current keys and values.
     pub map: BTreeMap<Bytes, Value>,
     /// The time of the last commit.
     pub time: Wall,
@@ -22,7 +22,7 @@ pub struct Model {
 }
 
 impl Model {
-    /// Lets time reach `now`, if anything falls due by it; otherwise it cannot be told whether it did.
+    /// Advances time to `now` if any key expires by then; otherwise the advance cannot be observed.
     pub fn advance(&mut self, now: Wall) {
         let time = self.time.max(now);
         let is_due = |value: &Value| value.expires_at.is_some_and(|at| at <= time);
@@ -74,7 +74,7 @@ impl Model {
     /// Applies `writes` as the commit of `revision` at `self.time`.
     ///
     /// # Errors
-    /// When a counter is not one; the model is then half changed, so try on a clone.
+    /// If the value of an `Add` is not a counter; the model is then half changed, so try on a clone.
     pub fn apply(&mut self, writes: &[Write], revision: u64) -> Result<(), CommitError> {
         self.moment += 1;
         let mut index = 0;
@@ -129,7 +129,7 @@ impl Model {
     }
 }
 
-/// A range without keys is the one thing that can be written and changes nothing.
+/// Whether `write` changes anything. Only the delete of an empty range does not.
 pub(super) fn changes_something(write: &Write) -> bool {
     !matches!(write, Write::DeleteRange { range } if range.is_empty())
 }

@@ -1,4 +1,4 @@
-//! Conformance tests of idempotent commits: resent under the same id, they get the same answer and change nothing.
+//! Conformance tests of idempotent commits: resent under the same id, they get the same result and change nothing.
 
 use super::suite::{Fixture, add, counter, key, keys, put, stamped};
 use crate::{
@@ -12,7 +12,7 @@ fn named(fixture: &Fixture, writes: Vec<Write>) -> Transaction {
 }
 
 async fn commit(fixture: &Fixture, transaction: &Transaction) -> Committed {
-    fixture.sure(fixture.engine.commit(transaction.clone()).await)
+    fixture.expect_ok(fixture.engine.commit(transaction.clone()).await)
 }
 
 async fn sum(fixture: &Fixture) -> Option<bytes::Bytes> {
@@ -24,15 +24,19 @@ pub(super) async fn a_repeated_commit_is_applied_once(fixture: &Fixture) {
     let first = commit(fixture, &once).await;
     let mut watch = fixture.engine.watch(KeyRange::all());
     for _ in 0..3 {
-        fixture.same(commit(fixture, &once).await, first, "a repeat is answered as the first time");
+        fixture.check_eq(
+            commit(fixture, &once).await,
+            first,
+            "a repeat is answered as the first time",
+        );
     }
     let relaxed = Transaction { durability: Durability::Relaxed, ..once.clone() };
-    fixture.same(commit(fixture, &relaxed).await, first, "whatever it promises");
-    fixture.same(sum(fixture).await, Some(counter(1)), "and changes nothing");
+    fixture.check_eq(commit(fixture, &relaxed).await, first, "whatever it promises");
+    fixture.check_eq(sum(fixture).await, Some(counter(1)), "and changes nothing");
     let lines = fixture.keys(&KeyRange::prefix("log/")).await.len();
-    fixture.same(lines, 1, "not a stamped write either");
+    fixture.check_eq(lines, 1, "not a stamped write either");
     let woken = futures_util::FutureExt::now_or_never(watch.changed());
-    fixture.same(woken, None, "and wakes no watch");
+    fixture.check_eq(woken, None, "and wakes no watch");
     let other = named(fixture, once.writes.clone());
     fixture.check(
         commit(fixture, &other).await.revision > first.revision,
@@ -41,13 +45,13 @@ pub(super) async fn a_repeated_commit_is_applied_once(fixture: &Fixture) {
     for _ in 0..2 {
         commit(fixture, &Transaction { id: None, ..once.clone() }).await;
     }
-    fixture.same(sum(fixture).await, Some(counter(4)), "without a name each one counts");
-    fixture.same(
+    fixture.check_eq(sum(fixture).await, Some(counter(4)), "without a name each one counts");
+    fixture.check_eq(
         commit(fixture, &once).await,
         first,
         "other commits in between change nothing about it",
     );
-    fixture.same(sum(fixture).await, Some(counter(4)), "and it is still not applied again");
+    fixture.check_eq(sum(fixture).await, Some(counter(4)), "and it is still not applied again");
 }
 
 pub(super) async fn a_repeat_is_known_whatever_changed_since(fixture: &Fixture) {
@@ -58,19 +62,19 @@ pub(super) async fn a_repeat_is_known_whatever_changed_since(fixture: &Fixture) 
     let update = Transaction { read_revision, read_keys, read_ranges, ..update };
     let first = commit(fixture, &update).await;
     let outcome = fixture.engine.commit(update.clone()).await;
-    fixture.same(outcome, Ok(first), "a repeat is not in conflict with its own first try");
+    fixture.check_eq(outcome, Ok(first), "a repeat is not in conflict with its own first try");
     fixture.write(vec![put("a", "3")]).await;
     fixture.write(vec![put("n", "no counter any more")]).await;
     let outcome = fixture.engine.commit(update.clone()).await;
-    fixture.same(outcome, Ok(first), "nor with what came after");
+    fixture.check_eq(outcome, Ok(first), "nor with what came after");
     let age_ms = u64::try_from(COMMIT_ID_AGE_MAX.as_millis()).unwrap_or(0);
     for part in 0..4 {
         fixture.clock.advance_ms(age_ms / 4);
         fixture.write((0..200).map(|i| put(&format!("other/{part}/{i}"), "1")).collect()).await;
         let outcome = fixture.engine.commit(update.clone()).await;
-        fixture.same(outcome, Ok(first), "it is known for as long as promised");
+        fixture.check_eq(outcome, Ok(first), "it is known for as long as promised");
     }
-    fixture.same(fixture.text("a").await.as_deref(), Some("3"), "and never applied again");
+    fixture.check_eq(fixture.text("a").await.as_deref(), Some("3"), "and never applied again");
 }
 
 pub(super) async fn concurrent_repeats_are_applied_once(fixture: &Fixture) {
@@ -79,9 +83,9 @@ pub(super) async fn concurrent_repeats_are_applied_once(fixture: &Fixture) {
         let others = async |i: u32| fixture.write(vec![put(&format!("other/{i}"), "1")]).await;
         let repeats = join_all((0..16).map(|_| commit(fixture, &once)));
         let (answers, _) = futures_util::future::join(repeats, join_all((0..16).map(others))).await;
-        let same = answers.iter().all(|answer| *answer == answers[0]);
-        fixture.check(same, "the same commit sent again has the same answer");
-        fixture.same(
+        let all_equal = answers.iter().all(|answer| *answer == answers[0]);
+        fixture.check(all_equal, "the same commit sent again has the same answer");
+        fixture.check_eq(
             sum(fixture).await,
             Some(counter(round)),
             "of concurrent repeats one is applied",
@@ -99,16 +103,24 @@ pub(super) async fn a_refused_commit_runs_again(fixture: &Fixture) {
         fixture.engine.commit(transaction)
     };
     let outcome = attempt(old, vec![put("b", "1")]).await;
-    fixture.same(outcome, Err(CommitError::Conflict), "it read what has changed");
+    fixture.check_eq(outcome, Err(CommitError::Conflict), "it read what has changed");
     let outcome = attempt(new, vec![add("n", 1)]).await;
-    fixture.same(outcome, Err(CommitError::NotACounter), "a refusal is not an outcome to repeat");
+    fixture.check_eq(
+        outcome,
+        Err(CommitError::NotACounter),
+        "a refusal is not an outcome to repeat",
+    );
     let empty = Write::Delete { key: key("") };
-    fixture.same(attempt(new, vec![empty]).await, Err(CommitError::KeyEmpty), "nor is this one");
-    let accepted = fixture.sure(attempt(new, vec![put("b", "2")]).await);
-    fixture.same(fixture.text("b").await.as_deref(), Some("2"), "after refusals it runs again");
+    fixture.check_eq(
+        attempt(new, vec![empty]).await,
+        Err(CommitError::KeyEmpty),
+        "nor is this one",
+    );
+    let accepted = fixture.expect_ok(attempt(new, vec![put("b", "2")]).await);
+    fixture.check_eq(fixture.text("b").await.as_deref(), Some("2"), "after refusals it runs again");
     let outcome = attempt(old, vec![put("b", "3")]).await;
-    fixture.same(outcome, Ok(accepted), "once accepted, it is done");
-    fixture.same(
+    fixture.check_eq(outcome, Ok(accepted), "once accepted, it is done");
+    fixture.check_eq(
         fixture.text("b").await.as_deref(),
         Some("2"),
         "and nothing else happens by its name",

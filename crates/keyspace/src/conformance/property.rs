@@ -27,7 +27,7 @@ use std::{sync::Arc, time::Duration};
 /// Few keys, so that sequences collide; with the shapes that trip up byte orders.
 const KEYS: &[&[u8]] = &[b"a", b"a\0", b"a\xff", b"aa", b"b", b"b\xff\xff", b"c", b"n1", b"n2"];
 
-/// One thing that happens. Keys and held snapshots are named by number; numbers wrap around.
+/// One step of a sequence. Keys and held snapshots are identified by number; numbers wrap around.
 #[derive(Clone, Debug)]
 enum Step {
     Advance {
@@ -39,17 +39,17 @@ enum Step {
     Hold,
     Commit {
         read: Read,
-        writes: Vec<Change>,
+        writes: Vec<WriteSpec>,
         named: bool,
         relaxed: bool,
     },
-    /// A named commit that was accepted is sent once more.
+    /// An accepted commit with an id is sent again.
     Repeat {
         which: usize,
     },
 }
 
-/// What a commit was decided on.
+/// The reads of a commit.
 #[derive(Clone, Debug)]
 struct Read {
     at: usize,
@@ -58,7 +58,7 @@ struct Read {
 }
 
 #[derive(Clone, Debug)]
-enum Change {
+enum WriteSpec {
     Put { key: usize, value: u8, ttl_ms: Option<i64> },
     Delete { key: usize },
     DeleteRange { from: usize, to: usize },
@@ -66,17 +66,17 @@ enum Change {
     Stamped { value: u8, ttl_ms: Option<i64> },
 }
 
-fn change() -> impl Strategy<Value = Change> {
+fn change() -> impl Strategy<Value = WriteSpec> {
     let key = 0..KEYS.len();
     let ttl = option::weighted(0.3, -2..60_i64);
     prop_oneof![
         4 => (key.clone(), any::<u8>(), ttl.clone())
-            .prop_map(|(key, value, ttl_ms)| Change::Put { key, value, ttl_ms }),
-        2 => key.clone().prop_map(|key| Change::Delete { key }),
-        1 => (key.clone(), key).prop_map(|(from, to)| Change::DeleteRange { from, to }),
+            .prop_map(|(key, value, ttl_ms)| WriteSpec::Put { key, value, ttl_ms }),
+        2 => key.clone().prop_map(|key| WriteSpec::Delete { key }),
+        1 => (key.clone(), key).prop_map(|(from, to)| WriteSpec::DeleteRange { from, to }),
         2 => (KEYS.len() - 3..KEYS.len(), any::<i64>())
-            .prop_map(|(key, delta)| Change::Add { key, delta }),
-        1 => (any::<u8>(), ttl).prop_map(|(value, ttl_ms)| Change::Stamped { value, ttl_ms }),
+            .prop_map(|(key, delta)| WriteSpec::Add { key, delta }),
+        1 => (any::<u8>(), ttl).prop_map(|(value, ttl_ms)| WriteSpec::Stamped { value, ttl_ms }),
     ]
 }
 
@@ -170,7 +170,7 @@ impl Suite {
     }
 }
 
-/// A snapshot and what it must hold, for as long as it is held.
+/// A snapshot and the content that it must keep for as long as it is held.
 struct Held {
     snapshot: Arc<dyn Snapshot>,
     model: Model,
@@ -181,10 +181,10 @@ struct Run {
     fixture: Fixture,
     model: Model,
     held: Vec<Held>,
-    /// Named commits, how they were answered and when.
+    /// Accepted commits with ids, with their results and times.
     accepted: Vec<(Transaction, Committed, Mono)>,
     last_revision: u64,
-    /// The latest time the engine was asked at; a read need not move its time, but may.
+    /// The latest time at which the engine was called; a read may advance the engine's time, but need not.
     latest_time: Wall,
     clock: SteadyClock,
 }
@@ -207,7 +207,7 @@ impl Run {
     async fn commit(
         &mut self,
         read: &Read,
-        writes: &[Change],
+        writes: &[WriteSpec],
         named: bool,
         relaxed: bool,
     ) -> Result<(), String> {
@@ -256,7 +256,7 @@ impl Run {
         }
     }
 
-    /// What was accepted is answered again as it was then; that it changes nothing shows in the next snapshot.
+    /// Resends an accepted commit, which must get its original result. The next snapshot shows that it changed nothing.
     async fn repeat(&mut self, which: usize) -> Result<(), String> {
         self.advance();
         let Some((transaction, committed, at)) =
@@ -280,7 +280,7 @@ impl Run {
         now
     }
 
-    fn write(&self, change: &Change) -> Write {
+    fn write(&self, change: &WriteSpec) -> Write {
         let expiry = |ttl_ms: &Option<i64>| {
             let now = self.fixture.clock.wall();
             ttl_ms.map(|ms| match u64::try_from(ms) {
@@ -289,17 +289,17 @@ impl Run {
             })
         };
         match change {
-            Change::Put { key, value, ttl_ms } => Write::Put {
+            WriteSpec::Put { key, value, ttl_ms } => Write::Put {
                 key: name(*key),
                 value: Bytes::copy_from_slice(&[*value]),
                 expires_at: expiry(ttl_ms),
             },
-            Change::Delete { key } => Write::Delete { key: name(*key) },
-            Change::DeleteRange { from, to } => {
+            WriteSpec::Delete { key } => Write::Delete { key: name(*key) },
+            WriteSpec::DeleteRange { from, to } => {
                 Write::DeleteRange { range: KeyRange::new(name(*from), name(*to)) }
             }
-            Change::Add { key, delta } => Write::Add { key: name(*key), delta: *delta },
-            Change::Stamped { value, ttl_ms } => Write::PutStamped {
+            WriteSpec::Add { key, delta } => Write::Add { key: name(*key), delta: *delta },
+            WriteSpec::Stamped { value, ttl_ms } => Write::PutStamped {
                 prefix: Bytes::from_static(b"s"),
                 suffix: Bytes::new(),
                 value: Bytes::copy_from_slice(&[*value]),
@@ -310,7 +310,7 @@ impl Run {
 }
 
 impl Held {
-    /// Whether the snapshot, asked in every way there is, holds what the model held.
+    /// Checks that every kind of read of the snapshot agrees with the model.
     async fn compare(&self) -> Result<(), String> {
         let expected: Vec<Entry> = self
             .model

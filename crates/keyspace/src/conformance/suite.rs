@@ -20,15 +20,15 @@ use std::{
 /// How a suite opens a fresh engine in a world.
 type Open = dyn Fn(Arc<dyn World>) -> BoxFuture<'static, Arc<dyn KeySpace>> + Send + Sync;
 
-/// Runs the conformance tests on an engine. See the module's head.
+/// Runs the conformance tests on an engine. See the module documentation.
 pub struct Suite {
     world: Arc<dyn World>,
     open: Box<Open>,
 }
 
 impl Suite {
-    /// A suite for the engines that `open` makes. `world` lends randomness, sleep and tasks; time comes from a
-    /// [`Clock`] over it, which is what `open` is given.
+    /// A suite for the engines that `open` creates. `world` provides randomness, sleep and tasks; time comes from a
+    /// [`Clock`] over it, which is passed to `open`.
     pub fn new<F, Fut>(world: Arc<dyn World>, open: F) -> Self
     where
         F: Fn(Arc<dyn World>) -> Fut + Send + Sync + 'static,
@@ -40,7 +40,7 @@ impl Suite {
     /// Runs every exercise, each on an engine of its own.
     ///
     /// # Panics
-    /// With the name of the exercise and what went wrong, when the engine fails one.
+    /// With the name of the exercise and the failure, if the engine fails an exercise.
     pub async fn run_all(&self) {
         for name in Self::exercises() {
             self.exercise(name).await;
@@ -58,10 +58,10 @@ impl Suite {
         EXERCISES.iter().map(|(name, _)| *name)
     }
 
-    /// Runs the exercise `name` on an engine of its own; nothing, if there is none of that name.
+    /// Runs the exercise `name` on an engine of its own; does nothing if there is no exercise of that name.
     ///
     /// # Panics
-    /// With what went wrong, when the engine fails it.
+    /// With the failure, if the engine fails the exercise.
     pub async fn exercise(&self, name: &str) {
         for (name, exercise) in EXERCISES.iter().filter(|(known, _)| *known == name) {
             let fixture = self.fixture(name).await;
@@ -87,32 +87,32 @@ impl fmt::Debug for Suite {
     }
 }
 
-/// A world whose clocks stand still until they are moved by hand.
+/// A world whose clocks stand still until a test advances them.
 pub struct Clock {
     inner: Arc<dyn World>,
     elapsed_ns: AtomicU64,
     wall_ms: AtomicI64,
 }
 
-/// Where the wall clock begins: 2026-01-01T00:00:00Z.
+/// The start of the wall clock: 2026-01-01T00:00:00Z.
 const WALL_START_MS: i64 = 1_767_225_600_000;
 
 impl Clock {
-    /// A stopped clock; everything else is `inner`'s.
+    /// A stopped clock; everything else is delegated to `inner`.
     #[must_use]
     pub fn over(inner: Arc<dyn World>) -> Arc<Self> {
         let wall_ms = AtomicI64::new(WALL_START_MS);
         Arc::new(Self { inner, elapsed_ns: AtomicU64::new(0), wall_ms })
     }
 
-    /// Lets both clocks go on by `ms`.
+    /// Advances both clocks by `ms`.
     pub fn advance_ms(&self, ms: u64) {
         let nanos = Mono::default().plus(Duration::from_millis(ms)).0;
         self.elapsed_ns.fetch_add(nanos, Ordering::SeqCst);
         self.jump_wall_ms(i64::try_from(ms).unwrap_or(i64::MAX));
     }
 
-    /// Makes the wall clock alone jump.
+    /// Moves only the wall clock, forward or back.
     pub fn jump_wall_ms(&self, by_ms: i64) {
         self.wall_ms.fetch_add(by_ms, Ordering::SeqCst);
     }
@@ -153,23 +153,28 @@ pub(super) struct Fixture {
 impl Fixture {
     /// Fails the exercise unless `holds`.
     #[track_caller]
-    pub(super) fn check(&self, holds: bool, promise: &str) {
-        assert!(holds, "{}: broken: {promise}", self.exercise);
+    pub(super) fn check(&self, holds: bool, guarantee: &str) {
+        assert!(holds, "{}: broken: {guarantee}", self.exercise);
     }
 
-    /// Fails the exercise unless `found` is what was `expected`.
+    /// Fails the exercise unless `found` equals `expected`.
     #[track_caller]
-    pub(super) fn same<T: PartialEq + fmt::Debug>(&self, found: T, expected: T, promise: &str) {
+    pub(super) fn check_eq<T: PartialEq + fmt::Debug>(
+        &self,
+        found: T,
+        expected: T,
+        guarantee: &str,
+    ) {
         assert!(
             found == expected,
-            "{}: broken: {promise}\n  expected {expected:?}\n  found    {found:?}",
+            "{}: broken: {guarantee}\n  expected {expected:?}\n  found    {found:?}",
             self.exercise
         );
     }
 
-    /// The value of something that must not fail.
+    /// Unwraps `result`, or fails the exercise.
     #[track_caller]
-    pub(super) fn sure<T, E: fmt::Debug>(&self, result: Result<T, E>) -> T {
+    pub(super) fn expect_ok<T, E: fmt::Debug>(&self, result: Result<T, E>) -> T {
         match result {
             Ok(value) => value,
             Err(error) => panic!("{}: failed: {error:?}", self.exercise),
@@ -181,13 +186,13 @@ impl Fixture {
     }
 
     pub(super) async fn snapshot(&self) -> Arc<dyn Snapshot> {
-        self.sure(self.engine.snapshot(Level::Linearizable).await)
+        self.expect_ok(self.engine.snapshot(Level::Linearizable).await)
     }
 
-    /// A snapshot that has been read from: one that is far away is pinned by its first read.
+    /// A snapshot that has been read from: a remote snapshot is pinned by its first read.
     pub(super) async fn pinned(&self) -> Arc<dyn Snapshot> {
         let snapshot = self.snapshot().await;
-        let _first: Option<Value> = self.sure(snapshot.get(b"\0").await);
+        let _first: Option<Value> = self.expect_ok(snapshot.get(b"\0").await);
         snapshot
     }
 
@@ -196,11 +201,11 @@ impl Fixture {
     }
 
     pub(super) async fn write(&self, writes: Vec<Write>) -> Committed {
-        self.sure(self.try_write(writes).await)
+        self.expect_ok(self.try_write(writes).await)
     }
 
     pub(super) async fn get(&self, key: &str) -> Option<Value> {
-        self.sure(self.snapshot().await.get(key.as_bytes()).await)
+        self.expect_ok(self.snapshot().await.get(key.as_bytes()).await)
     }
 
     pub(super) async fn text(&self, key: &str) -> Option<String> {
@@ -209,7 +214,7 @@ impl Fixture {
 
     pub(super) async fn scan(&self, range: &KeyRange, direction: Direction) -> Vec<Entry> {
         let snapshot = self.snapshot().await;
-        self.sure(snapshot.scan(range, usize::MAX, direction).await).entries
+        self.expect_ok(snapshot.scan(range, usize::MAX, direction).await).entries
     }
 
     pub(super) async fn keys(&self, range: &KeyRange) -> Vec<Bytes> {

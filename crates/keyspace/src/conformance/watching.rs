@@ -18,16 +18,16 @@ pub(super) async fn a_change_wakes_the_watches_on_it(fixture: &Fixture) {
     let first = fixture.write(vec![put("a/1", "1")]).await.revision;
     let last = fixture.write(vec![put("a/1", "2"), put("a/1", "3")]).await.revision;
     for watch in [&mut here, &mut also, &mut exact, &mut all] {
-        // The first wake-up may come for either commit, but the last one is told of in the end.
+        // The first wake-up may come for either commit, but the last commit is reported eventually.
         let mut reported = watch.changed().await;
         fixture.check(reported >= first, "what came before the watch does not wake it");
         while reported < last {
             reported = watch.changed().await;
         }
-        fixture.same(reported, last, "a wake-up tells the revision of the change");
-        fixture.same(woken(watch), None, "no change, no wake-up");
+        fixture.check_eq(reported, last, "a wake-up tells the revision of the change");
+        fixture.check_eq(woken(watch), None, "no change, no wake-up");
     }
-    fixture.same(woken(&mut elsewhere), None, "a change elsewhere wakes no watch");
+    fixture.check_eq(woken(&mut elsewhere), None, "a change elsewhere wakes no watch");
 }
 
 pub(super) async fn every_kind_of_write_wakes(fixture: &Fixture) {
@@ -42,7 +42,7 @@ pub(super) async fn every_kind_of_write_wakes(fixture: &Fixture) {
     ] {
         let revision = fixture.write(vec![put("other", "1"), write.clone()]).await.revision;
         let reported = watch.changed().await;
-        fixture.same(reported, revision, &format!("every kind of write wakes: {write:?}"));
+        fixture.check_eq(reported, revision, &format!("every kind of write wakes: {write:?}"));
     }
 }
 
@@ -51,9 +51,10 @@ pub(super) async fn what_wakes_is_visible(fixture: &Fixture) {
     let reader = async {
         for _ in 0..20 {
             let reported = watch.changed().await;
-            let snapshot = fixture.sure(fixture.engine.snapshot(Level::Local).await);
+            let snapshot = fixture.expect_ok(fixture.engine.snapshot(Level::Local).await);
             fixture.check(snapshot.revision() >= reported, "what a wake-up tells of is visible");
-            if fixture.sure(snapshot.get(b"a").await).is_some_and(|value| value.bytes == "20") {
+            if fixture.expect_ok(snapshot.get(b"a").await).is_some_and(|value| value.bytes == "20")
+            {
                 return;
             }
         }
@@ -71,9 +72,9 @@ pub(super) async fn what_wakes_is_visible(fixture: &Fixture) {
 pub(super) async fn nothing_is_missed_when_a_wait_is_given_up(fixture: &Fixture) {
     let mut watch = fixture.engine.watch(KeyRange::prefix("a"));
     for round in 0..10 {
-        fixture.same(woken(&mut watch), None, "nothing has changed yet");
+        fixture.check_eq(woken(&mut watch), None, "nothing has changed yet");
         let revision = fixture.write(vec![put("a", &round.to_string())]).await.revision;
-        fixture.same(watch.changed().await, revision, "a wait that was given up loses nothing");
+        fixture.check_eq(watch.changed().await, revision, "a wait that was given up loses nothing");
     }
 }
 
@@ -87,7 +88,7 @@ pub(super) async fn a_waiting_task_is_woken(fixture: &Fixture) {
         fixture.write(writes).await.revision
     };
     let (reported, revision) = futures_util::future::join(waiting, writing).await;
-    fixture.same(reported, vec![revision; 100], "every waiting watch is woken once");
+    fixture.check_eq(reported, vec![revision; 100], "every waiting watch is woken once");
 }
 
 pub(super) async fn a_slow_reader_is_told_of_all_at_once(fixture: &Fixture) {
@@ -104,9 +105,9 @@ pub(super) async fn a_slow_reader_is_told_of_all_at_once(fixture: &Fixture) {
         fixture.check(next > reported, "every wake-up tells something new");
         (reported, calls) = (next, calls + 1);
     }
-    fixture.same(reported, last, "the last change is told");
+    fixture.check_eq(reported, last, "the last change is told");
     fixture.check(calls <= 2, "changes that were not waited for fold into one wake-up");
-    fixture.same(woken(&mut slow), None, "and nothing is told twice");
+    fixture.check_eq(woken(&mut slow), None, "and nothing is told twice");
 }
 
 pub(super) async fn no_watch_misses_the_last_change(fixture: &Fixture) {
@@ -127,18 +128,18 @@ pub(super) async fn no_watch_misses_the_last_change(fixture: &Fixture) {
         }
         fixture.write(vec![put(&format!("n/{number}/end"), "end")]).await;
     };
-    // Some wait patiently, some give up every time at first, some begin anew.
+    // Some readers just wait, some cancel each wait at first, and some replace their watch.
     let reader = async |number: usize| {
         let range = KeyRange::prefix(format!("n/{}/", number % WRITERS));
         let last = format!("n/{}/end", number % WRITERS);
         let mut watch = fixture.engine.watch(range.clone());
         for turn in 0_usize.. {
-            // Watch first, then look: whatever comes after the look wakes.
+            // Watch first, then read: any change after the read wakes the watch.
             if number % 3 == 2 && turn % 4 == 3 {
                 watch = fixture.engine.watch(range.clone());
             }
             let snapshot = fixture.snapshot().await;
-            let found = fixture.sure(snapshot.get(last.as_bytes()).await);
+            let found = fixture.expect_ok(snapshot.get(last.as_bytes()).await);
             if found.is_some_and(|value| ended(&value.bytes)) {
                 return turn;
             }

@@ -21,16 +21,16 @@ pub(super) async fn later_writes_see_earlier_ones(fixture: &Fixture) {
             add("n", 3),
         ])
         .await;
-    fixture.same(fixture.text("a").await.as_deref(), Some("2"), "the last put of a key wins");
-    fixture.same(fixture.text("b").await, None, "put, then delete: absent");
-    fixture.same(fixture.text("c").await.as_deref(), Some("1"), "delete, then put: present");
-    fixture.same(
+    fixture.check_eq(fixture.text("a").await.as_deref(), Some("2"), "the last put of a key wins");
+    fixture.check_eq(fixture.text("b").await, None, "put, then delete: absent");
+    fixture.check_eq(fixture.text("c").await.as_deref(), Some("1"), "delete, then put: present");
+    fixture.check_eq(
         fixture.keys(&KeyRange::prefix("r")).await,
         keys(&["r2"]),
         "a range delete takes earlier puts of its transaction, not later ones",
     );
     let sum = fixture.get("n").await.map(|value| value.bytes);
-    fixture.same(sum, Some(counter(5)), "two adds of one transaction add up");
+    fixture.check_eq(sum, Some(counter(5)), "two adds of one transaction add up");
 }
 
 pub(super) async fn a_range_delete_removes_exactly_the_range(fixture: &Fixture) {
@@ -44,7 +44,7 @@ pub(super) async fn a_range_delete_removes_exactly_the_range(fixture: &Fixture) 
     ] {
         fixture.write(["a", "b", "b\0", "bb", "c", "d"].map(|k| put(k, k)).to_vec()).await;
         fixture.write(vec![Write::DeleteRange { range }]).await;
-        fixture.same(
+        fixture.check_eq(
             fixture.keys(&KeyRange::all()).await,
             keys(left),
             "exactly the range is removed",
@@ -60,7 +60,7 @@ pub(super) async fn stamps_are_unique_and_in_commit_order(fixture: &Fixture) {
         let committed = fixture.write(writes).await;
         for index in 0..count {
             let stamp = committed.stamp(index);
-            fixture.same(
+            fixture.check_eq(
                 stamp,
                 Stamp { revision: committed.revision, index },
                 "a stamp is a place",
@@ -71,20 +71,20 @@ pub(super) async fn stamps_are_unique_and_in_commit_order(fixture: &Fixture) {
     }
     let found = fixture.scan(&KeyRange::prefix("log/"), Direction::Forward).await;
     let found: Vec<_> = found.into_iter().map(|e| (e.key, e.value.bytes)).collect();
-    fixture.same(found, expected, "stamped keys sort in commit order");
+    fixture.check_eq(found, expected, "stamped keys sort in commit order");
 }
 
 pub(super) async fn counters_add_up(fixture: &Fixture) {
     fixture.write(vec![add("n", -3)]).await;
     fixture.write(vec![add("n", 10)]).await;
     let sum = fixture.get("n").await.map(|value| value.bytes);
-    fixture.same(sum, Some(counter(7)), "an absent counter counts as 0");
+    fixture.check_eq(sum, Some(counter(7)), "an absent counter counts as 0");
     fixture
         .write(vec![Write::Put { key: key("n"), value: counter(i64::MAX), expires_at: None }])
         .await;
     fixture.write(vec![add("n", 1)]).await;
     let sum = fixture.get("n").await.map(|value| value.bytes);
-    fixture.same(sum, Some(counter(i64::MIN)), "a counter wraps around");
+    fixture.check_eq(sum, Some(counter(i64::MIN)), "a counter wraps around");
 }
 
 pub(super) async fn revisions_and_times_grow(fixture: &Fixture) {
@@ -101,13 +101,15 @@ pub(super) async fn revisions_and_times_grow(fixture: &Fixture) {
 pub(super) async fn a_checkpoint_is_taken_or_refused(fixture: &Fixture) {
     let committed = fixture.write(vec![put("a", "1")]).await;
     if fixture.engine.status().durable {
-        // Where a durable engine may write is its author's knowledge: its own tests take the copy and open it.
+        // Only its author knows where a durable engine may write: its own tests take the copy and open it.
         return;
     }
     match fixture.engine.checkpoint(std::path::Path::new("nowhere")).await {
         Err(ReadError::Unavailable(reason)) => {
             fixture.check(!reason.is_empty(), "a refusal says why")
         }
-        other => fixture.same(other, Ok(committed.revision), "an engine without a disk refuses"),
+        other => {
+            fixture.check_eq(other, Ok(committed.revision), "an engine without a disk refuses")
+        }
     }
 }

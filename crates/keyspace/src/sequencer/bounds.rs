@@ -3,9 +3,9 @@
 use crate::{CommitError, KeyRange, Stamp, Transaction, Write, limits};
 use bytes::Bytes;
 
-/// Checks every bound that needs no look at the data; answers how large the transaction is.
+/// Checks every limit that does not depend on stored data; returns the transaction's size in bytes.
 pub(super) fn check(transaction: &Transaction) -> Result<usize, CommitError> {
-    let mut bytes: usize = transaction.read_keys.iter().map(|key| counted(key.len())).sum();
+    let mut bytes: usize = transaction.read_keys.iter().map(|key| with_overhead(key.len())).sum();
     bytes += transaction.read_ranges.iter().map(range_bytes).sum::<usize>();
     let mut stamped = 0;
     for write in &transaction.writes {
@@ -28,15 +28,15 @@ pub(super) fn check(transaction: &Transaction) -> Result<usize, CommitError> {
     Ok(bytes)
 }
 
-/// What something of `bytes` counts for.
-fn counted(bytes: usize) -> usize {
+/// `bytes` plus the overhead per key or range.
+fn with_overhead(bytes: usize) -> usize {
     bytes + limits::OVERHEAD_BYTES
 }
 
 fn key_bytes(bytes: usize) -> Result<usize, CommitError> {
     match bytes {
         0 => Err(CommitError::KeyEmpty),
-        1..=limits::KEY_BYTES_MAX => Ok(counted(bytes)),
+        1..=limits::KEY_BYTES_MAX => Ok(with_overhead(bytes)),
         _ => Err(CommitError::KeyTooLong { bytes }),
     }
 }
@@ -50,5 +50,5 @@ fn entry_bytes(key: usize, value: &Bytes) -> Result<usize, CommitError> {
 }
 
 fn range_bytes(range: &KeyRange) -> usize {
-    counted(range.start.len() + range.end.as_ref().map_or(0, Bytes::len))
+    with_overhead(range.start.len() + range.end.as_ref().map_or(0, Bytes::len))
 }

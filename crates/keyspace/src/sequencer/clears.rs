@@ -4,12 +4,12 @@ use crate::KeyRange;
 use bytes::Bytes;
 use std::{collections::BTreeMap, ops::Bound};
 
-/// By where they begin: where they end, `None` for the end of the map.
+/// Maps the start of each range to its end; `None` is the end of the key space.
 #[derive(Debug, Default)]
 pub(super) struct Clears(BTreeMap<Bytes, Option<Bytes>>);
 
 impl Clears {
-    /// Adds a range that is not empty, joined with those it meets.
+    /// Adds a non-empty range, merging it with the ranges that it overlaps or touches.
     pub(super) fn add(&mut self, range: KeyRange) {
         let KeyRange { mut start, mut end } = range;
         if let Some((at, until)) = self.covering(&start) {
@@ -31,7 +31,7 @@ impl Clears {
         self.0.into_iter().map(|(start, end)| KeyRange { start, end }).collect()
     }
 
-    /// The range that `start` lies in, or that ends there.
+    /// The range that contains `start` or ends at `start`.
     fn covering(&self, start: &[u8]) -> Option<(&Bytes, &Option<Bytes>)> {
         self.last_at(start).filter(|(_, end)| reaches(end, start))
     }
@@ -45,7 +45,7 @@ impl Clears {
     }
 }
 
-/// Whether a range that ends at `end` meets one that begins at `start`.
+/// Whether a range that ends at `end` overlaps or touches a later range that begins at `start`.
 fn reaches(end: &Option<Bytes>, start: &[u8]) -> bool {
     end.as_ref().is_none_or(|end| start <= &end[..])
 }

@@ -1,8 +1,8 @@
 //! Expands a transaction's writes into a plan: the cleared ranges, and the resulting change of each key.
 //!
-//! Writes apply in order and see the ones before them, so the work is done on a small overlay of the newest state; what
-//! stands in the overlay at the end is the plan's changes. A range delete takes what stands in the overlay and is noted:
-//! clears come first, so a key in one that is written afterwards stands in both.
+//! Writes apply in order and see the earlier writes, so they are applied to a small overlay of the newest state; the
+//! final overlay is the plan's changes. A range delete removes its keys from the overlay and is recorded as a clear.
+//! Clears apply first, so a key written after a range delete is in both a clear and the changes.
 
 use super::{Change, Latest, clears::Clears};
 use crate::{
@@ -62,7 +62,7 @@ impl<'a> Expansion<'a> {
         Ok((self.clears.into_ranges(), self.overlay.into_iter().map(change).collect()))
     }
 
-    /// A value that is due already is never seen: the key is absent from this commit on.
+    /// A value that has already expired is never visible: the key is absent from this commit on.
     fn put(&self, key: Bytes, bytes: Bytes, expires_at: Option<Wall>) -> Change {
         let alive = expires_at.is_none_or(|at| at > self.time);
         Change { key, value: alive.then_some(Value { bytes, revision: self.revision, expires_at }) }
@@ -87,16 +87,16 @@ impl<'a> Expansion<'a> {
     }
 
     fn clear(&mut self, range: &KeyRange) {
-        // What an engine writes down of it is no longer than a key.
+        // Truncate the bounds, so that an engine stores no more for a bound than for a key.
         let range = range.cut();
         if range.is_empty() {
             return;
         }
         let start = Bound::Included(&range.start[..]);
         let end = range.end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..]));
-        let taken: Vec<Bytes> =
+        let removed: Vec<Bytes> =
             self.overlay.range::<[u8], _>((start, end)).map(|(key, _)| key.clone()).collect();
-        for key in &taken {
+        for key in &removed {
             self.overlay.remove(key);
         }
         self.clears.add(range);

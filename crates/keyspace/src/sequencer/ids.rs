@@ -10,31 +10,31 @@ use std::collections::{HashMap, VecDeque};
 
 #[derive(Debug, Default)]
 pub(super) struct Ids {
-    answers: HashMap<CommitId, Committed, Hashing>,
+    results: HashMap<CommitId, Committed, Hashing>,
     /// By age, the oldest first.
     order: VecDeque<(Mono, CommitId)>,
 }
 
 impl Ids {
     pub(super) fn get(&self, id: &CommitId) -> Option<Committed> {
-        self.answers.get(id).copied()
+        self.results.get(id).copied()
     }
 
     pub(super) fn remember(&mut self, id: CommitId, committed: Committed, mono: Mono) {
-        if self.answers.insert(id, committed).is_none() {
+        if self.results.insert(id, committed).is_none() {
             self.order.push_back((mono, id));
         }
         self.forget(mono);
     }
 
-    /// Lets go of what is too old, or too much.
+    /// Evicts the ids that exceed the age or count limit.
     pub(super) fn forget(&mut self, now: Mono) {
         while let Some((at, id)) = self.order.front() {
-            let aged = now.since(*at) > COMMIT_ID_AGE_MAX;
-            if !aged && self.order.len() <= COMMIT_IDS_MAX {
+            let is_too_old = now.since(*at) > COMMIT_ID_AGE_MAX;
+            if !is_too_old && self.order.len() <= COMMIT_IDS_MAX {
                 break;
             }
-            self.answers.remove(id);
+            self.results.remove(id);
             self.order.pop_front();
         }
     }
@@ -44,14 +44,14 @@ impl Ids {
         while let Some((_, id)) = self.order.back()
             && self.get(id).is_some_and(|committed| committed.revision > revision)
         {
-            self.answers.remove(id);
+            self.results.remove(id);
             self.order.pop_back();
         }
     }
 
-    /// All of them, the oldest first.
+    /// All ids with their results, the oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = (CommitId, Committed)> {
-        let answered = |(_, id): &(Mono, CommitId)| Some((*id, self.get(id)?));
-        self.order.iter().filter_map(answered)
+        let with_result = |(_, id): &(Mono, CommitId)| Some((*id, self.get(id)?));
+        self.order.iter().filter_map(with_result)
     }
 }

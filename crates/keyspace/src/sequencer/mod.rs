@@ -44,9 +44,9 @@ use ids::Ids;
 use outrigger_kernel::{Mono, Wall};
 use window::Window;
 
-/// Most keys that become absent in one step of time; more are taken in further steps, each with its own revision.
+/// Most keys that expire in one step of time; more keys need further steps, each with its own revision.
 pub const DUE_KEYS_PER_STEP: usize = 256;
-/// What these keys count for at most, each with [`OVERHEAD_BYTES`](crate::limits::OVERHEAD_BYTES).
+/// Most bytes of keys that expire in one step, counting [`OVERHEAD_BYTES`](crate::limits::OVERHEAD_BYTES) per key.
 pub const DUE_BYTES_PER_STEP: usize = 64 * 1024;
 
 /// The newest state: everything planned so far, durable or not.
@@ -57,7 +57,7 @@ pub trait Latest {
     /// When the engine cannot be read.
     fn get(&self, key: &[u8]) -> Result<Option<Value>, ReadError>;
 
-    /// When the value at `key` expires, if there is one and it does. For engines that need not read a value for that.
+    /// The expiry of the value at `key`, if it has one. Engines can override this to avoid reading the value.
     ///
     /// # Errors
     /// When the engine cannot be read.
@@ -66,7 +66,7 @@ pub trait Latest {
     }
 }
 
-/// The keys on which a decision on `transaction` rests.
+/// The keys that `transaction` depends on: the keys it read or adds to.
 fn read_keys(transaction: &Transaction) -> impl Iterator<Item = &Bytes> {
     let added = transaction.writes.iter().filter_map(|write| match write {
         Write::Add { key, .. } => Some(key),
@@ -75,60 +75,60 @@ fn read_keys(transaction: &Transaction) -> impl Iterator<Item = &Bytes> {
     transaction.read_keys.iter().chain(added)
 }
 
-/// How large `transaction` counts, for an engine that refuses before it queues.
+/// The size of `transaction` in bytes, for an engine that checks limits before it queues a commit.
 ///
 /// # Errors
-/// Which bound the transaction goes over.
+/// The limit that the transaction exceeds.
 pub fn size(transaction: &Transaction) -> Result<usize, CommitError> {
     bounds::check(transaction)
 }
 
-/// An accepted commit, worked out to the last byte.
+/// An accepted commit, with all its changes resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// Its revision and time. Of an empty plan: how the commit is answered.
+    /// The revision and time of the commit. For an empty plan, the result to return.
     pub committed: Committed,
-    /// The transaction's name, to be stored with what it changes.
+    /// The transaction's id, to be stored with its changes.
     pub id: Option<CommitId>,
-    /// Ranges that become empty before the changes are made: none of them empty, disjoint, by their start.
+    /// Ranges that are cleared before the changes are applied: non-empty, disjoint, and sorted by start.
     pub clears: Vec<KeyRange>,
-    /// What else it changes, ordered by key, each key once.
+    /// The changes of single keys, ordered by key, each key once.
     pub changes: Vec<Change>,
 }
 
 impl Plan {
-    /// Whether there is nothing to write down: the commit has no writes, or was accepted before. Its answer still waits
-    /// until all earlier plans are as durable as it asks: it rests on them.
+    /// Whether there is nothing to store: the commit has no writes, or is a duplicate. Its result depends on all
+    /// earlier plans, so it must still wait until they have the durability that it asks for.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.clears.is_empty() && self.changes.is_empty()
     }
 
-    /// The keys it changes, for [`crate::watch::Registry::notify`].
+    /// The changed keys, for [`crate::watch::Registry::notify`].
     pub fn changed(&self) -> impl Iterator<Item = (u64, &Bytes)> {
         self.changes.iter().map(|change| (self.committed.revision, &change.key))
     }
 
-    /// The ranges it clears, for [`crate::watch::Registry::notify`].
+    /// The cleared ranges, for [`crate::watch::Registry::notify`].
     pub fn cleared(&self) -> impl Iterator<Item = (u64, &KeyRange)> {
         self.clears.iter().map(|range| (self.committed.revision, range))
     }
 
-    fn answering(committed: Committed) -> Self {
+    fn empty(committed: Committed) -> Self {
         Self { committed, id: None, clears: Vec::new(), changes: Vec::new() }
     }
 }
 
-/// What a plan does to one key.
+/// A plan's change of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// The key.
     pub key: Bytes,
-    /// Its new value; `None` when it becomes absent.
+    /// The new value; `None` if the key is removed.
     pub value: Option<Value>,
 }
 
-/// Assigns revisions and times, and refuses what conflicts. See the module's head.
+/// Assigns revisions and times, and rejects conflicting transactions. See the module documentation.
 #[derive(Debug)]
 pub struct Sequencer {
     revision: u64,
@@ -139,8 +139,8 @@ pub struct Sequencer {
 }
 
 impl Sequencer {
-    /// A sequencer that goes on after `revision`, committed at `time`. What was written before is not known to it, so
-    /// a transaction that read earlier is too old.
+    /// A sequencer that continues after `revision`, committed at `time`. It does not know earlier writes, so a
+    /// transaction that read earlier is too old.
     #[must_use]
     pub fn new(revision: u64, time: Wall) -> Self {
         Self {
@@ -152,8 +152,8 @@ impl Sequencer {
         }
     }
 
-    /// Tells that the stored `key` may expire at `expires_at`; for an engine that opens existing data. Entries that are
-    /// overtaken do no harm as long as the key's true expiry, if it has one, is restored too, in whatever order.
+    /// Records that the stored `key` may expire at `expires_at`; for an engine that opens existing data. Stale entries
+    /// are harmless as long as the key's true expiry, if it has one, is restored too, in any order.
     pub fn restore_expiry(&mut self, key: &[u8], expires_at: Wall) {
         self.expiry_index.restore(key, expires_at);
     }
@@ -164,63 +164,63 @@ impl Sequencer {
         self.expiry_index.len()
     }
 
-    /// When the last key expires of those whose expiry is in memory.
+    /// The latest expiry in memory.
     #[must_use]
     pub fn latest_expiry(&self) -> Option<Wall> {
         self.expiry_index.last()
     }
 
-    /// When the first key expires whose expiry is not in memory, at the earliest.
+    /// A lower bound of the expiries that are not in memory.
     #[must_use]
     pub fn horizon(&self) -> Option<Wall> {
         self.expiry_index.horizon()
     }
 
-    /// Whether the last expiry in memory lies beyond the horizon, as those may that were taken in while others were looked
-    /// up. It is looked up again in its turn.
+    /// Whether the latest expiry in memory lies beyond the horizon, as expiries added during a lookup may. A later
+    /// lookup finds such an expiry again.
     #[must_use]
     pub fn knows_beyond_horizon(&self) -> bool {
         self.expiry_index.reaches_beyond()
     }
 
-    /// Forgets the expiry that is farthest away, to bound the memory they take. What expires from then on is not known any
-    /// more: time stands still before it until expiries were looked up ([`Sequencer::fill`]).
+    /// Evicts the latest expiry, to limit memory. Expiries from that time on are no longer known, so time stops before
+    /// it until they have been looked up ([`Sequencer::fill`]).
     pub fn forget_latest_expiry(&mut self) {
         self.expiry_index.forget_last();
     }
 
-    /// Answers from which expiry on (and for equal ones from which key on) they have to be looked up in the newest state, if
-    /// any were forgotten. Everything planned from here on is taken in; what is found is passed to
-    /// [`Sequencer::restore_expiry`] and then [`Sequencer::end_filling`].
+    /// Starts a lookup of evicted expiries: returns the expiry and key from which the newest state must be searched, or
+    /// `None` if nothing was evicted. All expiries planned from now on are indexed. Pass the results to
+    /// [`Sequencer::restore_expiry`], then call [`Sequencer::end_filling`].
     pub fn fill(&mut self) -> Option<(Wall, Bytes)> {
         self.expiry_index.fill()
     }
 
-    /// All that expires before `horizon` has been restored. The horizon is an earlier one if expiries before that were
-    /// forgotten meanwhile.
+    /// Ends the lookup: all expiries before `horizon` have been restored. The new horizon is earlier if earlier
+    /// expiries were evicted meanwhile.
     pub fn end_filling(&mut self, horizon: Option<(Wall, Bytes)>) {
         self.expiry_index.end_filling(horizon);
     }
 
-    /// Tells that the commit `id` was accepted and how it was answered; for an engine that opens existing data, the
-    /// oldest first.
+    /// Records that the commit `id` was accepted with the result `committed`; for an engine that opens existing data.
+    /// Call it for the oldest commit first.
     pub fn remember(&mut self, id: CommitId, committed: Committed, mono: Mono) {
         self.ids.remember(id, committed, mono);
     }
 
-    /// How the commit `id` was answered, if it was accepted and is remembered; for an engine that has reasons of its own to
-    /// refuse a commit, and must not refuse one that is done.
+    /// The result of the commit `id`, if it was accepted and is remembered; for an engine that rejects commits for
+    /// reasons of its own, and must not reject a duplicate of an accepted commit.
     #[must_use]
     pub fn answered(&self, id: &CommitId) -> Option<Committed> {
         self.ids.get(id)
     }
 
-    /// The commits that are remembered by name and how they were answered, the oldest first; for an engine to store.
+    /// The remembered commit ids with their results, the oldest first; for an engine to store.
     pub fn ids(&self) -> impl Iterator<Item = (CommitId, Committed)> {
         self.ids.iter()
     }
 
-    /// The last revision given out.
+    /// The last revision assigned.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision
@@ -232,43 +232,43 @@ impl Sequencer {
         self.time
     }
 
-    /// When the next key may expire: nothing does before.
+    /// A lower bound of the next expiry.
     #[must_use]
     pub fn next_due(&self) -> Option<Wall> {
         self.expiry_index.next()
     }
 
-    /// Whether some key may have to become absent at `now` that is not yet.
+    /// Whether a key that is still present may have expired at `now`.
     #[must_use]
     pub fn is_due(&self, now: Wall) -> bool {
         self.next_due().is_some_and(|due| due <= now.max(self.time))
     }
 
-    /// The first expiry after `now` of what `transaction` read or adds to: its decision holds until then. For a range it is
-    /// the first expiry of any key, and a key of which none is known may expire at the horizon. What is known of a key may
-    /// be out of date; it is at most too early.
+    /// The first expiry after `now` among the keys that `transaction` read or adds to; a decision on the transaction is
+    /// valid until then. For a range, any key's expiry counts, and a key without an indexed expiry may expire at the
+    /// horizon. Indexed expiries may be stale, but only too early.
     #[must_use]
     pub fn rests_until(&self, transaction: &Transaction, now: Wall) -> Option<Wall> {
         let horizon = self.expiry_index.horizon();
         let keys = read_keys(transaction).filter_map(|key| self.expiry_index.get(key).or(horizon));
         let ranges =
             transaction.read_ranges.first().and_then(|_| self.expiry_index.next_after(now));
-        // A time that has passed belongs to a key that is about to go, or to one that was put to live longer since.
+        // A past expiry belongs to a key that is about to be removed, or whose expiry was extended since.
         let after_now = Wall(now.0.saturating_add(1));
         keys.map(|at| at.max(after_now)).chain(ranges).min()
     }
 
-    /// What the next step of time towards `now` takes at most, each key counted with
-    /// [`OVERHEAD_BYTES`](crate::limits::OVERHEAD_BYTES); `None` when nothing is known to be due by then. For an engine that
-    /// must have room for a step before it asks for one.
+    /// An upper bound of the bytes of the next expiry step towards `now`, counting
+    /// [`OVERHEAD_BYTES`](crate::limits::OVERHEAD_BYTES) per key; `None` if no key is known to be due by then. For an
+    /// engine that must have space for a step before it runs the step.
     #[must_use]
     pub fn step_bytes(&self, now: Wall) -> Option<usize> {
         let bytes = self.expiry_index.due_bytes(self.target(now), DUE_BYTES_PER_STEP);
         Some(bytes).filter(|bytes| *bytes > 0)
     }
 
-    /// Whether something that `transaction` read or adds to may be due at `now` and not absent yet: for an engine whose time
-    /// stands still, though its readers are shown what is due as absent.
+    /// Whether a key that `transaction` read or adds to may be due at `now` but not yet removed: for an engine whose
+    /// time is stalled while its readers already see expired keys as absent.
     #[must_use]
     pub fn rests_on_due(&self, transaction: &Transaction, now: Wall) -> bool {
         let is_due = |at: Option<Wall>| at.is_some_and(|at| at <= now.max(self.time));
@@ -278,8 +278,8 @@ impl Sequencer {
             || keys.any(|key| is_due(self.expiry_index.get(key)))
     }
 
-    /// Moves time to `now` (never back). When keys are due by then, answers a plan that makes them absent; apply it and
-    /// call again until there is none.
+    /// Advances time to `now` (never back). If keys are due by then, returns a plan that removes them; apply it and
+    /// call again until the result is `None`.
     ///
     /// # Errors
     /// When the newest state cannot be read; time stands still then.
@@ -293,7 +293,7 @@ impl Sequencer {
         let target = self.target(now);
         self.window.forget(mono);
         self.ids.forget(mono);
-        // A step in which all entries turn out to be overtaken changes nothing and takes no revision: on to the next.
+        // A step in which all entries are stale changes nothing and uses no revision; continue with the next step.
         while self.expiry_index.first().is_some_and(|due| due <= target) {
             let changes = self.step(target, latest)?;
             if !changes.is_empty() {
@@ -307,13 +307,14 @@ impl Sequencer {
         Ok(None)
     }
 
-    /// How far a step towards `now` may get.
+    /// The time that a step towards `now` may reach.
     fn target(&self, now: Wall) -> Wall {
-        // What is known at the horizon's own instant goes, too: else nothing would get past many keys of one instant.
+        // Indexed keys due exactly at the horizon expire too; otherwise time could not pass many keys with the same
+        // expiry.
         self.expiry_index.horizon().map_or(now, |horizon| now.min(horizon)).max(self.time)
     }
 
-    /// Moves time towards `target`, past as many due keys as one step takes, and answers what becomes absent.
+    /// Advances time towards `target`, past as many due keys as fit one step, and returns their removals.
     fn step(&mut self, target: Wall, latest: &dyn Latest) -> Result<Vec<Change>, ReadError> {
         let mut due = self.expiry_index.due(target, DUE_KEYS_PER_STEP, DUE_BYTES_PER_STEP);
         let last = due.last().map_or(target, |(at, _)| *at);
@@ -324,7 +325,7 @@ impl Sequencer {
         }
         let mut changes = Vec::new();
         for ((_, key), expires_at) in due.into_iter().zip(found) {
-            // One that expires later than its entry said is taken in its turn.
+            // A key that expires later than its entry says is indexed again with its true expiry.
             let is_due =
                 expires_at.is_some_and(|at| at <= last) || planted::is(Bug::TrustTheAgenda);
             self.expiry_index.set(&key, expires_at.filter(|_| !is_due));
@@ -332,8 +333,8 @@ impl Sequencer {
                 changes.push(Change { key, value: None });
             }
         }
-        // A step that could not take everything stops at the time of the last key it took, or just before it when others
-        // are due at the same instant.
+        // A step that leaves due keys stops at the expiry of its last key, or just before it if other keys are due at
+        // the same instant.
         self.time = match self.expiry_index.next() {
             Some(next) if next <= target => {
                 let before_next = Wall(next.0.saturating_sub(1));
@@ -347,7 +348,7 @@ impl Sequencer {
     /// Decides on `transaction`, given the newest state. An accepted plan must be applied before the next call.
     ///
     /// # Errors
-    /// Why it is refused; the sequencer is unchanged then.
+    /// The reason for the rejection; the sequencer is unchanged then.
     pub fn sequence(
         &mut self,
         mono: Mono,
@@ -355,10 +356,10 @@ impl Sequencer {
         latest: &dyn Latest,
     ) -> Result<Plan, CommitError> {
         bounds::check(&transaction)?;
-        // Before conflicts: what the first try wrote is in conflict with what it read.
+        // Check the id before conflicts: a duplicate's reads conflict with the writes of its first attempt.
         let known = transaction.id.and_then(|id| self.answered(&id));
         if let Some(committed) = known.filter(|_| !planted::is(Bug::IdsAfterConflicts)) {
-            return Ok(Plan::answering(committed));
+            return Ok(Plan::empty(committed));
         }
         if let Err(refusal) = self.check_reads(&transaction) {
             if let Some(id) = transaction.id.filter(|_| planted::is(Bug::RememberRefused)) {
@@ -367,12 +368,12 @@ impl Sequencer {
             return Err(refusal);
         }
         if let Some(committed) = known {
-            return Ok(Plan::answering(committed));
+            return Ok(Plan::empty(committed));
         }
         let expansion = Expansion::new(self.revision + 1, self.time, latest);
         let (clears, changes) = expansion.run(transaction.writes)?;
         if clears.is_empty() && changes.is_empty() {
-            return Ok(Plan::answering(self.last()));
+            return Ok(Plan::empty(self.last()));
         }
         for change in &changes {
             let expiry = change.value.as_ref().and_then(|value| value.expires_at);
@@ -418,7 +419,7 @@ impl Sequencer {
         if read < self.window.floor() && !planted::is(Bug::AcceptTooOld) {
             return Err(CommitError::TooOld { read });
         }
-        // A revision from the future was not read here: it belongs to another engine, or to a life before a restore.
+        // A future revision was not read here: it belongs to another engine, or to the store before a restore.
         let changed = read > self.revision
             || transaction.read_keys.iter().any(|key| self.window.key_changed(key, read))
             || transaction.read_ranges.iter().any(|range| self.window.range_changed(range, read));

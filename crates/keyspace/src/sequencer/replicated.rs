@@ -5,7 +5,8 @@ use crate::{Committed, ReadError};
 use outrigger_kernel::Mono;
 
 impl Sequencer {
-    /// Takes note of a plan that another sequencer has made. [`Sequencer::rewind`] must be called before this one decides.
+    /// Records a plan that another sequencer has made. [`Sequencer::rewind`] must be called before this sequencer
+    /// decides.
     pub fn follow(&mut self, plan: &Plan, mono: Mono) {
         for change in &plan.changes {
             let expiry = change.value.as_ref().and_then(|value| value.expires_at);
@@ -17,8 +18,8 @@ impl Sequencer {
         (self.revision, self.time) = (plan.committed.revision, plan.committed.time);
     }
 
-    /// Corrects some expiries that time has passed although no plan removed their keys: those were cleared, or live longer.
-    /// The sequencer that decides does so as it advances.
+    /// Corrects some entries of the expiry index that are past although no plan removed their keys: such keys were
+    /// cleared, or expire later. The leader's sequencer corrects them as it advances.
     ///
     /// # Errors
     /// When `state` cannot be read.

@@ -1,16 +1,16 @@
 //! A slice of the conflict [`super::window::Window`]: consecutive writes in commit order.
 //!
-//! Keys lie end to end in one buffer, so that noting one costs a copy of its bytes and walking them is fast.
+//! Keys are stored contiguously in one buffer, so that adding a key costs one copy and a linear scan is fast.
 
 use crate::KeyRange;
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// A slice that has reached one of these is full; it may be past the second by a key or an end of a range. Tests see
-/// many slices.
+/// A slice that reaches either limit is full; it may exceed the byte limit by one key or range bound. The entry limit
+/// is low in tests, so that they have many slices.
 const ENTRIES_MAX: usize = if cfg!(test) { 8 } else { 4_096 };
 const BYTES_MAX: usize = 1024 * 1024;
-/// A full slice that was walked so often is sorted: by then walking has cost as much as sorting will.
+/// A full slice is sorted after this many linear scans: by then scanning has cost as much as sorting will.
 const WALKS_MAX: u32 = 16;
 
 #[derive(Debug, Default)]
@@ -18,11 +18,11 @@ pub(super) struct Slice {
     bytes: Vec<u8>,
     keys: Vec<Key>,
     clears: Vec<(u64, KeyRange)>,
-    /// Whether each entry that is not forgotten yet is a clear.
+    /// For each entry that is not yet evicted, whether it is a clear.
     order: VecDeque<bool>,
-    forgotten_keys: usize,
+    evicted_keys: usize,
     last: u64,
-    /// Of a full slice: its clears, disjoint and by their start.
+    /// Once the slice is full: its clears, disjoint and sorted by start.
     merged: Vec<KeyRange>,
     full: bool,
     walks: u32,
@@ -45,9 +45,9 @@ impl Slice {
     }
 
     pub(super) fn push_clear(&mut self, revision: u64, clear: &KeyRange) {
-        // Copies of their own: an end may be a slice that keeps a large request alive.
-        let own = |end: &Bytes| Bytes::copy_from_slice(end);
-        let clear = KeyRange { start: own(&clear.start), end: clear.end.as_ref().map(own) };
+        // Copy: a bound may be a slice that keeps a large request alive.
+        let copy = |end: &Bytes| Bytes::copy_from_slice(end);
+        let clear = KeyRange { start: copy(&clear.start), end: clear.end.as_ref().map(copy) };
         self.clears.push((revision, clear));
         self.order.push_back(true);
         self.last = revision;
@@ -57,35 +57,35 @@ impl Slice {
         self.keys.len() + self.clears.len() >= ENTRIES_MAX || self.bytes.len() >= BYTES_MAX
     }
 
-    /// Called when it is full.
+    /// Marks the slice as full and merges its clears.
     pub(super) fn seal(&mut self) {
         self.full = true;
         let clears = self.clears.iter().map(|(_, clear)| clear.clone()).collect();
         self.merged = disjoint(clears);
     }
 
-    /// The last revision in it; 0 when it is empty.
+    /// The last revision in the slice; 0 if it is empty.
     pub(super) fn last(&self) -> u64 {
         self.last
     }
 
-    /// Whether all of its entries are forgotten.
+    /// Whether all entries are evicted.
     pub(super) fn is_spent(&self) -> bool {
         self.order.is_empty()
     }
 
-    /// Forgets the oldest entry that is not forgotten yet; answers its hash if it is a key. What is forgotten may still
-    /// be found: no transaction is judged that read before it.
+    /// Evicts the oldest remaining entry; returns its hash if it is a key. Lookups may still find evicted entries,
+    /// which is harmless: a transaction that read before them is too old to be checked.
     pub(super) fn forget_first(&mut self) -> Option<u64> {
         if self.order.pop_front()? {
             return None;
         }
-        let key = self.keys.get(self.forgotten_keys)?;
-        self.forgotten_keys += 1;
+        let key = self.keys.get(self.evicted_keys)?;
+        self.evicted_keys += 1;
         Some(key.hash)
     }
 
-    /// Whether a clear newer than `since` took `key`.
+    /// Whether a clear newer than `since` covers `key`.
     pub(super) fn has_cleared(&self, key: &[u8], since: u64) -> bool {
         if self.full && self.is_wholly_after(since) {
             let before = self.merged.partition_point(|clear| clear.start <= *key);
@@ -113,7 +113,8 @@ impl Slice {
     }
 
     fn has_cleared_in(&self, range: &KeyRange) -> bool {
-        // The first that ends after the range begins: if that one begins after the range ends, all others do too.
+        // Only the first clear that ends after the range's start matters: if it begins after the range, so do all later
+        // clears.
         let ends_before = |clear: &KeyRange| clear.end.as_ref().is_some_and(|e| *e <= range.start);
         let first = self.merged.partition_point(ends_before);
         self.merged.get(first).is_some_and(|clear| clear.intersects(range))
@@ -153,7 +154,7 @@ impl Slice {
     }
 }
 
-/// The same keys by ranges that do not touch, by their start.
+/// Merges `ranges` into ranges that neither overlap nor touch, sorted by start.
 fn disjoint(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
     ranges.sort_unstable();
     let mut merged: Vec<KeyRange> = Vec::with_capacity(ranges.len());

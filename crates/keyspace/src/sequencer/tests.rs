@@ -1,4 +1,4 @@
-//! The machine alone: time and the newest state are handed in, so nothing here waits for anything.
+//! Tests of the sequencer alone: time and the newest state are passed in, so nothing here waits.
 
 mod forgetting;
 
@@ -108,7 +108,7 @@ fn a_transaction_from_the_future_is_refused() {
 }
 
 #[test]
-fn what_was_written_before_the_window_makes_a_reader_too_old() {
+fn a_read_before_the_window_is_too_old() {
     let mut bench = Bench::new();
     let first = bench.commit(blind(vec![put("a", None)])).unwrap();
     let second = bench.commit(blind(vec![put("a", None)])).unwrap();
@@ -135,7 +135,7 @@ fn the_window_is_bounded_in_bytes() {
 }
 
 #[test]
-fn a_step_in_time_takes_all_that_is_due_and_counts_as_a_write() {
+fn a_time_step_removes_all_due_keys_and_counts_as_a_write() {
     let mut bench = Bench::new();
     assert_eq!(bench.advance(Wall(10)), None);
     let writes = vec![put("a", Some(20)), put("b", Some(21)), put("c", None), put("d", Some(10))];
@@ -170,7 +170,7 @@ fn time_never_goes_back_and_many_due_keys_are_taken_in_steps() {
 }
 
 #[test]
-fn time_stands_still_before_expiries_that_were_forgotten() {
+fn time_stops_before_evicted_expiries() {
     let mut bench = Bench::new();
     for i in 0..10_u64 {
         bench
@@ -184,7 +184,7 @@ fn time_stands_still_before_expiries_that_were_forgotten() {
         bench.sequencer.forget_latest_expiry();
     }
     assert_eq!(bench.sequencer.latest_expiry(), Some(Wall(13)));
-    // What expires beyond is not taken in, what expires before is.
+    // Expiries beyond the horizon are not indexed; earlier expiries are.
     bench.commit(blind(vec![put("k", Some(14))])).unwrap();
     bench.commit(blind(vec![put("l", Some(12))])).unwrap();
     assert_eq!(bench.sequencer.expiries(), 5);
@@ -194,7 +194,7 @@ fn time_stands_still_before_expiries_that_were_forgotten() {
         bench.apply(&plan);
     }
     assert_eq!((gone, bench.sequencer.time()), (5, Wall(13)));
-    // While they are looked up, everything is taken in.
+    // During a lookup, all expiries are indexed.
     assert_eq!(bench.sequencer.fill(), Some((Wall(14), key("e"))));
     bench.commit(blind(vec![put("m", Some(90))])).unwrap();
     for (name, at) in [("e", 14), ("k", 14), ("f", 15)] {
@@ -211,7 +211,7 @@ fn time_stands_still_before_expiries_that_were_forgotten() {
 }
 
 #[test]
-fn what_is_forgotten_while_others_are_looked_up_is_looked_up_later() {
+fn an_expiry_evicted_during_a_lookup_is_looked_up_later() {
     for found in [None, Some((Wall(25), key("e")))] {
         let mut bench = Bench::new();
         bench.commit(blind(vec![put("a", Some(10)), put("b", Some(20))])).unwrap();
@@ -221,7 +221,7 @@ fn what_is_forgotten_while_others_are_looked_up_is_looked_up_later() {
         assert_eq!(bench.sequencer.expiries(), 3);
         bench.sequencer.forget_latest_expiry();
         assert_eq!(bench.sequencer.horizon(), Some(Wall(20)), "nothing is known there yet");
-        // As late as what was forgotten: it is too much, too.
+        // An expiry as late as the evicted entry is not indexed either.
         bench.commit(blind(vec![put("e", Some(30))])).unwrap();
         assert_eq!(bench.sequencer.expiries(), 2);
         bench.sequencer.restore_expiry(b"b", Wall(20));
@@ -237,7 +237,7 @@ fn what_is_forgotten_while_others_are_looked_up_is_looked_up_later() {
 }
 
 #[test]
-fn what_was_taken_in_beyond_the_horizon_is_no_reason_to_pass_it() {
+fn an_entry_beyond_the_horizon_does_not_let_time_pass_it() {
     let mut bench = Bench::new();
     bench.commit(blind(vec![put("a", Some(20))])).unwrap();
     bench.sequencer.forget_latest_expiry();
@@ -320,12 +320,12 @@ fn a_step_may_end_inside_one_instant() {
         times.push(plan.committed.time);
     }
     assert_eq!(sizes, [vec![DUE_KEYS_PER_STEP; 39], vec![16]].concat());
-    // Nothing is stamped at the instant before all of it is gone.
+    // No plan is stamped at the instant until all its keys are removed.
     assert_eq!(times, [vec![Wall(49); 39], vec![Wall(60)]].concat());
 }
 
 #[test]
-fn what_is_too_old_is_forgotten_without_another_write() {
+fn old_writes_leave_the_window_without_another_write() {
     let mut bench = Bench::new();
     let read = bench.commit(blind(vec![put("a", None)])).unwrap();
     assert_eq!(bench.sequencer.window.floor(), 0);
@@ -335,7 +335,7 @@ fn what_is_too_old_is_forgotten_without_another_write() {
 }
 
 #[test]
-fn a_decision_rests_on_what_it_read_until_that_expires() {
+fn a_decision_is_valid_until_a_read_key_expires() {
     let mut bench = Bench::new();
     bench.commit(blind(vec![put("a", Some(20)), put("b", Some(30)), put("c", None)])).unwrap();
     let until = |keys: &[&'static str], ranges: &[KeyRange], now| {
@@ -344,7 +344,7 @@ fn a_decision_rests_on_what_it_read_until_that_expires() {
     assert_eq!(until(&[], &[], 0), None);
     assert_eq!(until(&["c", "absent"], &[], 0), None);
     assert_eq!(until(&["c", "b", "a"], &[], 0), Some(Wall(20)));
-    // It is due, unless it was put to live longer and this is old news: time may not pass it unseen.
+    // The key is due, unless its expiry was extended and the entry is stale: time must not pass it unchecked.
     assert_eq!(until(&["a", "b"], &[], 20), Some(Wall(21)));
     assert_eq!(until(&[], &[KeyRange::prefix("b")], 0), Some(Wall(20)));
     assert_eq!(until(&[], &[KeyRange::all()], 30), None);
@@ -353,7 +353,7 @@ fn a_decision_rests_on_what_it_read_until_that_expires() {
 }
 
 #[test]
-fn a_decision_rests_on_what_is_not_known_until_the_horizon() {
+fn a_decision_on_an_unindexed_key_is_valid_until_the_horizon() {
     let mut bench = Bench::new();
     bench.commit(blind(vec![put("a", Some(20)), put("b", Some(30)), put("c", Some(40))])).unwrap();
     bench.sequencer.forget_latest_expiry();
@@ -368,7 +368,7 @@ fn a_decision_rests_on_what_is_not_known_until_the_horizon() {
 }
 
 #[test]
-fn a_step_takes_no_more_bytes_than_it_may_and_says_before() {
+fn a_step_stays_within_its_predicted_bytes() {
     let mut bench = Bench::new();
     for i in 0..100_u64 {
         let bytes = if i < 40 { 10 } else { KEY_BYTES_MAX };
@@ -390,7 +390,7 @@ fn a_step_takes_no_more_bytes_than_it_may_and_says_before() {
 }
 
 #[test]
-fn what_is_beyond_the_horizon_asks_for_no_step() {
+fn expiries_beyond_the_horizon_request_no_step() {
     let mut bench = Bench::new();
     bench.commit(blind(vec![put("a", Some(20)), put("b", Some(30))])).unwrap();
     bench.sequencer.forget_latest_expiry();
@@ -402,7 +402,7 @@ fn what_is_beyond_the_horizon_asks_for_no_step() {
 }
 
 #[test]
-fn what_rests_on_something_due_is_told() {
+fn a_dependency_on_a_due_key_is_reported() {
     let mut bench = Bench::new();
     bench.commit(blind(vec![put("a", Some(20)), put("b", Some(30)), put("c", None)])).unwrap();
     let rests = |keys: &[&'static str], ranges: &[KeyRange], now| {

@@ -5,14 +5,14 @@
 //!   slices: [ 4,096 writes | 4,096 writes | ... | the active one ]  is anything in this range?       newest first
 //! ```
 //!
-//! A key that was read costs one look at a table of hashes. Two keys of one hash can only make a transaction read
-//! again, and the hash is seeded, so it cannot be forced to collide. A range that was read is held against the keys written
-//! since, in the order they were written: few, unless the transaction took long. A slice that is walked often is sorted.
+//! Checking a read key is one lookup in a table of hashes. A hash collision can only make a transaction retry, and the
+//! hash is seeded, so clients cannot force one. A read range is compared with the keys written since, in write order:
+//! few, unless the transaction took long. A slice that is scanned often is sorted.
 //!
 //! A *clear* (a range delete) is one entry, whatever it removes: it counts as a write of every key in its range.
 //!
-//! It is bounded in time and in bytes. What falls out raises the *floor*: a transaction that read below the floor can no
-//! longer be judged and is refused as too old.
+//! The window is limited in time and in bytes. Evicting a commit raises the *floor*: a transaction that read below the
+//! floor can no longer be checked and is rejected as too old.
 
 use super::slice::Slice;
 use crate::{
@@ -30,7 +30,7 @@ use std::{
 /// Most memory the window may take; a burst that needs more shortens how long a transaction may take.
 pub const WINDOW_BYTES_MAX: usize = 40 * 1024 * 1024;
 
-/// About what one entry costs beside its bytes: its place in a slice, and in the table of hashes at its emptiest.
+/// The approximate memory of an entry beyond its key: its place in a slice, and in the hash table at its lowest load.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub(super) struct Window {
     bytes_max: usize,
 }
 
-/// How much of the slices a commit takes.
+/// The entries and bytes that one commit occupies in the slices.
 #[derive(Debug)]
 struct CommitSize {
     revision: u64,
@@ -80,7 +80,7 @@ impl Window {
         self.floor
     }
 
-    /// Takes note of what the commit `revision` wrote.
+    /// Records the writes of the commit `revision`.
     pub(super) fn record<'a>(
         &mut self,
         revision: u64,
@@ -119,11 +119,11 @@ impl Window {
         &mut self.slices[last]
     }
 
-    /// Lets go of what is too old to matter, or too much.
+    /// Evicts the commits that exceed the age or size limit.
     pub(super) fn forget(&mut self, now: Mono) {
         while let Some(oldest) = self.commits.front() {
-            let aged = now.since(oldest.at) > TRANSACTION_AGE_MAX;
-            if !aged && self.bytes <= self.bytes_max {
+            let is_too_old = now.since(oldest.at) > TRANSACTION_AGE_MAX;
+            if !is_too_old && self.bytes <= self.bytes_max {
                 break;
             }
             let Some(oldest) = self.commits.pop_front() else { break };
@@ -142,7 +142,7 @@ impl Window {
         match self.slices[0].forget_first() {
             None => self.clears -= 1,
             Some(hash) => {
-                // Unless it was written again since.
+                // Keep the hash if the key was written again since.
                 if let Entry::Occupied(point) = self.points.entry(hash)
                     && *point.get() == revision
                 {
@@ -171,7 +171,7 @@ impl Window {
         newer.any(|slice| slice.has_changed(range, since))
     }
 
-    /// Slices with something newer than `since`, the newest first.
+    /// The slices with entries newer than `since`, the newest first.
     fn newer(&self, since: u64) -> impl Iterator<Item = &Slice> {
         self.slices.iter().rev().take_while(move |slice| slice.last() > since)
     }
@@ -181,7 +181,7 @@ fn range_bytes(range: &KeyRange) -> usize {
     ENTRY_OVERHEAD_BYTES * 3 + range.start.len() + range.end.as_ref().map_or(0, |end| end.len())
 }
 
-/// What is hashed already is not hashed again.
+/// A hasher for keys that are already hashes.
 #[derive(Default)]
 struct IdentityHasher(u64);
 

@@ -1,8 +1,8 @@
-//! What a space asks of its engine, and that a transaction ends by its deadline, whatever takes long in it.
+//! The calls that a space makes to its engine, and that a transaction ends by its deadline, whichever part is slow.
 
 mod recorded;
 
-use super::{Space, TransactError, Tx, UNREADABLE_MAX};
+use super::{READ_RETRIES_MAX, Space, TransactError, Tx};
 use crate::{Durability, KeyRange, Level, ReadError, Write, memory::Memory};
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, World};
@@ -26,7 +26,7 @@ fn write(key: &'static str) -> Write {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_commit_of_a_space_promises_the_same() {
+async fn every_commit_has_the_durability_of_its_space() {
     for durability in [Durability::Flush, Durability::Relaxed] {
         let (engine, space, deadline) = recorded();
         let space = space.with_durability(durability);
@@ -45,7 +45,7 @@ async fn every_commit_of_a_space_promises_the_same() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transaction_may_promise_less_than_its_space() {
+async fn a_transaction_may_be_relaxed_in_a_flushing_space() {
     let (engine, space, deadline) = recorded();
     let body = async |tx: Tx| {
         tx.relaxed();
@@ -56,9 +56,9 @@ async fn a_transaction_may_promise_less_than_its_space() {
     assert_eq!(engine.commits().pop().unwrap().durability, Durability::Relaxed);
 }
 
-/// A snapshot that is far away learns its revision with the first read.
+/// A remote snapshot learns its revision with the first read.
 #[tokio::test(start_paused = true)]
-async fn a_transaction_reads_at_the_revision_its_reads_told() {
+async fn the_read_revision_is_taken_after_the_reads() {
     let (engine, space, deadline) = recorded();
     space.write(vec![write("a")]).await.unwrap();
     engine.late.store(true, Ordering::SeqCst);
@@ -88,13 +88,13 @@ async fn a_read_that_fails_is_tried_again_a_few_times() {
             Ok::<_, TransactError<Infallible>>(())
         };
         let outcome = space.transact(deadline, body).await;
-        if failures <= UNREADABLE_MAX {
+        if failures <= READ_RETRIES_MAX {
             assert_eq!(outcome.unwrap().1.revision, 1);
         } else {
             let refused = outcome.unwrap_err();
-            let told = matches!(refused, TransactError::Read(ReadError::Unavailable(_)));
-            assert!(told, "{refused}");
-            assert_eq!(engine.failures.load(Ordering::SeqCst), failures - UNREADABLE_MAX - 1);
+            let is_unavailable = matches!(refused, TransactError::Read(ReadError::Unavailable(_)));
+            assert!(is_unavailable, "{refused}");
+            assert_eq!(engine.failures.load(Ordering::SeqCst), failures - READ_RETRIES_MAX - 1);
         }
     }
 }

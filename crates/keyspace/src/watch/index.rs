@@ -10,12 +10,12 @@ use std::{
     sync::Arc,
 };
 
-/// Which cell.
+/// The index of a cell in `cells`.
 pub(super) type CellId = usize;
 
 #[derive(Default)]
 pub(super) struct WatchIndex {
-    /// Cells by place; the free ones are listed in `free`.
+    /// Cells by id; the unused ids are listed in `free`.
     cells: Vec<Option<Cell>>,
     free: Vec<CellId>,
     by_prefix: HashMap<Bytes, Vec<CellId>, Hashing>,
@@ -23,14 +23,14 @@ pub(super) struct WatchIndex {
     prefixes: BTreeSet<Bytes>,
     /// How many prefixes there are, by their length.
     lengths: BTreeMap<usize, usize>,
-    /// Cells that the call under way touches. Kept for its room.
+    /// The cells that the current notification touches. A field so that the allocation is reused.
     touched: Vec<CellId>,
 }
 
 struct Cell {
     range: KeyRange,
     watches: Vec<Arc<Slot>>,
-    /// The last revision of the call under way that touches it; 0 otherwise.
+    /// The last revision of the current notification that touches the cell; 0 otherwise.
     touched: u64,
 }
 
@@ -39,7 +39,7 @@ impl WatchIndex {
         self.by_prefix.is_empty()
     }
 
-    /// How many things it holds room for: cells, watches, prefixes, and what a call under way may note.
+    /// The allocated capacity for cells, watches, prefixes and touched cells.
     #[cfg(test)]
     pub(super) fn room(&self) -> [usize; 4] {
         let watches = self.cells.iter().flatten().map(|cell| cell.watches.capacity()).sum();
@@ -77,7 +77,7 @@ impl WatchIndex {
         cell_id
     }
 
-    /// Forgets a watch, and its cell with the last one.
+    /// Removes a watch, and its cell if it was the last watch.
     pub(super) fn remove(&mut self, cell_id: CellId, slot: &Arc<Slot>) {
         let Some(Some(cell)) = self.cells.get_mut(cell_id) else { return };
         cell.watches.retain(|watch| !Arc::ptr_eq(watch, slot));
@@ -111,7 +111,7 @@ impl WatchIndex {
         }
     }
 
-    /// A range reaches into a prefix when it begins with it or when the prefix lies in it.
+    /// A range can overlap a prefix if its start begins with the prefix, or if the prefix lies in the range.
     pub(super) fn touch_range(&mut self, revision: u64, cleared: &KeyRange) {
         if cleared.is_empty() {
             return;
@@ -173,8 +173,8 @@ pub(super) fn common_prefix(range: &KeyRange) -> Bytes {
         return start.slice(..run);
     };
     let mut length = start.iter().zip(end.iter()).take_while(|(a, b)| a == b).count();
-    // An end that is the successor of a prefix (`ab`..`ac`) excludes exactly what does not begin with that prefix; ff
-    // has no successor of its own, so it belongs to the prefix too (`a ff`..`b`).
+    // An end that is the successor of a prefix (`ab`..`ac`) excludes exactly the keys without that prefix; ff has no
+    // successor of its own, so it belongs to the prefix too (`a ff`..`b`).
     let successor = end.len() == length + 1
         && start.get(length).is_some_and(|byte| byte.checked_add(1) == Some(end[length]));
     if successor {

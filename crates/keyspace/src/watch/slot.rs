@@ -14,16 +14,16 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// Raises the number; an older one changes nothing and wakes no reader.
+    /// Raises the revision; an older revision changes nothing and wakes no reader.
     pub(super) fn raise(&self, revision: u64) {
-        let news = self.latest.fetch_max(revision, Ordering::SeqCst) < revision;
-        if news && !planted::is(Bug::LoseTheLastWake) {
+        let is_newer = self.latest.fetch_max(revision, Ordering::SeqCst) < revision;
+        if is_newer && !planted::is(Bug::LoseTheLastWake) {
             self.waiting.wake();
         }
     }
 
     pub(super) fn poll_newer_than(&self, seen: u64, context: &Context<'_>) -> Poll<u64> {
-        // Registered before it looks: whatever comes after the look wakes.
+        // Register the waker before the load, so that any later change wakes the reader.
         self.waiting.register(context.waker());
         match self.latest.load(Ordering::SeqCst) {
             latest if latest > seen => {

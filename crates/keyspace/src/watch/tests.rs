@@ -1,4 +1,4 @@
-//! Whom a change wakes, and what a dropped watch leaves behind.
+//! Which watches a change wakes, and that a dropped watch leaves nothing behind.
 
 mod concurrent;
 mod random;
@@ -23,7 +23,7 @@ fn key(bytes: &'static [u8]) -> Bytes {
 }
 
 #[test]
-fn a_range_is_filed_under_what_all_its_keys_begin_with() {
+fn a_range_is_indexed_under_the_common_prefix_of_its_keys() {
     let cases: [(KeyRange, &[u8]); 8] = [
         (KeyRange::all(), b""),
         (KeyRange::prefix("ab"), b"ab"),
@@ -62,7 +62,7 @@ fn a_change_wakes_every_range_it_lies_in_and_no_other() {
 }
 
 #[test]
-fn changes_fold_and_what_came_before_the_watch_does_not_wake_it() {
+fn changes_coalesce_and_earlier_changes_do_not_wake_a_watch() {
     let registry = Registry::default();
     let mut early = registry.watch(KeyRange::prefix("a"));
     registry.notify([(1, &key(b"a"))], []);
@@ -75,7 +75,7 @@ fn changes_fold_and_what_came_before_the_watch_does_not_wake_it() {
 }
 
 #[test]
-fn older_news_that_comes_late_changes_nothing() {
+fn a_late_notification_of_an_older_revision_changes_nothing() {
     let registry = Registry::default();
     let mut watch = registry.watch(KeyRange::prefix("a"));
     registry.notify([(7, &key(b"a"))], []);
@@ -96,7 +96,7 @@ impl Wake for Woken {
 }
 
 #[test]
-fn only_who_waits_is_woken() {
+fn only_a_waiting_reader_is_woken() {
     let registry = Registry::default();
     let mut watch = registry.watch(KeyRange::prefix("a"));
     let woken = Arc::new(Woken::default());
@@ -109,7 +109,7 @@ fn only_who_waits_is_woken() {
         assert_eq!(woken.0.load(Ordering::SeqCst), round);
         registry.notify([(revision + 1, &key(b"a"))], []);
         assert_eq!(ask(), Poll::Ready(revision + 1));
-        // What it has just been told of is not waited for, and nothing else is yet.
+        // After a result, the reader is not waiting until it polls again.
         registry.notify([(revision + 2, &key(b"a"))], []);
         assert_eq!(woken.0.load(Ordering::SeqCst), round, "it is not waiting");
         assert_eq!(ask(), Poll::Ready(revision + 2));
@@ -131,7 +131,7 @@ fn dropped_watches_leave_nothing() {
 }
 
 #[test]
-fn a_cleared_range_wakes_every_range_it_reaches_into_and_no_other() {
+fn a_cleared_range_wakes_exactly_the_overlapping_watches() {
     let clears =
         [KeyRange::new("abc", "abe"), KeyRange::new("abc1", "abd"), KeyRange::new("b", "c")];
     let ranges = [

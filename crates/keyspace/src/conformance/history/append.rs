@@ -1,10 +1,10 @@
 //! Black-box list-append checker: finds isolation anomalies in transactions over lists that only grow.
 //!
-//! A list that is read whole tells the order of all appends to it before. From that follow edges between transactions:
-//! *ww* (appended right before), *wr* (read what the other appended), *rw* (read what was there before the other
-//! appended), and *rt* (answered before the other began). A cycle is an anomaly, named after the edges it needs. The
-//! method is that of Kingsbury and Alvaro, "Elle: inferring isolation anomalies from experimental observations" (2020),
-//! the names those of Adya's thesis (1999).
+//! A read of a whole list shows the order of all earlier appends to it. From that follow edges between transactions:
+//! *ww* (appended right before), *wr* (read the other's append), *rw* (read the list before the other's append), and
+//! *rt* (returned before the other began). A cycle is an anomaly, named after the edges it needs. The method is that of
+//! Kingsbury and Alvaro, "Elle: inferring isolation anomalies from experimental observations" (2020), the names those
+//! of Adya's thesis (1999).
 
 use super::graph::{Edge, Graph};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -14,28 +14,28 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 pub enum Op {
     /// Puts `element` at the end of the list at `key`. An element is appended at most once in a history.
     Append {
-        /// Which list.
+        /// The key of the list.
         key: u64,
-        /// What.
+        /// The appended element.
         element: u64,
     },
     /// Read the list at `key`, as it was before this transaction's own appends.
     Read {
-        /// Which list.
+        /// The key of the list.
         key: u64,
-        /// What it held.
+        /// The elements that were read.
         list: Vec<u64>,
     },
 }
 
-/// The answer that the client got.
+/// The outcome that the client received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It happened.
+    /// The transaction was committed.
     Committed,
-    /// It did not happen.
+    /// The transaction was not committed.
     Refused,
-    /// Not known: it happened if a read saw it.
+    /// Unknown: it counts as committed if a read saw one of its appends.
     Unknown,
 }
 
@@ -52,31 +52,31 @@ impl From<super::Outcome> for Fate {
 /// One transaction of a history.
 #[derive(Clone, Debug)]
 pub struct Transaction {
-    /// When its client began, on a clock that counts events.
+    /// When the client began the transaction, on a clock that counts events.
     pub invoked: u64,
-    /// When it had its answer.
+    /// When the client received the outcome.
     pub answered: u64,
-    /// What it did, in order.
+    /// The operations, in order.
     pub ops: Vec<Op>,
-    /// What became of it.
+    /// The outcome.
     pub outcome: Fate,
 }
 
-/// Something a serializable, real-time ordered system never shows. Transactions are named by their place in the history.
+/// A violation of strict serializability. Transactions are identified by their index in the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Anomaly {
     /// A read saw an element that was not appended.
     Garbage {
         /// The transaction that read.
         reader: usize,
-        /// What.
+        /// The element.
         element: u64,
     },
     /// A read saw an element twice.
     DuplicateAppend {
         /// The transaction that read.
         reader: usize,
-        /// What.
+        /// The element.
         element: u64,
     },
     /// A read saw its own transaction's append.
@@ -88,43 +88,43 @@ pub enum Anomaly {
     AbortedRead {
         /// The transaction that read.
         reader: usize,
-        /// Whose append.
+        /// The transaction that appended.
         writer: usize,
     },
     /// G1b: a read saw half of a transaction's appends to one list.
     IntermediateRead {
         /// The transaction that read.
         reader: usize,
-        /// Whose appends.
+        /// The transaction that appended.
         writer: usize,
     },
-    /// Two reads of a list of which neither begins with the other.
+    /// Two reads of a list, of which neither is a prefix of the other.
     IncompatibleOrder {
-        /// Which list.
+        /// The key of the list.
         key: u64,
-        /// The transaction that read one of them.
+        /// The transaction that made one of the reads.
         reader: usize,
     },
-    /// A committed append that a read which began after its answer does not see.
+    /// A committed append is missing from a read that began after the commit returned.
     LostAppend {
         /// The transaction that appended.
         writer: usize,
-        /// What.
+        /// The element.
         element: u64,
     },
     /// G0: a cycle of writes alone.
     WriteCycle(Vec<usize>),
     /// G1c: a cycle of writes and reads of writes.
     CircularInformation(Vec<usize>),
-    /// G-single: a cycle with exactly one read of what another was about to change (lost update, read skew).
+    /// G-single: a cycle with exactly one read-write edge (lost update, read skew).
     SingleAntiDependency(Vec<usize>),
-    /// G2: a cycle with more of them (write skew).
+    /// G2: a cycle with several read-write edges (write skew).
     AntiDependencyCycle(Vec<usize>),
-    /// A cycle that needs real time: serializable, but in an order that contradicts the clock on the wall.
+    /// A cycle that needs a real-time edge: serializable, but only in an order that contradicts real time.
     RealTimeCycle(Vec<usize>),
 }
 
-/// What is wrong with the history; nothing, if it is strictly serializable as far as can be told.
+/// The anomalies in the history; empty if it is strictly serializable as far as can be observed.
 #[must_use]
 pub fn check(history: &[Transaction]) -> Vec<Anomaly> {
     let index = Index::new(history);
@@ -140,7 +140,7 @@ pub fn check(history: &[Transaction]) -> Vec<Anomaly> {
     anomalies
 }
 
-/// Lists by their keys, and where in them each element stands.
+/// Lists by their keys, each with the positions of its elements.
 type Orders<'a> = HashMap<u64, (&'a [u64], HashMap<u64, usize>)>;
 
 /// The longest read of each list.
@@ -215,7 +215,7 @@ impl<'a> Index<'a> {
         self.all_reads(&self.happened)
     }
 
-    /// Of every list that holds nothing strange, its longest read, and where in it each element stands.
+    /// For every list without invalid or duplicate elements: its longest read, and the positions of its elements.
     fn sound_orders(&self, reads: &[(usize, u64, &'a [u64])]) -> Orders<'a> {
         let is_sound = |key: u64, element: &u64| {
             let writer = self.writers.get(&(key, *element));
@@ -232,8 +232,8 @@ impl<'a> Index<'a> {
         orders
     }
 
-    /// What is wrong with single reads. Reads that are the beginning of a list of `sound` are not gone through one by one:
-    /// all reads together are as long as the square of what was appended.
+    /// Finds anomalies in single reads. Reads that are a prefix of a list in `sound` are not checked element by
+    /// element: the total length of all reads is quadratic in the number of appends.
     fn check_reads(
         &self,
         reads: &[(usize, u64, &'a [u64])],
@@ -244,8 +244,8 @@ impl<'a> Index<'a> {
             match sound.get(&key).filter(|(order, _)| order.starts_with(list)) {
                 Some((_, places)) => {
                     for op in &self.history[reader].ops {
-                        if let Op::Append { key: its, element } = op
-                            && *its == key
+                        if let Op::Append { key: append_key, element } = op
+                            && *append_key == key
                             && places.get(element).is_some_and(|place| *place < list.len())
                         {
                             anomalies.push(Anomaly::Internal { reader });
@@ -282,7 +282,7 @@ impl<'a> Index<'a> {
         }
     }
 
-    /// The order of appends per list: the longest read, of which all others must be the beginning.
+    /// The order of appends per list: the longest read, of which all others must be a prefix.
     fn orders(&self, anomalies: &mut Vec<Anomaly>) -> BTreeMap<u64, &'a [u64]> {
         let mut orders: BTreeMap<u64, &[u64]> = BTreeMap::new();
         for (_, key, list) in self.reads() {
@@ -351,14 +351,14 @@ impl<'a> Index<'a> {
     }
 }
 
-/// Real time as a chain of instants: an answer leads to its instant, an instant to what begins after it. So the
-/// number of edges stays linear.
+/// Models real time as a chain of instants: a result has an edge to its instant, and an instant to the transactions
+/// that begin after it. So the number of edges stays linear.
 fn link_real_time(index: &Index<'_>, graph: &mut Graph) {
     let known = |(i, _): &(usize, &Transaction)| index.happened[*i];
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
     for (number, transaction) in index.history.iter().enumerate().filter(known) {
         events.push((transaction.invoked, true, number));
-        // The unknown ones were not answered: they may happen arbitrarily late.
+        // Transactions with an unknown outcome may take effect arbitrarily late.
         if transaction.outcome == Fate::Committed {
             events.push((transaction.answered, false, number));
         }
@@ -389,9 +389,9 @@ mod tests {
         Transaction { invoked: 0, answered: 1, ops, outcome }
     }
 
-    /// Reads that are not gone through are judged like those that are.
+    /// The shortcut for prefixes finds the same anomalies as the check of every element.
     #[test]
-    fn beginnings_are_judged_like_whole_lists() {
+    fn prefixes_are_checked_like_whole_lists() {
         let append = |element, outcome| one(vec![Op::Append { key: 1, element }], outcome);
         let read =
             |list: &[u64]| one(vec![Op::Read { key: 1, list: list.to_vec() }], Fate::Committed);
@@ -400,9 +400,9 @@ mod tests {
             one(vec![Op::Read { key: 1, list }, Op::Append { key: 1, element }], Fate::Committed)
         };
         let mut found = 0;
-        for strange in [&[][..], &[1], &[9], &[4]] {
+        for invalid in [&[][..], &[1], &[9], &[4]] {
             let mut whole = vec![1, 2, 3, 5, 6];
-            whole.extend(strange);
+            whole.extend(invalid);
             let history = [
                 append(1, Fate::Committed),
                 append(2, Fate::Unknown),
@@ -420,10 +420,10 @@ mod tests {
             let reads = index.reads();
             let (mut with, mut without) = (Vec::new(), Vec::new());
             let sound = index.sound_orders(&reads);
-            assert_eq!(sound.len(), usize::from(strange.is_empty()));
+            check_eq!(sound.len(), usize::from(invalid.is_empty()));
             index.check_reads(&reads, &sound, &mut with);
             index.check_reads(&reads, &Orders::new(), &mut without);
-            assert_eq!(with, without);
+            check_eq!(with, without);
             found += with.len();
         }
         assert!(found >= 7, "{found}");

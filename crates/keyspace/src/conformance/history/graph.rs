@@ -1,8 +1,8 @@
 //! The dependency graph of transactions, and cycle detection in it.
 //!
 //! Strongly connected components are found with Tarjan's algorithm (1972), written without recursion because histories
-//! are longer than stacks are deep. It runs once per set of edges, from the fewest to all, so that a cycle is named
-//! after the least it needs.
+//! are longer than stacks are deep. It runs once per set of edge kinds, from the fewest to all, so that a cycle is
+//! named after the fewest kinds it needs.
 
 use super::append::Anomaly;
 use std::collections::{HashSet, VecDeque};
@@ -18,7 +18,7 @@ pub(super) enum Edge {
 use Edge::{ReadWrite, RealTime, WriteRead, WriteWrite};
 
 pub(super) struct Graph {
-    /// The first so many nodes are transactions; the others are instants.
+    /// The number of nodes that are transactions; later nodes are instants.
     transactions: usize,
     edges: Vec<Vec<(usize, Edge)>>,
 }
@@ -33,14 +33,14 @@ impl Graph {
         self.edges.len() - 1
     }
 
-    /// An edge to itself says nothing: a transaction may well append after what it read.
+    /// Adds an edge. Self-edges are ignored: a transaction may append to a list that it read.
     pub(super) fn link(&mut self, from: usize, to: usize, edge: Edge) {
         if from != to {
             self.edges[from].push((to, edge));
         }
     }
 
-    /// One anomaly per knot of transactions, named after the fewest kinds of edges that tie it.
+    /// One anomaly per strongly connected component, named after the fewest kinds of edges that connect it.
     pub(super) fn cycles(&self) -> Vec<Anomaly> {
         let mut reported: HashSet<usize> = HashSet::new();
         let mut anomalies = Vec::new();
@@ -51,31 +51,31 @@ impl Graph {
             &[WriteWrite, WriteRead, ReadWrite, RealTime],
         ];
         for (which, allowed) in sets.into_iter().enumerate() {
-            for knot in self.components(allowed) {
-                let fresh = knot.iter().all(|node| !reported.contains(node));
-                if knot.len() < 2 || !fresh {
+            for component in self.components(allowed) {
+                let fresh = component.iter().all(|node| !reported.contains(node));
+                if component.len() < 2 || !fresh {
                     continue;
                 }
-                let inside: HashSet<usize> = knot.iter().copied().collect();
-                let cycle = || self.cycle_through(knot[0], allowed, &inside);
+                let inside: HashSet<usize> = component.iter().copied().collect();
+                let cycle = || self.cycle_through(component[0], allowed, &inside);
                 anomalies.push(match which {
                     0 => Anomaly::WriteCycle(cycle()),
                     1 => Anomaly::CircularInformation(cycle()),
-                    2 => match self.single(&knot, &inside) {
+                    2 => match self.single(&component, &inside) {
                         Some(cycle) => Anomaly::SingleAntiDependency(cycle),
                         None => Anomaly::AntiDependencyCycle(cycle()),
                     },
                     _ => Anomaly::RealTimeCycle(cycle()),
                 });
-                reported.extend(knot);
+                reported.extend(component);
             }
         }
         anomalies
     }
 
-    /// A cycle with one read-write edge: a way back from its end to its beginning without another one.
-    fn single(&self, knot: &[usize], inside: &HashSet<usize>) -> Option<Vec<usize>> {
-        knot.iter().find_map(|&reader| {
+    /// A cycle with one read-write edge: that edge, and a path back without another such edge.
+    fn single(&self, component: &[usize], inside: &HashSet<usize>) -> Option<Vec<usize>> {
+        component.iter().find_map(|&reader| {
             self.edges[reader].iter().find_map(|&(writer, edge)| {
                 let candidate = edge == ReadWrite && inside.contains(&writer);
                 let back = candidate

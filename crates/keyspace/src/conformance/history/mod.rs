@@ -1,14 +1,14 @@
 //! Serializability checks of histories: what concurrent clients observed is recorded, and checked afterwards.
 //!
 //! ```text
-//!   record   clients run transactions at once and write down what they read, wrote and were answered, and when
+//!   record   clients run transactions concurrently and record their reads, writes and outcomes, with times
 //!   replay   the checker that knows revisions: replays the commits in their order on the reference model
 //!   append   the black-box checker: infers the order from lists that only grow, and looks for cycles
 //! ```
 //!
-//! The first checker is the sharper one; the second one trusts no number that the engine gave out. Both are shown to be able
-//! to fail: on histories that are bad by hand, on good ones with one entry changed, and on engines with a planted bug
-//! ([`crate::planted`]).
+//! The first checker is the stricter one; the second trusts no number that the engine returned. Both are shown to be
+//! able to fail: on hand-written bad histories, on good histories with one entry changed, and on engines with a planted
+//! bug ([`crate::planted`]).
 
 pub mod append;
 mod graph;
@@ -24,14 +24,14 @@ use bytes::Bytes;
 use record::Recorder;
 use std::fmt;
 
-/// The answer that a client got for a transaction.
+/// The outcome that a client received for a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It happened.
+    /// The transaction was committed.
     Committed(Committed),
-    /// It did not happen.
+    /// The transaction was not committed.
     Refused,
-    /// Not known.
+    /// The outcome is unknown.
     Unknown,
 }
 
@@ -40,43 +40,43 @@ pub enum Outcome {
 pub struct Seen {
     /// When the client began, on a clock that counts events.
     pub invoked: u64,
-    /// When it had its answer.
+    /// When the client received the outcome.
     pub answered: u64,
-    /// The revision it read at.
+    /// The read revision.
     pub read_revision: u64,
-    /// What it read, key by key.
+    /// The keys read, with their values.
     pub reads: Vec<(Bytes, Option<Value>)>,
-    /// What it read, range by range; each to its end.
+    /// The ranges read, each to its end, with their entries.
     pub scans: Vec<(KeyRange, Vec<Entry>)>,
-    /// What it wanted written.
+    /// The requested writes.
     pub writes: Vec<Write>,
-    /// The answer that it got.
+    /// The outcome.
     pub outcome: Outcome,
-    /// The answer when it sent the same named commit again, before or after it had its first answer.
+    /// The outcome of resending the commit with the same id, before or after the first outcome arrived.
     pub again: Option<Outcome>,
 }
 
 impl Suite {
-    /// Runs `rounds` of concurrent histories of both kinds, each on an engine of its own, and judges them.
+    /// Runs `rounds` of concurrent histories of both kinds, each on an engine of its own, and checks them.
     ///
     /// # Panics
-    /// With what the judges found, when the engine is not serializable, or not in real-time order.
+    /// With the checkers' findings, when the engine is not serializable, or not in real-time order.
     pub async fn histories(&self, rounds: u32) {
         for _ in 0..rounds {
             let fixture = self.fixture("history").await;
             let seen = Recorder::new(&fixture).mixed(8, 60).await;
-            blame("replay of mixed transactions", &replay::check(&seen));
+            assert_no_faults("replay of mixed transactions", &replay::check(&seen));
 
             let fixture = self.fixture("history").await;
             let (seen, lists) = Recorder::new(&fixture).appending(8, 60).await;
-            blame("replay of appends", &replay::check(&seen));
-            blame("cycles among appends", &append::check(&lists));
+            assert_no_faults("replay of appends", &replay::check(&seen));
+            assert_no_faults("cycles among appends", &append::check(&lists));
         }
     }
 
-    /// Runs one history of each kind and answers how much the judges, each for itself, found.
+    /// Runs one history of each kind and returns the number of faults that each checker found.
     #[cfg(test)]
-    pub(super) async fn found_by_judges(&self) -> (usize, usize) {
+    pub(super) async fn faults_per_checker(&self) -> (usize, usize) {
         let fixture = self.fixture("history").await;
         let mixed = Recorder::new(&fixture).mixed(8, 60).await;
         let fixture = self.fixture("history").await;
@@ -86,7 +86,7 @@ impl Suite {
     }
 }
 
-fn blame(what: &str, faults: &[impl fmt::Debug]) {
+fn assert_no_faults(what: &str, faults: &[impl fmt::Debug]) {
     assert!(
         faults.is_empty(),
         "{what}: {} faults, the first ones: {:#?}",

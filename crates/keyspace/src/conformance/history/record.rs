@@ -27,7 +27,7 @@ const KEYS: u64 = 6;
 pub(super) struct Recorder<'a> {
     fixture: &'a Fixture,
     events: AtomicU64,
-    /// Every value and list element is used once, so that a read tells whose write it saw.
+    /// Every value and list element is used once, so that a read shows whose write it saw.
     unique: AtomicU64,
 }
 
@@ -96,13 +96,14 @@ impl<'a> Recorder<'a> {
 
     async fn run(&self, ops: Vec<Op>, body: impl AsyncFnOnce(&mut Reading)) -> (Seen, Vec<Op>) {
         let invoked = self.tick();
-        let snapshot = self.fixture.sure(self.fixture.engine.snapshot(Level::Linearizable).await);
+        let snapshot =
+            self.fixture.expect_ok(self.fixture.engine.snapshot(Level::Linearizable).await);
         let transaction = Transaction::default();
         let mut tx = Reading { snapshot, transaction, reads: vec![], scans: vec![], ops };
         body(&mut tx).await;
         self.pause().await;
         let Reading { snapshot, mut transaction, reads, scans, ops } = tx;
-        // After the reads: a snapshot that is far away may learn its revision from them.
+        // After the reads: a remote snapshot may learn its revision from them.
         transaction.read_revision = snapshot.revision();
         let mut writes = transaction.writes.clone();
         writes.retain(changes_something);
@@ -111,8 +112,8 @@ impl<'a> Recorder<'a> {
         (Seen { invoked, answered, read_revision, reads, scans, writes, outcome, again }, ops)
     }
 
-    /// Commits; every fourth transaction relaxed, and every fourth by name and twice, the second time at some moment
-    /// between the first call and a while after its answer.
+    /// Commits. Every fourth transaction is relaxed, and every fourth has an id and is sent twice, the second time at
+    /// some moment between the first call and a while after its result.
     async fn send(&self, mut transaction: Transaction) -> (Outcome, Option<Outcome>) {
         if self.below(4) == 0 {
             transaction.durability = Durability::Relaxed;
@@ -130,7 +131,7 @@ impl<'a> Recorder<'a> {
         };
         let (first, second) = join(first, second).await;
         match (outcome(first), outcome(second)) {
-            // The second answer settles what the first one left open.
+            // The second result resolves an unknown first outcome.
             (Outcome::Unknown, Outcome::Committed(at)) => (Outcome::Committed(at), None),
             (first, second) => (first, Some(second)),
         }
@@ -174,7 +175,7 @@ impl<'a> Recorder<'a> {
             self.pause().await;
         }
         for (number, mut list) in lists {
-            // Nothing, one element or two: a read that ends between the two saw half a transaction.
+            // Append zero, one or two elements: a read that ends between the two saw half a transaction.
             for _ in 0..self.below(3) {
                 let element = self.fresh();
                 tx.ops.push(Op::Append { key: number, element });

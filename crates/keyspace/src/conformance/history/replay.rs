@@ -2,53 +2,54 @@
 //!
 //! Every read must equal the model at the revision it was read at, and, for a transaction that was committed, still at
 //! the revision just before its own: that is serializability, with the revisions as witness. And revisions must agree
-//! with real time: a transaction that began after an answer must see what was answered. Linear in the length of the history.
+//! with real time: a transaction that began after a commit returned must see that commit. Linear in the length of the
+//! history.
 
 use super::{Outcome, Seen};
 use crate::{Entry, Value, Write, conformance::model::Model};
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap};
 
-/// Something that cannot happen on a correct engine. Transactions are named by their place in the history.
+/// A fault that a correct engine never shows. Transactions are identified by their index in the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// Two commits were given the same revision.
     RevisionTwice {
-        /// One of the two.
+        /// One of the two transactions.
         transaction: usize,
     },
     /// A later commit carries an earlier time.
     TimeWentBack {
-        /// The later one.
+        /// The later transaction.
         transaction: usize,
     },
-    /// A read differs from what the commits up to its revision amount to.
+    /// A read differs from the state after the commits up to its revision.
     WrongRead {
         /// The transaction that read.
         transaction: usize,
-        /// Where.
+        /// The key, or the start of the scanned range.
         key: Bytes,
     },
     /// A commit was accepted although something it read had changed.
     ChangedSinceRead {
         /// The commit.
         transaction: usize,
-        /// What had changed.
+        /// The changed key, or the start of the changed range.
         key: Bytes,
     },
-    /// A transaction read at, or committed as, a revision before one that was answered before it began.
+    /// A transaction read or committed at a revision older than a commit that returned before the transaction began.
     BehindRealTime {
         /// The transaction.
         transaction: usize,
     },
-    /// A named commit that was sent twice was answered in two ways.
+    /// A commit that was sent twice with the same id got two different results.
     AnsweredInTwoWays {
         /// The transaction.
         transaction: usize,
     },
 }
 
-/// What is wrong with the history; nothing, if it is serializable in the order of its revisions and of real time.
+/// The faults in the history; empty if it is serializable in the order of its revisions and of real time.
 #[must_use]
 pub fn check(history: &[Seen]) -> Vec<Fault> {
     let mut faults = Vec::new();
@@ -60,17 +61,17 @@ pub fn check(history: &[Seen]) -> Vec<Fault> {
     faults
 }
 
-/// Transactions that happened, by revision.
+/// The committed transactions, by revision.
 fn in_order(history: &[Seen], faults: &mut Vec<Fault>) -> BTreeMap<u64, usize> {
     let seen_values = revisions_of_values(history);
     let mut commits = BTreeMap::new();
     for (transaction, seen) in history.iter().enumerate() {
         let revision = match seen.outcome {
-            // Without writes there is no commit to order: its reads are judged at its snapshot.
+            // Without writes there is no commit to order: the reads are checked against their snapshot.
             _ if seen.writes.is_empty() => continue,
             Outcome::Refused => continue,
             Outcome::Committed(committed) => committed.revision,
-            // It happened if and only if a read saw something of it.
+            // The transaction counts as committed if and only if a read saw one of its writes.
             Outcome::Unknown => {
                 let Some(revision) = seen.writes.iter().find_map(|w| seen_values.get(value(w)?))
                 else {
@@ -109,7 +110,7 @@ fn revisions_of_values(history: &[Seen]) -> HashMap<&Bytes, u64> {
     single.chain(scanned.map(|e| &e.value)).map(|value| (&value.bytes, value.revision)).collect()
 }
 
-/// Every transaction, happened or not, must have read what the commits up to its revision amount to.
+/// Every transaction, committed or not, must have read the state after the commits up to its read revision.
 fn check_snapshots(history: &[Seen], commits: &BTreeMap<u64, usize>, faults: &mut Vec<Fault>) {
     let mut readers: Vec<usize> = (0..history.len()).collect();
     readers.sort_by_key(|transaction| history[*transaction].read_revision);
@@ -126,7 +127,7 @@ fn check_snapshots(history: &[Seen], commits: &BTreeMap<u64, usize>, faults: &mu
     }
 }
 
-/// What a commit read must still be so just before it.
+/// A commit's reads must still be valid just before it.
 fn check_decisions(history: &[Seen], commits: &BTreeMap<u64, usize>, faults: &mut Vec<Fault>) {
     let mut model = Model::default();
     for (revision, &transaction) in commits {
@@ -141,7 +142,7 @@ fn check_decisions(history: &[Seen], commits: &BTreeMap<u64, usize>, faults: &mu
     }
 }
 
-/// A commit that fails on the model was accepted with writes that cannot be applied; what was read then tells.
+/// Applies a commit to the model. A commit whose writes cannot be applied is skipped; later reads then show the fault.
 fn replay(model: &mut Model, seen: &Seen, revision: u64) {
     if let Outcome::Committed(committed) = seen.outcome {
         model.advance(committed.time);
@@ -164,7 +165,7 @@ fn difference(model: &Model, seen: &Seen) -> Option<Bytes> {
     })
 }
 
-/// A transaction that began after an answer must read at its revision or later, and commit later.
+/// A transaction that began after a commit returned must read at that revision or later, and commit later.
 fn check_real_time(history: &[Seen], faults: &mut Vec<Fault>) {
     let mut answers: Vec<(u64, u64)> = history
         .iter()
@@ -174,10 +175,10 @@ fn check_real_time(history: &[Seen], faults: &mut Vec<Fault>) {
         })
         .collect();
     answers.sort_unstable();
-    let mut beginners: Vec<usize> = (0..history.len()).collect();
-    beginners.sort_by_key(|transaction| history[*transaction].invoked);
+    let mut by_start: Vec<usize> = (0..history.len()).collect();
+    by_start.sort_by_key(|transaction| history[*transaction].invoked);
     let (mut answers, mut known) = (answers.into_iter().peekable(), 0);
-    for transaction in beginners {
+    for transaction in by_start {
         let seen = &history[transaction];
         while let Some((_, revision)) = answers.next_if(|(at, _)| *at < seen.invoked) {
             known = known.max(revision);
@@ -192,10 +193,10 @@ fn check_real_time(history: &[Seen], faults: &mut Vec<Fault>) {
     }
 }
 
-/// A commit is answered once and for all. That it happened once only shows in what others read.
+/// A resent commit must get the same result. That it was applied only once shows in the reads of other transactions.
 fn check_repeats(history: &[Seen], faults: &mut Vec<Fault>) {
     for (transaction, seen) in history.iter().enumerate() {
-        // Without writes nothing happened that could be remembered: the answer is where it was judged.
+        // A commit without writes is not remembered: its result is the revision at which it was checked.
         let consistent = match (seen.outcome, seen.again) {
             _ if seen.writes.is_empty() => continue,
             (_, None) | (Outcome::Unknown, _) | (_, Some(Outcome::Unknown)) => continue,

@@ -1,4 +1,5 @@
-//! Tests of the checkers: every kind of bad history by hand, good ones with one entry changed, and good ones left alone.
+//! Tests of the checkers: hand-written bad histories of every kind, good histories with one entry changed, and good
+//! histories.
 
 use super::{
     Outcome, Seen,
@@ -43,13 +44,13 @@ fn names(history: &[Transaction]) -> Vec<String> {
 }
 
 #[test]
-fn good_histories_are_left_alone() {
+fn good_histories_have_no_anomalies() {
     let histories = [
         vec![],
         vec![tx("r1: a1:1"), tx("r1:1 a1:2"), tx("r1:1,2")],
-        // Two that did not see each other, on different lists.
+        // Two transactions that did not see each other, on different lists.
         vec![tx("r1: a1:1"), tx("r2: a2:2"), tx("r1:1 r2:2")],
-        // Refused and unknown ones leave nothing behind, or everything.
+        // Rejected transactions leave nothing behind; unknown transactions leave nothing or everything.
         vec![with(Fate::Refused, "a1:1"), tx("r1: a1:2"), tx("r1:2")],
         vec![with(Fate::Unknown, "a1:1"), tx("r1:")],
         vec![with(Fate::Unknown, "r1: a1:1 a2:2"), tx("r1:1 r2:2")],
@@ -61,12 +62,12 @@ fn good_histories_are_left_alone() {
         vec![at(0, 10, "r1:"), at(20, 30, "a1:1")],
     ];
     for history in histories {
-        assert_eq!(append::check(&history), [], "{history:?}");
+        check_eq!(append::check(&history), [], "{history:?}");
     }
 }
 
 #[test]
-fn every_bad_history_is_named() {
+fn every_bad_history_reports_its_anomaly() {
     let cases: [(&str, Vec<Transaction>); 20] = [
         ("Garbage", vec![tx("r1:7")]),
         ("DuplicateAppend", vec![tx("a1:1"), tx("r1:1,1")]),
@@ -91,20 +92,20 @@ fn every_bad_history_is_named() {
                 tx("r3:4,5"),
             ],
         ),
-        // Each read what the other wrote.
+        // Each transaction read the other's write.
         ("CircularInformation", vec![tx("a1:1 r2:2"), tx("a2:2 r1:1")]),
         ("CircularInformation", vec![tx("a1:1 r3:3"), tx("r1:1 a2:2"), tx("r2:2 a3:3")]),
         // Read skew: one list from before the other transaction, one from after it.
         ("SingleAntiDependency", vec![tx("a1:1 a2:2"), tx("r1:1 r2:"), tx("r2:2")]),
         // Lost update: both read the empty list, both appended, both appends are there.
         ("SingleAntiDependency", vec![tx("r1: a1:1"), tx("r1: a1:2"), tx("r1:1,2")]),
-        // Write skew: each read what the other then appended to.
+        // Write skew: each transaction read a list that the other then appended to.
         ("AntiDependencyCycle", vec![tx("r1: a2:2"), tx("r2: a1:1"), tx("r1:1 r2:2")]),
         (
             "AntiDependencyCycle",
             vec![tx("r1: a2:2"), tx("r2: a3:3"), tx("r3: a1:1"), tx("r1:1 r2:2 r3:3")],
         ),
-        // Stale: began after the append was answered, and did not see it; a later reader saw it.
+        // Stale read: it began after the append returned, and did not see it; a later reader saw it.
         ("LostAppend", vec![at(0, 1, "a1:1"), at(2, 3, "r1:"), at(4, 5, "r2:")]),
         ("RealTimeCycle", vec![at(0, 1, "a1:1"), at(2, 3, "r1:"), at(4, 5, "r1:1")]),
     ];
@@ -113,7 +114,7 @@ fn every_bad_history_is_named() {
     }
 }
 
-/// A serial history of reads and appends on four lists, and what a client would have recorded of it.
+/// A serial history of reads and appends on four lists, and a client's record of it.
 fn serial(seed: u64, count: u64) -> (Vec<Transaction>, Vec<Seen>) {
     let world = SimWorld::new(seed);
     let mut lists: Vec<(Vec<u64>, Option<Value>)> = vec![(Vec::new(), None); 4];
@@ -152,7 +153,7 @@ async fn one_changed_read_is_always_found() {
     for seed in 0..400 {
         let world = SimWorld::new(seed ^ 0x5eed);
         let (good, _) = serial(seed, 40);
-        assert_eq!(append::check(&good), []);
+        check_eq!(append::check(&good), []);
         let victim = usize::try_from(world.random() % 40).unwrap();
         let mut bad = good;
         let Op::Read { list, .. } = &mut bad[victim].ops[0] else { continue };
@@ -177,7 +178,7 @@ async fn one_changed_read_is_always_found() {
         }
     }
     assert!(tried > 300, "{tried} tried");
-    assert_eq!(found, tried);
+    check_eq!(found, tried);
 }
 
 #[tokio::test]
@@ -185,7 +186,7 @@ async fn one_changed_record_is_always_found_by_replay() {
     for seed in 0..400 {
         let world = SimWorld::new(seed ^ 0x5eed);
         let (_, good) = serial(seed, 40);
-        assert_eq!(replay::check(&good), []);
+        check_eq!(replay::check(&good), []);
         let victim = usize::try_from(1 + world.random() % 39).unwrap();
         let mut bad = good;
         let at = &mut bad[victim];
@@ -253,8 +254,8 @@ fn an_unknown_outcome_counts_if_a_read_saw_it() {
         outcome: Outcome::Refused,
         ..writer.clone()
     };
-    assert_eq!(replay::check(&[writer.clone(), reader(1, Some(value.clone()))]), []);
-    assert_eq!(replay::check(&[writer.clone(), reader(1, None)]), []);
+    check_eq!(replay::check(&[writer.clone(), reader(1, Some(value.clone()))]), []);
+    check_eq!(replay::check(&[writer.clone(), reader(1, None)]), []);
     let lost = [writer.clone(), reader(1, Some(value)), reader(1, None)];
     assert_ne!(replay::check(&lost), []);
 }

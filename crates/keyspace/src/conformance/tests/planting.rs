@@ -1,4 +1,4 @@
-//! Every planted bug is found, and by what: the table says which conformance test guards what. More may find it.
+//! Every planted bug is found. The table lists which conformance tests must find which bug; others may find it too.
 
 use super::suite;
 use crate::{
@@ -54,14 +54,14 @@ const FOUND_BY: &[(Bug, &[&str])] = &[
 fn every_planted_bug_is_found() {
     for (bug, finders) in FOUND_BY {
         for finder in *finders {
-            let look = || planted::with(*bug, || look_with(finder));
+            let look = || planted::with(*bug, || run_finder(finder));
             assert!(catch_unwind(AssertUnwindSafe(look)).is_err(), "{finder} misses {bug:?}");
         }
     }
 }
 
 #[test]
-fn the_list_for_readers_is_complete() {
+fn the_documented_list_is_complete() {
     let list = include_str!("../../../../../docs/reference/planted-bugs.md");
     for (bug, finders) in FOUND_BY {
         let row = list.lines().find(|line| line.starts_with(&format!("| `{bug:?}` |")));
@@ -74,11 +74,11 @@ fn the_list_for_readers_is_complete() {
 fn without_a_bug_nothing_is_found() {
     let finders: BTreeSet<&str> =
         FOUND_BY.iter().flat_map(|(_, finders)| *finders).copied().collect();
-    finders.into_iter().for_each(look_with);
+    finders.into_iter().for_each(run_finder);
 }
 
-/// Panics when it finds something, and when a wait never ends.
-fn look_with(finder: &'static str) {
+/// Runs `finder`; panics if it finds a fault, or if a wait never ends.
+fn run_finder(finder: &'static str) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(async {
@@ -87,8 +87,8 @@ fn look_with(finder: &'static str) {
         let ended = within(&*world, deadline, async {
             match finder {
                 PROPERTY => suite(6).property(256).await,
-                REPLAY => assert_eq!(found(7, |by| by.0).await, 0),
-                CYCLES => assert_eq!(found(8, |by| by.1).await, 0),
+                REPLAY => check_eq!(found(7, |by| by.0).await, 0),
+                CYCLES => check_eq!(found(8, |by| by.1).await, 0),
                 REGISTRY => watch::tests::random_watching(9, 300),
                 exercise => suite(5).exercise(exercise).await,
             }
@@ -97,11 +97,11 @@ fn look_with(finder: &'static str) {
     });
 }
 
-/// What either judge finds, each for itself, in the first of ten rounds in which `enough` is found.
-async fn found(seed: u64, enough: fn((usize, usize)) -> usize) -> usize {
+/// The fault count of the checker that `select` picks, in the first of ten rounds in which it is not zero.
+async fn found(seed: u64, select: fn((usize, usize)) -> usize) -> usize {
     let suite = suite(seed);
     for _ in 0..10 {
-        let faults = enough(suite.found_by_judges().await);
+        let faults = select(suite.faults_per_checker().await);
         if faults > 0 {
             return faults;
         }

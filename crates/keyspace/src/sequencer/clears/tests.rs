@@ -1,4 +1,4 @@
-//! Ranges added in any order cover what they cover one by one, and are disjoint.
+//! Ranges added in any order cover exactly their union, and are disjoint.
 
 use super::Clears;
 use crate::KeyRange;
@@ -30,8 +30,8 @@ async fn joined_ranges_hold_the_same_keys() {
         let joined = clears.into_ranges();
         assert!(joined.iter().all(|range| !range.is_empty()), "{joined:?}");
         for pair in joined.windows(2) {
-            let apart = pair[0].end.as_ref().is_some_and(|end| *end < pair[1].start);
-            assert!(apart, "{ranges:?} became {joined:?}");
+            let is_disjoint = pair[0].end.as_ref().is_some_and(|end| *end < pair[1].start);
+            assert!(is_disjoint, "{ranges:?} became {joined:?}");
         }
     }
 }

@@ -1,10 +1,10 @@
-//! A full slice answers by its sorted forms what it would answer by walking.
+//! The sorted forms of a full slice give the same results as a linear scan.
 
 use super::{ENTRIES_MAX, Slice, WALKS_MAX};
 use crate::KeyRange;
 
 #[test]
-fn clears_that_lie_apart_are_found_by_their_edges() {
+fn disjoint_clears_are_found_up_to_their_bounds() {
     let mut slice = Slice::default();
     for clear in [KeyRange::new("m", "p"), KeyRange::new("b", "d"), KeyRange::new("f", "h")] {
         slice.push_clear(1, &clear);
@@ -30,7 +30,7 @@ fn clears_that_lie_apart_are_found_by_their_edges() {
 }
 
 #[test]
-fn a_sorted_slice_finds_what_a_walk_finds() {
+fn a_sorted_slice_agrees_with_a_linear_scan() {
     let mut slice = Slice::default();
     for (number, key) in (1..).zip(["m", "c", "x", "c\0", "f"]) {
         slice.push_key(number, number, key.as_bytes());

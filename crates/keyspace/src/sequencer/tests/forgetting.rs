@@ -1,4 +1,4 @@
-//! What the sequencer keeps and lets go: entries of the expiry index that are overtaken, and names of commits.
+//! Retention and eviction in the sequencer: stale entries of the expiry index, and commit ids.
 
 use super::{Bench, Map, blind, key, put};
 use crate::{
@@ -20,7 +20,7 @@ fn a_key_that_is_refreshed_has_one_entry() {
 }
 
 #[test]
-fn what_a_clear_took_leaves_the_expiry_index_when_its_time_comes() {
+fn a_cleared_key_leaves_the_expiry_index_when_it_is_due() {
     let mut bench = Bench::new();
     bench.commit(blind(vec![put("a", Some(20)), put("b", Some(20)), put("c", Some(30))])).unwrap();
     let range = KeyRange::all();
@@ -41,7 +41,7 @@ fn what_a_clear_took_leaves_the_expiry_index_when_its_time_comes() {
 }
 
 #[test]
-fn restored_entries_may_be_overtaken_in_any_order() {
+fn stale_entries_may_be_restored_in_any_order() {
     for entries in [[20, 50, 90], [90, 50, 20], [50, 20, 90]] {
         let mut bench = Bench::new();
         bench.stored("a".to_owned(), Wall(50));
@@ -57,7 +57,7 @@ fn restored_entries_may_be_overtaken_in_any_order() {
 }
 
 #[test]
-fn a_step_takes_nothing_before_its_time() {
+fn a_step_removes_no_key_before_its_expiry() {
     let mut bench = Bench::new();
     for i in 0..5_000 {
         bench.stored(format!("{i}"), Wall(10));
@@ -73,7 +73,7 @@ fn a_step_takes_nothing_before_its_time() {
 }
 
 #[test]
-fn many_overtaken_entries_are_dropped_in_one_go() {
+fn many_stale_entries_are_dropped_in_one_call() {
     let mut bench = Bench::new();
     for i in 0..10_000_u64 {
         bench.sequencer.restore_expiry(&i.to_be_bytes(), Wall(10 + i / 100));
@@ -107,10 +107,10 @@ fn time_stands_still_while_the_newest_state_cannot_be_read() {
     assert!(matches!(failed, Err(CommitError::Unavailable(_))), "{failed:?}");
 }
 
-/// Values that are large and elsewhere.
-struct Heads<'a>(&'a Map);
+/// A state with large separated values: only their expiries can be read.
+struct ExpiriesOnly<'a>(&'a Map);
 
-impl Latest for Heads<'_> {
+impl Latest for ExpiriesOnly<'_> {
     fn get(&self, _key: &[u8]) -> Result<Option<Value>, ReadError> {
         Err(ReadError::Unavailable("that takes long".to_owned()))
     }
@@ -124,71 +124,72 @@ impl Latest for Heads<'_> {
 fn a_step_of_time_reads_no_values() {
     let mut bench = Bench::new();
     bench.commit(blind(vec![put("a", Some(20)), put("b", Some(30))])).unwrap();
-    let step = bench.sequencer.advance(Wall(20), bench.mono, &Heads(&bench.map)).unwrap().unwrap();
+    let step =
+        bench.sequencer.advance(Wall(20), bench.mono, &ExpiriesOnly(&bench.map)).unwrap().unwrap();
     assert_eq!(step.changes.len(), 1);
 }
 
-fn named(number: u64) -> Transaction {
+fn with_id(number: u64) -> Transaction {
     let mut id = [0; 16];
     id[..8].copy_from_slice(&number.to_be_bytes());
     Transaction { id: Some(CommitId(id)), ..blind(vec![put("a", None)]) }
 }
 
 #[test]
-fn a_known_name_is_an_empty_plan() {
+fn a_duplicate_id_gives_an_empty_plan() {
     let mut bench = Bench::new();
-    let first = bench.sequencer.sequence(bench.mono, named(1), &bench.map).unwrap();
-    assert_eq!(first.id, named(1).id);
+    let first = bench.sequencer.sequence(bench.mono, with_id(1), &bench.map).unwrap();
+    assert_eq!(first.id, with_id(1).id);
     bench.commit(blind(vec![put("b", None)])).unwrap();
-    let again = bench.sequencer.sequence(bench.mono, named(1), &bench.map).unwrap();
+    let again = bench.sequencer.sequence(bench.mono, with_id(1), &bench.map).unwrap();
     assert!(again.is_empty());
     assert_eq!((again.committed, again.id), (first.committed, None));
-    assert_eq!(bench.sequencer.answered(&named(1).id.unwrap()), Some(first.committed));
+    assert_eq!(bench.sequencer.answered(&with_id(1).id.unwrap()), Some(first.committed));
     assert_eq!(bench.sequencer.revision(), 2);
 }
 
 #[test]
 fn a_commit_that_changes_nothing_is_not_remembered() {
     let mut bench = Bench::new();
-    let nothing = Transaction { writes: Vec::new(), ..named(1) };
+    let nothing = Transaction { writes: Vec::new(), ..with_id(1) };
     assert_eq!(bench.commit(nothing), Ok(0));
-    assert_eq!(bench.commit(named(1)), Ok(1));
+    assert_eq!(bench.commit(with_id(1)), Ok(1));
 }
 
 #[test]
-fn names_are_forgotten_by_age_and_by_number() {
+fn ids_are_evicted_by_age_and_by_count() {
     let mut bench = Bench::new();
-    let first = bench.commit(named(0)).unwrap();
+    let first = bench.commit(with_id(0)).unwrap();
     bench.mono = bench.mono.plus(COMMIT_ID_AGE_MAX);
-    assert_eq!(bench.commit(named(0)), Ok(first));
+    assert_eq!(bench.commit(with_id(0)), Ok(first));
     bench.mono = bench.mono.plus(Duration::from_nanos(1));
     bench.advance(Wall(1));
     assert_eq!(bench.sequencer.ids().count(), 0);
-    assert_eq!(bench.commit(named(0)), Ok(first + 1), "a name that is forgotten is new");
+    assert_eq!(bench.commit(with_id(0)), Ok(first + 1), "a name that is forgotten is new");
     let many = u64::try_from(COMMIT_IDS_MAX).unwrap();
     for number in 1..many {
-        bench.commit(named(number)).unwrap();
+        bench.commit(with_id(number)).unwrap();
     }
-    assert_eq!(bench.commit(named(0)), Ok(first + 1), "the last so many are known");
-    bench.commit(named(many)).unwrap();
+    assert_eq!(bench.commit(with_id(0)), Ok(first + 1), "the last so many are known");
+    bench.commit(with_id(many)).unwrap();
     assert_eq!(bench.sequencer.ids().count(), COMMIT_IDS_MAX);
-    assert!(bench.commit(named(0)).unwrap() > first + 1, "one more, and the oldest goes");
+    assert!(bench.commit(with_id(0)).unwrap() > first + 1, "one more, and the oldest goes");
 }
 
 #[test]
-fn names_are_told_and_restored_in_their_order() {
+fn ids_are_listed_and_restored_in_order() {
     let mut bench = Bench::new();
     for number in 0..5 {
-        bench.commit(named(number)).unwrap();
+        bench.commit(with_id(number)).unwrap();
     }
-    let told: Vec<(CommitId, Committed)> = bench.sequencer.ids().collect();
-    assert!(told.is_sorted_by_key(|(_, committed)| committed.revision));
+    let listed: Vec<(CommitId, Committed)> = bench.sequencer.ids().collect();
+    assert!(listed.is_sorted_by_key(|(_, committed)| committed.revision));
     let mut other = Bench::new();
-    for (id, committed) in &told {
+    for (id, committed) in &listed {
         other.sequencer.remember(*id, *committed, Mono(7));
     }
-    other.sequencer.remember(told[0].0, told[0].1, Mono(8));
-    assert_eq!(other.sequencer.ids().collect::<Vec<_>>(), told, "each of them once");
-    assert_eq!(other.commit(named(3)), Ok(4));
+    other.sequencer.remember(listed[0].0, listed[0].1, Mono(8));
+    assert_eq!(other.sequencer.ids().collect::<Vec<_>>(), listed, "each of them once");
+    assert_eq!(other.commit(with_id(3)), Ok(4));
     assert_eq!(other.sequencer.revision(), 0, "and nothing is done again");
 }

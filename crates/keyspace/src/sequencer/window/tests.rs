@@ -1,4 +1,4 @@
-//! The window against a list of everything that was ever written, searched from end to end.
+//! The window, checked against a linear search of all writes ever made.
 
 use super::{Window, range_bytes};
 use crate::{KeyRange, limits::TRANSACTION_AGE_MAX};
@@ -22,12 +22,12 @@ fn range(below: &impl Fn(usize) -> usize) -> KeyRange {
 }
 
 /// Whether some key lies in both.
-fn meet(a: &KeyRange, b: &KeyRange) -> bool {
+fn overlap(a: &KeyRange, b: &KeyRange) -> bool {
     [&a.start, &b.start].iter().any(|key| a.contains(key) && b.contains(key))
 }
 
 #[tokio::test]
-async fn the_window_knows_what_changed_since() {
+async fn the_window_agrees_with_a_list_of_all_writes() {
     for seed in 0..60 {
         let world = SimWorld::new(seed);
         let below = |bound: usize| usize::try_from(world.random()).unwrap_or(usize::MAX) % bound;
@@ -62,7 +62,7 @@ async fn the_window_knows_what_changed_since() {
                 );
                 let in_read = |w: &Written| {
                     w.keys.iter().any(|key| read.contains(key))
-                        || w.clears.iter().any(|clear| meet(clear, &read))
+                        || w.clears.iter().any(|clear| overlap(clear, &read))
                 };
                 let changed = newer().any(in_read);
                 assert_eq!(window.range_changed(&read, since), changed, "{seed}: {read:?}");
@@ -72,7 +72,7 @@ async fn the_window_knows_what_changed_since() {
 }
 
 #[test]
-fn what_is_forgotten_takes_no_room() {
+fn evicted_entries_take_no_memory() {
     let mut window = Window::new(0);
     let clear = KeyRange::prefix("c");
     for revision in 1..=10_000_u64 {
@@ -91,7 +91,7 @@ fn what_is_forgotten_takes_no_room() {
 }
 
 #[test]
-fn a_clear_costs_the_window_its_ends_and_no_more() {
+fn a_clear_costs_the_window_only_its_bounds() {
     let mut window = Window::new(0);
     let clear = KeyRange::new("a", "z");
     for revision in 1..=100 {

@@ -1,5 +1,4 @@
-//! The memory engine behind a wall: it writes down what is committed, can tell its snapshots' revisions late, and can
-//! fail to read.
+//! A wrapper of the memory engine that records commits, can report its snapshots' revisions late, and can fail reads.
 
 use crate::{
     CommitError, Committed, Direction, KeyRange, KeySpace, Level, Page, ReadError, Snapshot,
@@ -20,7 +19,7 @@ pub(super) struct Recorded {
     commits: Mutex<Vec<Transaction>>,
     /// Whether a snapshot knows its revision only after the first read.
     pub(super) late: AtomicBool,
-    /// So many reads fail.
+    /// The number of reads that will fail.
     pub(super) failures: Arc<AtomicU32>,
 }
 
@@ -30,7 +29,7 @@ impl Recorded {
         Arc::new(Self { inner, commits, late, failures })
     }
 
-    /// What was committed, in order.
+    /// The submitted transactions, in order.
     pub(super) fn commits(&self) -> Vec<Transaction> {
         self.commits.lock().unwrap().clone()
     }
@@ -42,7 +41,7 @@ impl KeySpace for Recorded {
             let inner = self.inner.snapshot(level).await?;
             let known = AtomicBool::new(!self.late.load(Ordering::SeqCst));
             let failures = self.failures.clone();
-            Ok(Arc::new(Behind { inner, known, failures }) as Arc<dyn Snapshot>)
+            Ok(Arc::new(RecordedSnapshot { inner, known, failures }) as Arc<dyn Snapshot>)
         })
     }
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
@@ -63,13 +62,13 @@ impl KeySpace for Recorded {
     }
 }
 
-struct Behind {
+struct RecordedSnapshot {
     inner: Arc<dyn Snapshot>,
     known: AtomicBool,
     failures: Arc<AtomicU32>,
 }
 
-impl Behind {
+impl RecordedSnapshot {
     fn reading(&self) -> Result<(), ReadError> {
         self.known.store(true, Ordering::SeqCst);
         match self.failures.load(Ordering::SeqCst) {
@@ -82,7 +81,7 @@ impl Behind {
     }
 }
 
-impl Snapshot for Behind {
+impl Snapshot for RecordedSnapshot {
     fn revision(&self) -> u64 {
         if self.known.load(Ordering::SeqCst) { self.inner.revision() } else { 0 }
     }

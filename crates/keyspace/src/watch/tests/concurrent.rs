@@ -1,4 +1,4 @@
-//! Threads that change, wait, give up waiting and go away, all at once: no watch misses the last change.
+//! Threads that concurrently write, wait, cancel waits and drop watches: no watch misses the last change.
 
 use super::super::Registry;
 use crate::KeyRange;
@@ -27,7 +27,7 @@ fn no_watch_misses_the_last_change() {
     let revision = AtomicU64::new(0);
     let last: [AtomicU64; 4] = Default::default();
     let writing = AtomicUsize::new(usize::try_from(WRITERS).unwrap());
-    // Nothing is written before all watch, or a late reader would wait for what is over.
+    // Nothing is written before all readers watch, or a late reader would wait for changes that are over.
     let start = Barrier::new(usize::try_from(WRITERS + READERS).unwrap());
     let keys: Vec<Bytes> = (0..4).map(|i| Bytes::from(format!("k{i}/x"))).collect();
     thread::scope(|scope| {
@@ -39,7 +39,7 @@ fn no_watch_misses_the_last_change() {
                 for publish in 0..PUBLISHES {
                     let at = usize::try_from((publish * 7 + writer) % 4).unwrap();
                     let now = revision.fetch_add(1, Ordering::SeqCst) + 1;
-                    // Visible first, as an engine does it; then told.
+                    // Make the change visible first, as an engine does; then notify.
                     last[at].fetch_max(now, Ordering::SeqCst);
                     if publish % 5 == 0 {
                         registry.notify([], [(now, &KeyRange::prefix(keys[at].clone()))]);
@@ -58,25 +58,26 @@ fn no_watch_misses_the_last_change() {
                 let range = || KeyRange::prefix(format!("k{at}/"));
                 let mut watch = registry.watch(range());
                 start.wait();
-                let (mut told, mut calls) = (0, 0_u64);
+                let (mut reported, mut calls) = (0, 0_u64);
                 loop {
                     calls += 1;
-                    // Some watches are given up, and some waits. In this order: a new watch may be told of less than the old one was.
+                    // Some watches are replaced, and some waits are cancelled. In this order: a new watch may report an
+                    // older revision than the old watch did.
                     if calls % 64 == 0 {
                         watch = registry.watch(range());
-                        told = 0;
+                        reported = 0;
                         // A watch made after the end has nothing to wait for.
                         if writing.load(Ordering::SeqCst) == 0 {
                             break;
                         }
                     }
-                    let given_up = (calls % 3 == 0).then(|| watch.changed().now_or_never());
-                    let now = match given_up.flatten() {
-                        Some(now) if now > told => now,
+                    let cancelled = (calls % 3 == 0).then(|| watch.changed().now_or_never());
+                    let now = match cancelled.flatten() {
+                        Some(now) if now > reported => now,
                         _ => block_on(watch.changed()),
                     };
-                    assert!(now > told, "a wake-up tells something new");
-                    told = now;
+                    assert!(now > reported, "a wake-up tells something new");
+                    reported = now;
                     if now == u64::MAX {
                         break;
                     }

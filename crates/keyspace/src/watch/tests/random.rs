@@ -1,7 +1,7 @@
 //! Random watches and changes against a model that looks at every range for every change.
 //!
-//! Readers are of two kinds. A *lazy* one asks now and then and gives up waiting at once. An *eager* one reads inside the
-//! wake-up itself and waits again: whatever wakes it twice is counted twice.
+//! Readers are of two kinds. A *lazy* reader polls now and then and cancels the wait at once. An *eager* reader polls
+//! inside the wake-up itself and waits again, so a double wake-up is counted twice.
 
 use super::{super::Registry, key};
 use crate::{KeyRange, Watch};
@@ -19,26 +19,26 @@ const KEYS: [&[u8]; 8] = [b"a", b"a\0", b"ab", b"ab\xff", b"abc", b"ac", b"b", b
 
 struct Eager {
     watch: Mutex<Watch>,
-    /// Every revision it was told, in the order it was told.
-    told: Mutex<Vec<u64>>,
+    /// Every reported revision, in order.
+    reported: Mutex<Vec<u64>>,
 }
 
 /// A watch holds its reader's waker, so the waker must not hold the watch.
-struct Again(Weak<Eager>);
+struct EagerWaker(Weak<Eager>);
 
 impl Eager {
     fn park(self: &Arc<Self>) {
-        let waker = Waker::from(Arc::new(Again(Arc::downgrade(self))));
+        let waker = Waker::from(Arc::new(EagerWaker(Arc::downgrade(self))));
         let mut watch = self.watch.lock().unwrap();
         while let Poll::Ready(revision) =
             pin!(watch.changed()).poll(&mut Context::from_waker(&waker))
         {
-            self.told.lock().unwrap().push(revision);
+            self.reported.lock().unwrap().push(revision);
         }
     }
 }
 
-impl Wake for Again {
+impl Wake for EagerWaker {
     fn wake(self: Arc<Self>) {
         if let Some(reader) = self.0.upgrade() {
             reader.park();
@@ -48,14 +48,14 @@ impl Wake for Again {
 
 struct Lazy {
     watch: Watch,
-    /// The last revision that touched its range and that it has not been told.
-    untold: Option<u64>,
+    /// The last revision that touched the range and was not yet reported.
+    unreported: Option<u64>,
 }
 
 /// Plays `rounds` of changes and readers that come and go.
 ///
 /// # Panics
-/// When a watch is woken in vain, twice, or not at all.
+/// When a watch is woken needlessly, twice, or not at all.
 pub(crate) fn random_watching(seed: u64, rounds: u64) {
     let world = SimWorld::new(seed);
     let below = |bound: usize| usize::try_from(world.random()).unwrap_or(usize::MAX) % bound;
@@ -68,10 +68,10 @@ pub(crate) fn random_watching(seed: u64, rounds: u64) {
             let range = range(&below);
             let watch = registry.watch(range.clone());
             if below(2) == 0 {
-                lazy.push((range, Lazy { watch, untold: None }));
+                lazy.push((range, Lazy { watch, unreported: None }));
             } else {
-                let (watch, told) = (Mutex::new(watch), Mutex::default());
-                let reader = Arc::new(Eager { watch, told });
+                let (watch, reported) = (Mutex::new(watch), Mutex::default());
+                let reader = Arc::new(Eager { watch, reported });
                 reader.park();
                 eager.push((range, reader));
             }
@@ -85,15 +85,15 @@ pub(crate) fn random_watching(seed: u64, rounds: u64) {
         registry.notify(changed.iter().map(|(r, k)| (*r, k)), cleared.iter().map(|(r, c)| (*r, c)));
         let touching = |range: &KeyRange| last_touching(range, &changed, &cleared);
         for (range, reader) in &eager {
-            let told = std::mem::take(&mut *reader.told.lock().unwrap());
+            let reported = std::mem::take(&mut *reader.reported.lock().unwrap());
             let expected: Vec<u64> = touching(range).into_iter().collect();
-            assert_eq!(told, expected, "one wake-up for all that {range:?} was touched by");
+            assert_eq!(reported, expected, "one wake-up for all that {range:?} was touched by");
         }
         for (range, reader) in &mut lazy {
-            reader.untold = touching(range).or(reader.untold);
+            reader.unreported = touching(range).or(reader.unreported);
             if below(3) == 0 {
-                let told = reader.watch.changed().now_or_never();
-                assert_eq!(told, reader.untold.take(), "{range:?}");
+                let reported = reader.watch.changed().now_or_never();
+                assert_eq!(reported, reader.unreported.take(), "{range:?}");
                 assert_eq!(reader.watch.changed().now_or_never(), None, "told once");
             }
         }
@@ -122,7 +122,7 @@ fn last_touching(
     changed: &[(u64, Bytes)],
     cleared: &[(u64, KeyRange)],
 ) -> Option<u64> {
-    // By every possible key: a clear and a range meet if some key lies in both.
+    // A clear and a range overlap if some key lies in both.
     let possible = |key: &&[u8]| range.contains(key);
     let keys = changed.iter().filter(|(_, key)| range.contains(key)).map(|(revision, _)| *revision);
     let clears = cleared.iter().filter(|(_, clear)| {
@@ -133,7 +133,7 @@ fn last_touching(
 }
 
 #[tokio::test]
-async fn each_is_told_once_of_all_that_touches_it() {
+async fn each_watch_is_woken_once_per_notification_that_touches_it() {
     for seed in 0..20 {
         random_watching(seed, 300);
     }
