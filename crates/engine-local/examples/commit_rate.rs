@@ -4,15 +4,15 @@
 //! cargo run --release -p outrigger-engine-local --example commit_rate -- [folder] [rounds] [writers ..]
 //! ```
 //!
-//! Each writer puts 256 bytes under a random key, waits for the answer, and puts again. Beside it:
+//! Each writer puts 256 bytes under a random key, waits for the result, and puts again. The baselines:
 //!
-//! - *bare*: one thread writes as many bytes as the engine's log did for one commit of each writer to a file that was filled
-//!   before, and flushes them with one `fdatasync`, and again. No requests, no answers: what the disk gives. With
+//! - *bare*: one thread repeatedly writes as many bytes as the engine's log did for one commit of each writer to a
+//!   preallocated file, and flushes them with one `fdatasync`. No requests or responses: the limit of the disk. With
 //!   many writers this is more than the machine could even pass from task to task;
-//! - *loop*: as many writers hand the same bytes to one thread that writes what has gathered, flushes and answers. It decides
-//!   nothing, remembers nothing and has no index: what a group commit costs at least.
+//! - *loop*: as many writers hand the same bytes to one thread that writes the queued bytes, flushes and responds. It
+//!   has no sequencer, no state and no index: the minimum cost of a group commit.
 //!
-//! The three take turns, a second each; what is printed are medians over the rounds, and ratios are those of each round.
+//! The three take turns, a second each. The output is medians over the rounds; ratios are computed per round.
 #![expect(clippy::print_stdout, reason = "an example prints what it found")]
 
 use bytes::Bytes;
@@ -82,7 +82,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// What the engine did in its turn.
+/// The engine's results in one round.
 struct Turn {
     rate: f64,
     p50: f64,
@@ -137,7 +137,7 @@ async fn run(
         let _task: outrigger_kernel::TaskHandle = world.spawn("writer", Box::pin(task));
     }
     drop(done);
-    // Ends when the last writer has dropped its end.
+    // Ends when the last writer has dropped its sender.
     let _ended: Option<()> = finished.recv().await;
     let seconds = world.mono().since(began).as_secs_f64();
     let after = engine.figures();
@@ -166,7 +166,7 @@ async fn write(engine: &Local, world: &SimWorld, until: Mono) -> Result<Vec<u64>
     Ok(latencies)
 }
 
-/// A file that was filled before, to be written over.
+/// A preallocated file, to be overwritten.
 #[derive(Clone)]
 struct Bare(Arc<File>);
 
@@ -196,18 +196,18 @@ impl Bare {
 }
 
 impl Bare {
-    /// How many commits of `bytes` per second a loop serves to as many writers.
+    /// How many commits of `bytes` per second the plain group commit loop serves to `writers` writers.
     async fn serve(
         &self,
         world: &Arc<SimWorld>,
         writers: u64,
         bytes: u64,
     ) -> Result<f64, Box<dyn Error>> {
-        let (to_loop, asked) = mpsc::channel::<Asked>(1024);
+        let (to_loop, requests) = mpsc::channel::<Request>(1024);
         let file = self.clone();
         let served = std::thread::Builder::new()
             .name("loop".to_owned())
-            .spawn(move || file.answer(asked))?;
+            .spawn(move || file.answer(requests))?;
         let began = world.mono();
         let until = began.plus(TURN);
         for _ in 0..writers {
@@ -229,14 +229,14 @@ impl Bare {
         Ok(count as f64 / world.mono().since(began).as_secs_f64())
     }
 
-    fn answer(&self, mut asked: mpsc::Receiver<Asked>) -> std::io::Result<u64> {
+    fn answer(&self, mut requests: mpsc::Receiver<Request>) -> std::io::Result<u64> {
         let (mut batch, mut waiting, mut at, mut count) = (Vec::new(), Vec::new(), 0, 0);
-        while let Some(first) = asked.blocking_recv() {
+        while let Some(first) = requests.blocking_recv() {
             let mut next = Some(first);
             while let Some((value, done)) = next {
                 batch.extend_from_slice(&value);
                 waiting.push(done);
-                next = asked.try_recv().ok();
+                next = requests.try_recv().ok();
             }
             at = if at + batch.len() as u64 > BARE_BYTES { 0 } else { at };
             self.0.write_all_at(&batch, at)?;
@@ -244,14 +244,14 @@ impl Bare {
             (at, count) = (at + batch.len() as u64, count + waiting.len() as u64);
             batch.clear();
             for done in waiting.drain(..) {
-                let _gone: Result<(), ()> = done.send(());
+                let _ignored: Result<(), ()> = done.send(());
             }
         }
         Ok(count)
     }
 }
 
-type Asked = (Bytes, oneshot::Sender<()>);
+type Request = (Bytes, oneshot::Sender<()>);
 
 fn resident() -> String {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();

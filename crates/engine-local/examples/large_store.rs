@@ -6,10 +6,11 @@
 //! cargo run --release -p outrigger-engine-local --example large_store -- <folder> expire [million keys] [seconds]
 //! ```
 //!
-//! `fill` puts 256 bytes under each key, a hundred to a commit and eight commits at a time, and ends as by `kill -9`: `read`
-//! finds what a crash has left. It says how long opening took, and then how long a random read takes while a writer puts as
-//! fast as it is answered. `expire` puts keys that expire evenly within so many seconds (all at one instant with 0) and says
-//! how much memory they take; run again it says how long a commit takes while they go, and how long they take to go.
+//! `fill` puts 256 bytes under each key, a hundred per commit and eight commits at a time, and exits as if by `kill
+//! -9`, so `read` opens a crashed store. `read` prints how long opening took, and the latency of random reads while a
+//! writer commits as fast as it can. `expire` puts keys that expire evenly within the given seconds (all at one instant
+//! with 0) and prints their memory use; run again, it prints the commit latency while they expire, and how long their
+//! removal takes.
 #![expect(clippy::print_stdout, reason = "an example prints what it found")]
 
 use bytes::Bytes;
@@ -23,7 +24,7 @@ use std::{error::Error, path::Path, sync::Arc, time::Duration};
 const VALUE_BYTES: usize = 256;
 const KEYS_PER_COMMIT: u64 = 100;
 const COMMITS_AT_ONCE: u64 = 8;
-/// Says when the first and the last key expire.
+/// The key that stores the first and the last expiry.
 const MARK: &[u8] = b"mark";
 
 #[tokio::main]
@@ -48,11 +49,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
     println!("{:?}", engine.figures());
     println!("resident memory: {}", resident());
-    // Not closed: the next one finds what a crash leaves.
+    // Exit without closing, so that the next run opens a crashed store.
     std::process::exit(0);
 }
 
-/// Keys in no order: a number and its mirror image, so that neighbours are far apart.
+/// Keys in scattered order: the number's bits are reversed, so that consecutive numbers are far apart.
 fn key(number: u64) -> Bytes {
     Bytes::from(format!("k/{:016x}", number.reverse_bits()))
 }
@@ -125,10 +126,10 @@ async fn expire(
     if let Some(mark) = mark {
         let [first, last] = *mark.bytes.as_chunks().0 else { return Err("not a mark".into()) };
         let (first, last) = (u64::from_le_bytes(first), u64::from_le_bytes(last));
-        // The clock of a test begins anew with each process: the keys begin to go in two seconds.
+        // The simulated clock restarts with each process; move it so that the keys begin to expire in two seconds.
         let ahead = first.saturating_sub(2_000).saturating_sub(world.wall().0);
         world.jump_wall(i64::try_from(ahead)?);
-        return while_they_go(engine, world, Wall(last)).await;
+        return measure_during_expiry(engine, world, Wall(last)).await;
     }
     let first = world.wall().0 + 60_000;
     let last = first + within_ms.max(1) - 1;
@@ -148,9 +149,13 @@ async fn expire(
     Ok(())
 }
 
-/// Commits every few milliseconds until a second after the last key has gone, and says how that went: a commit is stamped
-/// with the time up to which everything has gone that falls due.
-async fn while_they_go(engine: &Local, world: &SimWorld, last: Wall) -> Result<(), Box<dyn Error>> {
+/// Commits every few milliseconds until a second after the last key has expired, and prints the latencies. A commit's
+/// time shows up to when all expired keys have been removed.
+async fn measure_during_expiry(
+    engine: &Local,
+    world: &SimWorld,
+    last: Wall,
+) -> Result<(), Box<dyn Error>> {
     let (mut took, mut reads, mut behind, mut gone) = (Vec::new(), Vec::new(), 0, None);
     let before = engine.figures();
     while world.wall().0 < last.0 + 1_000 || gone.is_none() {

@@ -5,7 +5,7 @@
 //! strace -f -c -e trace=fsync,fdatasync target/debug/examples/open_time . 1
 //! ```
 //!
-//! The time goes by the disk and by who else uses it; the number of syncs does not.
+//! The time depends on the disk and its other users; the number of syncs does not.
 #![expect(clippy::print_stdout, reason = "an example prints what it found")]
 
 use outrigger_engine_local::{Local, Options};

@@ -1,4 +1,5 @@
-//! Group commit: a batch of commits that are sequenced, written, synced and answered together, and the committer's input.
+//! Group commit: a batch of commits that are sequenced, written, synced and published together, and the committer's
+//! input.
 
 use crate::{
     expiry_lookup::{FoundExpiries, WantedExpiries},
@@ -13,20 +14,20 @@ use outrigger_keyspace::{CommitError, CommitId, Committed, Transaction, sequence
 use std::{collections::VecDeque, sync::Arc};
 use tokio::sync::oneshot;
 
-pub(crate) type Answer = Result<Committed, CommitError>;
+pub(crate) type CommitResult = Result<Committed, CommitError>;
 
-/// A commit that waits to be decided on.
+/// A commit that waits to be sequenced.
 pub(crate) struct Queued {
     pub(crate) transaction: Transaction,
-    pub(crate) answer: oneshot::Sender<Answer>,
+    pub(crate) result_sender: oneshot::Sender<CommitResult>,
 }
 
-/// What the pipeline has for the committer.
+/// The work that the pipeline passes to the committer.
 #[derive(Default)]
 pub(crate) struct CommitterInput {
-    /// Each with the bytes it counts for.
+    /// The queued commits, each with its size in bytes.
     pub(crate) commits: VecDeque<(usize, Queued)>,
-    /// Readers wait for time to move; which of their requests this answers.
+    /// The number of the latest request by readers to advance time.
     pub(crate) step: Option<u64>,
     pub(crate) new_index: Option<NewIndex>,
     /// Expiries that were looked up.
@@ -47,74 +48,74 @@ impl CommitterInput {
 /// A newer index.
 pub(crate) struct NewIndex {
     pub(crate) index: Arc<IndexView>,
-    /// Whether it holds the sealed layer. Otherwise it is only in better order than the one before.
+    /// Whether the index contains the sealed layer. Otherwise it is only the result of a compaction.
     pub(crate) holds_sealed: bool,
 }
 
-/// What is done when there is nothing else to do.
+/// Work that is done when the engine is idle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IdleTask {
-    /// Nothing was committed for a moment: what is written and not flushed is flushed, and the log is marked accordingly.
+    /// After a short idle time: flush the unflushed writes, and write a mark to the log.
     Flush,
-    /// Nothing was committed for a while: what is in memory goes into the index.
+    /// After a longer idle time: seal the active layer, so that it is written to the index.
     Seal,
 }
 
-/// A batch on its way.
+/// A batch in the pipeline.
 #[derive(Default)]
 pub(crate) struct Batch {
     pub(crate) load: Load,
-    pub(crate) answers: Vec<(oneshot::Sender<Answer>, Answer)>,
-    /// The last revision in it, steps of time included.
+    pub(crate) results: Vec<(oneshot::Sender<CommitResult>, CommitResult)>,
+    /// The batch's last revision, time steps included.
     pub(crate) last: u64,
     /// How many of the commits change something.
     pub(crate) commits: u64,
-    /// What it changes, for watches.
+    /// The batch's changes, for watches.
     pub(crate) plans: Vec<Plan>,
-    /// What goes into the log.
+    /// The log frame to write.
     pub(crate) frame: Frame,
     pub(crate) flush: Flush,
-    /// Whether the layer in memory goes into the index with it as the last batch, however small.
+    /// Whether the active layer is sealed after this batch, however small the layer is.
     pub(crate) seals: bool,
-    /// Whether the log gets a mark behind it.
-    pub(crate) rest: bool,
-    /// The state it leads to, unless that was shown before.
+    /// Whether the log is flushed and a mark is written after this batch.
+    pub(crate) writes_mark: bool,
+    /// The state after the batch, unless that state was published before.
     pub(crate) next_state: Option<NextState>,
-    /// A layer for the index, which it is the last batch of.
+    /// The layer that was sealed with this batch as its last.
     pub(crate) sealed: Option<Sealed>,
-    /// A layer that has become part of the index, kept until no view shows it any more.
+    /// A layer that is now part of the index, kept until no view refers to it.
     pub(crate) retired: Option<Layer>,
     pub(crate) step: Option<u64>,
     /// Expiries that should be looked up.
     pub(crate) wanted: Option<WantedExpiries>,
-    /// Where the log ends after it.
+    /// The end of the log after the batch.
     pub(crate) position: Option<Position>,
-    /// Why it could not be written.
+    /// The error, if the batch could not be written.
     pub(crate) failed: Option<String>,
-    /// Its share of the queues, in units.
-    pub(crate) room: Room,
+    /// The queue capacity that the batch's commits hold.
+    pub(crate) capacity: QueueCapacity,
 }
 
 impl Batch {
-    /// Whether it holds more than steps of time.
+    /// Whether the batch holds more than time steps.
     pub(crate) fn has_changes(&self) -> bool {
         self.commits > 0
     }
 }
 
-/// Whether a batch must be on the disk before it is answered.
+/// Whether a batch must be on the disk before its results are sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Flush {
-    /// No: no commit in it asked for that.
+    /// No commit in the batch asked for a flush.
     #[default]
     No,
-    /// It changes nothing itself, but a commit in it asked for what was written before.
+    /// Only earlier writes must be flushed: a commit that changes nothing asked for a flush.
     Before,
-    /// Yes.
+    /// The batch must be flushed.
     Yes,
 }
 
-/// The state that a batch leads to.
+/// The state after a batch.
 pub(crate) struct NextState {
     pub(crate) last: Committed,
     pub(crate) next_due: Option<Wall>,
@@ -122,26 +123,26 @@ pub(crate) struct NextState {
     pub(crate) generation: u64,
 }
 
-/// A layer on its way into the index.
+/// A sealed layer, to be written to the index.
 pub(crate) struct Sealed {
     pub(crate) layer: Layer,
-    /// The last commit in it.
+    /// The last commit in the layer.
     pub(crate) committed: Committed,
-    /// Recent commits by their names.
+    /// The ids of recent commits, with their results.
     pub(crate) ids: Vec<(CommitId, Committed)>,
 }
 
-/// Places in the two queues, in units of [`Room::UNIT_BYTES`].
+/// Capacity in the two queues, in units of [`QueueCapacity::UNIT_BYTES`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Room {
+pub(crate) struct QueueCapacity {
     pub(crate) small: usize,
     pub(crate) bulk: usize,
 }
 
-impl Room {
+impl QueueCapacity {
     pub(crate) const UNIT_BYTES: usize = 1_024;
 
-    /// How many units something of `bytes` takes.
+    /// The number of units that a commit of `bytes` needs.
     pub(crate) fn units(bytes: usize) -> usize {
         bytes.div_ceil(Self::UNIT_BYTES).max(1)
     }

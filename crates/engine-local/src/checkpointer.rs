@@ -1,14 +1,14 @@
 //! The checkpointer: a background thread that flushes sealed layers (memtables) to the index and then releases their log.
 //!
 //! ```text
-//!   sealed layer --> index (one durable step, with where the log goes on) --> the committer swaps --> the log is released
+//!   sealed layer --> index (one durable step, with the log position) --> the committer swaps --> the log is released
 //! ```
 //!
-//! Commits go on meanwhile and see the layer until the index has it. A crash at any instant finds the index as it was before
-//! or after, and the log from there on.
+//! Commits continue meanwhile and read the layer until the index contains it. After a crash at any instant, the index
+//! is in its old or its new state, and the log from that state on exists.
 //!
-//! It also looks up what expires next ([`crate::expiry_lookup`]). That may take as long as reading everything, so what cannot wait
-//! is done in between: a layer is written, and what is retired is taken apart. Merges wait.
+//! It also looks up the next expiries ([`crate::expiry_lookup`]). That may take as long as reading everything, so
+//! urgent work is done in between: writing a sealed layer and dropping retired layers. Compaction waits.
 
 use crate::{
     batch::{NewIndex, Sealed},
@@ -30,48 +30,49 @@ use std::{
     time::Duration,
 };
 
-/// Between two pieces of work on the index others get at the disk.
+/// The pause between two pieces of index work, which lets commits use the disk.
 const PAUSE: Duration = Duration::from_millis(1);
-/// Log that is kept to look back may take this part of the room there is.
-const HISTORY_PART: u64 = 4;
-/// Of the index's size so much log is kept to look back, or at least so many bytes: a small store has a short past.
-const HISTORY_OF_INDEX: u64 = 4;
+/// Retained log may use at most the free disk space divided by this.
+const HISTORY_FREE_SPACE_DIVISOR: u64 = 4;
+/// Retained log is limited to the index's size divided by this, or to the minimum below if that is more: a small store
+/// keeps a short history.
+const HISTORY_INDEX_DIVISOR: u64 = 4;
 const HISTORY_BYTES_MIN: u64 = 8 << 20;
-/// Files that were being read when they were replaced are looked after again so much later.
-const LINGER: Duration = Duration::from_secs(1);
-/// How long a layer waits that found the disk full.
-const ROOM_AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// How long it takes until expiries are asked for again that could not be read.
-const EXPIRIES_AGAIN_AFTER: Duration = Duration::from_millis(200);
+/// The retry interval for removing replaced files that were still being read.
+const OBSOLETE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The retry delay for writing a layer after the disk was full.
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The retry delay for an expiry lookup that failed to read.
+const LOOKUP_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(crate) struct Checkpointer {
     index: Mutex<Option<Index>>,
     history: Arc<History>,
     log_bytes_kept: u64,
     tasks: Mutex<Tasks>,
-    called: Condvar,
-    is_hurried: AtomicBool,
-    /// Held while expiries are looked up: the folder is not released before.
-    looking: Mutex<()>,
+    wakeup: Condvar,
+    is_urgent: AtomicBool,
+    /// Held during an expiry lookup, so that the folder is not released before the lookup ends.
+    lookup_lock: Mutex<()>,
 }
 
 #[derive(Default)]
 struct Tasks {
-    /// At most one: the next layer is not sealed before the last one has new_index.
+    /// The sealed layer to write. At most one: the next layer is not sealed until this layer is in the index.
     job: Option<(Sealed, Position)>,
-    /// Expiries that should be looked up, or are being.
+    /// The pending or running expiry lookup.
     wanted: Option<Arc<WantedExpiries>>,
-    /// Layers that no view shows any more. Dropping them takes a while.
+    /// Layers that no view refers to any more. Dropping them takes a while.
     retired: Vec<Layer>,
-    /// Whether the index has asked for more work on itself.
-    is_untidy: bool,
-    /// Whether the last thing that was tried found the disk full.
+    /// Whether the index may need compaction.
+    needs_compaction: bool,
+    /// Whether the last attempt failed because the disk was full.
     lacks_room: bool,
-    /// Whether the last layer was not full: nothing was written for a while.
-    at_rest: bool,
-    /// Whether files wait to be removed until they are not read any more.
-    lingers: bool,
-    is_over: bool,
+    /// Whether the last layer was sealed because the store was idle, not because it was full.
+    is_store_idle: bool,
+    /// Whether obsolete files wait for their last reader before they can be removed.
+    has_obsolete_files: bool,
+    is_stopped: bool,
 }
 
 impl Tasks {
@@ -79,8 +80,8 @@ impl Tasks {
         self.job.is_none()
             && self.wanted.is_none()
             && self.retired.is_empty()
-            && !self.is_untidy
-            && !self.is_over
+            && !self.needs_compaction
+            && !self.is_stopped
     }
 }
 
@@ -91,9 +92,9 @@ impl Checkpointer {
             history,
             log_bytes_kept,
             tasks: Mutex::default(),
-            called: Condvar::new(),
-            is_hurried: AtomicBool::new(false),
-            looking: Mutex::default(),
+            wakeup: Condvar::new(),
+            is_urgent: AtomicBool::new(false),
+            lookup_lock: Mutex::default(),
         }
     }
 
@@ -101,29 +102,30 @@ impl Checkpointer {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Hands over a layer whose frames end at `position` and are on disk. Whether nothing was written for a while.
-    pub(crate) fn submit(&self, sealed: Sealed, position: Position, at_rest: bool) {
+    /// Submits a layer whose frames end at `position` and are on disk. `is_store_idle` says that nothing was written
+    /// for a while.
+    pub(crate) fn submit(&self, sealed: Sealed, position: Position, is_store_idle: bool) {
         let mut tasks = self.tasks();
-        (tasks.job, tasks.at_rest) = (Some((sealed, position)), at_rest);
+        (tasks.job, tasks.is_store_idle) = (Some((sealed, position)), is_store_idle);
         drop(tasks);
-        self.called.notify_one();
+        self.wakeup.notify_one();
     }
 
-    pub(crate) fn want(&self, wanted: WantedExpiries) {
+    pub(crate) fn request_lookup(&self, wanted: WantedExpiries) {
         self.tasks().wanted = Some(Arc::new(wanted));
-        self.called.notify_one();
+        self.wakeup.notify_one();
     }
 
-    /// Looks up expiries, if they are wanted. Whether they were.
+    /// Runs the pending expiry lookup; returns whether there was one.
     fn look_up(&self, engine: &Engine) -> bool {
-        let looking = self.looking.lock().unwrap_or_else(PoisonError::into_inner);
+        let lookup_lock = self.lookup_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(wanted) = self.tasks().wanted.clone() else { return false };
-        let found = match expiry_lookup::find(&wanted, &mut || self.serve_between(engine)) {
+        let found = match expiry_lookup::find(&wanted, &mut || self.do_urgent_work(engine)) {
             Ok(found) => found,
             Err(ReadError::Unavailable(reason)) => {
                 tracing::warn!(reason, "when keys expire cannot be read now; it is tried again");
-                let pauses = |tasks: &mut Tasks| tasks.job.is_none() && !tasks.is_over;
-                drop(self.called.wait_timeout_while(self.tasks(), EXPIRIES_AGAIN_AFTER, pauses));
+                let pauses = |tasks: &mut Tasks| tasks.job.is_none() && !tasks.is_stopped;
+                drop(self.wakeup.wait_timeout_while(self.tasks(), LOOKUP_RETRY_DELAY, pauses));
                 Some(wanted.nothing())
             }
             Err(error @ ReadError::Damaged(_)) => {
@@ -135,54 +137,58 @@ impl Checkpointer {
             }
         };
         self.tasks().wanted = None;
-        drop(looking);
+        drop(lookup_lock);
         if let Some(found) = found {
             engine.pipeline.offer_expiries(found);
         }
         true
     }
 
-    /// Does what cannot wait until expiries are found; `false` when those are not wanted any more.
-    fn serve_between(&self, engine: &Engine) -> bool {
+    /// Does the work that cannot wait for the end of an expiry lookup; returns `false` if the lookup should be
+    /// cancelled.
+    fn do_urgent_work(&self, engine: &Engine) -> bool {
         let mut tasks = self.tasks();
         let retired = std::mem::take(&mut tasks.retired);
         let has_job = tasks.job.is_some() && !tasks.lacks_room;
-        let is_over = tasks.is_over;
+        let is_stopped = tasks.is_stopped;
         drop(tasks);
         drop(retired);
         if has_job {
             self.write(engine, &mut |_bytes| self.pause(engine));
         }
-        !is_over && !engine.pipeline.is_closing()
+        !is_stopped && !engine.pipeline.is_closing()
     }
 
     pub(crate) fn retire(&self, layer: Layer) {
         self.tasks().retired.push(layer);
-        self.called.notify_one();
+        self.wakeup.notify_one();
     }
 
-    /// Works until told to end.
+    /// The thread's loop; runs until `end` is called.
     pub(crate) fn run(&self, engine: &Engine) {
         loop {
             let mut tasks = self.tasks();
             while tasks.is_idle() {
-                if !tasks.lingers {
-                    tasks = self.called.wait(tasks).unwrap_or_else(PoisonError::into_inner);
+                if !tasks.has_obsolete_files {
+                    tasks = self.wakeup.wait(tasks).unwrap_or_else(PoisonError::into_inner);
                     continue;
                 }
-                let waited = self.called.wait_timeout_while(tasks, LINGER, |tasks| tasks.is_idle());
+                let waited =
+                    self.wakeup.wait_timeout_while(tasks, OBSOLETE_RETRY_INTERVAL, |tasks| {
+                        tasks.is_idle()
+                    });
                 let timed_out;
                 (tasks, timed_out) = waited.unwrap_or_else(PoisonError::into_inner);
-                tasks.is_untidy |= timed_out.timed_out();
+                tasks.needs_compaction |= timed_out.timed_out();
             }
             if std::mem::take(&mut tasks.lacks_room) {
-                let over = |tasks: &mut Tasks| !tasks.is_over;
+                let is_running = |tasks: &mut Tasks| !tasks.is_stopped;
                 (tasks, _) = self
-                    .called
-                    .wait_timeout_while(tasks, ROOM_AGAIN_AFTER, over)
+                    .wakeup
+                    .wait_timeout_while(tasks, DISK_FULL_RETRY_DELAY, is_running)
                     .unwrap_or_else(PoisonError::into_inner);
             }
-            if tasks.is_over {
+            if tasks.is_stopped {
                 return;
             }
             let retired = std::mem::take(&mut tasks.retired);
@@ -190,21 +196,21 @@ impl Checkpointer {
             drop(retired);
             let pace = &mut |_bytes| self.pause(engine);
             if !self.write(engine, pace) {
-                self.tidy(engine, pace);
+                self.maintain_step(engine, pace);
             }
         }
     }
 
-    /// Writes the layer that waits, or waits until it is written. Whether there was one, and room for it.
+    /// Writes the sealed layer, or waits until another thread has. Returns whether there was a layer, and space for it.
     pub(crate) fn write(&self, engine: &Engine, pace: &mut dyn FnMut(usize)) -> bool {
         let mut index = self.index();
         let job = self.tasks().job.take();
         match (&mut *index, job) {
             (Some(index), Some((sealed, position))) => {
-                let left = self.checkpoint(index, sealed, position, engine, pace);
-                let is_written = left.is_none();
-                if let Some(sealed) = left {
-                    // Otherwise the next layer may be here already.
+                let unwritten = self.checkpoint(index, sealed, position, engine, pace);
+                let is_written = unwritten.is_none();
+                if let Some(sealed) = unwritten {
+                    // Put the job back only on failure: after a success the next layer may have been submitted already.
                     let mut tasks = self.tasks();
                     (tasks.job, tasks.lacks_room) = (Some((sealed, position)), true);
                 }
@@ -214,26 +220,25 @@ impl Checkpointer {
         }
     }
 
-    /// Writes the layer that waits, in a hurry, also if another thread is about it.
+    /// Writes the sealed layer without pauses; if another thread is writing it, that thread stops pausing too.
     pub(crate) fn finish(&self, engine: &Engine) {
-        self.is_hurried.store(true, Ordering::Relaxed);
+        self.is_urgent.store(true, Ordering::Relaxed);
         self.write(engine, &mut |_bytes| ());
     }
 
-    /// Looks up expiries and runs a step of compaction, as far as that was asked for. Whether it
-    /// had.
-    pub(crate) fn tidy(&self, engine: &Engine, pace: &mut dyn FnMut(usize)) -> bool {
+    /// Runs the pending expiry lookup and one step of compaction, if requested. Returns whether there was any work.
+    pub(crate) fn maintain_step(&self, engine: &Engine, pace: &mut dyn FnMut(usize)) -> bool {
         let looked_up = self.look_up(engine);
         let mut index = self.index();
-        let asked = std::mem::take(&mut self.tasks().is_untidy);
+        let asked = std::mem::take(&mut self.tasks().needs_compaction);
         let Some(index) = index.as_mut().filter(|_| asked) else { return looked_up };
         let before = index.view();
         match index.maintain(pace) {
             Ok(more) => {
                 let after = index.view();
                 let mut tasks = self.tasks();
-                tasks.is_untidy |= more;
-                tasks.lingers = !more && index.has_obsolete();
+                tasks.needs_compaction |= more;
+                tasks.has_obsolete_files = !more && index.has_obsolete();
                 drop(tasks);
                 if !more {
                     self.release(index, engine);
@@ -242,7 +247,7 @@ impl Checkpointer {
                     engine.pipeline.offer_index(NewIndex { index: after, holds_sealed: false });
                 }
             }
-            // Deletes make room, and the next layer asks again.
+            // Deletes free space, and the next layer triggers compaction again.
             Err(IndexError::Full(_)) => {}
             Err(IndexError::Damaged(what)) => {
                 tracing::error!(
@@ -256,11 +261,11 @@ impl Checkpointer {
         true
     }
 
-    /// Lets others use the disk, unless a commit waits for this.
+    /// Sleeps briefly so that others can use the disk, unless a commit or other work is waiting.
     fn pause(&self, engine: &Engine) {
         let asked = |tasks: &Tasks| tasks.job.is_some() || tasks.wanted.is_some();
         let waits = || engine.pipeline.is_held() || asked(&self.tasks());
-        if !self.is_hurried.load(Ordering::Relaxed) && !waits() {
+        if !self.is_urgent.load(Ordering::Relaxed) && !waits() {
             thread::sleep(PAUSE);
         }
     }
@@ -269,7 +274,7 @@ impl Checkpointer {
         self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes a layer into the index. Answers it when there is no room for it.
+    /// Writes a layer into the index. Returns the layer if the disk has no space for it.
     fn checkpoint(
         &self,
         index: &mut Index,
@@ -287,18 +292,18 @@ impl Checkpointer {
         match index.apply(sealed.layer.iter(), checkpoint, pace) {
             Ok(view) => {
                 self.release(index, engine);
-                let beside = store::bytes(&*engine.disk, log::owns);
-                index.set_rest(self.tasks().at_rest.then_some(beside));
-                engine.shared.tally.note_checkpoint(engine.world.mono());
-                self.tasks().is_untidy = true;
+                let log_bytes = store::bytes(&*engine.disk, log::owns);
+                index.set_idle(self.tasks().is_store_idle.then_some(log_bytes));
+                engine.shared.statistics.note_checkpoint(engine.world.mono());
+                self.tasks().needs_compaction = true;
                 engine.pipeline.offer_index(NewIndex { index: view, holds_sealed: true });
             }
             Err(IndexError::Full(_)) => {
                 tracing::warn!("there is no room to write the index; free some space");
-                // What is kept to look back is the first to go.
+                // Release the retained log first.
                 self.history.release(&index.view().checkpoint().log, 0);
                 if engine.pipeline.is_closing() {
-                    // No commit waits for room then: what is in the log is read when the store is opened.
+                    // When closing, no commit should wait for space: the log is replayed when the store is opened.
                     engine.pipeline.release();
                 }
                 return Some(sealed);
@@ -311,23 +316,24 @@ impl Checkpointer {
         None
     }
 
-    /// Lets go of the log that the index has, but for what is kept to look back: as much as was asked for, but little where
-    /// there is little room, or where there is little that has a past.
+    /// Releases the log that the index covers, except for the retained history: `log_bytes_kept`, or less if the disk
+    /// is nearly full or the store is small.
     fn release(&self, index: &Index, engine: &Engine) {
         let view = index.view();
         let free_bytes = engine.disk.room().map_or(u64::MAX, |room| room.free_bytes);
-        let worth = (view.bytes() / HISTORY_OF_INDEX).max(HISTORY_BYTES_MIN);
-        let kept = self.log_bytes_kept.min(free_bytes / HISTORY_PART).min(worth);
+        let index_limit = (view.bytes() / HISTORY_INDEX_DIVISOR).max(HISTORY_BYTES_MIN);
+        let kept =
+            self.log_bytes_kept.min(free_bytes / HISTORY_FREE_SPACE_DIVISOR).min(index_limit);
         self.history.release(&view.checkpoint().log, kept);
     }
 
-    /// Releases the index, once no lookup reads in it any more.
+    /// Stops the thread, and drops the index once no lookup reads it.
     pub(crate) fn end(&self) {
         let mut tasks = self.tasks();
-        (tasks.is_over, tasks.wanted) = (true, None);
+        (tasks.is_stopped, tasks.wanted) = (true, None);
         drop(tasks);
-        self.called.notify_all();
-        drop(self.looking.lock().unwrap_or_else(PoisonError::into_inner));
+        self.wakeup.notify_all();
+        drop(self.lookup_lock.lock().unwrap_or_else(PoisonError::into_inner));
         drop(self.index().take());
     }
 }

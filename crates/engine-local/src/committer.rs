@@ -1,16 +1,17 @@
 //! The committer, first stage of the commit pipeline: sequences commits into batches and holds the newest state.
 //!
-//! It is the first of a batch's three stages and knows no disk but the index it reads. Its state runs ahead of what is
-//! written: a decision may rest on a batch that is still being flushed, since no caller learns of it before that one is on
-//! disk, and if that one never gets there, neither does this one.
+//! It is the first of a batch's three stages, and its only disk access is reading the index. Its state runs ahead of
+//! the log: a decision may depend on a batch that is still being flushed, since no caller learns the result before that
+//! batch is on disk, and if the earlier batch never reaches the disk, neither does the later batch.
 //!
-//! Steps of time are decisions too, but can be derived again after a crash. So they are visible at once and wait in the
-//! frame for the next batch that is written anyway; neither for long nor in great numbers.
+//! Time steps (removals of expired keys) are decisions too, but can be derived again after a crash. So they are visible
+//! at once and wait in the frame for the next batch that is written anyway; their number and waiting time are limited.
 
 use crate::{
     Options,
     batch::{
-        Answer, Batch, CommitterInput, Flush, IdleTask, NewIndex, NextState, Queued, Room, Sealed,
+        Batch, CommitResult, CommitterInput, Flush, IdleTask, NewIndex, NextState, QueueCapacity,
+        Queued, Sealed,
     },
     expiry_lookup::ExpiryLookup,
     headroom::Headroom,
@@ -26,46 +27,46 @@ use outrigger_keyspace::{
 };
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-/// Steps of time that may be visible before they are in the log.
+/// The most time steps that may be visible before they are in the log.
 const UNWRITTEN_STEPS_MAX: u64 = 1_024;
-/// How much more log than memory may lie behind a layer.
+/// A layer counts as full when its log is this many times the layer's size limit.
 const LOG_BYTES_PER_LAYER_BYTE: usize = 2;
 
-/// What a plan takes in the log beside what its transaction counts for, and its frame's header.
+/// The log bytes of a plan beyond its transaction's size, including the frame header.
 const PLAN_BYTES: usize = 128;
-/// How often the store makes room by itself on a full disk, at most.
-const MAKE_ROOM_AGAIN_AFTER: Duration = Duration::from_secs(1);
+/// The minimum interval between the store's own attempts to free space on a full disk.
+const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How far time got.
+/// The result of advancing time.
 enum Advanced {
-    /// As far as it should.
+    /// Time has reached the target.
     Now,
-    /// Not yet: what falls due at once in great numbers takes several batches.
+    /// Not yet: many keys that expire at once take several batches.
     Behind,
-    /// The log has no room for what is due, and this says so.
-    Starved(String),
+    /// The log has no space for the removal of expired keys; holds the error message.
+    LogFull(String),
 }
 
 pub(crate) struct Committer {
     sequencer: Sequencer,
     /// The newest state.
     stack: Stack,
-    /// Counts how often a layer was put on the stack or taken off: what was noticed of one stack does not hold for another.
+    /// Counts the changes of the stack's layers: a reader's hint is valid for one generation only.
     generation: u64,
-    /// What is decided and not in the log yet.
+    /// Plans that are sequenced but not yet in the log.
     frame: Frame,
     unwritten_steps: u64,
     /// Bytes that went into the log since the active layer was begun.
     logged_bytes: usize,
-    /// Commits that rest on what is due: they are decided when time has moved as far as it must.
+    /// Commits that depend on expired keys; they are sequenced once time has caught up.
     pending: VecDeque<(usize, Queued)>,
-    /// Whether time has not moved as far as it should.
+    /// Whether time has not yet reached its target.
     is_behind: bool,
     expiry_lookup: ExpiryLookup,
-    /// The last state that was passed on to be shown.
-    pictured: (u64, u64),
+    /// The generation and revision of the last state passed on for publishing.
+    published: (u64, u64),
     headroom: Headroom,
-    /// When the store last made room by itself, and whether the layer is to go into the index for that.
+    /// When the store last tried to free space; `lacks_room` says whether the layer must be sealed for that.
     made_room: Option<Mono>,
     lacks_room: bool,
     world: Arc<dyn World>,
@@ -86,7 +87,7 @@ impl Committer {
     ) -> Self {
         shared.time.set_horizon(sequencer.horizon());
         Self {
-            pictured: (0, sequencer.revision()),
+            published: (0, sequencer.revision()),
             sequencer,
             stack,
             generation: 0,
@@ -107,7 +108,7 @@ impl Committer {
         }
     }
 
-    /// What must wait, if the layer in memory is full and the one before it not in the index yet.
+    /// Which commits must wait because the active layer is full and the sealed layer is not in the index yet.
     pub(crate) fn held(&self) -> Held {
         let bytes = self.fullness();
         if self.stack.sealed.is_none() || self.shared.failure.happened() {
@@ -121,17 +122,17 @@ impl Committer {
         }
     }
 
-    /// How full the active layer is. What is overwritten again and again takes little memory but a lot of log, all of which
-    /// would have to be read after a crash.
+    /// The fill level of the active layer, in bytes. Repeated overwrites take little memory but a lot of log, all of
+    /// which would have to be replayed after a crash.
     fn fullness(&self) -> usize {
         self.stack.active.bytes().max(self.logged_bytes / LOG_BYTES_PER_LAYER_BYTE)
     }
 
-    /// Whether there is something left of the last batch that a next one has to begin with.
+    /// Whether the last batch left work that needs a next batch.
     pub(crate) fn has_pending(&self) -> bool {
-        // What falls due makes the layer larger, too.
-        let goes_on = self.is_behind && self.held() != Held::All;
-        !self.pending.is_empty() || goes_on || self.expiry_lookup.is_busy()
+        // Removing expired keys also grows the layer.
+        let must_continue = self.is_behind && self.held() != Held::All;
+        !self.pending.is_empty() || must_continue || self.expiry_lookup.is_busy()
     }
 
     /// Begins a batch, after all that were begun before.
@@ -144,7 +145,7 @@ impl Committer {
         self.take(batch, input);
     }
 
-    /// Decides on `input`, leaving none, as part of `batch`.
+    /// Sequences all of `input` as part of `batch`.
     pub(crate) fn take(&mut self, batch: &mut Batch, input: &mut CommitterInput) {
         batch.step = input.step.take().or(batch.step);
         if let Some(new_index) = input.new_index.take() {
@@ -155,9 +156,9 @@ impl Committer {
         }
         self.expiry_lookup.take(&mut self.sequencer, &self.shared.time);
         match input.idle_task.take() {
-            Some(IdleTask::Flush) => batch.rest = true,
+            Some(IdleTask::Flush) => batch.writes_mark = true,
             Some(IdleTask::Seal) => {
-                // Also when there is nothing to seal: what waits to be written is written.
+                // Flush pending writes even if there is nothing to seal.
                 (batch.seals, batch.flush) = (true, Flush::Yes);
             }
             None => {}
@@ -174,25 +175,26 @@ impl Committer {
         };
         self.is_behind = matches!(reached, Ok(Advanced::Behind));
         self.fold_empty_range();
-        let mut lacks_room = matches!(reached, Ok(Advanced::Starved(_)));
+        let mut lacks_room = matches!(reached, Ok(Advanced::LogFull(_)));
         for (bytes, queued) in input.commits.drain(..) {
-            // A commit must not see what a reader may have seen gone. Others need not wait for a million keys.
+            // A commit must not see a key that a reader may have seen expired. Other commits need not wait for a mass
+            // expiry.
             if self.is_behind && self.sequencer.rests_on_due(&queued.transaction, now) {
                 self.pending.push_back((bytes, queued));
                 continue;
             }
-            let decided = match &reached {
+            let result = match &reached {
                 Err(refusal) => Err(refusal.clone()),
-                Ok(Advanced::Starved(reason)) if self.needs_time(&queued.transaction, now) => {
+                Ok(Advanced::LogFull(reason)) if self.needs_time(&queued.transaction, now) => {
                     Err(CommitError::Full(reason.clone()))
                 }
                 Ok(_) => self.decide(batch, bytes, queued.transaction, mono),
             };
-            lacks_room |= matches!(decided, Err(CommitError::Full(_)));
-            batch.answers.push((queued.answer, decided));
+            lacks_room |= matches!(result, Err(CommitError::Full(_)));
+            batch.results.push((queued.result_sender, result));
             match Lane::of(bytes) {
-                Lane::Small => batch.room.small += Room::units(bytes),
-                Lane::Bulk => batch.room.bulk += Room::units(bytes),
+                Lane::Small => batch.capacity.small += QueueCapacity::units(bytes),
+                Lane::Bulk => batch.capacity.bulk += QueueCapacity::units(bytes),
             }
         }
         if lacks_room {
@@ -203,9 +205,9 @@ impl Committer {
         }
     }
 
-    /// Ends the batch: nothing is decided in it any more.
+    /// Ends the batch: nothing more is sequenced into it.
     pub(crate) fn finish(&mut self, batch: &mut Batch) {
-        // Only now: the layer ends where the batch ends in the log.
+        // Seal only at the end, so that the layer ends where the batch ends in the log.
         let lacks_room = std::mem::take(&mut self.lacks_room);
         if batch.seals || lacks_room || self.fullness() >= self.layer_bytes_max {
             self.seal(batch);
@@ -214,28 +216,28 @@ impl Committer {
             batch.frame = std::mem::replace(&mut self.frame, self.shared.frames.take());
             self.headroom.promise(batch.frame.len());
             self.unwritten_steps = 0;
-            // Of a batch that seals, it is in the layer that goes.
+            // The frame of a batch that seals counts for the sealed layer, not for the new layer.
             self.logged_bytes += if batch.sealed.is_some() { 0 } else { batch.frame.len() };
         }
         let last = self.last();
         batch.last = last.revision;
-        let pictured = (self.generation, last.revision);
-        if self.pictured != pictured {
-            self.pictured = pictured;
+        let published = (self.generation, last.revision);
+        if self.published != published {
+            self.published = published;
             let next_due = self.sequencer.next_due();
             let (stack, generation) = (self.stack.clone(), self.generation);
             batch.next_state = Some(NextState { last, next_due, stack, generation });
         }
         batch.wanted =
             self.expiry_lookup.bound(&mut self.sequencer, &self.shared.time, &self.stack);
-        self.shared.tally.note_memory(&self.stack);
+        self.shared.statistics.note_memory(&self.stack);
     }
 
     fn last(&self) -> Committed {
         Committed { revision: self.sequencer.revision(), time: self.sequencer.time() }
     }
 
-    /// Lets time reach `now`: what is due becomes absent.
+    /// Advances time to `now`, removing expired keys.
     fn advance(
         &mut self,
         batch: &mut Batch,
@@ -245,12 +247,12 @@ impl Committer {
         loop {
             if let Some(bytes) = self.sequencer.step_bytes(now)
                 && let Some(reason) =
-                    self.headroom.log_refuses_step(self.frame.len() + bytes + PLAN_BYTES)
+                    self.headroom.check_log_space_for_step(self.frame.len() + bytes + PLAN_BYTES)
             {
-                return Ok(Advanced::Starved(reason));
+                return Ok(Advanced::LogFull(reason));
             }
-            let many = self.unwritten_steps >= UNWRITTEN_STEPS_MAX;
-            if many || self.frame.len() >= self.batch_bytes_max {
+            let has_too_many_steps = self.unwritten_steps >= UNWRITTEN_STEPS_MAX;
+            if has_too_many_steps || self.frame.len() >= self.batch_bytes_max {
                 batch.flush = Flush::Yes;
                 batch.load.close();
                 return Ok(Advanced::Behind);
@@ -262,22 +264,22 @@ impl Committer {
             let is_full = plan.changes.len() >= DUE_KEYS_PER_STEP;
             self.record(batch, plan);
             if is_full {
-                // Others get their turn: the next batch goes on.
+                // Let other commits run; the next batch continues.
                 batch.load.close();
                 return Ok(Advanced::Behind);
             }
         }
     }
 
-    /// Whether `transaction` cannot be decided on before time gets to `now`. Only what reads nothing that is due, and takes
-    /// no room that others need for getting there, can.
+    /// Whether `transaction` must wait for time to reach `now`. Only duplicates, and deletes that read no expired key,
+    /// need not: other writes would use the space that is needed to advance time.
     fn needs_time(&self, transaction: &Transaction, now: Wall) -> bool {
         let frees = transaction.writes.iter().all(frees);
-        !self.is_known(transaction) && (!frees || self.sequencer.rests_on_due(transaction, now))
+        !self.is_duplicate(transaction) && (!frees || self.sequencer.rests_on_due(transaction, now))
     }
 
-    /// Whether it was accepted before: it is answered as it was then.
-    fn is_known(&self, transaction: &Transaction) -> bool {
+    /// Whether `transaction` is a duplicate of an accepted commit, and gets the original result.
+    fn is_duplicate(&self, transaction: &Transaction) -> bool {
         transaction.id.is_some_and(|id| self.sequencer.answered(&id).is_some())
     }
 
@@ -287,22 +289,22 @@ impl Committer {
         bytes: usize,
         transaction: Transaction,
         mono: Mono,
-    ) -> Answer {
+    ) -> CommitResult {
         if let Some(reason) = self.lacks_room(bytes, &transaction, mono) {
             return Err(CommitError::Full(reason));
         }
         let writes = !transaction.writes.is_empty();
-        let asks = writes && transaction.durability == Durability::Flush;
+        let wants_flush = writes && transaction.durability == Durability::Flush;
         let plan = self.sequencer.sequence(mono, transaction, &self.stack)?;
         let committed = plan.committed;
-        let flush = match (asks, plan.is_empty()) {
+        let flush = match (wants_flush, plan.is_empty()) {
             (true, false) => Flush::Yes,
-            // It was committed before: in the log already, but perhaps not flushed.
+            // A duplicate: it is in the log already, but perhaps not flushed.
             (true, true) => Flush::Before,
             (false, _) => Flush::No,
         };
         batch.flush = batch.flush.max(flush);
-        // What changes nothing need not be written down, but its answer still waits for what it rests on.
+        // An empty plan need not be logged, but its result still waits for the earlier plans that it depends on.
         if !plan.is_empty() {
             batch.commits += 1;
             self.record(batch, plan);
@@ -310,22 +312,26 @@ impl Committer {
         Ok(committed)
     }
 
-    /// Why the disk is too full for `transaction`. Deletes are always taken, and so is what was accepted before.
+    /// The reason why the disk is too full for `transaction`, if it is. Deletes may use the reserve, and duplicates
+    /// always pass.
     fn lacks_room(
         &mut self,
         bytes: usize,
         transaction: &Transaction,
         mono: Mono,
     ) -> Option<String> {
-        if transaction.writes.is_empty() || self.is_known(transaction) {
+        if transaction.writes.is_empty() || self.is_duplicate(transaction) {
             return None;
         }
         let frees = transaction.writes.iter().all(frees);
-        let refusal =
-            if frees { None } else { self.headroom.refuses(bytes, transaction.makes_room, mono) };
+        let refusal = if frees {
+            None
+        } else {
+            self.headroom.check_free_space(bytes, transaction.makes_room, mono)
+        };
         refusal.or_else(|| {
             let total = self.frame.len() + bytes + PLAN_BYTES;
-            self.headroom.log_refuses(total, frees || transaction.makes_room)
+            self.headroom.check_log_space(total, frees || transaction.makes_room)
         })
     }
 
@@ -335,17 +341,17 @@ impl Committer {
         batch.plans.push(plan);
     }
 
-    /// The disk is full: what is kept of the log to look back goes, and what is in memory goes into the index, which lets go
-    /// of the log that holds it. Refused clients retry again and again, so there would never be an idle moment for it.
+    /// Frees space on a full disk: releases the retained log, and seals the active layer so that its log can be
+    /// released too. Rejected clients keep retrying, so there would never be an idle moment for this.
     fn make_room(&mut self, mono: Mono) {
-        if self.made_room.is_none_or(|made| mono.since(made) >= MAKE_ROOM_AGAIN_AFTER) {
+        if self.made_room.is_none_or(|made| mono.since(made) >= FREE_SPACE_INTERVAL) {
             self.made_room = Some(mono);
             self.lacks_room = true;
-            self.headroom.release_kept();
+            self.headroom.release_history();
         }
     }
 
-    /// Puts an empty layer on top, and the one before on its way into the index, unless another one is under way.
+    /// Seals the active layer and starts an empty layer, unless the previous sealed layer is not in the index yet.
     fn seal(&mut self, batch: &mut Batch) {
         if self.stack.sealed.is_some()
             || self.stack.active.is_empty()
@@ -359,11 +365,11 @@ impl Committer {
         self.logged_bytes = 0;
         let ids = self.sequencer.ids().collect();
         batch.sealed = Some(Sealed { layer, committed: self.last(), ids });
-        // Everything in it must be in the log that the index will say it covers, and on disk.
+        // The log that the index will claim to cover must contain the whole layer and be on disk.
         batch.flush = Flush::Yes;
     }
 
-    /// Reads go to a newer index, and no more to the sealed layer if that is in it.
+    /// Switches reads to a newer index, and retires the sealed layer if the index contains it.
     fn take_index(&mut self, batch: &mut Batch, new_index: NewIndex) {
         self.stack.index = new_index.index;
         if new_index.holds_sealed {
@@ -372,7 +378,7 @@ impl Committer {
         self.generation += 1;
     }
 
-    /// Follows a hint of a reader: where nothing but the dead lies, make one of them.
+    /// Applies a reader's hint: merges the tombstones of a range without live keys into one extent.
     fn fold_empty_range(&mut self) {
         if let Some(empty_range) = self.shared.hints.take(self.generation) {
             self.stack.active.fold(&empty_range.0);
@@ -380,7 +386,7 @@ impl Committer {
     }
 }
 
-/// Whether there is less afterwards.
+/// Whether `write` frees space, that is, is a delete.
 fn frees(write: &Write) -> bool {
     matches!(write, Write::Delete { .. } | Write::DeleteRange { .. })
 }

@@ -1,7 +1,7 @@
 //! The disk interface implemented on a folder of the real file system.
 //!
-//! Everything else of the engine speaks to [`Disk`], so that a simulated one can stand in. What this one adds to the
-//! system's calls is little, and all of it about safety:
+//! The rest of the engine uses only [`Disk`], so that a simulated disk can replace this one. This implementation adds
+//! only safety rules to the system calls:
 //!
 //! - files belong to the user alone (mode 0600) and are never reached through a symbolic link;
 //! - a name is a plain file name, so nothing outside of the folder can be meant;
@@ -20,19 +20,19 @@ use std::{
     sync::Arc,
 };
 
-/// A folder of the file system that exists already.
+/// An existing folder of the file system.
 #[derive(Debug)]
 pub(crate) struct FolderDisk {
     path: PathBuf,
-    /// Open, so that its names can be synced.
+    /// The open folder, for syncing its entries.
     folder: File,
 }
 
 impl FolderDisk {
-    /// The folder `path`, which must exist.
+    /// Opens the folder `path`, which must exist.
     ///
     /// # Errors
-    /// What the system says.
+    /// Any I/O error.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let flags = OFlag::O_DIRECTORY.bits();
         let folder = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
@@ -75,7 +75,7 @@ impl Disk for FolderDisk {
         let mut names = Vec::new();
         for entry in std::fs::read_dir(&self.path)? {
             let entry = entry?;
-            // A name that is not text is none of ours.
+            // A name that is not UTF-8 does not belong to the store.
             if let (true, Ok(name)) =
                 (entry.file_type()?.is_file(), entry.file_name().into_string())
             {
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_there_already_is_told_apart() {
+    fn missing_and_existing_files_give_distinct_errors() {
         let folder = tempfile::tempdir().unwrap();
         let disk = FolderDisk::open(folder.path()).unwrap();
         assert_eq!(disk.open("a").unwrap_err().kind(), ErrorKind::NotFound);

@@ -1,6 +1,6 @@
 //! Runs an engine step by step without threads, so that a test or the single-threaded simulator controls the interleaving.
 //!
-//! Not for anything else: such an engine answers only while it is driven.
+//! It has no other use: such an engine responds only while it is driven.
 
 use crate::{
     batch::{Batch, CommitterInput, IdleTask},
@@ -47,20 +47,19 @@ impl Driver {
         self.engine.pipeline.request(IdleTask::Seal);
     }
 
-    /// What happens when nothing was committed for a moment: what is not flushed is, and the log is marked accordingly.
-    /// With the next batch.
+    /// Makes the next batch do the work of a short idle time: flush the unflushed writes, and write a mark to the log.
     pub fn rest(&mut self) {
         self.engine.pipeline.request(IdleTask::Flush);
     }
 
-    /// Writes a sealed layer into the index; `false` when there is none. The next batch takes note of it.
+    /// Writes a sealed layer into the index; `false` when there is none. The next batch switches to the new index.
     pub fn checkpoint(&mut self) -> bool {
         self.engine.checkpointer.write(&self.engine, &mut |_bytes| ())
     }
 
     /// Runs one step of compaction; `false` when there was nothing to do.
     pub fn tidy(&mut self) -> bool {
-        self.engine.checkpointer.tidy(&self.engine, &mut |_bytes| ())
+        self.engine.checkpointer.maintain_step(&self.engine, &mut |_bytes| ())
     }
 
     /// Finishes the queued commits, and closes the store.
@@ -74,7 +73,7 @@ impl Driver {
 }
 
 impl InFlight {
-    /// Writes and flushes it, after all batches before it.
+    /// Writes and flushes the batch. All earlier batches must be written first.
     pub fn write(&mut self) {
         if let Some(mut writer) = self.engine.pipeline.try_writer() {
             writer.write(&mut self.batch);
@@ -82,7 +81,7 @@ impl InFlight {
         }
     }
 
-    /// Makes it visible and answers its callers, after all batches before it.
+    /// Makes the batch visible and sends its results. All earlier batches must be published first.
     pub fn publish(self) {
         if let Some(mut publisher) = self.engine.pipeline.try_publisher() {
             publisher.publish(self.batch, &self.engine);

@@ -6,9 +6,9 @@
 //!            +-- worker ----------------- decide > write > publish -------+
 //! ```
 //!
-//! A worker takes all commits that wait and carries them through all three stages as one batch; the other one begins the next batch
-//! as soon as there is something for it. A commit that comes alone, as those before it did, is carried by its caller,
-//! without any thread being woken. The tests run the same stages step by step ([`Driver`]), without any thread.
+//! A worker takes all waiting commits and runs them through all three stages as one batch; the other worker begins the
+//! next batch as soon as there is work. If commits arrive one at a time, the caller runs its own commit inline, without
+//! waking a thread. The tests run the same stages step by step ([`Driver`]), without any thread.
 //!
 //! [`Driver`]: crate::Driver
 
@@ -49,14 +49,14 @@ impl Engine {
     /// Starts the threads that serve until the engine is closed.
     pub(crate) fn start(self: &Arc<Self>) -> io::Result<()> {
         type Work = fn(&Engine);
-        let works: [(&str, Work); 3] = [
+        let threads: [(&str, Work); 3] = [
             ("committer", Self::serve),
             ("committer", Self::serve),
             ("checkpointer", |engine| engine.checkpointer.run(engine)),
         ];
-        for (name, work) in works {
+        for (name, work) in threads {
             let engine = self.clone();
-            // Threads of their own, not tasks: they spend their lives waiting for the disk.
+            // Threads, not tasks: they mostly wait for the disk.
             let started = thread::Builder::new().name(name.to_owned()).spawn(move || {
                 let _guard = StopGuard(&engine);
                 work(&engine);
@@ -66,11 +66,11 @@ impl Engine {
                 return Err(error);
             }
         }
-        self.pipeline.let_callers();
+        self.pipeline.allow_inline();
         Ok(())
     }
 
-    /// What a worker does until the engine is closed.
+    /// A worker's loop; runs until the engine is closed.
     fn serve(&self) {
         let mut input = CommitterInput::default();
         loop {
@@ -84,14 +84,14 @@ impl Engine {
                 WorkerTask::Close(stages) => return self.shut(stages),
                 WorkerTask::Over => return,
             };
-            if self.carry(committer, batch, &mut input).is_none() {
+            if self.run_batch(committer, batch, &mut input).is_none() {
                 return;
             }
         }
     }
 
-    /// Carries a batch through all stages. `None` when another worker has panicked.
-    fn carry(
+    /// Runs a batch through all stages. `None` if another worker has panicked.
+    fn run_batch(
         &self,
         mut committer: Box<Committer>,
         mut batch: Batch,
@@ -108,33 +108,33 @@ impl Engine {
         committer.finish(&mut batch);
         self.pipeline.return_committer(committer);
         writer.write(&mut batch);
-        let mut publisher = self.pipeline.exchange(writer, batch.answers.len())?;
+        let mut publisher = self.pipeline.exchange(writer, batch.results.len())?;
         publisher.publish(batch, self);
         self.pipeline.return_publisher(publisher);
         Some(())
     }
 
-    /// Carries a commit on the caller's thread, if it is alone; else gives it back. The caller is kept for as long as the disk
-    /// takes, but never two of them.
-    pub(crate) fn carry_alone(&self, bytes: usize, queued: Queued) -> Result<(), Queued> {
+    /// Runs a commit on the caller's thread if the pipeline is idle; otherwise returns it. This blocks the caller for
+    /// as long as the disk takes, but only one caller at a time.
+    pub(crate) fn commit_inline(&self, bytes: usize, queued: Queued) -> Result<(), Queued> {
         if outrigger_kernel::is_multiplexed() {
             return Err(queued);
         }
         let (mut batch, mut input) = (Batch::default(), CommitterInput::default());
-        let committer = self.pipeline.begin_alone(bytes, queued, &mut batch.load, &mut input)?;
+        let committer = self.pipeline.begin_inline(bytes, queued, &mut batch.load, &mut input)?;
         let _guard = StopGuard(self);
-        // Without an answer if a worker has panicked, as for all others.
-        let _carried: Option<()> = self.carry(committer, batch, &mut input);
+        // If a worker has panicked, the commit gets no result, like all others.
+        let _result: Option<()> = self.run_batch(committer, batch, &mut input);
         Ok(())
     }
 
-    /// Writes what is in memory into the index and closes the store.
+    /// Writes the layers in memory into the index and closes the store.
     pub(crate) fn shut(&self, mut stages: Stages) {
-        // What is under way, and then what is left.
+        // First write the sealed layer, then seal and write the active layer.
         self.checkpointer.finish(self);
-        self.last_batch(&mut stages, Some(IdleTask::Seal));
+        self.run_empty_batch(&mut stages, Some(IdleTask::Seal));
         self.checkpointer.finish(self);
-        self.last_batch(&mut stages, None);
+        self.run_empty_batch(&mut stages, None);
         let Stages { committer, writer, publisher } = stages;
         drop(committer);
         if self.shared.failure.happened() {
@@ -143,14 +143,14 @@ impl Engine {
             writer.close();
         }
         self.end();
-        // With it goes the lock, unless there are readers left.
+        // This releases the folder's lock, unless readers still hold views.
         drop(publisher);
-        self.pipeline.tell_closed();
+        self.pipeline.notify_closed();
     }
 
-    /// A batch without commits, through all stages.
-    fn last_batch(&self, stages: &mut Stages, idle_task: Option<IdleTask>) {
-        // Steps of time included: readers may have seen them.
+    /// Runs a batch without commits through all stages.
+    fn run_empty_batch(&self, stages: &mut Stages, idle_task: Option<IdleTask>) {
+        // Flush time steps too: readers may have seen them.
         let mut batch = Batch { flush: Flush::Yes, ..Batch::default() };
         let new_index = self.pipeline.take_new_index();
         let mut input = CommitterInput { new_index, idle_task, ..CommitterInput::default() };
@@ -166,7 +166,7 @@ impl Engine {
         self.pipeline.release();
     }
 
-    /// No commit is served any more, and nothing is held of the store but what readers hold.
+    /// Stops serving commits and releases the store, except for the views that readers hold.
     fn end(&self) {
         self.pipeline.end();
         self.checkpointer.end();
@@ -182,12 +182,12 @@ impl Engine {
             log_bytes: store::bytes(&*self.disk, |name| name.starts_with("log-")),
             index_bytes: store::bytes(&*self.disk, |name| !name.starts_with("log-")),
             queued_bytes: self.pipeline.bytes() as u64,
-            ..self.shared.tally.figures(self.world.mono())
+            ..self.shared.statistics.figures(self.world.mono())
         }
     }
 }
 
-/// Refuses all commits when a thread of the engine ends by a panic: no caller must wait for answers that never come.
+/// Fails the engine when one of its threads panics, so that no caller waits for a result forever.
 struct StopGuard<'a>(&'a Engine);
 
 impl Drop for StopGuard<'_> {
@@ -195,7 +195,7 @@ impl Drop for StopGuard<'_> {
         if thread::panicking() {
             self.0.fail("a thread of the engine ended by a panic".to_owned());
             self.0.pipeline.end();
-            self.0.pipeline.tell_closed();
+            self.0.pipeline.notify_closed();
         }
     }
 }

@@ -15,7 +15,7 @@ pub enum OpenError {
     InUse {
         /// The folder.
         path: PathBuf,
-        /// The process that holds it, if it wrote its id down.
+        /// The id of the process that holds the folder, if the lock file has it.
         holder: Option<u32>,
     },
     /// A newer release wrote the folder.
@@ -24,9 +24,9 @@ pub enum OpenError {
     NewerFormat {
         /// The folder.
         path: PathBuf,
-        /// Its format.
+        /// The folder's format.
         found: u32,
-        /// The newest format known here.
+        /// The newest format this release knows.
         known: u32,
     },
     /// The folder is from before the first release.
@@ -35,7 +35,7 @@ pub enum OpenError {
     EarlyFormat {
         /// The folder.
         path: PathBuf,
-        /// Its format.
+        /// The folder's format.
         found: u32,
     },
     /// The folder cannot be written to.
@@ -44,38 +44,38 @@ pub enum OpenError {
     ReadOnly {
         /// The folder.
         path: PathBuf,
-        /// What the system said.
+        /// The text of the I/O error.
         reason: String,
     },
-    /// The file system has no room.
+    /// The file system is full.
     #[error("there is no room left for the data folder {}; free some space on its file system",
         path.display())]
     Full {
         /// The folder.
         path: PathBuf,
     },
-    /// What is stored is not what was written.
+    /// Stored data is corrupt.
     #[error("the data folder {} is damaged ({reason}); restore it from a backup", path.display())]
     Damaged {
         /// The folder.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the damage.
         reason: String,
     },
-    /// There is something else in the folder.
+    /// The folder holds other files.
     #[error("the folder {} is not empty ({reason}); choose another one", path.display())]
     Occupied {
         /// The folder.
         path: PathBuf,
-        /// What it was wanted for.
+        /// Why the folder cannot be used.
         reason: String,
     },
-    /// Anything else the system refused.
+    /// Any other I/O error.
     #[error("the data folder {} cannot be opened: {source}", path.display())]
     Io {
         /// The folder.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
 }
@@ -84,7 +84,7 @@ fn holder_name(holder: Option<u32>) -> String {
     holder.map_or_else(|| "another process".to_owned(), |pid| format!("process {pid}"))
 }
 
-/// Sorts what the system said by what can be done about it.
+/// Classifies an I/O error by its remedy.
 pub(crate) fn from_io(path: &Path, source: io::Error) -> OpenError {
     let path = path.to_owned();
     match source.kind() {
@@ -96,7 +96,7 @@ pub(crate) fn from_io(path: &Path, source: io::Error) -> OpenError {
     }
 }
 
-/// The same for what the log says.
+/// Converts an error of the log.
 pub(crate) fn from_log(path: &Path, error: LogError) -> OpenError {
     match error {
         LogError::Io { source, .. } => from_io(path, source),
@@ -107,7 +107,7 @@ pub(crate) fn from_log(path: &Path, error: LogError) -> OpenError {
     }
 }
 
-/// The same for what the index says.
+/// Converts an error of the index.
 pub(crate) fn from_index(path: &Path, error: IndexError) -> OpenError {
     match error {
         IndexError::Newer { found, known } => {

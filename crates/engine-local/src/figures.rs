@@ -12,29 +12,29 @@ use std::{
 pub struct Figures {
     /// Commits that changed something.
     pub commits: u64,
-    /// Batches they were written in.
+    /// Batches in which those commits were written.
     pub batches: u64,
-    /// Flushes of the log that commits waited for: commits by this is how many share one.
+    /// Flushes of the log that commits waited for; `commits` divided by this is the number of commits per flush.
     pub flushes: u64,
     /// Bytes written into the log.
     pub log_bytes_written: u64,
-    /// Bytes written to have segments of the log ready.
+    /// Bytes written to preallocate segments of the log.
     pub log_bytes_prepared: u64,
     /// Bytes written into the index.
     pub index_bytes_written: u64,
-    /// What the log takes on the disk.
+    /// The size of the log on disk.
     pub log_bytes: u64,
-    /// What the index takes on the disk.
+    /// The size of the index on disk.
     pub index_bytes: u64,
-    /// Recent changes in memory, about.
+    /// The approximate size of the active layer: recent changes in memory.
     pub layer_bytes: u64,
-    /// Recent changes on their way from memory into the index, about.
+    /// The approximate size of the sealed layer, which is being written to the index.
     pub sealed_bytes: u64,
-    /// Bytes of commits that wait for their turn.
+    /// Bytes of queued commits.
     pub queued_bytes: u64,
-    /// Times that recent changes went into the index.
+    /// The number of times a layer was written to the index.
     pub checkpoints: u64,
-    /// How long ago that was last; since the engine was opened, if never.
+    /// The time since the last checkpoint, or since the engine was opened if there was none.
     pub checkpoint_age: Duration,
 }
 
@@ -81,7 +81,7 @@ impl Statistics {
         self.flushes.load(Relaxed)
     }
 
-    /// The figures, but for what only the parts know.
+    /// The figures that these counters provide; the caller adds those of the log, the index and the queues.
     pub(crate) fn figures(&self, now: Mono) -> Figures {
         Figures {
             commits: self.commits.load(Relaxed),

@@ -1,7 +1,6 @@
 //! The data folder: created durably, private to its owner, and locked while it is read or written.
 //!
-//! What is in it, and how that comes to be whole, is the matter of the module `store`; this one sees to the folder itself,
-//! which only a real disk has.
+//! The module `store` manages the folder's contents. This module handles the folder itself, which only a real disk has.
 
 use crate::{OpenError, disk::FolderDisk, error::from_io};
 use nix::fcntl::{Flock, FlockArg};
@@ -12,27 +11,27 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Held for as long as the store is open or read in.
+/// The folder's lock, held for as long as the store is open or being read.
 #[derive(Debug)]
 pub(crate) struct Lock {
     _file: Flock<File>,
 }
 
-/// Makes `dir` if need be, and locks it.
+/// Creates `dir` if necessary, and locks it.
 pub(crate) fn open(dir: &Path) -> Result<(FolderDisk, Lock), OpenError> {
     let failed = |error| from_io(dir, error);
     let mut parents = make_private(dir).map_err(failed)?;
     let lock = lock(dir)?;
     if parents.is_empty() && !dir.join(crate::store::FORMAT_FILE).exists() {
-        // The process that made the folder may have died before its name was on disk.
+        // The process that created the folder may have died before the folder's name was durable.
         parents.extend(dir.parent().map(Path::to_owned));
     }
     parents.iter().try_for_each(|parent| sync_names(parent)).map_err(failed)?;
     Ok((FolderDisk::open(dir).map_err(failed)?, lock))
 }
 
-/// Only the owner may look: what is stored here is other people's data. Answers the folders in which others were made:
-/// their names are on disk only when those are synced.
+/// Creates `dir` with access for its owner only, since it stores other people's data. Returns the parents of the
+/// created folders, which must be synced to make the new names durable.
 pub(crate) fn make_private(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let absent = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
     let made = dir.ancestors().take_while(absent);
@@ -45,8 +44,8 @@ pub(crate) fn make_private(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(parents)
 }
 
-/// Syncs the names in a folder. One that may be written to but not looked at cannot be synced; it may be older than
-/// this store, too, and then nothing depends on it.
+/// Syncs the entries of a folder. A folder that is writable but not readable cannot be synced, and is skipped; it may
+/// also be older than this store, and then nothing depends on the sync.
 pub(crate) fn sync_names(folder: &Path) -> io::Result<()> {
     match File::open(if folder.as_os_str().is_empty() { Path::new(".") } else { folder }) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
@@ -91,7 +90,7 @@ mod tests {
     use std::path::PathBuf;
 
     #[test]
-    fn every_folder_with_a_new_name_in_it_is_told() {
+    fn the_parent_of_every_created_folder_is_returned() {
         let folder = tempfile::tempdir().unwrap();
         let (a, ab) = (folder.path().join("a"), folder.path().join("a/b"));
         assert_eq!(make_private(&ab).unwrap(), [a, folder.path().to_owned()]);

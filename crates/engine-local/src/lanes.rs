@@ -1,18 +1,18 @@
 //! The two commit queues (lanes), small and bulk, and how a batch is filled from them.
 //!
-//! A batch is written and flushed as a whole, so all its commits wait for its last byte. Small commits go first and bulk
-//! is rationed: as long as small ones keep coming, little bulk rides along; otherwise a batch is as large as still flushes
-//! at a decent pace. Within a lane first come, first served.
+//! A batch is written and flushed as a whole, so all its commits wait for its last byte. Small commits go first and
+//! bulk commits are limited: while small commits keep coming, a batch takes little bulk; otherwise it may be as large
+//! as still flushes quickly. Each lane is first in, first out.
 //!
 //! | waiting | a batch takes |
 //! |---|---|
-//! | small ones | all of them, up to [`Bounds::batch_bytes_max`] |
-//! | bulk, while small ones keep coming | up to [`Bounds::bulk_bytes_beside_small`] |
+//! | small commits | all of them, up to [`Bounds::batch_bytes_max`] |
+//! | bulk, while small commits keep coming | up to [`Bounds::bulk_bytes_beside_small`] |
 //! | bulk alone | up to [`Bounds::batch_bytes_max`] |
-//! | one that is larger | it alone, after one batch of whatever small ones there are |
+//! | a commit above the limit | that commit alone, after one batch of the waiting small commits |
 //!
-//! When memory fills up faster than it can be emptied, bulk waits first ([`Held::Bulk`]): small ones go on with the room that
-//! is left.
+//! When memory fills faster than it is written to the index, bulk commits are held back first ([`Held::Bulk`]); small
+//! commits continue with the remaining memory.
 
 use std::collections::VecDeque;
 
@@ -32,7 +32,7 @@ impl Lane {
     }
 }
 
-/// What must wait until there is less in memory.
+/// Which commits must wait until memory is freed (backpressure).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Held {
     Nothing,
@@ -46,16 +46,16 @@ pub(crate) struct Bounds {
     pub(crate) bulk_bytes_beside_small: usize,
 }
 
-/// What a batch has taken so far.
+/// The commits and bytes that a batch has taken so far.
 #[derive(Debug, Default)]
 pub(crate) struct Load {
     small_bytes: usize,
     bulk_bytes: usize,
     commits: usize,
-    /// How many commits it takes at most, if not all there are.
+    /// The limit of commits in the batch, if any.
     commits_max: Option<usize>,
     closed: bool,
-    /// Whether it takes no more than what there is when the writer is found.
+    /// Whether the batch has had its last chance to take commits, which comes when the writer is free.
     is_last: bool,
 }
 
@@ -65,7 +65,7 @@ impl Load {
         self.commits
     }
 
-    /// It takes no more than `commits`.
+    /// Limits the batch to `commits` commits.
     pub(crate) fn bound(&mut self, commits: usize) {
         self.commits_max = Some(commits);
     }
@@ -74,8 +74,9 @@ impl Load {
         self.commits_max.map_or(usize::MAX, |max| max.saturating_sub(self.commits))
     }
 
-    /// From now on it is as it is, but for what waits at this moment. Whether that was not so already.
-    pub(crate) fn call_last(&mut self) -> bool {
+    /// Starts the batch's last chance to take the commits that wait now. Returns `false` if it has had that chance
+    /// already.
+    pub(crate) fn start_last_chance(&mut self) -> bool {
         !std::mem::replace(&mut self.is_last, true)
     }
 
@@ -93,10 +94,10 @@ pub(crate) struct Lanes<T> {
     bounds: Bounds,
     small: Queue<T>,
     bulk: Queue<T>,
-    /// Whether the batch before took small ones, and whether this one has.
+    /// Whether the previous batch took small commits; `small_now` says the same of the current batch.
     small_before: bool,
     small_now: bool,
-    /// Whether the first of the bulk, too large to share a batch, has let one batch go first.
+    /// Whether the first bulk commit, too large to share a batch, has let one batch go first.
     has_yielded: bool,
 }
 
@@ -121,12 +122,12 @@ impl<T> Lanes<T> {
         self.small.waiting.is_empty() && self.bulk.waiting.is_empty()
     }
 
-    /// How many small ones wait.
+    /// The number of waiting small commits.
     pub(crate) fn small(&self) -> usize {
         self.small.waiting.len()
     }
 
-    /// How many wait.
+    /// The number of waiting commits.
     pub(crate) fn len(&self) -> usize {
         self.small.waiting.len() + self.bulk.waiting.len()
     }
@@ -135,7 +136,7 @@ impl<T> Lanes<T> {
         self.bounds
     }
 
-    /// Whether something waits that is not held.
+    /// Whether a commit waits that is not held back.
     pub(crate) fn has_free(&self, held: Held) -> bool {
         match held {
             Held::Nothing => !self.is_empty(),
@@ -144,7 +145,7 @@ impl<T> Lanes<T> {
         }
     }
 
-    /// The bytes that wait.
+    /// The total size of the waiting commits.
     pub(crate) fn bytes(&self) -> usize {
         self.small.bytes + self.bulk.bytes
     }
@@ -158,7 +159,7 @@ impl<T> Lanes<T> {
         queue.waiting.push_back((bytes, item));
     }
 
-    /// Moves into `taken` what still fits into a batch that has `load` and is not held.
+    /// Moves into `taken` the commits that are not held back and still fit into a batch with `load`.
     pub(crate) fn take(&mut self, load: &mut Load, held: Held, taken: &mut VecDeque<(usize, T)>) {
         let before = taken.len();
         self.take_of_both(load, held, taken);
@@ -172,7 +173,7 @@ impl<T> Lanes<T> {
         if load.is_empty() {
             self.small_before = std::mem::take(&mut self.small_now);
             if held == Held::Nothing
-                && self.has_outsized(load)
+                && self.has_oversized(load)
                 && (self.small.waiting.is_empty() || self.has_yielded)
             {
                 self.has_yielded = false;
@@ -190,7 +191,7 @@ impl<T> Lanes<T> {
         }
         let room = self.bulk_bytes_max(load).saturating_sub(load.bulk_bytes);
         load.bulk_bytes += self.bulk.take(room, usize::MAX, taken);
-        self.has_yielded = self.has_outsized(load);
+        self.has_yielded = self.has_oversized(load);
     }
 
     fn bulk_bytes_max(&self, load: &Load) -> usize {
@@ -198,8 +199,8 @@ impl<T> Lanes<T> {
         if small { self.bounds.bulk_bytes_beside_small } else { self.bounds.batch_bytes_max }
     }
 
-    /// Whether the first of the bulk fits into no batch that others share.
-    fn has_outsized(&self, load: &Load) -> bool {
+    /// Whether the first bulk commit is too large to share a batch.
+    fn has_oversized(&self, load: &Load) -> bool {
         let first = self.bulk.waiting.front();
         first.is_some_and(|(bytes, _)| *bytes > self.bulk_bytes_max(load))
     }
@@ -212,7 +213,7 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// Moves as many as fit into `room`, but no more than `commits_max`; answers their bytes.
+    /// Moves as many commits as fit into `room`, but no more than `commits_max`; returns their size.
     fn take(&mut self, room: usize, commits_max: usize, taken: &mut VecDeque<(usize, T)>) -> usize {
         if self.bytes <= room && self.waiting.len() <= commits_max && taken.is_empty() {
             std::mem::swap(&mut self.waiting, taken);
@@ -252,7 +253,7 @@ mod tests {
         lanes
     }
 
-    /// What the next batch takes, in KiB, when it is closed at once.
+    /// The sizes, in KiB, of the commits that the next batch takes if it is closed at once.
     fn batch(lanes: &mut Lanes<()>) -> Vec<usize> {
         take(lanes, &mut Load::default())
     }
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn small_ones_pass_bulk_and_ration_it() {
+    fn small_commits_go_first_and_limit_bulk() {
         let mut lanes = lanes(&[100, 100, 100, 1, 2]);
         assert_eq!(batch(&mut lanes), [1, 2, 100, 100]);
         lanes.push(KIB, ());
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn bulk_alone_fills_a_batch_once_small_ones_have_stayed_away() {
+    fn bulk_fills_a_batch_after_a_batch_without_small_commits() {
         let mut lanes = lanes(&[1, 200, 200, 200, 200, 200, 200, 200, 200, 200]);
         assert_eq!(batch(&mut lanes), [1, 200]);
         assert_eq!(batch(&mut lanes), [200], "one may come again");
@@ -293,7 +294,7 @@ mod tests {
         lanes.push(400 * KIB, ());
         lanes.push(100 * KIB, ());
         assert_eq!(take(&mut lanes, &mut load), [400]);
-        // Full of bulk, but a small one still catches it.
+        // The batch is full of bulk, but a small commit still fits.
         lanes.push(KIB, ());
         assert_eq!(take(&mut lanes, &mut load), [1]);
         load.close();
@@ -302,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_fits_no_batch_goes_alone_and_is_not_starved() {
+    fn an_oversized_commit_gets_its_own_batch_and_is_not_starved() {
         let mut lanes = lanes(&[5_000, 100, 1]);
         assert_eq!(batch(&mut lanes), [1]);
         lanes.push(KIB, ());
@@ -316,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn bulk_is_held_before_small_ones_are() {
+    fn bulk_is_held_back_before_small_commits() {
         let mut lanes = lanes(&[100, 5_000, 1, 2]);
         let mut taken = VecDeque::new();
         lanes.take(&mut Load::default(), Held::All, &mut taken);

@@ -5,12 +5,12 @@
 //!   active layer    a=1      [c .. f) gone                 newest; the committer writes here
 //!   sealed layer    a=0  b=2          d=4                  on its way into the index
 //!   index           a=9           e=5          z=7         on disk
-//!   what is seen    a=1  b=2                   z=7
+//!   visible         a=1  b=2                   z=7
 //! ```
 //!
-//! A cell is a value, or an *extent* of keys that are gone: one deleted key is the extent of that key alone, a deleted
-//! range is one extent however many keys it hides. That makes clearing a range one cell, and lets neighbouring deletions
-//! be folded into one ([`Layer::fold`]), so that the head of a queue is not found by walking over its dead.
+//! A cell is a value, or an *extent* of deleted keys (a tombstone): one deleted key is the extent of that key alone, a
+//! deleted range is one extent however many keys it hides. That makes clearing a range one cell, and lets adjacent
+//! deletions be folded into one ([`Layer::fold`]), so that finding the head of a queue does not scan its tombstones.
 //!
 //! Invariants: cells are ordered by where they start; extents do not overlap, and no cell starts inside another's extent.
 
@@ -21,35 +21,34 @@ use outrigger_keyspace::{KeyRange, Value, sequencer::Plan};
 use std::sync::Arc;
 use tree::{Keys, Path, Tree};
 
-/// A key as layers keep it: as small a handle as there is.
+/// A key in a layer: the smallest possible handle.
 pub(crate) type Key = Arc<[u8]>;
 
-/// What a layer says about a key, or about all keys from one on.
+/// A layer's entry for one key, or for a range that starts at the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cell {
     /// The key has this value.
     Live(Value),
     /// Every key from this one up to `end` (excluded) is absent; no `end` means to the end of the map.
-    Gone { end: Option<Key> },
+    Deleted { end: Option<Key> },
 }
 
 impl Cell {
     fn is_extent(&self) -> bool {
-        matches!(self, Self::Gone { .. })
+        matches!(self, Self::Deleted { .. })
     }
 }
 
-/// What a cell costs in memory beside its key and value: its slot, its place in a node about half full, and two
-/// allocations.
+/// The memory of a cell beyond its key and value: its slot, its place in a node about half full, and two allocations.
 const CELL_OVERHEAD_BYTES: usize = 128;
 
-/// Cells in the order they came. A cell that is replaced stays as long as the layer does, for readers of an earlier state.
+/// Cells in insertion order. A replaced cell stays as long as the layer does, for readers of an earlier state.
 #[derive(Debug, Default)]
 struct Arena(boxcar::Vec<(Key, Cell)>);
 
 impl Arena {
     fn push(&self, key: Key, cell: Cell) -> u32 {
-        // Memory is full long before the numbers are.
+        // Memory runs out long before the slot numbers do.
         u32::try_from(self.0.push((key, cell))).unwrap_or(u32::MAX)
     }
 
@@ -75,7 +74,7 @@ pub(crate) struct Layer {
 }
 
 impl Layer {
-    /// Takes over what `plan` changes.
+    /// Applies the changes of `plan`.
     pub(crate) fn apply(&mut self, plan: &Plan) {
         for range in &plan.clears {
             self.clear(range);
@@ -88,7 +87,7 @@ impl Layer {
         }
     }
 
-    /// Roughly the memory it takes, with what was replaced.
+    /// The layer's approximate memory, including replaced cells.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -102,12 +101,12 @@ impl Layer {
         self.cells(self.tree.begin(), self.tree.end())
     }
 
-    /// What the layer says about `key`; `None` when it says nothing.
+    /// The value at `key`: `Some(None)` if the layer deletes the key, `None` if the layer has no cell for it.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Option<&Value>> {
         if let Some(slot) = self.tree.find(&*self.arena, key) {
             return match self.arena.at(slot).1 {
                 Cell::Live(value) => Some(Some(value)),
-                Cell::Gone { .. } => Some(None),
+                Cell::Deleted { .. } => Some(None),
             };
         }
         self.extent_over(key).map(|_| None)
@@ -119,20 +118,19 @@ impl Layer {
             return None;
         }
         let mut path = self.tree.seek(&*self.arena, key);
-        let is_it = |slot: &u32| self.arena.key(*slot) == key;
-        if path.slot().filter(is_it).is_none() && !path.retreat() {
+        let is_key = |slot: &u32| self.arena.key(*slot) == key;
+        if path.slot().filter(is_key).is_none() && !path.retreat() {
             return None;
         }
         match self.arena.at(path.slot()?) {
-            (start, Cell::Gone { end }) if before_end(key, end.as_deref()) => {
+            (start, Cell::Deleted { end }) if before_end(key, end.as_deref()) => {
                 Some((start, end.as_ref()))
             }
             _ => None,
         }
     }
 
-    /// The cells that say something about keys in `range`, ordered by where they start. The first may start before the
-    /// range and reach into it.
+    /// The cells that cover keys in `range`, ordered by start. The first may start before the range.
     pub(crate) fn range(&self, range: &KeyRange) -> Cells<'_> {
         if range.is_empty() {
             return self.cells(self.tree.end(), self.tree.end());
@@ -148,8 +146,8 @@ impl Layer {
         Cells { arena: &self.arena, front, back }
     }
 
-    /// Makes one extent of the cells in `range`, which must all be extents: a reader has looked, and between them nothing
-    /// is to be seen either. Whether it did.
+    /// Merges the cells in `range` into one extent if they are all extents; a reader must have found no visible key
+    /// between them. Returns whether they were merged.
     pub(crate) fn fold(&mut self, range: &KeyRange) -> bool {
         let dead = self.range(range).all(|(_, cell)| cell.is_extent());
         if dead {
@@ -159,7 +157,7 @@ impl Layer {
     }
 
     pub(crate) fn put(&mut self, key: &Bytes, value: &Value) {
-        // Copies of their own: a key or value may be a slice that keeps a large request alive.
+        // Copy: a key or value may be a slice that keeps a large request alive.
         let value = Value { bytes: Bytes::copy_from_slice(&value.bytes), ..*value };
         self.split_extent_at(key);
         self.set(Key::from(&key[..]), Cell::Live(value));
@@ -168,7 +166,7 @@ impl Layer {
     fn delete(&mut self, key: &Bytes) {
         if self.get(key) != Some(None) {
             let end = Some(successor(key));
-            self.set(Key::from(&key[..]), Cell::Gone { end });
+            self.set(Key::from(&key[..]), Cell::Deleted { end });
         }
     }
 
@@ -180,29 +178,29 @@ impl Layer {
         let mut end = range.end.as_deref().map(Key::from);
         let reached: Vec<Key> = self.range(range).map(|(start, _)| start.clone()).collect();
         for reached in reached {
-            if let Some(Cell::Gone { end: its_end }) = self.unset(&reached) {
-                end = match (end, its_end) {
-                    (Some(end), Some(its_end)) => Some(end.max(its_end.clone())),
+            if let Some(Cell::Deleted { end: extent_end }) = self.unset(&reached) {
+                end = match (end, extent_end) {
+                    (Some(end), Some(extent_end)) => Some(end.max(extent_end.clone())),
                     _ => None,
                 };
                 start = start.min(reached);
             }
         }
-        self.set(start, Cell::Gone { end });
+        self.set(start, Cell::Deleted { end });
     }
 
-    /// Lets no extent reach over `key`: what it hid before and after the key stays hidden.
+    /// Splits any extent that covers `key`; the keys before and after `key` stay hidden.
     fn split_extent_at(&mut self, key: &[u8]) {
         let Some((start, end)) = self.extent_over(key) else { return };
         let (start, end) = (start.clone(), end.cloned());
         if start[..] == *key {
             self.unset(&start);
         } else {
-            self.set(start, Cell::Gone { end: Some(Key::from(key)) });
+            self.set(start, Cell::Deleted { end: Some(Key::from(key)) });
         }
         let after = successor(key);
         if before_end(&after, end.as_deref()) {
-            self.set(after, Cell::Gone { end });
+            self.set(after, Cell::Deleted { end });
         }
     }
 
@@ -223,7 +221,7 @@ impl Layer {
     }
 }
 
-/// Cells of a layer, from either end.
+/// A double-ended iterator over the cells of a layer.
 #[derive(Clone)]
 pub(crate) struct Cells<'a> {
     arena: &'a Arena,
@@ -256,7 +254,7 @@ impl DoubleEndedIterator for Cells<'_> {
 fn cost(key_bytes: usize, cell: &Cell) -> usize {
     let more = match cell {
         Cell::Live(value) => value.bytes.len(),
-        Cell::Gone { end } => end.as_ref().map_or(0, |end| end.len()),
+        Cell::Deleted { end } => end.as_ref().map_or(0, |end| end.len()),
     };
     CELL_OVERHEAD_BYTES + key_bytes + more
 }

@@ -6,7 +6,7 @@
 //!                                       +-> active layer (in memory)      snapshot <- the last published view
 //!
 //!  view = active layer > sealed layer (on its way into the index) > index        all immutable, cheap to hold
-//!  checkpointer: sealed layer -> index, with where the log goes on -> the log before that is used again
+//!  checkpointer: sealed layer -> index, with its log position -> the log before that position is recycled
 //! ```
 //!
 //! The write-ahead log makes a commit durable; the index, an LSM tree, keeps the log short. Between the two, recent changes
@@ -14,14 +14,14 @@
 //!
 //! Invariants:
 //!
-//! - what is answered is on disk, unless the commit asked for less, and what is not on disk is not visible to any reader
-//!   (but for time itself: a key that falls due is absent at once and removed with the next batch; a crash in between
-//!   changes nothing, since it is due afterwards too);
-//! - a batch is one frame of the log: after a crash all of it is there or none of it, and never a later one without an
-//!   earlier one;
-//! - a write or flush that fails ends the engine: everything in that batch and those after it is answered *unknown* or
-//!   refused, and only opening the folder again shows what is there. A failed flush is never tried again: the kernel may
-//!   have dropped the pages it failed to write;
+//! - an acknowledged commit is on disk, unless it asked for less, and a change that is not on disk is not visible to
+//!   any reader (except for expiry: a key that expires is absent at once and removed with the next batch; a crash in
+//!   between changes nothing, since the key has expired afterwards too);
+//! - a batch is one frame of the log: after a crash all of it is there or none of it, and never a later batch without
+//!   an earlier batch;
+//! - a failed write or flush stops the engine: all commits in that batch and later batches get an *unknown* outcome or
+//!   are rejected, and only opening the folder again shows what is stored. A failed flush is never retried: the kernel
+//!   may have dropped the pages it failed to write;
 //! - one process at a time holds the folder; memory, queues and the log are bounded, and commits wait at the bound.
 //!
 //! | module | |
@@ -30,14 +30,14 @@
 //! | `pipeline`, `lanes` | the commit queues, and which worker runs which stage |
 //! | `committer`, `writer`, `publisher` | the three stages of a `batch` |
 //! | `layer`, `stack`, `view` | the memtable, the read path over memory and disk, the published snapshot |
-//! | `log`, `index`, `record` | what is on disk, and the bytes of it |
+//! | `log`, `index`, `record` | the files on disk, and their encoding |
 //! | `checkpointer` | from memory into the index |
 //! | `replica` | the same log and index as the storage of a cluster's node |
 //! | `store`, `folder`, `disk` | making, opening and recovering a store, and its file system access |
-//! | `time`, `expiry_lookup`, `headroom` | when keys fall due, and which do next; when the disk is too full |
+//! | `time`, `expiry_lookup`, `headroom` | when keys expire, and which expire next; when the disk is too full |
 //!
-//! What it is not: fast on a disk that cannot sync, readable by two processes at once, or safe from a disk that lies
-//! about syncing.
+//! The engine is not fast on a disk that cannot sync, not readable by two processes at once, and not safe from a disk
+//! that lies about syncing.
 //!
 //! The folder:
 //!
@@ -46,7 +46,7 @@
 //! | `FORMAT` | the version of this layout and the store's id; newer ones are refused |
 //! | `lock` | the lock, and the process id of its holder |
 //! | `log-*` | the log: see the module `log` |
-//! | `index`, `run-*` | the index: see the module `index` |
+//! | `index`, `run-*`, `values-*` | the index: see the module `index` |
 #![forbid(unsafe_code)]
 
 mod backup;

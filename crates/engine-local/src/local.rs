@@ -13,7 +13,7 @@ use crate::{
     log::Preparation,
     pipeline::{Pipeline, Refused, Stages},
     publisher::Publisher,
-    shared::{Failure, Frames, Hints, Shared},
+    shared::{Failure, FramePool, Hints, Shared},
     store::{self, Location, Store},
     time::Time,
     view::View,
@@ -27,25 +27,27 @@ use outrigger_keyspace::{
 use std::{fmt, path::Path, sync::Arc, thread, time::Duration};
 use tokio::sync::{oneshot, watch};
 
-/// A durable key space in a folder. See the crate's head.
+/// A durable key space in a folder. See the crate documentation.
 ///
-/// Polling a commit may keep the thread for as long as the disk takes: one that is alone, as those before it were, is written and
-/// flushed by its caller. That happens to one caller at a time, so a runtime needs a second thread to go on meanwhile.
+/// Polling a commit may block the thread for as long as the disk takes: when commits arrive one at a time, the caller
+/// writes and flushes its own commit. Only one caller at a time is blocked, so a runtime needs a second thread to
+/// continue meanwhile.
 pub struct Local {
     engine: Arc<Engine>,
 }
 
-/// How long a reader waits for the committer to take note of an expiry: longer than a flush usually takes, and much
-/// shorter than a disk can be away.
+/// How long a reader waits for the committer to remove expired keys: longer than a flush usually takes, and much
+/// shorter than a disk can stall.
 const STEP_TIMEOUT: Duration = Duration::from_millis(100);
 /// A stored time this far ahead of the clock is worth a warning.
 const CLOCK_BEHIND_TOLERATED: Duration = Duration::from_secs(60);
 
 impl Local {
-    /// Opens the store in `dir`, making both if need be. Commits are stamped with `world`'s time.
+    /// Opens the store in `dir`, creating the folder and the store if necessary. Commits are stamped with `world`'s
+    /// time.
     ///
     /// # Errors
-    /// Why it cannot be opened, and what to do about it.
+    /// An [`OpenError`] with the reason and a remedy.
     pub fn open(
         dir: &Path,
         world: Arc<dyn World>,
@@ -64,10 +66,10 @@ impl Local {
         Ok(Arc::new(Self { engine }))
     }
 
-    /// Opens the store on `disk` without starting a thread: whatever the engine does, is done by the driver.
+    /// Opens the store on `disk` without starting a thread: the driver runs all of the engine's work.
     ///
     /// # Errors
-    /// Why it cannot be opened, and what to do about it.
+    /// An [`OpenError`] with the reason and a remedy.
     #[doc(hidden)]
     pub fn open_by_hand(
         disk: Arc<dyn Disk>,
@@ -83,7 +85,7 @@ impl Local {
     /// Opens the store on `disk` with all threads of an engine, for tests that own the disk.
     ///
     /// # Errors
-    /// Why it cannot be opened, and what to do about it.
+    /// An [`OpenError`] with the reason and a remedy.
     #[doc(hidden)]
     pub fn open_on(
         disk: Arc<dyn Disk>,
@@ -96,10 +98,10 @@ impl Local {
         Ok(Arc::new(Self { engine }))
     }
 
-    /// Reads every byte of the store on `disk`, which must not be open; answers its newest revision.
+    /// Verifies every byte of the store on `disk`, which must not be open; returns its newest revision.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The first damage found, or the reason why the store cannot be read.
     #[doc(hidden)]
     pub fn verify_by_hand(disk: Arc<dyn Disk>) -> Result<u64, OpenError> {
         let location = Location { disk: &disk, path: Path::new("(by hand)") };
@@ -129,8 +131,8 @@ impl Local {
             registry: Registry::default(),
             time: Time::new(last.time),
             hints,
-            frames: Frames::default(),
-            tally: Statistics::begun_at(world.mono()),
+            frames: FramePool::default(),
+            statistics: Statistics::begun_at(world.mono()),
         });
         let (history, log_counters) = (log.history(), log.counters());
         let index_bytes_written = index.bytes_written.clone();
@@ -156,12 +158,12 @@ impl Local {
         }))
     }
 
-    /// Finishes what is queued, closes the store and lets the folder go. Snapshots that are still held keep the folder
-    /// until they are dropped. Closing twice is harmless.
+    /// Finishes the queued commits, closes the store and unlocks the folder. Snapshots that are still held keep the
+    /// folder locked until they are dropped. Closing twice is harmless.
     pub async fn close(&self) {
         self.engine.pipeline.close();
         let mut closed = self.engine.pipeline.closed();
-        // An error would mean that no thread is left that could close it.
+        // An error would mean that no thread is left that could close the store.
         let _closed: Result<_, _> = closed.wait_for(|closed| *closed).await.map(drop);
     }
 
@@ -169,7 +171,7 @@ impl Local {
     /// share a flush.
     #[must_use]
     pub fn syncs(&self) -> u64 {
-        self.engine.shared.tally.flushes()
+        self.engine.shared.statistics.flushes()
     }
 
     /// The engine's statistics. Reads the sizes of its files.
@@ -184,7 +186,7 @@ impl Local {
         self.engine.shared.failure.reason()
     }
 
-    /// Waits until the engine has stopped for good, and answers why. An engine that is closed never does.
+    /// Waits until the engine has failed, and returns the reason. Never returns for an engine that was closed normally.
     pub async fn failure(&self) -> String {
         let mut failure = self.engine.shared.failure.subscribe();
         let reason = failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
@@ -198,7 +200,8 @@ impl Local {
         self.engine.shared.view.borrow().clone().ok_or_else(closed)
     }
 
-    /// The published view as of what readers have been shown: a reader that saw a key absent never sees it again.
+    /// The published view at the latest time that a reader has seen: a reader that saw a key expired never sees it
+    /// again.
     fn shown(&self) -> Result<Arc<View>, ReadError> {
         let time = self.engine.shared.time.shown();
         Ok(self.current()?.without_due(time))
@@ -214,13 +217,13 @@ impl Local {
             return Ok(view);
         }
         drop(view);
-        if !time.is_stalled() && self.step_soon().await {
+        if !time.is_stalled() && self.step_with_timeout().await {
             let view = self.current()?;
             if !view.is_due(now) {
                 return Ok(view);
             }
         }
-        // The committer is held up, or has failed: time passes without it, if that contradicts nothing under way.
+        // The committer is stalled or has failed: advance time without it, unless that contradicts a batch in progress.
         while !time.pass(now) && !self.engine.shared.failure.happened() {
             self.until_known(now).await?;
             self.step().await;
@@ -228,8 +231,8 @@ impl Local {
         Ok(self.current()?.without_due(now))
     }
 
-    /// Waits until it is known what expires by `time`. It is perhaps being looked up: a reader waits rather than see what
-    /// should be gone.
+    /// Waits until all expiries up to `time` are known. They may be being looked up; a reader waits rather than see an
+    /// expired key.
     async fn until_known(&self, time: Wall) -> Result<(), ReadError> {
         let shared = &self.engine.shared;
         if !shared.time.is_held(time) {
@@ -239,35 +242,35 @@ impl Local {
         let (mut views, mut failed) = (shared.view.subscribe(), shared.failure.subscribe());
         while shared.time.is_held(time) && !shared.failure.happened() {
             self.current()?;
-            // With its step the committer asks for what is not known, unless it has already.
+            // A time step makes the committer request the lookup, unless it has already.
             self.step().await;
             tokio::select! {
                 _ = raised.changed() => {}
                 _ = views.wait_for(Option::is_none) => {}
                 _ = failed.wait_for(Option::is_some) => {}
-                // Perhaps it could not step: the disk may be full, or the clock has gone back.
+                // The step may have failed: the disk may be full, or the clock has gone back.
                 () = self.engine.world.sleep(STEP_TIMEOUT) => {}
             }
         }
         Ok(())
     }
 
-    /// Asks the committer to let time move, but waits for it only so long. Whether it did.
-    async fn step_soon(&self) -> bool {
+    /// Asks the committer to advance time, and waits at most `STEP_TIMEOUT`. Returns whether it did.
+    async fn step_with_timeout(&self) -> bool {
         if self.engine.shared.failure.happened() {
             return false;
         }
-        let Ok(asked) = self.engine.pipeline.ask_step() else { return false };
+        let Ok(request) = self.engine.pipeline.request_step() else { return false };
         let mut stepped = self.engine.pipeline.stepped();
         let deadline = Deadline::after(&*self.engine.world, STEP_TIMEOUT);
-        let reached = stepped.wait_for(|stepped| *stepped >= asked);
+        let reached = stepped.wait_for(|stepped| *stepped >= request);
         if let Ok(reached) = within(&*self.engine.world, deadline, reached).await {
             return reached.is_ok();
         }
         let time = &self.engine.shared.time;
         time.note_stall();
-        // A committer that is there only now has perhaps ended its batch before the stall was noted.
-        let stepped = *stepped.borrow() >= asked;
+        // The committer may have finished its batch just before the stall was recorded.
+        let stepped = *stepped.borrow() >= request;
         if stepped {
             time.forget_stall();
         }
@@ -275,10 +278,10 @@ impl Local {
     }
 
     async fn step(&self) {
-        if let Ok(asked) = self.engine.pipeline.ask_step() {
+        if let Ok(request) = self.engine.pipeline.request_step() {
             let mut stepped = self.engine.pipeline.stepped();
             let _stepped: Result<_, _> =
-                stepped.wait_for(|stepped| *stepped >= asked).await.map(drop);
+                stepped.wait_for(|stepped| *stepped >= request).await.map(drop);
         }
     }
 
@@ -292,21 +295,23 @@ impl Local {
     }
 
     async fn queue(&self, transaction: Transaction) -> Result<Committed, CommitError> {
-        // Refused here rather than by the committer, for which all others wait.
+        // Check the limits here rather than in the committer, for which all other commits wait.
         let bytes = sequencer::size(&transaction)?;
-        self.engine.pipeline.room(bytes).await.map_err(refused)?;
-        let (answer, answered) = oneshot::channel();
-        if let Err(queued) = self.engine.carry_alone(bytes, Queued { transaction, answer }) {
+        self.engine.pipeline.reserve_capacity(bytes).await.map_err(refused)?;
+        let (result_sender, result_receiver) = oneshot::channel();
+        if let Err(queued) = self.engine.commit_inline(bytes, Queued { transaction, result_sender })
+        {
             self.engine.pipeline.push(bytes, queued).map_err(refused)?;
         }
-        match answered.await {
-            Ok(answer) => answer,
+        match result_receiver.await {
+            Ok(result) => result,
             Err(_) => Err(CommitError::Unknown("the engine stopped meanwhile".to_owned())),
         }
     }
 }
 
-/// Time never goes back in the store; while the clock is behind it, time goes on there without it, and slower.
+/// Warns if the clock is behind the store. The store's time never goes back: it runs on, more slowly, until the clock
+/// catches up.
 fn warn_of_clock(dir: &Path, stored: Wall, clock: Wall) {
     if clock.plus(CLOCK_BEHIND_TOLERATED) < stored {
         tracing::warn!(
@@ -365,9 +370,9 @@ impl KeySpace for Local {
             let target = target.to_owned();
             let (done, taken) = oneshot::channel();
             let take = move || {
-                let _gone: Result<(), _> = done.send(backup::take(&source, &target));
+                let _ignored: Result<(), _> = done.send(backup::take(&source, &target));
             };
-            // A thread of its own: it may take as long as reading everything.
+            // A separate thread: a backup may take as long as reading everything.
             let started = thread::Builder::new().name("backup".to_owned()).spawn(take);
             started.map_err(|error| ReadError::Unavailable(error.to_string()))?;
             match taken.await {

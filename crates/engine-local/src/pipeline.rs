@@ -6,17 +6,17 @@
 //!   Committer  decides and encodes      Writer  log, flush       Publisher  view, watches, answers
 //! ```
 //!
-//! A worker that holds a stage does that part of the work, and takes the next stage before it gives back the last one. So batches
-//! cannot overtake each other, and with two workers one batch is decided while the one before it is flushed. A worker that has
-//! decided all there is and finds the writer away keeps gathering: the batch is as large as the disk is slow.
+//! A worker that holds a stage does that part of the work, and takes the next stage before it returns the previous
+//! stage. So batches cannot overtake each other, and with two workers one batch is sequenced while the previous batch
+//! is flushed. A worker that has sequenced all commits and finds the writer busy keeps collecting: the slower the disk,
+//! the larger the batch.
 //!
-//! A lone commit meets one worker, which carries it through all three. Where commits have been
-//! alone for a while, the caller's own thread does that ([`Pipeline::begin_alone`]): it saves waking another thread and being woken
-//! by it.
+//! One worker runs a single commit through all three stages. If commits have arrived one at a time for a while, the
+//! caller's own thread does that ([`Pipeline::begin_inline`]), which saves two thread wake-ups.
 
 use crate::{
     Options,
-    batch::{CommitterInput, IdleTask, NewIndex, Queued, Room},
+    batch::{CommitterInput, IdleTask, NewIndex, QueueCapacity, Queued},
     committer::Committer,
     expiry_lookup::FoundExpiries,
     lanes::{Bounds, Held, Lane, Lanes, Load},
@@ -29,25 +29,25 @@ use std::{
 };
 use tokio::sync::{Semaphore, watch};
 
-/// After so long without work, what is written and not flushed is flushed. Half of what relaxed commits are promised,
-/// since the oldest of them may have waited as long already.
-const REST_AFTER: Duration = Duration::from_millis(50);
+/// The idle time after which unflushed writes are flushed. Half the delay that relaxed commits are promised, since the
+/// oldest of them may have waited as long already.
+const IDLE_FLUSH_AFTER: Duration = Duration::from_millis(50);
 
-/// A worker that has a batch and waits for the writer is woken when so many commits have gathered: waking it for each costs more
-/// than deciding on it.
-const GATHERED: usize = 8;
+/// A worker that has a batch and waits for the writer is woken when this many commits are queued: waking it for each
+/// commit costs more than sequencing the commit.
+const WAKE_COMMITS_MIN: usize = 8;
 
-/// When so many small commits wait while the disk idles, a worker takes half of them and leaves the rest to the other: that one
-/// decides while this one flushes. With fewer, a second flush costs more than that saves.
-const SHARED_MIN: usize = 32;
+/// When this many small commits wait while the disk is idle, a worker takes half of them and leaves the rest to the
+/// other worker, which sequences them while the first flushes. With fewer, a second flush costs more than that saves.
+const SPLIT_COMMITS_MIN: usize = 32;
 
-/// After so many batches in a row with one commit each, the next lone commit is carried by its caller. Where several come at
-/// once, workers that gather them are better.
-const ALONE_MIN: u8 = 4;
+/// After this many consecutive batches of one commit, the next single commit runs on its caller's thread. Concurrent
+/// commits are better served by workers, which batch them.
+const INLINE_STREAK_MIN: u8 = 4;
 
-/// After so many, one commit goes to the workers again. Tasks that wait for the thread which a caller blocks cannot show that they
-/// have commits too: without this, each of them would look alone, and be synced by itself.
-const ALONE_MAX: u8 = 36;
+/// After this many, one commit goes to the workers again. Tasks that wait for the thread which a caller blocks cannot
+/// submit their commits: without this, each of them would seem to be alone, and be synced by itself.
+const INLINE_STREAK_MAX: u8 = 36;
 
 pub(crate) struct Pipeline {
     state: Mutex<PipelineState>,
@@ -55,17 +55,17 @@ pub(crate) struct Pipeline {
     work: Condvar,
     /// A worker with a batch waits here for the next stage, or for more commits.
     stage: Condvar,
-    rooms: [Semaphore; 2],
-    room_units: [usize; 2],
+    capacity: [Semaphore; 2],
+    capacity_units: [usize; 2],
     idle_after: Duration,
-    /// Up to which request for a step time has moved.
+    /// The number of the last time step request that was served.
     stepped: watch::Sender<u64>,
     closed: watch::Sender<bool>,
 }
 
 struct PipelineState {
     lanes: Lanes<Queued>,
-    /// How many steps were asked for, and how many of them were passed on.
+    /// The numbers of time steps requested, and passed on to the committer.
     steps: (u64, u64),
     new_index: Option<NewIndex>,
     found: Option<FoundExpiries>,
@@ -73,32 +73,32 @@ struct PipelineState {
     committer: Option<Box<Committer>>,
     writer: Option<Box<Writer>>,
     publisher: Option<Publisher>,
-    /// What waits because there is too much in memory.
+    /// Which commits are held back because too much is in memory.
     held: Held,
-    holds_nothing: bool,
+    is_backpressure_off: bool,
     phase: Phase,
-    /// Batches that were begun.
+    /// The number of batches begun.
     begun: u64,
-    quiet: IdleStage,
-    /// Driver that wait for work, and whether one of them was called and has not looked yet.
+    idle_stage: IdleStage,
+    /// The number of idle workers; `is_notified` says whether one was woken and has not checked for work yet.
     idle: usize,
-    called: bool,
-    /// Driver that wait for a stage.
-    stuck: usize,
-    /// How many commits the batch holds that is being answered.
-    answering: usize,
-    /// How many batches in a row had one commit, up to [`ALONE_MAX`].
-    alone: u8,
-    /// Whether callers may carry: not where a test is the only worker.
-    lets_callers: bool,
-    /// Whether a caller carries the batch that was begun last, and its runtime was not told yet that it takes long.
-    keeps_caller: bool,
+    is_notified: bool,
+    /// The number of workers that wait for a stage.
+    stage_waiters: usize,
+    /// The number of commits in the batch that is being published.
+    publishing_commits: usize,
+    /// The number of consecutive batches with one commit, up to [`INLINE_STREAK_MAX`].
+    single_commit_streak: u8,
+    /// Whether callers may run their commits inline: not where a test is the only worker.
+    allows_inline: bool,
+    /// Whether the last batch runs on a caller's thread, and the caller's runtime was not yet told that it is blocked.
+    blocks_caller: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Open,
-    /// What waits is still served; nothing else is taken.
+    /// Queued commits are still served; new commits are rejected.
     Closing,
     Over,
 }
@@ -107,29 +107,30 @@ enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum IdleStage {
     Nothing,
-    Rested,
+    Flushed,
     Sealed,
 }
 
-/// What a worker is to do.
+/// The next task of an idle worker.
 pub(crate) enum WorkerTask {
-    /// Make a batch of what waits.
+    /// Build a batch from the waiting work.
     Work(Box<Committer>),
-    /// A caller has been carrying its commit for [`REST_AFTER`] or longer: see to what its thread should be doing.
+    /// A caller has been blocked by its inline commit for [`IDLE_FLUSH_AFTER`] or longer: have its runtime use other
+    /// threads.
     Relieve,
-    /// Everything is served: put things away.
+    /// All commits are served: close the store.
     Close(Stages),
-    /// Another worker does that, or it is done.
+    /// Exit: another worker closes the store, or it is closed.
     Over,
 }
 
-/// What a worker with a batch is to do.
+/// The next task of a worker that has a batch.
 pub(crate) enum Next {
-    /// Decide on more commits.
+    /// Sequence more commits.
     More,
-    /// Write it.
+    /// Write the batch.
     Write(Box<Writer>),
-    /// Nothing: another worker has panicked.
+    /// Exit: another worker has panicked.
     Over,
 }
 
@@ -139,7 +140,7 @@ pub(crate) struct Stages {
     pub(crate) publisher: Publisher,
 }
 
-/// The engine takes no more commits.
+/// The engine accepts no more commits.
 #[derive(Debug)]
 pub(crate) struct Refused;
 
@@ -160,26 +161,26 @@ impl Pipeline {
             writer: Some(writer),
             publisher: Some(publisher),
             held: Held::Nothing,
-            holds_nothing: false,
+            is_backpressure_off: false,
             phase: Phase::Open,
             begun: 0,
-            quiet: IdleStage::Nothing,
+            idle_stage: IdleStage::Nothing,
             idle: 0,
-            called: false,
-            stuck: 0,
-            answering: 0,
-            alone: 0,
-            lets_callers: false,
-            keeps_caller: false,
+            is_notified: false,
+            stage_waiters: 0,
+            publishing_commits: 0,
+            single_commit_streak: 0,
+            allows_inline: false,
+            blocks_caller: false,
         };
-        let room_units = [options.small_queue_bytes_max, options.bulk_queue_bytes_max]
-            .map(|bytes| Room::units(bytes).min(Semaphore::MAX_PERMITS));
+        let capacity_units = [options.small_queue_bytes_max, options.bulk_queue_bytes_max]
+            .map(|bytes| QueueCapacity::units(bytes).min(Semaphore::MAX_PERMITS));
         Self {
             state: Mutex::new(state),
             work: Condvar::new(),
             stage: Condvar::new(),
-            rooms: room_units.map(Semaphore::new),
-            room_units,
+            capacity: capacity_units.map(Semaphore::new),
+            capacity_units,
             idle_after: options.idle_after,
             stepped: watch::channel(0).0,
             closed: watch::channel(false).0,
@@ -192,12 +193,12 @@ impl Pipeline {
 
     // === for callers ===
 
-    /// Waits until there is room for a commit of `bytes`, and takes it.
-    pub(crate) async fn room(&self, bytes: usize) -> Result<(), Refused> {
+    /// Waits until the queue has capacity for a commit of `bytes`, and reserves it.
+    pub(crate) async fn reserve_capacity(&self, bytes: usize) -> Result<(), Refused> {
         let lane = Lane::of(bytes) as usize;
-        let units = Room::units(bytes).min(self.room_units[lane]);
+        let units = QueueCapacity::units(bytes).min(self.capacity_units[lane]);
         let units = u32::try_from(units).unwrap_or(u32::MAX);
-        let room = &self.rooms[lane];
+        let room = &self.capacity[lane];
         let permit = match room.try_acquire_many(units) {
             Ok(permit) => permit,
             Err(_) => room.acquire_many(units).await.map_err(|_| Refused)?,
@@ -206,26 +207,26 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Puts a commit into its lane, for which there must be room.
+    /// Puts a commit into its lane; the capacity must have been reserved.
     pub(crate) fn push(&self, bytes: usize, queued: Queued) -> Result<(), Refused> {
         let mut state = self.state();
         if state.phase != Phase::Open {
             return Err(Refused);
         }
         state.lanes.push(bytes, queued);
-        self.call(state);
+        self.wake_worker(state);
         Ok(())
     }
 
-    /// Lets callers carry their own commits when these are alone.
-    pub(crate) fn let_callers(&self) {
-        self.state().lets_callers = true;
+    /// Allows callers to run their own commits inline when commits arrive one at a time.
+    pub(crate) fn allow_inline(&self) {
+        self.state().allows_inline = true;
     }
 
-    /// The committer, for a caller whose small commit is alone: no other commit, no worker busy, nor was there any lately.
-    /// The commit is put into `input`, which must be empty; or given back. All stages are free then, so the caller waits
-    /// for nothing but the disk, and at most one caller does at a time.
-    pub(crate) fn begin_alone(
+    /// Returns the committer to a caller whose small commit is alone: no other commit or busy worker, now or lately.
+    /// The commit is put into `input`, which must be empty; otherwise it is returned as the error. All stages are free
+    /// then, so the caller waits only for the disk, and at most one caller does at a time.
+    pub(crate) fn begin_inline(
         &self,
         bytes: usize,
         queued: Queued,
@@ -237,10 +238,10 @@ impl Pipeline {
             return Err(queued);
         }
         state.lanes.push(bytes, queued);
-        // Driver that sleep for long look again how long they may.
-        let wakes = state.quiet != IdleStage::Nothing && state.idle > 0;
+        // Wake a worker that sleeps with a long timeout, so that it switches to the short timeout.
+        let wakes = state.idle_stage != IdleStage::Nothing && state.idle > 0;
         let begun = state.begin(load, input);
-        state.keeps_caller = true;
+        state.blocks_caller = true;
         drop(state);
         if wakes {
             self.work.notify_one();
@@ -248,15 +249,15 @@ impl Pipeline {
         Ok(begun.expect("a pipeline with all its stages and a commit has work"))
     }
 
-    /// Asks for time to move. Answers whom to wait for: the number that [`Pipeline::stepped`] reaches.
-    pub(crate) fn ask_step(&self) -> Result<u64, Refused> {
+    /// Requests a time step. Returns the request's number, which [`Pipeline::stepped`] reaches once the step is done.
+    pub(crate) fn request_step(&self) -> Result<u64, Refused> {
         let mut state = self.state();
         if state.phase != Phase::Open {
             return Err(Refused);
         }
         state.steps.0 += 1;
         let asked = state.steps.0;
-        self.call(state);
+        self.wake_worker(state);
         Ok(asked)
     }
 
@@ -264,14 +265,14 @@ impl Pipeline {
         self.stepped.subscribe()
     }
 
-    /// Serves what waits and nothing else any more, then lets go of the store.
+    /// Rejects new commits; the workers serve the queued commits and then close the store.
     pub(crate) fn close(&self) {
         let mut state = self.state();
         if state.phase == Phase::Open {
             state.phase = Phase::Closing;
-            self.call(state);
-            // Without the state: a woken task may run at once, and come here.
-            self.rooms.iter().for_each(Semaphore::close);
+            self.wake_worker(state);
+            // Outside the state's lock: a woken task may run at once and take the lock.
+            self.capacity.iter().for_each(Semaphore::close);
         }
     }
 
@@ -279,7 +280,7 @@ impl Pipeline {
         self.closed.subscribe()
     }
 
-    /// The bytes of commits that wait.
+    /// The total size of the queued commits.
     pub(crate) fn bytes(&self) -> usize {
         self.state().lanes.bytes()
     }
@@ -299,24 +300,24 @@ impl Pipeline {
             if let Some(stages) = state.begin_close() {
                 return WorkerTask::Close(stages);
             }
-            let timeout = match state.quiet {
-                IdleStage::Nothing => Some(REST_AFTER),
-                IdleStage::Rested => Some(self.idle_after),
+            let timeout = match state.idle_stage {
+                IdleStage::Nothing => Some(IDLE_FLUSH_AFTER),
+                IdleStage::Flushed => Some(self.idle_after),
                 IdleStage::Sealed => None,
             };
-            let before = (state.begun, state.quiet);
+            let before = (state.begun, state.idle_stage);
             state.idle += 1;
             let elapsed;
             (state, elapsed) = wait(&self.work, state, timeout);
             state.idle -= 1;
-            state.called = false;
-            if elapsed && before == (state.begun, state.quiet) {
-                if std::mem::take(&mut state.keeps_caller) {
+            state.is_notified = false;
+            if elapsed && before == (state.begun, state.idle_stage) {
+                if std::mem::take(&mut state.blocks_caller) {
                     return WorkerTask::Relieve;
                 }
                 let idle_task;
-                (idle_task, state.quiet) = match state.quiet {
-                    IdleStage::Nothing => (IdleTask::Flush, IdleStage::Rested),
+                (idle_task, state.idle_stage) = match state.idle_stage {
+                    IdleStage::Nothing => (IdleTask::Flush, IdleStage::Flushed),
                     _ => (IdleTask::Seal, IdleStage::Sealed),
                 };
                 state.idle_task = Some(idle_task);
@@ -324,7 +325,7 @@ impl Pipeline {
         }
     }
 
-    /// What there is to do without waiting, for an engine without threads.
+    /// Like `begin`, but without waiting, for an engine without threads.
     pub(crate) fn try_begin(
         &self,
         load: &mut Load,
@@ -333,23 +334,25 @@ impl Pipeline {
         self.state().begin(load, input)
     }
 
-    /// The stages, if all of them lie on the pipeline and the store is to be closed.
+    /// Takes the stages, if all of them are free and the store is to be closed.
     pub(crate) fn try_close(&self) -> Option<Stages> {
         self.state().begin_close()
     }
 
-    /// Waits until there is more for the batch, or the writer for it.
+    /// Waits until there is more input for the batch, or the writer is free.
     pub(crate) fn next(&self, load: &mut Load, input: &mut CommitterInput) -> Next {
         let mut state = self.state();
         loop {
             if state.phase == Phase::Over {
                 return Next::Over;
             }
-            // Callers that are being answered come again: a batch that went ahead of them all would keep them waiting for its flush.
-            let is_early = load.commits() * 2 < state.answering;
-            // What has come while this worker slept is taken along, and then the disk should not idle.
-            let is_last_call = state.writer.is_some() && !is_early && load.call_last();
-            if (state.writer.is_none() || is_early || is_last_call) && state.take_input(load, input)
+            // Callers that are receiving results will soon commit again; a batch that left before them would make them
+            // wait for its flush.
+            let is_early = load.commits() * 2 < state.publishing_commits;
+            // Take the commits that arrived while this worker slept, and then write, so that the disk does not idle.
+            let is_last_chance = state.writer.is_some() && !is_early && load.start_last_chance();
+            if (state.writer.is_none() || is_early || is_last_chance)
+                && state.take_input(load, input)
             {
                 return Next::More;
             }
@@ -362,10 +365,10 @@ impl Pipeline {
 
     pub(crate) fn return_committer(&self, committer: Box<Committer>) {
         let mut state = self.state();
-        state.held = if state.holds_nothing { Held::Nothing } else { committer.held() };
+        state.held = if state.is_backpressure_off { Held::Nothing } else { committer.held() };
         state.committer = Some(committer);
         if state.has_work() {
-            self.call(state);
+            self.wake_worker(state);
         }
     }
 
@@ -381,8 +384,8 @@ impl Pipeline {
         self.state().publisher.take()
     }
 
-    /// Waits for the publisher, and only then lets go of the writer: else the next batch might be published before this one.
-    /// The batch that is to be published answers `commits`.
+    /// Waits for the publisher, and only then returns the writer: otherwise the next batch might be published before
+    /// this batch. `commits` is the number of commits in the batch to be published.
     pub(crate) fn exchange(&self, writer: Box<Writer>, commits: usize) -> Option<Publisher> {
         let mut state = self.state();
         loop {
@@ -391,14 +394,14 @@ impl Pipeline {
             }
             if let Some(publisher) = state.publisher.take() {
                 state.writer = Some(writer);
-                state.answering = commits;
-                state.alone = match commits {
-                    0 => state.alone,
-                    1 if state.alone >= ALONE_MAX => ALONE_MIN - 1,
-                    1 => state.alone + 1,
+                state.publishing_commits = commits;
+                state.single_commit_streak = match commits {
+                    0 => state.single_commit_streak,
+                    1 if state.single_commit_streak >= INLINE_STREAK_MAX => INLINE_STREAK_MIN - 1,
+                    1 => state.single_commit_streak + 1,
                     _ => 0,
                 };
-                self.offer_stage(&state);
+                self.wake_stage_waiters(&state);
                 return Some(publisher);
             }
             state = self.wait_for_stage(state);
@@ -408,26 +411,26 @@ impl Pipeline {
     pub(crate) fn return_publisher(&self, publisher: Publisher) {
         let mut state = self.state();
         state.publisher = Some(publisher);
-        state.answering = 0;
-        // A caller had all the stages: it is the one that brings this one back, or there is none.
-        state.keeps_caller = false;
-        self.offer_stage(&state);
+        state.publishing_commits = 0;
+        // An inline caller had all the stages, so either it is returning this stage or there is no such caller.
+        state.blocks_caller = false;
+        self.wake_stage_waiters(&state);
         if state.phase == Phase::Closing {
             // The last stage that closing waits for.
-            self.call(state);
+            self.wake_worker(state);
         }
     }
 
-    /// Gives back places in the queues.
-    pub(crate) fn return_room(&self, room: Room) {
-        for (semaphore, units) in self.rooms.iter().zip([room.small, room.bulk]) {
+    /// Returns reserved capacity to the queues.
+    pub(crate) fn return_capacity(&self, room: QueueCapacity) {
+        for (semaphore, units) in self.capacity.iter().zip([room.small, room.bulk]) {
             if units > 0 {
                 semaphore.add_permits(units);
             }
         }
     }
 
-    pub(crate) fn tell_stepped(&self, step: u64) {
+    pub(crate) fn notify_stepped(&self, step: u64) {
         self.stepped.send_if_modified(|stepped| {
             let newer = *stepped < step;
             *stepped = step.max(*stepped);
@@ -437,20 +440,20 @@ impl Pipeline {
 
     // === for the checkpointer, and for the end ===
 
-    /// There is a newer index.
+    /// Hands a newer index to the committer.
     pub(crate) fn offer_index(&self, mut new_index: NewIndex) {
         let mut state = self.state();
         new_index.holds_sealed |=
             state.new_index.as_ref().is_some_and(|before| before.holds_sealed);
         state.new_index = Some(new_index);
-        self.call(state);
+        self.wake_worker(state);
     }
 
     /// Hands over expiries that were looked up.
     pub(crate) fn offer_expiries(&self, found: FoundExpiries) {
         let mut state = self.state();
         state.found = Some(found);
-        self.call(state);
+        self.wake_worker(state);
     }
 
     pub(crate) fn take_new_index(&self) -> Option<NewIndex> {
@@ -469,49 +472,49 @@ impl Pipeline {
     pub(crate) fn request(&self, idle_task: IdleTask) {
         let mut state = self.state();
         state.idle_task = Some(idle_task);
-        self.call(state);
+        self.wake_worker(state);
     }
 
-    /// Holds nothing back any more: a commit that waits for memory would wait in vain.
+    /// Ends backpressure for good: a commit that waits for memory would wait forever.
     pub(crate) fn release(&self) {
         let mut state = self.state();
-        (state.held, state.holds_nothing) = (Held::Nothing, true);
-        self.call(state);
+        (state.held, state.is_backpressure_off) = (Held::Nothing, true);
+        self.wake_worker(state);
     }
 
-    /// The store is closed, or no worker is left. What still waits is not answered.
+    /// Shuts the pipeline down, because the store is closed or no worker is left. Queued commits get no result.
     pub(crate) fn end(&self) {
         let mut state = self.state();
         state.phase = Phase::Over;
         state.lanes = Lanes::new(state.lanes.bounds());
         (state.committer, state.writer, state.publisher) = (None, None, None);
         drop(state);
-        self.rooms.iter().for_each(Semaphore::close);
+        self.capacity.iter().for_each(Semaphore::close);
         self.work.notify_all();
         self.stage.notify_all();
-        self.tell_stepped(u64::MAX);
+        self.notify_stepped(u64::MAX);
     }
 
-    pub(crate) fn tell_closed(&self) {
+    pub(crate) fn notify_closed(&self) {
         self.closed.send_replace(true);
     }
 
-    /// Wakes a worker for what has come, if one is idle and not woken already.
-    fn call(&self, mut state: MutexGuard<'_, PipelineState>) {
+    /// Wakes a worker for new work, if one is idle and not woken already.
+    fn wake_worker(&self, mut state: MutexGuard<'_, PipelineState>) {
         if state.committer.is_some() {
-            let call = state.idle > 0 && !state.called;
-            state.called |= call;
+            let should_wake = state.idle > 0 && !state.is_notified;
+            state.is_notified |= should_wake;
             drop(state);
-            if call {
+            if should_wake {
                 self.work.notify_one();
             }
-        } else if state.lanes.len() >= GATHERED || !state.has_only_commits() {
-            self.offer_stage(&state);
+        } else if state.lanes.len() >= WAKE_COMMITS_MIN || !state.has_only_commits() {
+            self.wake_stage_waiters(&state);
         }
     }
 
-    fn offer_stage(&self, state: &PipelineState) {
-        if state.stuck > 0 {
+    fn wake_stage_waiters(&self, state: &PipelineState) {
+        if state.stage_waiters > 0 {
             self.stage.notify_all();
         }
     }
@@ -520,9 +523,9 @@ impl Pipeline {
         &self,
         mut state: MutexGuard<'a, PipelineState>,
     ) -> MutexGuard<'a, PipelineState> {
-        state.stuck += 1;
+        state.stage_waiters += 1;
         let (mut state, _) = wait(&self.stage, state, None);
-        state.stuck -= 1;
+        state.stage_waiters -= 1;
         state
     }
 }
@@ -530,7 +533,7 @@ impl Pipeline {
 impl PipelineState {
     fn begin(&mut self, load: &mut Load, input: &mut CommitterInput) -> Option<Box<Committer>> {
         let is_pending = self.committer.as_ref()?.has_pending();
-        if self.writer.is_some() && self.lanes.small() >= SHARED_MIN {
+        if self.writer.is_some() && self.lanes.small() >= SPLIT_COMMITS_MIN {
             load.bound(self.lanes.small() / 2);
         }
         if !self.take_input(load, input) && !is_pending {
@@ -538,15 +541,15 @@ impl PipelineState {
         }
         self.begun += 1;
         if !input.commits.is_empty() {
-            self.quiet = IdleStage::Nothing;
+            self.idle_stage = IdleStage::Nothing;
         }
         self.committer.take()
     }
 
-    /// Whether a commit that comes now would be alone, as those before it were.
+    /// Whether a commit that arrives now would be alone, as the previous commits were.
     fn is_idle(&self) -> bool {
-        self.lets_callers
-            && self.alone >= ALONE_MIN
+        self.allows_inline
+            && self.single_commit_streak >= INLINE_STREAK_MIN
             && self.held == Held::Nothing
             && self.lanes.is_empty()
             && self.writer.is_some()
@@ -555,11 +558,11 @@ impl PipelineState {
             && self.has_only_commits()
     }
 
-    /// Once everything is served and every stage is back.
+    /// Takes all stages for closing, once all commits are served and every stage is free.
     fn begin_close(&mut self) -> Option<Stages> {
         let complete =
             self.committer.is_some() && self.writer.is_some() && self.publisher.is_some();
-        // Commits that are held wait for the checkpointer, not in vain.
+        // Held-back commits are still served, after the checkpointer has freed memory.
         if self.phase != Phase::Closing || !complete || !self.lanes.is_empty() {
             return None;
         }
@@ -582,7 +585,7 @@ impl PipelineState {
             && self.phase == Phase::Open
     }
 
-    /// Puts what there is into `input`; whether there is any.
+    /// Moves the waiting work into `input`; returns whether there is any.
     fn take_input(&mut self, load: &mut Load, input: &mut CommitterInput) -> bool {
         self.lanes.take(load, self.held, &mut input.commits);
         if self.steps.0 > self.steps.1 {

@@ -1,77 +1,78 @@
 //! Planted bugs (mutation testing): deliberate mistakes that only tests can switch on, to show that the crash tests find
 //! them.
 //!
-//! Where a mistake would be, the code asks [`is`]. Without the feature `planted` the answer is a constant `false` and
-//! nothing of it is left. With it, a bug is planted for one thread and for as long as `with` runs, so the engine must be
-//! driven step by step. Which test finds which bug stands in `docs/reference/planted-bugs.md`.
+//! At the place of each bug, the code calls [`is`]. Without the feature `planted` the result is a constant `false` and
+//! the bug is compiled out. With the feature, a bug is planted for one thread and for as long as `with` runs, so the
+//! engine must be driven step by step. `docs/reference/planted-bugs.md` lists which test finds which bug.
 
-/// What goes wrong.
+/// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// A commit is answered once it is written, without a flush.
+    /// A commit is acknowledged once it is written, without a flush.
     AnswerBeforeFlush,
-    /// A batch that could not be written is shown to readers all the same.
+    /// A batch that could not be written is still made visible to readers.
     ShowWhatFailed,
-    /// The checksum of a frame is not looked at.
+    /// The checksum of a frame is not verified.
     SkipFrameChecksum,
-    /// A frame is taken in whatever segment it was written for.
+    /// A frame is accepted whichever segment it was written for.
     IgnoreSalt,
-    /// After a crash the store numbers on where the log ends, whatever was shown without being there.
+    /// After a crash, revisions continue where the log ends, even if later revisions were visible.
     ReuseRevisions,
     /// A new segment's name is not synced.
     ForgetSegmentName,
-    /// A used segment's old name is not synced away before its header changes.
+    /// The rename of a recycled segment is not synced before its header changes.
     ForgetOldName,
     /// A new segment's zeros and header are not synced.
     ForgetSegmentHeader,
-    /// The layer goes to the index before the log is flushed up to where the index will say it is.
+    /// A layer is written to the index before the log is flushed up to the checkpoint's position.
     CheckpointAheadOfLog,
-    /// The log is let go of before the index holds what is in it.
+    /// The log is released before the index contains its commits.
     ReleaseBeforeIndex,
     /// A torn tail is left as it is.
     LeaveTornTail,
-    /// Names of commits are not kept in the index's checkpoint.
+    /// Commit ids are not stored in the index's checkpoint.
     ForgetIdsAtCheckpoint,
-    /// Names of commits are not read back from the log.
+    /// Commit ids are not read back from the log.
     ForgetIdsAtReplay,
-    /// A write that stopped half-way is taken for a whole one.
+    /// A partial write is treated as complete.
     BelieveShortWrite,
-    /// A sync that failed is tried again, and believed.
+    /// A failed sync is retried, and the retry is trusted.
     RetrySync,
     /// Range deletes are not replayed.
     ForgetClearsAtReplay,
-    /// Frames claim that what is before them is on disk, synced or not.
+    /// Frames claim that all earlier frames are on disk, synced or not.
     ClaimTooMuch,
     /// Expiries are not read back from the log.
     ForgetExpiryAtReplay,
-    /// What is read from the log at a start is shown without being synced.
+    /// The log that is replayed at startup becomes visible without being synced.
     ShowUnsyncedTail,
-    /// What is read from the log at a start is synced, but not written again: an earlier sync may have given it up.
+    /// The log that is replayed at startup is synced, but not rewritten: an earlier failed sync may have dropped its
+    /// pages.
     TrustWhatIsShown,
     /// A file of the index is not synced before the manifest names it.
     ForgetTableSync,
-    /// The manifest's new name is not synced before the log is let go of.
+    /// The manifest's new name is not synced before the log is released.
     ForgetManifestName,
     /// A layer's removals are not written into the index.
     ForgetRemovals,
-    /// Where several runs have a row, the oldest one's is taken.
+    /// Where several runs have a row, the oldest run's row is used.
     PreferOldRows,
-    /// The checksum of a block of the index is not looked at.
+    /// The checksum of a block of the index is not verified.
     SkipBlockChecksum,
 }
 
-/// Whether `bug` is planted here and now.
+/// Whether `bug` is planted on this thread.
 #[cfg(feature = "planted")]
 #[must_use]
 pub fn is(bug: Bug) -> bool {
     let planted = PLANTED.get() == Some(bug);
     if planted {
-        ASKED.set(true);
+        REACHED.set(true);
     }
     planted
 }
 
-/// Whether `bug` is planted: never, in what is shipped.
+/// Whether `bug` is planted: never, in a release.
 #[cfg(not(feature = "planted"))]
 #[inline]
 #[must_use]
@@ -82,27 +83,27 @@ pub const fn is(_bug: Bug) -> bool {
 #[cfg(feature = "planted")]
 thread_local! {
     static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
-    static ASKED: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+    static REACHED: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
 /// Runs `body` on this thread with `bug` planted.
 #[cfg(feature = "planted")]
 pub fn with<T>(bug: Bug, body: impl FnOnce() -> T) -> T {
-    /// Digs the bug up again even when `body` panics.
-    struct Dig(Option<Bug>);
-    impl Drop for Dig {
+    /// Restores the previous state even when `body` panics.
+    struct Restore(Option<Bug>);
+    impl Drop for Restore {
         fn drop(&mut self) {
             PLANTED.set(self.0);
         }
     }
-    ASKED.set(false);
-    let _dig = Dig(PLANTED.replace(Some(bug)));
+    REACHED.set(false);
+    let _restore = Restore(PLANTED.replace(Some(bug)));
     body()
 }
 
-/// Whether the code has come to where the last bug was planted.
+/// Whether execution has reached the last planted bug.
 #[cfg(feature = "planted")]
 #[must_use]
 pub fn was_reached() -> bool {
-    ASKED.get()
+    REACHED.get()
 }

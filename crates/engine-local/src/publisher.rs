@@ -1,5 +1,5 @@
-//! The publisher, last stage of the commit pipeline: makes a written batch visible, wakes watches, and then answers the
-//! callers. In that order, an answer never comes before a reader could see the commit.
+//! The publisher, last stage of the commit pipeline: makes a written batch visible, wakes watches, and then sends the
+//! callers their results. In that order, a commit never returns before a reader could see it.
 
 use crate::{
     batch::{Batch, NextState},
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// The right to publish, of which an engine has one: batches are published in their order.
 pub(crate) struct Publisher {
-    /// Every view holds the folder.
+    /// The folder's lock, which every view holds.
     lock: Option<Arc<Lock>>,
 }
 
@@ -36,34 +36,34 @@ impl Publisher {
     pub(crate) fn publish(&mut self, mut batch: Batch, engine: &Engine) {
         let shared = &engine.shared;
         if planted::is(Bug::ShowWhatFailed) && batch.failed.is_some() {
-            self.show(&mut batch, engine);
+            self.make_visible(&mut batch, engine);
         }
         if let Some(reason) = &batch.failed {
-            for (_, decided) in batch.answers.iter_mut().filter(|(_, decided)| decided.is_ok()) {
-                *decided = Err(CommitError::Unknown(reason.clone()));
+            for (_, result) in batch.results.iter_mut().filter(|(_, result)| result.is_ok()) {
+                *result = Err(CommitError::Unknown(reason.clone()));
             }
             engine.pipeline.release();
         } else {
-            self.show(&mut batch, engine);
+            self.make_visible(&mut batch, engine);
         }
         shared.time.end();
-        shared.tally.note_batch(batch.commits);
-        for (answer, decided) in batch.answers {
-            // The caller may have given up; the commit stands.
-            let _gone: Result<(), _> = answer.send(decided);
+        shared.statistics.note_batch(batch.commits);
+        for (result_sender, result) in batch.results {
+            // The caller may have cancelled; the commit stands.
+            let _ignored: Result<(), _> = result_sender.send(result);
         }
-        engine.pipeline.return_room(batch.room);
+        engine.pipeline.return_capacity(batch.capacity);
         if let Some(step) = batch.step {
-            engine.pipeline.tell_stepped(step);
+            engine.pipeline.notify_stepped(step);
         }
-        shared.frames.give(batch.frame);
+        shared.frames.put_back(batch.frame);
     }
 
-    fn show(&self, batch: &mut Batch, engine: &Engine) {
+    fn make_visible(&self, batch: &mut Batch, engine: &Engine) {
         let shared = &engine.shared;
         if let (Some(next_state), Some(position)) = (batch.next_state.take(), batch.position) {
-            let shown = self.view(next_state, position, engine);
-            drop(shared.view.send_replace(Some(shown)));
+            let view = self.view(next_state, position, engine);
+            drop(shared.view.send_replace(Some(view)));
         }
         if !batch.plans.is_empty() {
             let changed = batch.plans.iter().flat_map(|plan| plan.changed());
@@ -74,7 +74,7 @@ impl Publisher {
             engine.checkpointer.retire(layer);
         }
         if let Some(wanted) = batch.wanted.take() {
-            engine.checkpointer.want(wanted);
+            engine.checkpointer.request_lookup(wanted);
         }
         if let (Some(sealed), Some(position)) = (batch.sealed.take(), batch.position) {
             engine.checkpointer.submit(sealed, position, batch.seals);

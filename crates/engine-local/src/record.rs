@@ -1,8 +1,8 @@
 //! Binary encoding of plans and values, as stored in log frames, index rows and backups.
 //!
 //! Numbers are written seven bits a byte, low bits first ("varint"), with no needless byte at the end, so that every
-//! record has exactly one form. What follows from something else is not written: a value's revision is its plan's, and
-//! within one frame a plan's revision and time are encoded as the difference to the plan before.
+//! record has exactly one form. Derivable data is not written: a value's revision is its plan's, and within one frame a
+//! plan's revision and time are encoded as the difference to the plan before.
 //!
 //! ```text
 //!   plan    revision - base | time - base (zigzag) | flags | [id: 16 bytes] | [clears] | changes
@@ -13,8 +13,8 @@
 //!
 //! A put costs eleven bytes beside its key and value, the second in a frame six.
 //!
-//! Invariant: a decoder survives any bytes at all. What it takes is bounded by a multiple of its input, and it refuses what
-//! an encoder would not have written: a checksum that holds is no reason to trust a length.
+//! Invariant: a decoder survives any input. Its memory is bounded by a multiple of its input, and it rejects bytes that
+//! an encoder would not have written: a valid checksum is no reason to trust a length.
 
 use bytes::Bytes;
 use outrigger_kernel::Wall;
@@ -23,7 +23,7 @@ use outrigger_keyspace::{
     sequencer::{Change, Plan},
 };
 
-/// Bytes that no encoder has written.
+/// A decoding error, with its reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a record is malformed: {0}")]
 pub(crate) struct Malformed(pub(crate) &'static str);
@@ -31,7 +31,7 @@ pub(crate) struct Malformed(pub(crate) &'static str);
 /// The revision and time that the next plan of a frame is encoded relative to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DeltaBase {
-    /// The revision of the plan before, or of the first plan for itself.
+    /// The revision of the previous plan; for the first plan, its own revision.
     pub(crate) revision: u64,
     /// The time of the plan before; zero for the first.
     pub(crate) time: Wall,
@@ -42,19 +42,19 @@ const PLAN_HAS_CLEARS: u8 = 2;
 const VALUE_HAS_EXPIRY: u8 = 1;
 const VALUE_IS_SEPARATED: u8 = 2;
 
-/// Most parts that room is reserved for before they are read: a part in memory is larger than its bytes.
+/// Most items that memory is reserved for before they are read: an item in memory is larger than its encoding.
 const RESERVED_MAX: usize = 1024;
 
-const CHANGE_GONE: u64 = 0;
+const CHANGE_DELETED: u64 = 0;
 const CHANGE_LIVE: u64 = 1;
 const CHANGE_EXPIRING: u64 = 2;
 
-/// Appends `plan` as it stands alone.
+/// Appends `plan` in its standalone encoding, without a base.
 pub(crate) fn encode_plan(plan: &Plan, out: &mut Vec<u8>) {
     encode_plan_after(plan, &mut DeltaBase::default(), out);
 }
 
-/// Reads a plan that stands alone, to the last byte.
+/// Decodes a standalone plan that fills all of `bytes`.
 ///
 /// # Errors
 /// When the bytes are not such a plan.
@@ -92,7 +92,7 @@ pub(crate) fn encode_plan_after(plan: &Plan, base: &mut DeltaBase, out: &mut Vec
     put_length(plan.changes.len(), out);
     for Change { key, value } in &plan.changes {
         let kind = match value {
-            None => CHANGE_GONE,
+            None => CHANGE_DELETED,
             Some(Value { expires_at: None, .. }) => CHANGE_LIVE,
             Some(Value { expires_at: Some(_), .. }) => CHANGE_EXPIRING,
         };
@@ -130,7 +130,7 @@ pub(crate) fn decode_plan_after(
         if kind > CHANGE_EXPIRING {
             return Err(Malformed("a change of no known kind"));
         }
-        let value = if kind == CHANGE_GONE {
+        let value = if kind == CHANGE_DELETED {
             None
         } else {
             let length = take_number(bytes)?;
@@ -181,7 +181,7 @@ pub(crate) fn decode_value(bytes: &[u8]) -> Result<Value, Malformed> {
     }
 }
 
-/// Where the bytes of a separated value are: in a value file of the index.
+/// The position of a separated value in a value file of the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ValuePointer {
     pub(crate) file: u64,
@@ -190,7 +190,7 @@ pub(crate) struct ValuePointer {
     pub(crate) checksum: u64,
 }
 
-/// Reads what a row of the index says: a value, or all of it but its bytes and where those are.
+/// Decodes a row of the index: a value, or a value without its bytes and the pointer to them.
 ///
 /// # Errors
 /// When the bytes do not begin with a value's head.
@@ -211,7 +211,7 @@ pub(crate) fn decode_stored(bytes: &[u8]) -> Result<(Value, Option<ValuePointer>
     Ok((Value { bytes: Bytes::new(), revision, expires_at }, Some(pointer)))
 }
 
-/// Where the bytes of a row's value are, if they are separated.
+/// The pointer to a row's value, if the value is separated.
 pub(crate) fn pointer_of(payload: &[u8]) -> Option<ValuePointer> {
     let is_separated = payload.first().is_some_and(|flags| flags & VALUE_IS_SEPARATED != 0);
     if is_separated { decode_stored(payload).ok().and_then(|(_, pointer)| pointer) } else { None }
@@ -231,7 +231,7 @@ pub(crate) fn encode_separated(
     out.extend_from_slice(&pointer.checksum.to_le_bytes());
 }
 
-/// Appends what is known of a value beside its bytes.
+/// Appends a value's head: flags, revision and expiry.
 pub(crate) fn encode_head(
     revision: u64,
     expires_at: Option<Wall>,
@@ -246,7 +246,7 @@ pub(crate) fn encode_head(
     }
 }
 
-/// What is known of a value beside its bytes.
+/// The metadata of a value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ValueHead {
     pub(crate) revision: u64,
@@ -254,7 +254,7 @@ pub(crate) struct ValueHead {
     pub(crate) is_separated: bool,
 }
 
-/// Reads what [`encode_head`] wrote, and what follows it.
+/// Decodes a head written by [`encode_head`]; also returns the bytes that follow it.
 ///
 /// # Errors
 /// When the bytes do not begin with a value's head.
@@ -270,7 +270,7 @@ pub(crate) fn decode_head(bytes: &[u8]) -> Result<(ValueHead, &[u8]), Malformed>
     Ok((ValueHead { revision, expires_at, is_separated }, rest))
 }
 
-/// Small differences either way become small numbers.
+/// Zigzag encoding: small differences of either sign become small numbers.
 fn zigzag(difference: u64) -> u64 {
     (difference << 1) ^ (0_u64.wrapping_sub(difference >> 63))
 }
@@ -327,7 +327,8 @@ fn take_number(bytes: &mut &[u8]) -> Result<u64, Malformed> {
     Err(Malformed("a number of more than 64 bits"))
 }
 
-/// A count of things that take `each` bytes at least, so that what is reserved for them is bounded by the input.
+/// Reads a count of items of at least `each` bytes, checked so that the memory reserved for them is bounded by the
+/// input.
 fn take_count(bytes: &mut &[u8], each: u64) -> Result<usize, Malformed> {
     let count = take_number(bytes)?;
     if count > bytes.len() as u64 / each {

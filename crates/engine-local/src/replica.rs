@@ -30,20 +30,21 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-/// Opens the store in `dir`, making both if need be. It stays a store on its own until the first record is appended.
+/// Opens the store in `dir`, creating the folder and the store if necessary. It stays a standalone store until the
+/// first record is appended.
 ///
 /// # Errors
-/// Why it cannot be opened, and what to do about it.
+/// An [`OpenError`] with the reason and a remedy.
 pub fn open(dir: &Path, world: &dyn World, options: &Options) -> Result<Replica, OpenError> {
     let (disk, lock) = folder::open(dir)?;
     let location = Location { disk: &(Arc::new(disk) as Arc<dyn Disk>), path: dir };
-    over(&location, Some(Arc::new(lock)), world, options, Preparation::Thread)
+    open_at(&location, Some(Arc::new(lock)), world, options, Preparation::Thread)
 }
 
-/// The same on `disk` and without any thread, for simulations.
+/// Like `open`, on `disk` and without any thread, for simulations.
 ///
 /// # Errors
-/// Why it cannot be opened.
+/// An [`OpenError`] with the reason.
 #[doc(hidden)]
 pub fn open_on(
     disk: &Arc<dyn Disk>,
@@ -51,7 +52,7 @@ pub fn open_on(
     options: &Options,
 ) -> Result<Replica, OpenError> {
     let location = Location { disk, path: Path::new("(on a disk)") };
-    over(&location, None, world, options, Preparation::Inline)
+    open_at(&location, None, world, options, Preparation::Inline)
 }
 
 /// Moves the files of the store in `dir`, damaged or not, into the new folder `to` on the same file system.
@@ -73,7 +74,7 @@ pub fn move_aside(dir: &Path, to: &Path) -> Result<(), OpenError> {
     moved().map_err(|error| from_io(dir, error))
 }
 
-fn over(
+fn open_at(
     location: &Location<'_>,
     lock: Option<Arc<Lock>>,
     world: &dyn World,
@@ -112,7 +113,7 @@ fn over(
 
 struct LogWriter {
     log: Log,
-    /// The disk, while the store still has the layout of one on its own.
+    /// The disk, while the store still has the standalone format.
     unmarked: Option<Arc<dyn Disk>>,
     _lock: Option<Arc<Lock>>,
 }
@@ -147,7 +148,7 @@ struct MapState {
     last: Committed,
     /// The last commit in the sealed layer.
     sealed: Committed,
-    /// Counts the changes of the stack's layers: a reader's hint holds for one of them only.
+    /// Counts the changes of the stack's layers: a reader's hint is valid for one generation only.
     generation: u64,
 }
 
@@ -156,7 +157,7 @@ impl Map {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets reads go to the index as it is now, and makes `change` in the same step.
+    /// Switches reads to the current index, and applies `change` in the same step.
     fn take_index(&self, change: impl FnOnce(&mut MapState)) {
         let view = self.index.view();
         self.history.release(&view.checkpoint().log, 0);
@@ -207,7 +208,7 @@ impl ReplicaMap for Map {
         drop(state);
         let checkpoint = Checkpoint { committed, log: Position::decode(from), ids };
         self.index.apply(layer.iter(), checkpoint, &mut |_bytes| ()).map_err(to_io)?;
-        self.index.set_rest(is_idle.then(|| store::bytes(&*self.disk, log::owns)));
+        self.index.set_idle(is_idle.then(|| store::bytes(&*self.disk, log::owns)));
         self.take_index(|state| state.stack.sealed = None);
         Ok(())
     }
@@ -218,7 +219,7 @@ impl ReplicaMap for Map {
                 self.take_index(|_| ());
                 Ok(more || self.index.has_obsolete())
             }
-            // Deletes make room, and the next checkpoint leads here again.
+            // Deletes free space, and the next checkpoint triggers compaction again.
             Err(IndexError::Full(_)) => Ok(false),
             Err(error) => Err(to_io(error)),
         }
@@ -233,7 +234,10 @@ impl ReplicaMap for Map {
     }
 
     fn lacks_room(&self, bytes: usize, makes_room: bool, now: Mono) -> Option<String> {
-        self.headroom.lock().unwrap_or_else(PoisonError::into_inner).refuses(bytes, makes_room, now)
+        self.headroom
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .check_free_space(bytes, makes_room, now)
     }
 
     fn disk_bytes(&self) -> (u64, u64) {

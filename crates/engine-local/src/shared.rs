@@ -6,29 +6,29 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 pub(crate) struct Shared {
-    /// The last state that may be seen; `None` once closed.
+    /// The last published view; `None` once closed.
     pub(crate) view: watch::Sender<Option<Arc<View>>>,
     pub(crate) failure: Failure,
     pub(crate) registry: Registry,
     pub(crate) time: Time,
     pub(crate) hints: Arc<Hints>,
-    pub(crate) frames: Frames,
-    pub(crate) tally: Statistics,
+    pub(crate) frames: FramePool,
+    pub(crate) statistics: Statistics,
 }
 
-/// Frames between two uses: their memory is used again.
+/// A pool of frames, so that their buffers are reused.
 #[derive(Default)]
-pub(crate) struct Frames(Mutex<Vec<Frame>>);
+pub(crate) struct FramePool(Mutex<Vec<Frame>>);
 
-impl Frames {
-    /// As many as there can be batches under way.
+impl FramePool {
+    /// As many as there can be batches in progress.
     const KEPT_MAX: usize = 3;
 
     pub(crate) fn take(&self) -> Frame {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).pop().unwrap_or_default()
     }
 
-    pub(crate) fn give(&self, mut frame: Frame) {
+    pub(crate) fn put_back(&self, mut frame: Frame) {
         frame.clear();
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if kept.len() < Self::KEPT_MAX {
@@ -53,7 +53,7 @@ impl Failure {
         self.0.borrow().is_some()
     }
 
-    /// Takes note of `reason`; answers the first one.
+    /// Records `reason` unless there is an earlier reason; returns the first reason.
     pub(crate) fn note(&self, reason: String) -> String {
         let mut first = String::new();
         self.0.send_modify(|noted| {
@@ -68,14 +68,14 @@ impl Failure {
         first
     }
 
-    /// Waits for a failure; for ever, when the engine is gone without one.
+    /// A receiver for the failure. It never gets one if the engine ends without a failure.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<String>> {
         self.0.subscribe()
     }
 }
 
-/// What readers tell the committer: where they had to walk over nothing but dead cells. Only the last hint is kept: one that is lost is
-/// given again.
+/// Hints from readers to the committer: ranges in which a scan found only tombstones. Only the last hint is kept; a
+/// later scan repeats a lost hint.
 #[derive(Default)]
 pub(crate) struct Hints(Mutex<Option<(u64, EmptyRange)>>);
 
@@ -84,15 +84,15 @@ impl Hints {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes what was found in the stack of `generation`.
-    pub(crate) fn give(&self, generation: u64, empty_range: EmptyRange) {
+    /// Records an empty range found in the stack of `generation`.
+    pub(crate) fn report(&self, generation: u64, empty_range: EmptyRange) {
         *self.hint() = Some((generation, empty_range));
     }
 
-    /// Takes what was found in the stack of `generation`, and forgets what was found in earlier ones.
+    /// Takes the hint for the stack of `generation`, and discards a hint for an earlier stack.
     pub(crate) fn take(&self, generation: u64) -> Option<EmptyRange> {
-        // What is newer was found in a stack that the committer is yet to pass on: there is no such thing.
-        let (of, empty_range) = self.hint().take()?;
-        (of == generation).then_some(empty_range)
+        // A hint cannot be newer: readers see only stacks that the committer has passed on.
+        let (hint_generation, empty_range) = self.hint().take()?;
+        (hint_generation == generation).then_some(empty_range)
     }
 }

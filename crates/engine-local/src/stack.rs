@@ -1,12 +1,12 @@
 //! The read path: the layers in memory over the index on disk, merged into one map at one instant.
 //!
-//! A point is looked up from the top down. A range is merged: [`Overlay`] lays one layer over whatever lies below it and
-//! yields what is to be seen, and the layers nest (`active over (sealed over index)`). Where a layer has an extent of keys
-//! that are gone, the sources below are moved past it in one step, so hiding a range costs a reader nothing.
+//! A key is looked up from the top down. A range is merged: [`Overlay`] lays one layer over the sources below it and
+//! yields the visible entries, and the layers nest (`active over (sealed over index)`). Where a layer has an extent of
+//! deleted keys, the sources below are moved past it in one step, so hiding a range costs a reader nothing.
 //!
-//! Single deletions are extents of one key each, and a reader that has walked over many of them says so ([`EmptyRange`]): the
-//! committer folds them into one extent, and the next reader takes one step. Without that, the head of a queue would be
-//! found by walking over everything that was ever taken from it since the last checkpoint.
+//! Single deletions are extents of one key each, and a reader that has scanned many of them reports that
+//! ([`EmptyRange`]): the committer folds them into one extent, and the next reader takes one step. Without that,
+//! finding the head of a queue would scan all entries removed from it since the last checkpoint.
 
 use crate::layer::{Cell, Cells, Key, Layer, before_end};
 use bytes::Bytes;
@@ -18,8 +18,8 @@ use outrigger_keyspace::{
 };
 use std::{iter::Peekable, ops::ControlFlow, sync::Arc};
 
-/// What lies below the layers: the index at one instant.
-pub(crate) trait Bottom: Send + Sync {
+/// The source below the layers: a snapshot of the index.
+pub(crate) trait IndexSource: Send + Sync {
     /// The value at `key`.
     fn get(&self, key: &[u8]) -> Result<Option<Value>, ReadError>;
 
@@ -31,7 +31,8 @@ pub(crate) trait Bottom: Send + Sync {
     /// The entries of `range`, in `direction`.
     fn range<'a>(&'a self, range: &KeyRange, direction: Direction) -> Entries<'a>;
 
-    /// Visits when keys in `range` expire, ordered by key. It may be out of date: a key may have been put to stay since.
+    /// Visits the expiries of the keys in `range`, ordered by key. An expiry may be stale if the key was put again
+    /// without one.
     fn expiries(
         &self,
         range: &KeyRange,
@@ -40,30 +41,30 @@ pub(crate) trait Bottom: Send + Sync {
 }
 
 /// Entries in order, as they are read.
-pub(crate) type Entries<'a> = Box<dyn Iterator<Item = Seen> + Send + 'a>;
+pub(crate) type Entries<'a> = Box<dyn Iterator<Item = EntryResult> + Send + 'a>;
 
-/// An entry, or why it could not be read.
-pub(crate) type Seen = Result<(Bytes, Value), ReadError>;
+/// An entry, or a read error.
+pub(crate) type EntryResult = Result<(Bytes, Value), ReadError>;
 
 /// The map at one instant. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Stack {
-    /// What changed since the last checkpoint was begun.
+    /// The changes since the last checkpoint was begun.
     pub(crate) active: Layer,
-    /// What a checkpoint is writing into the index.
+    /// The layer that a checkpoint is writing into the index.
     pub(crate) sealed: Option<Layer>,
-    pub(crate) index: Arc<dyn Bottom>,
+    pub(crate) index: Arc<dyn IndexSource>,
 }
 
-/// A range in which a reader found nothing but keys that are gone: worth folding into one extent.
+/// A range in which a reader found only deleted keys: worth folding into one extent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EmptyRange(pub(crate) KeyRange);
 
-/// So many dead cells in a row make a empty range.
+/// The minimum number of consecutive dead cells (tombstones) that is reported as an empty range.
 const EMPTY_RANGE_CELLS_MIN: usize = 64;
 
 impl Stack {
-    /// What is stored at `key`, due or not.
+    /// The value stored at `key`, even if it has expired.
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Value>, ReadError> {
         for layer in std::iter::once(&self.active).chain(&self.sealed) {
             if let Some(known) = layer.get(key) {
@@ -73,7 +74,7 @@ impl Stack {
         self.index.get(key)
     }
 
-    /// When what is stored at `key` expires, if there is something and it does.
+    /// The expiry of the value stored at `key`, if it has one.
     fn expiry(&self, key: &[u8]) -> Result<Option<Wall>, ReadError> {
         for layer in std::iter::once(&self.active).chain(&self.sealed) {
             if let Some(known) = layer.get(key) {
@@ -83,7 +84,8 @@ impl Stack {
         self.index.expiry(key)
     }
 
-    /// A page of `range` as it is at `time`: what is due by then is not shown. With it the widest empty range crossed.
+    /// A page of `range` at `time`, without the keys that have expired by then. Also returns the widest empty range
+    /// crossed.
     pub(crate) fn page(
         &self,
         range: &KeyRange,
@@ -97,11 +99,11 @@ impl Stack {
         let mut entries = self.entries(range, direction);
         let mut empty_ranges = EmptyRanges::new(range, direction);
         loop {
-            let Some(seen) = entries.next() else {
+            let Some(entry) = entries.next() else {
                 empty_ranges.end(entries.take_dead_cells());
                 break;
             };
-            let (key, value) = seen?;
+            let (key, value) = entry?;
             empty_ranges.step(&key, entries.take_dead_cells());
             if value.expires_at.is_some_and(|at| at <= time) {
                 continue;
@@ -116,13 +118,13 @@ impl Stack {
         Ok((page, empty_ranges.widest))
     }
 
-    /// Everything in `range`, due or not.
+    /// All entries in `range`, including expired entries.
     pub(crate) fn entries(&self, range: &KeyRange, direction: Direction) -> Overlay<'_> {
         let below = self.below(Depth::Active, range, direction);
         Overlay::new(self, Depth::Active, &self.active, below, range, direction)
     }
 
-    /// What lies below the layer at `depth`.
+    /// The sources below the layer at `depth`.
     fn below(&self, depth: Depth, range: &KeyRange, direction: Direction) -> Below<'_> {
         let bottom = Below::Index(self.index.range(range, direction));
         match (depth, &self.sealed) {
@@ -157,9 +159,9 @@ enum Below<'a> {
 }
 
 impl Iterator for Below<'_> {
-    type Item = Seen;
+    type Item = EntryResult;
 
-    fn next(&mut self) -> Option<Seen> {
+    fn next(&mut self) -> Option<EntryResult> {
         match self {
             Self::Index(entries) => entries.next(),
             Self::Layer(over) => over.next(),
@@ -167,24 +169,24 @@ impl Iterator for Below<'_> {
     }
 }
 
-/// A layer laid over what is below it.
+/// An iterator that merges a layer with the sources below it.
 pub(crate) struct Overlay<'a> {
     stack: &'a Stack,
     depth: Depth,
     top: Peekable<Directed<'a>>,
     below: Below<'a>,
     /// The next entry from below, read ahead.
-    ahead: Option<Option<Seen>>,
+    ahead: Option<Option<EntryResult>>,
     range: KeyRange,
     direction: Direction,
     dead_cells: DeadCells,
 }
 
-/// Dead cells that a scan has passed since the last question, and the keys from the first to the last of them.
+/// The dead cells that a scan has passed since they were last taken, and the key range that they span.
 #[derive(Default)]
 pub(crate) struct DeadCells {
     cells: usize,
-    /// Where the first of them starts, and where the last of them ends.
+    /// The start of the first cell and the end of the last cell.
     hull: Option<(Key, Option<Key>)>,
 }
 
@@ -204,13 +206,13 @@ impl DeadCells {
     }
 }
 
-/// Where an extent lies, seen from a key.
+/// The position of an extent relative to a key, in scan order.
 enum ExtentPosition {
     /// The scan meets the key first.
     Later,
-    /// The key is in it.
+    /// The extent contains the key.
     Covers,
-    /// The scan has passed it.
+    /// The scan has passed the extent.
     Passed,
 }
 
@@ -246,20 +248,20 @@ impl<'a> Overlay<'a> {
         dead_cells
     }
 
-    fn ahead(&mut self) -> Option<&Seen> {
+    fn ahead(&mut self) -> Option<&EntryResult> {
         let below = &mut self.below;
         self.ahead.get_or_insert_with(|| below.next()).as_ref()
     }
 
-    fn take_ahead(&mut self) -> Option<Seen> {
+    fn take_ahead(&mut self) -> Option<EntryResult> {
         match self.ahead.take() {
             Some(ahead) => ahead,
             None => self.below.next(),
         }
     }
 
-    /// Moves what is below past the extent from `start` to `end`.
-    fn pass(&mut self, start: &[u8], end: Option<&[u8]>) {
+    /// Moves the sources below past the extent from `start` to `end`.
+    fn skip_extent(&mut self, start: &[u8], end: Option<&[u8]>) {
         let copied = Bytes::copy_from_slice;
         let rest = match (self.direction, end) {
             (Direction::Forward, Some(end)) => {
@@ -284,9 +286,9 @@ impl<'a> Overlay<'a> {
 }
 
 impl Iterator for Overlay<'_> {
-    type Item = Seen;
+    type Item = EntryResult;
 
-    fn next(&mut self) -> Option<Seen> {
+    fn next(&mut self) -> Option<EntryResult> {
         loop {
             let Some(&(start, cell)) = self.top.peek() else { return self.take_ahead() };
             let lower = match self.ahead() {
@@ -311,22 +313,22 @@ impl Iterator for Overlay<'_> {
                     let key = Bytes::copy_from_slice(start);
                     return Some(Ok((key, value.clone())));
                 }
-                (Cell::Gone { end }, None) => {
+                (Cell::Deleted { end }, None) => {
                     self.dead_cells.add(start, end.as_ref());
                     self.top.next();
                 }
-                (Cell::Gone { end }, Some(lower)) => {
+                (Cell::Deleted { end }, Some(lower)) => {
                     match self.locate(start, end.as_deref(), &lower) {
                         ExtentPosition::Later => return self.take_ahead(),
                         ExtentPosition::Passed => {
                             self.dead_cells.add(start, end.as_ref());
                             self.top.next();
                         }
-                        // The extent of one key: what is below steps over it.
+                        // An extent of one key: skip that key in the sources below.
                         ExtentPosition::Covers if is_point(start, end.as_deref()) => {
                             self.ahead = None
                         }
-                        ExtentPosition::Covers => self.pass(start, end.as_deref()),
+                        ExtentPosition::Covers => self.skip_extent(start, end.as_deref()),
                     }
                 }
             }
@@ -338,7 +340,7 @@ fn is_point(start: &[u8], end: Option<&[u8]>) -> bool {
     end.is_some_and(|end| end.len() == start.len() + 1 && end.starts_with(start))
 }
 
-/// Cells in one direction or the other.
+/// An iterator over cells in a given direction.
 struct Directed<'a> {
     cells: Cells<'a>,
     direction: Direction,
@@ -358,7 +360,7 @@ impl<'a> Iterator for Directed<'a> {
 /// Watches a scan for empty ranges.
 struct EmptyRanges {
     direction: Direction,
-    /// What lies before the next entry, as far as it is known.
+    /// The gap before the next entry, as far as it is known.
     gap: KeyRange,
     cells: usize,
     widest: Option<EmptyRange>,
@@ -369,7 +371,7 @@ impl EmptyRanges {
         Self { direction, gap: range.clone(), cells: EMPTY_RANGE_CELLS_MIN - 1, widest: None }
     }
 
-    /// The scan has come to `key`.
+    /// Records that the scan has reached `key`.
     fn step(&mut self, key: &Bytes, dead_cells: DeadCells) {
         let after = KeyRange::all().after(key).start;
         let (gap, rest) = match self.direction {
@@ -387,7 +389,7 @@ impl EmptyRanges {
         self.gap = rest;
     }
 
-    /// The scan has come to the end of the gap.
+    /// Records that the scan has reached the end of the gap.
     fn end(&mut self, dead_cells: DeadCells) {
         let DeadCells { cells, hull: Some((start, end)) } = dead_cells else { return };
         if cells <= self.cells {

@@ -1,16 +1,16 @@
 //! Creates a store's files atomically, and opens and recovers them up to the last commit on disk.
 //!
-//! While a store is being made it has the file `NEW`, and when everything else is on disk this is renamed to `FORMAT`. So
-//! a crash at any instant leaves one of three things:
+//! While a store is being created it has the file `NEW`, and when everything else is on disk this is renamed to
+//! `FORMAT`. So a crash at any instant leaves one of three states:
 //!
-//! | there are | it is |
+//! | files | state |
 //! |---|---|
-//! | no files of a store, or some beside `NEW` | no store yet: what there is, is removed, and the store is made |
+//! | no files of a store, or some beside `NEW` | no store yet: the files are removed, and the store is created |
 //! | `FORMAT` and others | a store |
-//! | some, but neither `NEW` nor `FORMAT` | a store that has lost a part: refused, never made anew |
+//! | some, but neither `NEW` nor `FORMAT` | a store that has lost a part: an error, never recreated |
 //!
-//! `FORMAT` says `outrigger-local 2 <id>`: the version of the layout, and what tells this store from all others. The id
-//! stands in every part of the log too, so that files of two stores cannot be mixed up.
+//! `FORMAT` says `outrigger-local 2 <id>`: the version of the layout, and the store's unique id. The id is in every
+//! segment of the log too, so that files of two stores cannot be mixed up.
 
 use crate::{
     OpenError, Options,
@@ -20,7 +20,7 @@ use crate::{
     layer::Layer,
     log::{self, Log, LogError, Position, Preparation},
     planted::{self, Bug},
-    stack::{Bottom, Stack},
+    stack::{IndexSource, Stack},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Wall, World, disk::Disk};
@@ -30,22 +30,22 @@ use outrigger_keyspace::{
 };
 use std::{io, ops::ControlFlow, path::Path, sync::Arc};
 
-/// The layout of a store on its own.
+/// The layout of a standalone store.
 pub(crate) const FORMAT: u32 = 2;
 /// The layout of a cluster's node: the same files, with the cluster's records in the log. Only a replica opens it.
 pub(crate) const REPLICA_FORMAT: u32 = 3;
 pub(crate) const FORMAT_FILE: &str = "FORMAT";
 const FORMAT_NAME: &str = "outrigger-local";
 const UNFINISHED_FILE: &str = "NEW";
-/// How much of the file is looked at: more than it ever holds.
+/// The bytes of the `FORMAT` file that are read: more than it ever holds.
 const FORMAT_BYTES_MAX: u64 = 256;
 
-/// Revisions that may be visible before they are on disk: steps of time, and commits that did not ask for a flush. The
-/// former are derived again after a crash and the latter may be lost, but what they were called must not be given out a
-/// second time: opening a store skips as many.
+/// The most revisions that may be visible before they are on disk: time steps, and commits that did not ask for a
+/// flush. The former are derived again after a crash and the latter may be lost, but their revisions must not be
+/// reused: opening a store after a crash skips this many.
 pub(crate) const UNWRITTEN_REVISIONS_MAX: u64 = 16_384;
 
-/// An open store and the state it is in.
+/// An open store and its recovered state.
 pub(crate) struct Store {
     pub(crate) log: Log,
     pub(crate) index: Index,
@@ -53,13 +53,13 @@ pub(crate) struct Store {
     pub(crate) sequencer: Sequencer,
 }
 
-/// Where a store is kept, and how it is called in messages.
+/// A store's disk, and its path for messages.
 pub(crate) struct Location<'a> {
     pub(crate) disk: &'a Arc<dyn Disk>,
     pub(crate) path: &'a Path,
 }
 
-/// Opens the store, making it if there is none. A layout newer than `known` is refused.
+/// Opens the store, creating it if there is none. A layout newer than `known` is refused.
 pub(crate) fn open(
     location: &Location<'_>,
     known: u32,
@@ -78,57 +78,57 @@ pub(crate) fn open(
     }
 }
 
-fn log_options(options: &Options, preparation: Preparation) -> log::Options {
+fn log_options(options: &Options, preparation: Preparation) -> log::LogOptions {
     let (first_bytes, max_bytes) = (options.log_first_bytes, options.log_max_bytes);
-    log::Options { first_bytes, max_bytes, preparation }
+    log::LogOptions { first_bytes, max_bytes, preparation }
 }
 
 fn index_options(options: &Options) -> IndexOptions {
     IndexOptions { cache_bytes: options.cache_bytes, layer_bytes: options.layer_bytes_max as u64 }
 }
 
-/// What there is in a folder.
+/// The content of a folder.
 enum FolderContent {
-    /// A store of this id.
+    /// A store with this id.
     Store([u8; 16]),
-    /// A store that could not be made whole.
+    /// A store whose creation was interrupted.
     Unfinished,
     Nothing,
 }
 
-/// Looks, and touches nothing.
-fn look(location: &Location<'_>, known: u32) -> Result<FolderContent, OpenError> {
+/// Classifies the folder's content without changing it.
+fn inspect(location: &Location<'_>, known: u32) -> Result<FolderContent, OpenError> {
     let names = location.disk.list().map_err(|error| from_io(location.path, error))?;
     let has = |name: &str| names.iter().any(|listed| listed == name);
     if has(FORMAT_FILE) {
         read_format(location, known).map(FolderContent::Store)
     } else if has(UNFINISHED_FILE) {
         Ok(FolderContent::Unfinished)
-    } else if names.iter().any(|name| is_part(name)) {
+    } else if names.iter().any(|name| is_store_file(name)) {
         Err(damaged(location.path, format!("the file {FORMAT_FILE} is missing")))
     } else {
         Ok(FolderContent::Nothing)
     }
 }
 
-/// The id of the store that is there. What is left of one that could not be made whole is removed.
+/// The id of the existing store, if any. The files of an unfinished store are removed.
 fn find(location: &Location<'_>, known: u32) -> Result<Option<[u8; 16]>, OpenError> {
-    match look(location, known)? {
+    match inspect(location, known)? {
         FolderContent::Store(id) => return Ok(Some(id)),
         FolderContent::Nothing => return Ok(None),
         FolderContent::Unfinished => {}
     }
     let failed = |error| from_io(location.path, error);
-    for name in location.disk.list().map_err(failed)?.iter().filter(|name| is_part(name)) {
+    for name in location.disk.list().map_err(failed)?.iter().filter(|name| is_store_file(name)) {
         location.disk.remove(name).map_err(failed)?;
     }
-    // It goes last, and everything else from the disk before it.
+    // Remove `NEW` last, after the removal of all other files is durable.
     location.disk.sync_folder().map_err(failed)?;
     location.disk.remove(UNFINISHED_FILE).map_err(failed)?;
     Ok(None)
 }
 
-fn is_part(name: &str) -> bool {
+fn is_store_file(name: &str) -> bool {
     log::owns(name) || index::owns(name)
 }
 
@@ -155,14 +155,15 @@ fn read_format(location: &Location<'_>, known: u32) -> Result<[u8; 16], OpenErro
     }
 }
 
-/// Changes the layout to that of a cluster's node, so that nothing opens the store on its own any more. One byte is written.
+/// Changes the layout to that of a cluster's node, so that the store can no longer be opened standalone. Writes one
+/// byte.
 pub(crate) fn mark_as_replica(disk: &dyn Disk) -> io::Result<()> {
     let file = disk.open(FORMAT_FILE)?;
     file.write_at(REPLICA_FORMAT.to_string().as_bytes(), FORMAT_NAME.len() as u64 + 1)?;
     file.sync()
 }
 
-/// Makes a store where there is none, with what `fill` puts into its index. Answers its parts, which are on disk.
+/// Creates a store in an empty folder; `fill` may write to its index. Returns its log and index, which are on disk.
 pub(crate) fn create(
     location: &Location<'_>,
     world: &dyn World,
@@ -191,7 +192,7 @@ pub(crate) fn create(
     Ok((log, index))
 }
 
-/// Goes from the last checkpoint of the index over the rest of the log.
+/// Opens the index and replays the log from the index's checkpoint.
 fn recover(
     location: &Location<'_>,
     id: [u8; 16],
@@ -205,7 +206,7 @@ fn recover(
     let checkpoint = view.checkpoint().clone();
     let mut stack = Stack { active: Layer::default(), sealed: None, index: view.clone() };
     let mut last = checkpoint.committed;
-    let mut named = checkpoint.ids;
+    let mut ids = checkpoint.ids;
     let mut expiring = Vec::new();
     let mut visit = |mut plan: Plan| {
         if planted::is(Bug::ForgetClearsAtReplay) {
@@ -216,7 +217,7 @@ fn recover(
         }
         last = plan.committed;
         stack.active.apply(&plan);
-        named.extend(plan.id.map(|id| (id, plan.committed)));
+        ids.extend(plan.id.map(|id| (id, plan.committed)));
         let changes = plan.changes.into_iter();
         expiring.extend(changes.filter_map(|change| Some((change.value?.expires_at?, change.key))));
         Ok::<(), LogError>(())
@@ -236,28 +237,28 @@ fn recover(
     // The revisions of a cluster are decided by its leader alone.
     if !opened.clean && log.records.is_empty() && !planted::is(Bug::ReuseRevisions) {
         last.revision += UNWRITTEN_REVISIONS_MAX;
-        skip(&mut log, last).map_err(|error| from_io(location.path, error))?;
+        skip_revisions(&mut log, last).map_err(|error| from_io(location.path, error))?;
     }
-    // From here on it is not a store that was closed, whatever happens.
+    // After this sync the store no longer counts as cleanly closed, whatever happens.
     log.sync().map_err(|error| from_io(location.path, error))?;
     let mut sequencer = Sequencer::new(last.revision, last.time);
-    restore(&mut sequencer, &view, expiring)
+    restore_expiries(&mut sequencer, &view, expiring)
         .map_err(|error| damaged(location.path, error.to_string()))?;
-    for (id, committed) in named {
+    for (id, committed) in ids {
         sequencer.remember(id, committed, world.mono());
     }
     Ok(Store { log, index, stack, sequencer })
 }
 
-/// Writes down that the revisions before `last` are taken.
-fn skip(log: &mut Log, last: Committed) -> io::Result<()> {
+/// Logs an empty plan at `last`, so that the revisions up to it are never reused.
+fn skip_revisions(log: &mut Log, last: Committed) -> io::Result<()> {
     let mut frame = log::Frame::default();
     frame.push(&Plan { committed: last, id: None, clears: Vec::new(), changes: Vec::new() });
     log.append(&mut frame).map(drop)
 }
 
-/// What was put to expire. Some of it has been put again or removed since: the sequencer looks before it acts.
-fn restore(
+/// Restores the nearest expiries. Some keys have been put again or removed since; the sequencer checks before it acts.
+fn restore_expiries(
     sequencer: &mut Sequencer,
     view: &IndexView,
     expiring: Vec<(Wall, Bytes)>,
@@ -278,10 +279,10 @@ fn restore(
     Ok(())
 }
 
-/// What was read of a store and passed its checksums.
+/// Counts of the data of a store that was read and passed its checksums.
 pub(crate) struct Checked {
     pub(crate) rows: u64,
-    /// In what is kept of the log.
+    /// The commits in the retained log.
     pub(crate) commits: u64,
     pub(crate) bytes: u64,
     pub(crate) revision: u64,
@@ -289,7 +290,7 @@ pub(crate) struct Checked {
 
 /// Reads every byte of a store that is not open, and changes nothing.
 pub(crate) fn verify(location: &Location<'_>) -> Result<Checked, OpenError> {
-    let id = match look(location, REPLICA_FORMAT)? {
+    let id = match inspect(location, REPLICA_FORMAT)? {
         FolderContent::Store(id) => id,
         FolderContent::Unfinished => {
             let reason = format!("it was never finished: it has the file {UNFINISHED_FILE}");
@@ -312,21 +313,22 @@ pub(crate) fn verify(location: &Location<'_>) -> Result<Checked, OpenError> {
     })
 }
 
-/// Removes what there is of a store that could not be made whole.
+/// Removes the files of a store whose creation failed.
 pub(crate) fn remove(disk: &dyn Disk) {
     let names = disk.list().unwrap_or_default();
-    let ours =
-        |name: &&String| is_part(name) || [FORMAT_FILE, UNFINISHED_FILE].contains(&name.as_str());
-    for name in names.iter().filter(ours) {
-        // What stays is taken for an unfinished store, as it is.
+    let is_ours = |name: &&String| {
+        is_store_file(name) || [FORMAT_FILE, UNFINISHED_FILE].contains(&name.as_str())
+    };
+    for name in names.iter().filter(is_ours) {
+        // Files that cannot be removed are later treated as an unfinished store, which they are.
         let _removed: io::Result<()> = disk.remove(name);
     }
 }
 
-/// The bytes of everything the store has on the disk.
+/// The total size of the store's files that `is_counted` selects.
 pub(crate) fn bytes(disk: &dyn Disk, is_counted: impl Fn(&str) -> bool) -> u64 {
     let names = disk.list().unwrap_or_default();
-    let files = names.iter().filter(|name| is_part(name) && is_counted(name));
-    // Files come and go meanwhile; what cannot be seen is not counted.
+    let files = names.iter().filter(|name| is_store_file(name) && is_counted(name));
+    // Files are created and removed meanwhile; a file that cannot be opened is not counted.
     files.filter_map(|name| disk.open(name).and_then(|file| file.length()).ok()).sum()
 }

@@ -1,4 +1,4 @@
-//! The engine on a real disk: conformance tests, what a restart finds, and errors of opening.
+//! The engine on a real disk: conformance tests, restarts, and errors of opening.
 
 mod concurrency;
 mod conformance;

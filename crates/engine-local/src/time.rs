@@ -1,15 +1,16 @@
 //! The engine's monotonic time: the wall clock, but never earlier than a commit's time stamp or a time that a reader saw,
 //! even after the wall clock went back.
 //!
-//! Time usually moves in the committer: what is due becomes absent with a revision of its own. A reader that finds a key
-//! due asks it for such a step. When the committer is held up by the disk, the reader moves time alone and hides what is
-//! due ([`Time::pass`]); the committer follows with its next turn. That is a correct order of events unless something
-//! under way was decided on a key that is due in between: it saw the key and is not visible yet, so a reader must not
-//! see the key gone before it sees that. The committer says until when each batch lets time pass ([`Time::decide`]).
+//! Time usually advances in the committer: expired keys are removed with a revision of their own (a *time step*). A
+//! reader that finds a key due asks the committer for such a step. If the committer is stalled by the disk, the reader
+//! advances time alone and hides the expired keys ([`Time::pass`]); the committer follows with its next batch. That
+//! order of events is correct unless a commit in progress depends on a key that expires in between: the commit saw the
+//! key and is not visible yet, so a reader must not see the key expired before it sees the commit. The committer
+//! records for each batch how far time may advance ([`Time::decide`]).
 //!
-//! What expires late is not in memory ([`crate::expiry_lookup`]). Time stands still before the first key of which that is so, for
-//! the committer and readers. A lifetime is counted from the world's time all the same: else it would be over as
-//! soon as time goes on.
+//! Late expiries are not in memory ([`crate::expiry_lookup`]). Time stops before the first of them, for the committer
+//! and readers. Lifetimes are still counted from the world's time: otherwise they would be over as soon as time
+//! advances again.
 
 use outrigger_kernel::{Wall, World};
 use outrigger_keyspace::clock::SteadyClock;
@@ -25,20 +26,20 @@ use tokio::sync::watch;
 pub(crate) struct Time {
     clock: SteadyClock,
     reached: Mutex<TimeState>,
-    /// Told when time may go further than before.
+    /// Notified when time may advance further than before.
     raised: watch::Sender<()>,
-    /// Some reader has waited for a step in vain since the last batch was visible.
+    /// Whether a reader has timed out waiting for a time step since the last batch became visible.
     stalled: AtomicBool,
 }
 
 struct TimeState {
-    /// The latest that a commit was decided at, or a reader was shown.
+    /// The latest time at which a commit was sequenced or a reader has read.
     time: Wall,
-    /// The latest that a reader was shown without waiting for the committer.
+    /// The latest time at which a reader has read without waiting for the committer.
     shown: Wall,
-    /// For every batch that is not visible yet, the oldest first: the first expiry on which something in it rests.
-    rest_until: VecDeque<Option<Wall>>,
-    /// Time does not get past this.
+    /// For every batch that is not visible yet, the oldest first: the first expiry that one of its commits depends on.
+    valid_until: VecDeque<Option<Wall>>,
+    /// Time does not advance past this instant.
     ceiling: Wall,
 }
 
@@ -49,13 +50,13 @@ fn before(horizon: Option<Wall>) -> Wall {
 
 impl Time {
     pub(crate) fn new(time: Wall) -> Self {
-        let (rest_until, ceiling) = (VecDeque::new(), before(None));
-        let reached = Mutex::new(TimeState { time, shown: time, rest_until, ceiling });
+        let (valid_until, ceiling) = (VecDeque::new(), before(None));
+        let reached = Mutex::new(TimeState { time, shown: time, valid_until, ceiling });
         let (raised, stalled) = (watch::channel(()).0, AtomicBool::new(false));
         Self { clock: SteadyClock::from(time), reached, raised, stalled }
     }
 
-    /// What the world's clock says, or would if it had not gone back.
+    /// The world's time, adjusted so that it never goes back.
     pub(crate) fn wall(&self, world: &dyn World) -> Wall {
         self.clock.now(world)
     }
@@ -64,7 +65,7 @@ impl Time {
         self.reached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The latest time that a reader was shown. What is decided at a later one is perhaps not visible yet.
+    /// The latest time that a reader has seen. Commits sequenced at a later time may not be visible yet.
     pub(crate) fn shown(&self) -> Wall {
         self.reached().shown
     }
@@ -74,19 +75,19 @@ impl Time {
         wall.max(self.reached().time)
     }
 
-    /// How far towards `wall` time can get by now.
+    /// How far towards `wall` time can advance now.
     pub(crate) fn reachable(&self, wall: Wall) -> Wall {
         let reached = self.reached();
         wall.min(reached.ceiling).max(reached.time)
     }
 
-    /// Whether time cannot get to `wall` before it is known what expires by then.
+    /// Whether time cannot reach `wall` until more expiries have been looked up.
     pub(crate) fn is_held(&self, wall: Wall) -> bool {
         let reached = self.reached();
         reached.ceiling < wall.max(reached.time)
     }
 
-    /// What expires at `horizon` or later is not known: time stops before it.
+    /// Expiries at `horizon` or later are unknown, so time stops before it.
     pub(crate) fn set_horizon(&self, horizon: Option<Wall>) {
         self.reached().ceiling = before(horizon);
         self.raised.send_replace(());
@@ -97,7 +98,7 @@ impl Time {
         self.raised.subscribe()
     }
 
-    /// The same for an earlier horizon; `false` when time has got there already.
+    /// Moves the horizon earlier; `false` if time has reached `horizon` already.
     pub(crate) fn lower_horizon(&self, horizon: Wall) -> bool {
         let mut reached = self.reached();
         let is_ahead = reached.time < horizon;
@@ -107,13 +108,13 @@ impl Time {
         is_ahead
     }
 
-    /// A batch begins, after those that are not visible yet.
+    /// Registers a new batch, after the batches that are not visible yet.
     pub(crate) fn begin(&self) {
-        self.reached().rest_until.push_back(None);
+        self.reached().valid_until.push_back(None);
     }
 
-    /// Something is about to be decided in the batch that began last; answers as of when. `rests_until` answers the first
-    /// expiry after that time on which the decisions rest.
+    /// Returns the time at which the next commits of the newest batch are sequenced. `rests_until` returns the first
+    /// expiry after that time that those commits depend on.
     pub(crate) fn decide(
         &self,
         wall: Wall,
@@ -122,31 +123,31 @@ impl Time {
         let mut reached = self.reached();
         reached.time = reached.time.max(wall.min(reached.ceiling));
         let rests_until = rests_until(reached.time);
-        if let Some(batch) = reached.rest_until.back_mut() {
+        if let Some(batch) = reached.valid_until.back_mut() {
             *batch = batch.iter().copied().chain(rests_until).min();
         }
         reached.time
     }
 
-    /// Everything decided in the oldest batch is visible, or will never be.
+    /// Unregisters the oldest batch, which is now visible or has failed.
     pub(crate) fn end(&self) {
-        self.reached().rest_until.pop_front();
+        self.reached().valid_until.pop_front();
         self.stalled.store(false, Ordering::SeqCst);
     }
 
-    /// Lets time reach `now` without the committer; `false` when something under way rests on what would be gone, or when it
-    /// is not known what would be. The caller reads what is visible afterwards.
+    /// Advances time to `now` without the committer; `false` if a batch in progress depends on a key that would expire,
+    /// or if the expiries up to `now` are unknown. The caller reads the published view afterwards.
     pub(crate) fn pass(&self, now: Wall) -> bool {
         let mut reached = self.reached();
-        let rests = reached.rest_until.iter().flatten().any(|until| *until <= now);
-        let passes = now <= reached.ceiling && !rests;
+        let is_blocked = reached.valid_until.iter().flatten().any(|until| *until <= now);
+        let passes = now <= reached.ceiling && !is_blocked;
         if passes {
             (reached.time, reached.shown) = (reached.time.max(now), reached.shown.max(now));
         }
         passes
     }
 
-    /// Notes that the committer did not step in time.
+    /// Records that the committer did not complete a time step in time.
     pub(crate) fn note_stall(&self) {
         self.stalled.store(true, Ordering::SeqCst);
     }
@@ -167,11 +168,11 @@ mod tests {
     use outrigger_kernel::Wall;
 
     #[test]
-    fn time_passes_for_readers_up_to_what_a_batch_rests_on() {
+    fn readers_advance_time_up_to_the_first_expiry_a_batch_depends_on() {
         let time = Time::new(Wall(10));
         assert!(time.pass(Wall(20)));
         time.begin();
-        // The batch comes after what was shown, whatever the world's clock says.
+        // The batch comes after the time that readers have seen, whatever the world's clock says.
         assert_eq!(time.decide(Wall(15), |now| Some(Wall(now.0 + 5))), Wall(20));
         assert!(time.pass(Wall(24)));
         assert!(!time.pass(Wall(25)), "what the batch saw is gone before the batch is seen");
@@ -183,13 +184,13 @@ mod tests {
     }
 
     #[test]
-    fn what_was_decided_later_is_not_shown_before_it_is_seen() {
+    fn readers_do_not_see_the_time_of_an_unpublished_batch() {
         let time = Time::new(Wall(10));
         time.begin();
         time.decide(Wall(10), |_| Some(Wall(30)));
         time.begin();
         assert_eq!(time.decide(Wall(40), |_| None), Wall(40));
-        // The first batch saw what the second one sees gone, and neither is visible.
+        // The first batch saw a key that has expired for the second batch, and neither batch is visible.
         assert_eq!(time.shown(), Wall(10));
         assert!(!time.pass(Wall(40)));
         time.end();
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn time_stops_before_what_is_not_known() {
+    fn time_stops_before_the_horizon() {
         let time = Time::new(Wall(10));
         assert!(time.lower_horizon(Wall(30)));
         assert_eq!(time.reachable(Wall(50)), Wall(29));
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn every_batch_under_way_holds_time_until_it_is_seen() {
+    fn every_batch_in_progress_holds_time_until_it_is_visible() {
         let time = Time::new(Wall(10));
         time.begin();
         time.decide(Wall(10), |_| Some(Wall(30)));

@@ -10,17 +10,17 @@ use std::sync::Arc;
 
 #[derive(Clone)]
 pub(crate) struct View {
-    /// The last commit or step of time in it. Keys due by then are not shown: the step that made them absent may not be
-    /// in it yet.
+    /// The last commit or time step in the view. Keys due by its time are hidden: the step that removes them may not be
+    /// in the view yet.
     pub(crate) last: Committed,
-    /// When the next key in it expires.
+    /// When the view's next key expires.
     next_due: Option<Wall>,
     pub(crate) stack: Stack,
-    /// Where the log goes on after it.
+    /// The log position after the view's last commit.
     pub(crate) position: Position,
     generation: u64,
     hints: Arc<Hints>,
-    /// No other process may write into the folder while it is read.
+    /// No other process may write into the folder while the view is read.
     _lock: Option<Arc<Lock>>,
 }
 
@@ -35,12 +35,12 @@ impl View {
         Self { last, next_due, stack, position, generation, hints, _lock: lock }
     }
 
-    /// Whether it may show a key that should be absent at `now`.
+    /// Whether the view may show a key that should be absent at `now`.
     pub(crate) fn is_due(&self, now: Wall) -> bool {
         self.next_due.is_some_and(|due| due <= now)
     }
 
-    /// The same without what is due by `now`: what it will be after a step that has no revision yet.
+    /// The view without the keys due by `now`: the state after a time step that has no revision yet.
     pub(crate) fn without_due(self: Arc<Self>, now: Wall) -> Arc<Self> {
         if !self.is_due(now) {
             return self;
@@ -69,7 +69,7 @@ impl View {
         }
         let (page, empty_range) = self.stack.page(range, limit, direction, self.last.time)?;
         if let Some(empty_range) = empty_range {
-            self.hints.give(self.generation, empty_range);
+            self.hints.report(self.generation, empty_range);
         }
         Ok(page)
     }

@@ -1,7 +1,7 @@
 //! The writer, second stage of the commit pipeline: appends a sequenced batch to the log and syncs it.
 //!
-//! One write for the batch and, if a commit in it asked for that, one flush for everything written so far. A write or flush
-//! that fails ends the engine: it is not known what the disk has, and a flush that is tried again proves nothing.
+//! One write for the batch and, if a commit in it asked for that, one flush for everything written so far. A failed
+//! write or flush stops the engine: the contents of the disk are unknown, and a retried flush proves nothing.
 
 use crate::{
     batch::{Batch, Flush},
@@ -13,10 +13,10 @@ use crate::{
 use outrigger_kernel::{Mono, World};
 use std::{io, sync::Arc, time::Duration};
 
-/// How long a commit that did not ask for a flush may be without one while others keep coming. As long again may pass
-/// until the next one comes, or it is noticed that none does.
+/// How long a relaxed commit may stay unflushed while other commits keep coming. As long again may pass until the next
+/// commit arrives, or the engine notices that it is idle.
 const UNFLUSHED_MAX: Duration = Duration::from_millis(50);
-/// As many revisions may be given to commits that are not flushed; half of what opening a store skips.
+/// The most revisions that may be unflushed; half the number that opening a store skips.
 const UNFLUSHED_REVISIONS_MAX: u64 = UNWRITTEN_REVISIONS_MAX / 2;
 
 pub(crate) struct Writer {
@@ -25,7 +25,7 @@ pub(crate) struct Writer {
     shared: Arc<Shared>,
     /// The last revision that is on disk.
     flushed: u64,
-    /// The last revision that is in the log, and since when there is something in it that is not flushed.
+    /// The last revision that is in the log; `unflushed_since` is the time of the oldest unflushed write.
     written: u64,
     unflushed_since: Option<Mono>,
     /// Why the log cannot be written any more.
@@ -33,7 +33,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// For a log that is on disk up to `revision`.
+    /// A writer for a log that is on disk up to `revision`.
     pub(crate) fn new(log: Log, world: Arc<dyn World>, shared: Arc<Shared>, revision: u64) -> Self {
         Self {
             log,
@@ -46,7 +46,7 @@ impl Writer {
         }
     }
 
-    /// Writes the batch. It may be shown and answered afterwards, unless it says that it failed.
+    /// Writes the batch. It may be published afterwards, unless `batch.failed` is set.
     pub(crate) fn write(&mut self, batch: &mut Batch) {
         if self.broken.is_none()
             && let Err(error) = self.try_write(batch)
@@ -72,15 +72,15 @@ impl Writer {
             Flush::No => false,
         };
         let waited_for = waited_for && !planted::is(Bug::AnswerBeforeFlush);
-        if waited_for || batch.rest || self.is_overdue() {
+        if waited_for || batch.writes_mark || self.is_overdue() {
             self.flush(waited_for)?;
         }
         if batch.sealed.is_some() && !planted::is(Bug::CheckpointAheadOfLog) {
-            // The index will say that the log is on disk up to here, marks included.
+            // The checkpoint will claim that the log is on disk up to here, marks included.
             self.log.sync()?;
         }
         batch.position = Some(self.log.end());
-        if batch.rest {
+        if batch.writes_mark {
             self.log.mark()?;
         }
         Ok(())
@@ -98,14 +98,14 @@ impl Writer {
         }
         self.log.sync()?;
         if counts {
-            self.shared.tally.note_flush();
+            self.shared.statistics.note_flush();
         }
         self.unflushed_since = None;
         self.flushed = self.written;
         Ok(())
     }
 
-    /// Closes the log, so that opening it can tell that nothing is missing at its end.
+    /// Closes the log, so that the next open can tell that nothing is missing at its end.
     pub(crate) fn close(self) {
         let Self { log, shared, broken, .. } = self;
         if broken.is_none()

@@ -1,8 +1,8 @@
-//! What is acknowledged survives `kill -9` at any instant, and a log that cannot be written ends the engine.
+//! Acknowledged commits survive `kill -9` at any instant, and a log that cannot be written stops the engine.
 //!
 //! The test starts its own executable as a child that writes and reports every acknowledgement on a pipe; the parent
-//! kills it, opens the folder and compares. (A kill does not lose what the kernel has; that the sync comes before the
-//! answer is the committer's order, and losing power is for a machine that can be switched off.)
+//! kills it, opens the folder and compares. (A kill does not lose the page cache, so this does not show that the sync
+//! comes before the acknowledgement; that takes a power cut.)
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 use bytes::Bytes;
@@ -29,7 +29,7 @@ const ROUNDS: u64 = 100;
 const WRITERS: u64 = 4;
 const DIR: &str = "OUTRIGGER_CRASH_DIR";
 
-/// Small, so that layers go into the index and segments of the log are used again while the killing goes on.
+/// Small, so that layers are written to the index and log segments are recycled during the test.
 fn small() -> Options {
     Options { layer_bytes_max: 256 * 1024, log_max_bytes: 1024 * 1024, ..Options::default() }
 }
@@ -43,7 +43,7 @@ fn child(test: &str, dir: &Path) -> Child {
         .unwrap()
 }
 
-/// One line per acknowledgement; a line cut off by the kill was not one.
+/// One line per acknowledgement; a line cut off by the kill does not count.
 fn acknowledgements(output: &str) -> Vec<Vec<u64>> {
     let whole = output.rfind('\n').map_or("", |end| &output[..end]);
     let lines = whole.lines().filter_map(|line| line.split_once("ack "));
@@ -115,7 +115,7 @@ fn killed_at_random_instants() {
     let mut acknowledged: BTreeMap<(u64, u64), u64> = BTreeMap::new();
     for round in 0..ROUNDS {
         let mut child = child("writing_child", folder.path());
-        // Between a store that is just being opened and one that is writing into its index.
+        // The kill hits anywhere from opening the store to writing its index.
         std::thread::sleep(Duration::from_millis(5 + random.random() % 200));
         child.kill().unwrap();
         let mut output = String::new();
@@ -154,7 +154,7 @@ fn killed_while_the_store_is_made() {
     }
 }
 
-/// Every acknowledged commit is there, whole, in its place; what else is there was under way.
+/// Every acknowledged commit is present, complete and in order; any other commit was in progress.
 async fn check(dir: &Path, acknowledged: &BTreeMap<(u64, u64), u64>, round: u64) {
     let engine = Local::open(dir, SimWorld::new(2), small()).unwrap();
     let snapshot = engine.snapshot(Level::Linearizable).await.unwrap();

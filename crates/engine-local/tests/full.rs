@@ -1,7 +1,8 @@
-//! A real file system that others have filled: writes are refused, deletes and reads go on, and the store does not end.
+//! A real file system that other processes have filled: writes are rejected, deletes and reads work, and the store
+//! keeps running.
 //!
 //! The file system is a tmpfs of a few megabytes in a mount namespace of its own, so nothing of it is left whatever happens.
-//! A machine that does not allow that says so.
+//! On a machine that does not allow that, the test prints a message and passes.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 use bytes::Bytes;
@@ -61,7 +62,7 @@ fn on_a_small_file_system() {
     });
 }
 
-/// Takes all room there is.
+/// Fills the file system.
 fn fill(path: &Path) {
     let mut file = File::create(path).unwrap();
     for piece in [1 << 16, 1 << 12, 1] {
@@ -90,7 +91,7 @@ fn others_fill_the_file_system() {
     let child = "--exact --ignored --nocapture --test-threads=1";
     let output = own(&format!("{mount} && exec '{test}' on_a_small_file_system {child}"));
     let output = { output }.output().unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    assert!(output.status.success() && said.contains("taken by a full disk"), "{said}");
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    assert!(output.status.success() && printed.contains("taken by a full disk"), "{printed}");
 }

@@ -6,10 +6,10 @@
 //! end <checksum>
 //! ```
 //!
-//! A `rows` part is the whole map at its `to` revision. A `plans` part is what was committed after its `from` revision up to
-//! its `to` revision, and continues the part before it. `time` is that of the last commit in it, in ms since 1970; `position`
-//! is where the log of the store went on. Checksums, positions and ids are hexadecimal; the last line's checksum is XXH3-64
-//! of all bytes before that line.
+//! A `rows` part is the whole map at its `to` revision. A `plans` part holds the commits after its `from` revision up
+//! to its `to` revision, and continues the part before it. `time` is that of the part's last commit, in ms since 1970;
+//! `position` is the position in the store's log after that commit. Checksums, positions and ids are hexadecimal; the
+//! last line's checksum is XXH3-64 of all bytes before that line.
 
 use super::{BackupError, part::Digest};
 use crate::log::Position;
@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(super) const FILE: &str = "BACKUP";
 const FILE_NEW: &str = "BACKUP.new";
 const NAME: &str = "outrigger-backup";
-/// The newest form this release reads and writes.
+/// The newest format this release reads and writes.
 pub(super) const FORMAT: u32 = 1;
 /// Larger than any manifest: some hundred bytes for each of ten thousand parts.
 const BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -36,12 +36,12 @@ pub(super) struct BackupManifest {
 pub(super) struct Part {
     pub(super) kind: PartKind,
     pub(super) name: String,
-    /// The revision it begins after.
+    /// The revision after which the part begins.
     pub(super) from: u64,
-    /// The last commit in it.
+    /// The last commit in the part.
     pub(super) last: Committed,
-    pub(super) seal: Digest,
-    /// Where the log goes on after it.
+    pub(super) digest: Digest,
+    /// The log position after the last commit.
     pub(super) position: Position,
 }
 
@@ -61,7 +61,7 @@ impl PartKind {
 }
 
 impl BackupManifest {
-    /// The manifest in the folder; `None` when there is none.
+    /// Reads the manifest in the folder; `None` if there is none.
     pub(super) fn read(disk: &dyn Disk) -> Result<Option<Self>, BackupError> {
         let failed = |error| BackupError::io(FILE, error);
         let file = match disk.open(FILE) {
@@ -77,7 +77,7 @@ impl BackupManifest {
         parse(text).map(Some)
     }
 
-    /// Puts the manifest in place of the one before. Everything it names is on disk, names included, before it is.
+    /// Replaces the manifest atomically. All files that it lists, and their names, are durable before it is.
     pub(super) fn write(&self, disk: &dyn Disk) -> io::Result<()> {
         match disk.remove(FILE_NEW) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -94,7 +94,7 @@ impl BackupManifest {
     fn text(&self) -> String {
         let mut text = format!("{NAME} {FORMAT} {:032x}\n", self.store_id);
         for part in &self.parts {
-            let Part { kind, name, from, last, seal, position } = part;
+            let Part { kind, name, from, last, digest, position } = part;
             let position = position.encode().map(|byte| format!("{byte:02x}")).concat();
             let Committed { revision, time } = last;
             // Writing to a string cannot fail.
@@ -103,8 +103,8 @@ impl BackupManifest {
                 "{} {name} {from} {revision} {} {} {:016x} {position}",
                 kind.word(),
                 time.0,
-                seal.bytes,
-                seal.checksum
+                digest.bytes,
+                digest.checksum
             );
         }
         let checksum = xxh3_64(text.as_bytes());
@@ -144,9 +144,9 @@ fn parse_part(line: &str) -> Option<Part> {
     let kind = [PartKind::Rows, PartKind::Plans].into_iter().find(|known| known.word() == kind)?;
     let last = Committed { revision: revision.parse().ok()?, time: Wall(time.parse().ok()?) };
     let checksum = u64::from_str_radix(checksum, 16).ok()?;
-    let seal = Digest { bytes: bytes.parse().ok()?, checksum };
+    let digest = Digest { bytes: bytes.parse().ok()?, checksum };
     let position = Position::decode(parse_hex(position)?);
-    Some(Part { kind, name: name.to_owned(), from: from.parse().ok()?, last, seal, position })
+    Some(Part { kind, name: name.to_owned(), from: from.parse().ok()?, last, digest, position })
 }
 
 fn parse_hex(text: &str) -> Option<[u8; 24]> {

@@ -6,8 +6,8 @@
 //!   next backup     rows at 1,000   plans 1,001 .. 1,700   plans 1,701 .. 2,050
 //! ```
 //!
-//! A backup is taken while commits go on: of a published view and of the log up to where that view stands. When the log since
-//! the last backup is not kept any more, the whole map is written again, beside what is there.
+//! A backup is taken while commits continue, from a published view and the log up to that view's position. If the log
+//! since the last backup is no longer retained, the whole map is written again as a further part.
 //!
 //! | file | holds |
 //! |---|---|
@@ -16,8 +16,9 @@
 //! | `plans-*` | commits, in their order |
 //! | `lock` | the lock |
 //!
-//! Invariants: a part that the manifest names is on disk and never changed; what it does not name is left over from a backup
-//! that was cut short, and replaced by the next one. A damaged byte anywhere is found before anything is restored from it.
+//! Invariants: a part that the manifest lists is on disk and never changes; any other part is left over from an
+//! interrupted backup, and is replaced by the next backup. A damaged byte anywhere is detected before anything is
+//! restored.
 
 mod manifest;
 mod part;
@@ -36,7 +37,7 @@ use crate::{OpenError, log::LogError};
 use outrigger_keyspace::ReadError;
 use std::{io, path::PathBuf};
 
-/// Why a backup could not be taken, read or restored. A backup folder is left as it was.
+/// Why a backup could not be taken, read or restored. The backup folder is left unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The folder cannot be used.
@@ -57,27 +58,27 @@ pub enum BackupError {
     /// A newer release wrote the backup.
     #[error("the backup has format {found}, this release knows up to {known}; use a newer release")]
     Newer {
-        /// Its format.
+        /// The backup's format.
         found: u32,
-        /// The newest format known here.
+        /// The newest format this release knows.
         known: u32,
     },
-    /// A file of the backup is not as it was written.
+    /// A file of the backup is corrupt.
     #[error(
         "the backup's file {file} is damaged ({reason}); use another backup, or an earlier revision of this one"
     )]
     Damaged {
         /// The file.
         file: String,
-        /// What is wrong.
+        /// A description of the damage.
         reason: String,
     },
-    /// The backup does not reach to what is to be restored.
+    /// The backup does not contain the requested revision or time.
     #[error("{goal} is not in the backup, which holds {held}; choose what it holds")]
     NotHeld {
-        /// What was asked for.
+        /// The requested revision or time.
         goal: String,
-        /// What there is.
+        /// The ranges that the backup contains.
         held: String,
     },
     /// The store could not be read.
@@ -86,12 +87,12 @@ pub enum BackupError {
     /// The log of the store could not be read.
     #[error("the log could not be read: {0}")]
     Log(String),
-    /// Anything else the system refused.
+    /// Any other I/O error.
     #[error("the backup's file {file}: {source}")]
     Io {
         /// The file.
         file: String,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
 }

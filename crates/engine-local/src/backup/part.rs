@@ -5,9 +5,9 @@
 //!   part    chunk chunk .. chunk
 //! ```
 //!
-//! A chunk's checksum is XXH3-64 of its length and records, seeded with the checksum of the chunk before (the first one with
-//! 0), so that chunks cannot be lost, doubled or exchanged. How long a part is and which checksum it ends with stand in the
-//! manifest: a part that was cut short is found out too.
+//! A chunk's checksum is XXH3-64 of its length and records, seeded with the checksum of the previous chunk (0 for the
+//! first), so that lost, duplicated or swapped chunks are detected. The manifest has each part's length and last
+//! checksum, so a truncated part is detected too.
 
 use super::BackupError;
 use outrigger_kernel::disk::{Disk, DiskFile};
@@ -15,15 +15,15 @@ use outrigger_keyspace::limits::TRANSACTION_BYTES_MAX;
 use std::{io, sync::Arc};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// About how much is written at once.
+/// The approximate size of a chunk, which is one write.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// A chunk ends with the record that takes it over [`CHUNK_BYTES`], and no record is larger than the largest transaction
-/// and what it takes to write it down.
+/// A chunk ends with the record that takes it over [`CHUNK_BYTES`], and no record is larger than the largest
+/// transaction plus its encoding overhead.
 const CHUNK_BYTES_MAX: usize = TRANSACTION_BYTES_MAX + 28 * 1024 * 1024;
 const HEADER_BYTES: usize = 12;
 const LENGTH_BYTES: usize = 4;
 
-/// What the manifest knows of a part's bytes.
+/// The length and last checksum of a part, as recorded in the manifest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Digest {
     pub(super) bytes: u64,
@@ -33,17 +33,21 @@ pub(super) struct Digest {
 pub(super) struct PartWriter {
     file: Arc<dyn DiskFile>,
     chunk: Vec<u8>,
-    seal: Digest,
+    digest: Digest,
 }
 
 impl PartWriter {
-    /// Begins the part `name`, in place of what a backup that was cut short may have left there.
+    /// Creates the part `name`, replacing any file that an interrupted backup left there.
     pub(super) fn create(disk: &dyn Disk, name: &str) -> io::Result<Self> {
         match disk.remove(name) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        Ok(Self { file: disk.create(name)?, chunk: vec![0; HEADER_BYTES], seal: Digest::default() })
+        Ok(Self {
+            file: disk.create(name)?,
+            chunk: vec![0; HEADER_BYTES],
+            digest: Digest::default(),
+        })
     }
 
     /// Appends the record that `encode` writes.
@@ -56,52 +60,52 @@ impl PartWriter {
         if self.chunk.len() >= CHUNK_BYTES { self.write() } else { Ok(()) }
     }
 
-    /// Writes the rest. The part is on disk when this returns, but for its name.
+    /// Writes the last chunk. The part's contents are durable when this returns; its name is not yet.
     pub(super) fn finish(mut self) -> io::Result<Digest> {
         if self.chunk.len() > HEADER_BYTES {
             self.write()?;
         }
         self.file.sync()?;
-        Ok(self.seal)
+        Ok(self.digest)
     }
 
     fn write(&mut self) -> io::Result<()> {
         let length = length_of(self.chunk.len() - HEADER_BYTES)?.to_le_bytes();
         self.chunk[..LENGTH_BYTES].copy_from_slice(&length);
-        let checksum = checksum(self.seal.checksum, length, &self.chunk[HEADER_BYTES..]);
+        let checksum = checksum(self.digest.checksum, length, &self.chunk[HEADER_BYTES..]);
         self.chunk[LENGTH_BYTES..HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
-        self.file.write_at(&self.chunk, self.seal.bytes)?;
-        self.seal.bytes += self.chunk.len() as u64;
-        self.seal.checksum = checksum;
+        self.file.write_at(&self.chunk, self.digest.bytes)?;
+        self.digest.bytes += self.chunk.len() as u64;
+        self.digest.checksum = checksum;
         self.chunk.truncate(HEADER_BYTES);
         Ok(())
     }
 }
 
-/// Reads a part and finds every byte that is not as it was written.
+/// Reads a part and verifies all its checksums.
 pub(super) struct PartReader {
     name: String,
     file: Arc<dyn DiskFile>,
-    known: Digest,
-    seal: Digest,
+    expected: Digest,
+    digest: Digest,
     chunk: Vec<u8>,
-    /// Where the next record of the chunk begins.
+    /// The offset of the next record in the chunk.
     at: usize,
 }
 
 impl PartReader {
-    pub(super) fn open(disk: &dyn Disk, name: &str, known: Digest) -> Result<Self, BackupError> {
+    pub(super) fn open(disk: &dyn Disk, name: &str, expected: Digest) -> Result<Self, BackupError> {
         let file = disk.open(name).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => BackupError::damaged(name, "the file is missing"),
             _ => BackupError::io(name, error),
         })?;
         let length = file.length().map_err(|error| BackupError::io(name, error))?;
-        if length != known.bytes {
-            let reason = format!("it has {length} bytes and was written with {}", known.bytes);
+        if length != expected.bytes {
+            let reason = format!("it has {length} bytes and was written with {}", expected.bytes);
             return Err(BackupError::damaged(name, reason));
         }
-        let (name, seal) = (name.to_owned(), Digest::default());
-        Ok(Self { name, file, known, seal, chunk: Vec::new(), at: 0 })
+        let (name, digest) = (name.to_owned(), Digest::default());
+        Ok(Self { name, file, expected, digest, chunk: Vec::new(), at: 0 })
     }
 
     /// The next record; `None` at the end.
@@ -118,16 +122,16 @@ impl PartReader {
         Ok(Some(&self.chunk[start..start + length]))
     }
 
-    /// Reads the next chunk; whether there is one.
+    /// Reads the next chunk; returns whether there was one.
     fn read(&mut self) -> Result<bool, BackupError> {
-        if self.seal.bytes == self.known.bytes {
-            return match self.seal.checksum == self.known.checksum {
+        if self.digest.bytes == self.expected.bytes {
+            return match self.digest.checksum == self.expected.checksum {
                 true => Ok(false),
                 false => Err(self.damaged("it ends with another checksum than the manifest says")),
             };
         }
         let mut header = [0; HEADER_BYTES];
-        self.fill(&mut header, self.seal.bytes)?;
+        self.fill(&mut header, self.digest.bytes)?;
         let (length, stored) = header.split_at(LENGTH_BYTES);
         let (Ok(length), Ok(stored)) = (length.try_into(), stored.try_into()) else {
             return Err(self.damaged("a chunk has no header"));
@@ -138,12 +142,12 @@ impl PartReader {
         }
         let mut chunk = std::mem::take(&mut self.chunk);
         chunk.resize(bytes, 0);
-        self.fill(&mut chunk, self.seal.bytes + HEADER_BYTES as u64)?;
-        let checksum = checksum(self.seal.checksum, length, &chunk);
+        self.fill(&mut chunk, self.digest.bytes + HEADER_BYTES as u64)?;
+        let checksum = checksum(self.digest.checksum, length, &chunk);
         if checksum != u64::from_le_bytes(stored) {
             return Err(self.damaged("a chunk has another checksum than it was written with"));
         }
-        self.seal = Digest { bytes: self.seal.bytes + (HEADER_BYTES + bytes) as u64, checksum };
+        self.digest = Digest { bytes: self.digest.bytes + (HEADER_BYTES + bytes) as u64, checksum };
         (self.chunk, self.at) = (chunk, 0);
         Ok(true)
     }
@@ -155,9 +159,9 @@ impl PartReader {
         })
     }
 
-    /// What is wrong with it, and where.
+    /// A damage error with the part's name and the current offset.
     pub(super) fn damaged(&self, reason: &str) -> BackupError {
-        BackupError::damaged(&self.name, format!("at byte {}: {reason}", self.seal.bytes))
+        BackupError::damaged(&self.name, format!("at byte {}: {reason}", self.digest.bytes))
     }
 }
 

@@ -35,29 +35,28 @@ pub enum Goal {
     Time(Wall),
 }
 
-/// What was restored.
+/// The result of a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restored {
     /// The last commit in the new store.
     pub last: Committed,
-    /// How many commits were applied to the rows the backup began with.
+    /// The number of commits that were applied on top of the full backup.
     pub commits: u64,
 }
 
-/// How many revisions a restored store leaves out: more than were committed after the backup, 50,000 a second for eight
-/// months. Others have seen those as fencing tokens and etags, and would refuse a new token that is smaller, or take a new
-/// etag for an old one. A thousand restores, each of the one before, still stay within the whole numbers of JavaScript.
+/// How many revisions a restored store skips: more than were committed after the backup (50,000 a second for eight
+/// months). Clients have seen those revisions as fencing tokens and etags, and would reject a smaller new token, or
+/// mistake a new etag for an old one. A chain of a thousand restores still stays within JavaScript's safe integers.
 const REVISIONS_AHEAD: u64 = 1 << 40;
 
-/// How much is put into the index at once.
-const PIECE_BYTES: usize = 24 * 1024 * 1024;
+/// The bytes that are written to the index at once.
+const FLUSH_BYTES: usize = 24 * 1024 * 1024;
 
-/// Makes a store in the empty or absent folder `to` from the backup in the folder `from`. The new store is another one than
-/// that which was backed up: it goes on by itself, far ahead of any revision that the other one had, and wants a backup folder
-/// of its own.
+/// Creates a store in the empty or absent folder `to` from the backup in the folder `from`. The new store has its own
+/// id: its revisions continue far ahead of any revision of the original, and it needs a backup folder of its own.
 ///
 /// # Errors
-/// Why it cannot be restored. No store is there then.
+/// A [`BackupError`] if the restore fails. No store is left in `to` then.
 pub fn restore(
     from: &Path,
     to: &Path,
@@ -69,7 +68,7 @@ pub fn restore(
     let manifest = BackupManifest::read(&backup)?;
     let manifest = manifest.ok_or_else(|| BackupError::Absent { path: from.to_owned() })?;
     let chain = choose(&manifest.parts, goal)?;
-    // All of it once before anything is made of it.
+    // Verify all parts before creating anything.
     for part in chain {
         read(&backup, part, &mut |_| Ok(()))?;
     }
@@ -105,22 +104,22 @@ pub(super) fn restore_on(
     let location = Location { disk, path };
     let nothing = Committed { revision: 0, time: Wall::default() };
     let mut restored = Restored { last: nothing, commits: 0 };
-    let mut unreadable = None;
+    let mut backup_error = None;
     let fill = |index: &mut Index, log: Position| {
-        let mut filling = StoreBuilder { index, log, path, layer: Layer::default(), last: nothing };
-        let filled = filling.fill(backup, chain, goal, &mut restored.commits);
-        restored.last = filling.last;
+        let mut builder = StoreBuilder { index, log, path, layer: Layer::default(), last: nothing };
+        let filled = builder.fill(backup, chain, goal, &mut restored.commits);
+        restored.last = builder.last;
         match filled {
             Ok(()) => Ok(()),
             Err(BackupError::Folder(error)) => Err(error),
             Err(error) => {
                 let reason = error.to_string();
-                unreadable = Some(error);
+                backup_error = Some(error);
                 Err(OpenError::Occupied { path: path.to_owned(), reason })
             }
         }
     };
-    match (store::create(&location, world, options, Preparation::Inline, fill), unreadable) {
+    match (store::create(&location, world, options, Preparation::Inline, fill), backup_error) {
         (_, Some(error)) => Err(error),
         (Err(error), None) => Err(error.into()),
         (Ok((log, _index)), None) => {
@@ -148,7 +147,7 @@ pub(super) fn choose(parts: &[Part], goal: Goal) -> Result<&[Part], BackupError>
     let reached = match goal {
         Goal::Latest => true,
         Goal::Revision(revision) => revision <= end,
-        // Between two chains it is not known what was committed.
+        // The commits between two chains are unknown.
         Goal::Time(time) => {
             later.is_empty() || chain.last().is_some_and(|part| time <= part.last.time)
         }
@@ -175,13 +174,13 @@ fn not_held(parts: &[Part], goal: Goal) -> BackupError {
     BackupError::NotHeld { goal, held }
 }
 
-/// Reads a part and shows what it holds: each row as a plan that puts it.
+/// Passes each record of a part to `visit`, a row as a plan that puts it. Returns the number of records.
 pub(super) fn read(
     backup: &dyn Disk,
     part: &Part,
     visit: &mut dyn FnMut(Plan) -> Result<(), BackupError>,
 ) -> Result<u64, BackupError> {
-    let mut reader = PartReader::open(backup, &part.name, part.seal)?;
+    let mut reader = PartReader::open(backup, &part.name, part.digest)?;
     let mut count = 0;
     while let Some(record) = reader.next()? {
         let plan = match part.kind {
@@ -244,10 +243,10 @@ impl StoreBuilder<'_> {
 
     fn put(&mut self, plan: &Plan) -> Result<(), BackupError> {
         self.layer.apply(plan);
-        if self.layer.bytes() >= PIECE_BYTES { self.write(self.last) } else { Ok(()) }
+        if self.layer.bytes() >= FLUSH_BYTES { self.write(self.last) } else { Ok(()) }
     }
 
-    /// Moves what is gathered into the index, which then stands at `committed`.
+    /// Flushes the buffered layer to the index, with a checkpoint at `committed`.
     fn write(&mut self, committed: Committed) -> Result<(), BackupError> {
         let layer = std::mem::take(&mut self.layer);
         let checkpoint = Checkpoint { committed, log: self.log, ids: Vec::new() };

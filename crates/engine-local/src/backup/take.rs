@@ -18,21 +18,21 @@ use outrigger_kernel::disk::Disk;
 use outrigger_keyspace::{Committed, Direction, KeyRange, sequencer::Plan};
 use std::{fs, io, iter, path::Path, sync::Arc};
 
-/// What a backup is taken of.
+/// The view and log history that a backup copies.
 pub(crate) struct Source {
     pub(crate) view: Arc<View>,
     pub(crate) history: Arc<History>,
 }
 
-/// Brings the backup in the folder `target` up to `source`, beginning one if the folder is empty or absent. Answers the last
-/// commit in it.
+/// Updates the backup in the folder `target` to `source`, or starts a backup if the folder is empty or absent. Returns
+/// the backup's last commit.
 pub(crate) fn take(source: &Source, target: &Path) -> Result<Committed, BackupError> {
     refuse_other_uses(target)?;
     let (disk, _lock) = folder::open(target)?;
     take_on(source, &disk, target)
 }
 
-/// A backup is not put beside anything else: removing it would remove that too.
+/// Rejects a folder that holds other files: deleting the backup would delete them too.
 fn refuse_other_uses(target: &Path) -> Result<(), BackupError> {
     let names = match fs::read_dir(target) {
         Ok(names) => names,
@@ -41,7 +41,7 @@ fn refuse_other_uses(target: &Path) -> Result<(), BackupError> {
     };
     for name in names {
         let name = name.map_err(|error| from_io(target, error))?.file_name();
-        if !name.to_str().is_some_and(is_ours) {
+        if !name.to_str().is_some_and(is_backup_file) {
             let reason = format!("{} is not part of a backup", name.display());
             return Err(OpenError::Occupied { path: target.to_owned(), reason }.into());
         }
@@ -49,7 +49,7 @@ fn refuse_other_uses(target: &Path) -> Result<(), BackupError> {
     Ok(())
 }
 
-fn is_ours(name: &str) -> bool {
+fn is_backup_file(name: &str) -> bool {
     let parts = [PartKind::Rows, PartKind::Plans].map(PartKind::word);
     name == "lock" || name.starts_with(FILE) || parts.iter().any(|word| name.starts_with(word))
 }
@@ -65,7 +65,8 @@ pub(super) fn take_on(
     })
 }
 
-/// The same for a node of a cluster. `since` has the plans from a revision up to `view`, if they are still kept.
+/// Like `take`, for a node of a cluster. `since` returns the plans from a revision up to `view`, if they are still
+/// retained.
 pub(crate) fn take_of_replica(
     view: &View,
     cluster: u64,
@@ -84,7 +85,7 @@ pub(crate) fn take_of_replica(
     })
 }
 
-/// Adds a part: what `increment` has after the last one, or else the whole map.
+/// Adds a part: the increment after the last part if `increment` returns one, otherwise the whole map.
 fn extend(
     view: &View,
     store_id: u128,
@@ -119,7 +120,7 @@ enum Increment {
     Part(Part),
 }
 
-/// What was committed since `last`; `None` when that cannot be read from the log any more.
+/// Writes the commits since `last`; `None` if they can no longer be read from the log.
 fn plans_since(
     last: &Part,
     source: &Source,
@@ -133,7 +134,7 @@ fn plans_since(
     if is_before(&end, &last.position) {
         return Ok(None);
     }
-    // Not kept any more, or another life of the store went on from somewhere before.
+    // The log is no longer retained, or the store has since continued from an earlier position.
     let Ok(mut reader) = source.history.read(last.position, end) else { return Ok(None) };
     let Ok(first) = reader.next() else { return Ok(None) };
     let Some(first) = first else { return Ok(Some(Increment::Nothing(last.last))) };
@@ -158,21 +159,21 @@ fn plans(
         writer.push(|out| encode_plan(&plan, out)).map_err(failed)?;
         last = plan.committed;
     }
-    let seal = writer.finish().map_err(failed)?;
-    Ok(Increment::Part(Part { kind: PartKind::Plans, name, from, last, seal, position }))
+    let digest = writer.finish().map_err(failed)?;
+    Ok(Increment::Part(Part { kind: PartKind::Plans, name, from, last, digest, position }))
 }
 
 fn is_before(a: &Position, b: &Position) -> bool {
     (a.segment, a.offset) < (b.segment, b.offset)
 }
 
-/// The whole map.
+/// Writes the whole map as a `rows` part.
 fn rows(view: &View, disk: &dyn Disk, ordinal: usize) -> Result<Part, BackupError> {
     let name = format!("{}-{ordinal:06}", PartKind::Rows.word());
     let failed = |error| BackupError::io(&name, error);
     let mut writer = PartWriter::create(disk, &name).map_err(failed)?;
-    for seen in view.stack.entries(&KeyRange::all(), Direction::Forward) {
-        let (key, value) = seen?;
+    for entry in view.stack.entries(&KeyRange::all(), Direction::Forward) {
+        let (key, value) = entry?;
         let record = |out: &mut Vec<u8>| {
             // Keys are a few kilobytes at most.
             out.put_u16_le(u16::try_from(key.len()).unwrap_or(u16::MAX));
@@ -181,7 +182,7 @@ fn rows(view: &View, disk: &dyn Disk, ordinal: usize) -> Result<Part, BackupErro
         };
         writer.push(record).map_err(failed)?;
     }
-    let seal = writer.finish().map_err(failed)?;
+    let digest = writer.finish().map_err(failed)?;
     let (last, position) = (view.last, view.position);
-    Ok(Part { kind: PartKind::Rows, name, from: 0, last, seal, position })
+    Ok(Part { kind: PartKind::Rows, name, from: 0, last, digest, position })
 }

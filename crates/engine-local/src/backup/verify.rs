@@ -9,16 +9,16 @@ use crate::{OpenError, folder, store};
 use outrigger_kernel::disk::Disk;
 use std::{path::Path, sync::Arc};
 
-/// What was read and passed its checksums.
+/// Counts of the data that was read and passed its checksums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Verified {
-    /// Whether it was a backup rather than a store.
+    /// Whether the folder holds a backup rather than a store.
     pub is_backup: bool,
     /// How many bytes were read.
     pub bytes: u64,
-    /// How many rows, those included that newer ones hide.
+    /// The number of rows, including rows that newer rows hide.
     pub rows: u64,
-    /// How many commits in the log, or in the parts of the backup that follow its rows.
+    /// The number of commits in the log, or in the incremental parts of the backup.
     pub commits: u64,
     /// The last revision.
     pub revision: u64,
@@ -27,7 +27,7 @@ pub struct Verified {
 /// Reads every byte of the store or backup in `folder` and compares it with its checksum. A store must not be in use.
 ///
 /// # Errors
-/// The first damage, with its file; or why the folder cannot be read.
+/// The first damage found, with its file; or the reason why the folder cannot be read.
 pub fn verify(folder: &Path) -> Result<Verified, BackupError> {
     let disk = open(folder)?;
     match BackupManifest::read(&disk)? {
@@ -45,7 +45,7 @@ fn verify_backup(disk: &dyn Disk, manifest: &BackupManifest) -> Result<Verified,
             PartKind::Rows => verified.rows += count,
             PartKind::Plans => verified.commits += count,
         }
-        verified.bytes += part.seal.bytes;
+        verified.bytes += part.digest.bytes;
         verified.revision = part.last.revision;
     }
     if manifest.parts.is_empty() {

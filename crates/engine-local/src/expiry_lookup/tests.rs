@@ -1,12 +1,12 @@
-//! What is found of expiries, and what memory holds of them.
+//! Tests of expiry lookups, and of the limit of expiries in memory.
 
 use super::{
-    DROPPED_PER_BATCH, EXPIRIES_MAX, ExpiryLookup, FOUND_MAX, FoundExpiries, Nearest, SEEN_AT_ONCE,
-    WantedExpiries, find,
+    EVICTED_PER_BATCH, EXPIRIES_MAX, ExpiryLookup, FOUND_MAX, FoundExpiries, Nearest,
+    SCANNED_PER_YIELD, WantedExpiries, find,
 };
 use crate::{
     layer::Layer,
-    stack::{Bottom, Entries, Stack},
+    stack::{Entries, IndexSource, Stack},
     time::Time,
 };
 use bytes::Bytes;
@@ -23,13 +23,13 @@ use std::{
     },
 };
 
-/// Counts how many expiries are looked at.
+/// An index that counts how many expiries are scanned.
 struct Expiring {
     keys: BTreeMap<Bytes, Wall>,
     seen: Arc<AtomicUsize>,
 }
 
-impl Bottom for Expiring {
+impl IndexSource for Expiring {
     fn get(&self, _key: &[u8]) -> Result<Option<Value>, ReadError> {
         Ok(None)
     }
@@ -53,7 +53,7 @@ impl Bottom for Expiring {
     }
 }
 
-/// So many keys that expire at 50, and among them some that expire at 60.
+/// `count` keys that expire at 50, except for some that expire at 60.
 fn of_one_instant(count: u64) -> (WantedExpiries, Arc<AtomicUsize>) {
     let at = |n: u64| if n.is_multiple_of(100) { Wall(60) } else { Wall(50) };
     let keys = (0..count).map(|n| (Bytes::copy_from_slice(&n.to_be_bytes()), at(n))).collect();
@@ -64,7 +64,7 @@ fn of_one_instant(count: u64) -> (WantedExpiries, Arc<AtomicUsize>) {
 }
 
 #[test]
-fn of_one_instant_all_are_found_by_reading_them_once() {
+fn all_expiries_of_one_instant_are_found_in_one_pass() {
     let count = 10 * FOUND_MAX;
     let (mut wanted, seen) = of_one_instant(count as u64);
     let (mut all, mut rounds) = (BTreeSet::new(), 0);
@@ -86,7 +86,7 @@ fn of_one_instant_all_are_found_by_reading_them_once() {
 }
 
 #[test]
-fn others_are_served_in_between_and_may_end_it() {
+fn a_lookup_yields_periodically_and_can_be_cancelled() {
     let (wanted, seen) = of_one_instant(FOUND_MAX as u64);
     let mut served = 0;
     let mut serve = || {
@@ -94,7 +94,7 @@ fn others_are_served_in_between_and_may_end_it() {
         served < 3
     };
     assert!(find(&wanted, &mut serve).unwrap().is_none());
-    assert_eq!((served, seen.load(Ordering::Relaxed)), (3, 3 * SEEN_AT_ONCE));
+    assert_eq!((served, seen.load(Ordering::Relaxed)), (3, 3 * SCANNED_PER_YIELD));
 }
 
 fn put_until(sequencer: &mut Sequencer, stack: &Stack, key: u64, at: u64) {
@@ -103,15 +103,15 @@ fn put_until(sequencer: &mut Sequencer, stack: &Stack, key: u64, at: u64) {
     sequencer.sequence(Mono(0), Transaction { writes, ..Transaction::default() }, stack).unwrap();
 }
 
-fn nothing() -> Stack {
+fn empty_stack() -> Stack {
     let index = Arc::new(crate::stack::tests::Map::default());
     Stack { active: Layer::default(), sealed: None, index }
 }
 
 #[test]
-fn while_others_are_looked_up_memory_is_bounded_too() {
+fn memory_is_bounded_during_a_lookup() {
     let (mut sequencer, time) = (Sequencer::new(0, Wall(1)), Time::new(Wall(1)));
-    let (stack, mut expiry_lookup) = (nothing(), ExpiryLookup::default());
+    let (stack, mut expiry_lookup) = (empty_stack(), ExpiryLookup::default());
     let max = EXPIRIES_MAX as u64;
     for n in 0..=max {
         put_until(&mut sequencer, &stack, n, 10 + n);
@@ -134,7 +134,7 @@ fn while_others_are_looked_up_memory_is_bounded_too() {
     loop {
         let before = sequencer.expiries();
         assert!(expiry_lookup.bound(&mut sequencer, &time, &stack).is_none());
-        assert!(before - sequencer.expiries() <= DROPPED_PER_BATCH, "a little with each batch");
+        assert!(before - sequencer.expiries() <= EVICTED_PER_BATCH, "a little with each batch");
         turns += 1;
         if !expiry_lookup.is_busy() {
             break;
@@ -155,7 +155,7 @@ fn the_nearest_are_found_key_by_key_within_one_instant() {
     loop {
         let mut nearest = Nearest::new(from.clone(), 10);
         for n in 0..100 {
-            // All at three instants: there are more at each than are found at once.
+            // All keys expire at three instants, each with more keys than one lookup finds.
             nearest.offer(Wall(n % 3), &key(n * 37 % 100));
         }
         let found = nearest.found();
@@ -173,9 +173,9 @@ fn the_nearest_are_found_key_by_key_within_one_instant() {
 }
 
 #[test]
-fn memory_holds_so_many_and_asks_for_more_when_half_are_gone() {
+fn the_index_is_bounded_and_requests_a_lookup_when_half_empty() {
     let (mut sequencer, time) = (Sequencer::new(0, Wall(1)), Time::new(Wall(1)));
-    let (stack, mut expiry_lookup) = (nothing(), ExpiryLookup::default());
+    let (stack, mut expiry_lookup) = (empty_stack(), ExpiryLookup::default());
     let many = 3 * EXPIRIES_MAX as u64;
     for n in 0..many {
         put_until(&mut sequencer, &stack, n, 10 + n * 7 % many);
@@ -184,7 +184,7 @@ fn memory_holds_so_many_and_asks_for_more_when_half_are_gone() {
     }
     assert_eq!(sequencer.horizon(), Some(Wall(10 + EXPIRIES_MAX as u64)));
     assert_eq!(time.reachable(Wall(u64::MAX)), Wall(9 + EXPIRIES_MAX as u64));
-    // What is in the expiry index is not in this map: its time passes, and it is gone from the index.
+    // The indexed keys are not in this map, so their entries are dropped when their time passes.
     let halfway = Wall(10 + EXPIRIES_MAX as u64 / 2);
     assert_eq!(sequencer.advance(halfway, Mono(0), &stack), Ok(None));
     assert!(expiry_lookup.bound(&mut sequencer, &time, &stack).is_some());

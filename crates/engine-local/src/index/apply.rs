@@ -1,7 +1,7 @@
 //! Flushes a layer (memtable) to the index as the newest sorted run: one sequential write, then a new manifest.
 //!
-//! Deleted keys that lie next to each other in the index become one extent on the way ([`ExtentJoiner`]). Without that, a
-//! reader that reads the head of a queue would walk over everything that was ever taken from it and not merged yet.
+//! Deleted keys that are adjacent in the index are joined into one extent ([`ExtentJoiner`]). Without that, a reader of
+//! the head of a queue would scan all entries that were ever removed from it and not yet merged.
 
 use super::{
     Checkpoint, Index, IndexError, IndexView, Pace, State,
@@ -22,13 +22,13 @@ use bytes::{Bytes, BytesMut};
 use outrigger_keyspace::{Direction, ReadError};
 use std::sync::Arc;
 
-/// So much work is done between two calls of the pace.
+/// The bytes of work between two calls of the pace callback.
 const PACE_BYTES: usize = 256 << 10;
 
 impl Index {
-    /// Takes over `cells`, a layer's in their order, and says that everything up to `checkpoint` is in the index now.
-    /// Durable when it returns. Readers do not wait for it; changes of the index run one after the other. After
-    /// an error nothing can be changed any more until the index is opened again.
+    /// Writes a layer's ordered `cells` as a new run, and records that the index covers everything up to `checkpoint`.
+    /// Durable when it returns. Readers are not blocked; changes of the index run one after the other. After
+    /// `IndexError::Failed` the index accepts no changes until it is opened again.
     pub(crate) fn apply<'a>(
         &self,
         cells: impl Iterator<Item = (&'a Key, &'a Cell)>,
@@ -57,16 +57,17 @@ impl Index {
         cells: impl Iterator<Item = (&'a Key, &'a Cell)>,
         pace: &mut Paced<'_, '_>,
     ) -> Result<Run, IndexError> {
-        // Rows are always there; where nothing ever expired, deletions have nothing to hide among the expiries.
+        // Expiry entries need tombstones only if an older run has expiry entries.
         let below = state.runs.iter().flat_map(|run| &run.tables);
-        let hides = below.into_iter().any(|table| Family::Expiries.reaches(&table.info.first));
+        let has_older_expiries =
+            below.into_iter().any(|table| Family::Expiries.reaches(&table.info.first));
         let mut expiring = Vec::new();
         let cells = cells.inspect(|(key, cell)| {
-            let concerns = match cell {
+            let affects_expiries = match cell {
                 Cell::Live(value) => value.expires_at.is_some(),
-                Cell::Gone { .. } => hides,
+                Cell::Deleted { .. } => has_older_expiries,
             };
-            if concerns {
+            if affects_expiries {
                 expiring.push((*key, *cell));
             }
         });
@@ -81,23 +82,23 @@ impl Index {
     }
 }
 
-/// Copies of small pieces of bytes. They lie in large pieces of memory, many in each.
+/// An arena that copies many small byte strings into each large allocation.
 #[derive(Default)]
 struct ByteArena(BytesMut);
 
-const PIECE_BYTES: usize = 64 << 10;
+const ARENA_CHUNK_BYTES: usize = 64 << 10;
 
 impl ByteArena {
-    fn keep(&mut self, bytes: &[u8]) -> Bytes {
+    fn copy(&mut self, bytes: &[u8]) -> Bytes {
         if self.0.capacity() < bytes.len() {
-            self.0 = BytesMut::with_capacity(PIECE_BYTES.max(bytes.len()));
+            self.0 = BytesMut::with_capacity(ARENA_CHUNK_BYTES.max(bytes.len()));
         }
         self.0.extend_from_slice(bytes);
         self.0.split().freeze()
     }
 }
 
-/// Counts work and calls the pace.
+/// Counts the bytes of work and calls the pace callback.
 pub(super) struct Paced<'a, 'b> {
     pace: &'a mut Pace<'b>,
     bytes: usize,
@@ -108,7 +109,7 @@ impl<'a, 'b> Paced<'a, 'b> {
         Self { pace, bytes: 0 }
     }
 
-    pub(super) fn did(&mut self, bytes: usize) {
+    pub(super) fn add_work(&mut self, bytes: usize) {
         self.bytes += bytes;
         if self.bytes >= PACE_BYTES {
             (self.pace)(self.bytes);
@@ -123,10 +124,10 @@ pub(super) struct RunWriter<'a> {
     table_bytes: u64,
     writer: Option<TableWriter>,
     values: Option<ValuesWriter>,
-    /// Bytes of large values that were left with their rows.
+    /// Bytes of large values that were stored inline with their rows.
     inline: usize,
     done: Vec<Arc<Table>>,
-    /// Roughly the bytes in older runs that what was added to this table hides.
+    /// The approximate bytes in older runs that the current table's cells hide.
     hidden: u64,
 }
 
@@ -143,18 +144,18 @@ impl<'a> RunWriter<'a> {
         }
     }
 
-    /// How long all tables are so far, with the separated values from them.
+    /// The size of all tables so far, with their separated values.
     pub(super) fn all_bytes(&self) -> u64 {
         let done = self.done.iter().map(|table| table.info.all_bytes());
         done.chain(self.writer.as_ref().map(TableWriter::all_bytes)).sum()
     }
 
-    /// How long the table being written is so far.
+    /// The size of the current table so far.
     pub(super) fn open_bytes(&self) -> u64 {
         self.writer.as_ref().map_or(0, TableWriter::bytes)
     }
 
-    /// Adds what a layer's cells say in `family`.
+    /// Adds the entries of `family` for a layer's cells.
     fn push_cells<'c>(
         &mut self,
         state: &mut State,
@@ -163,7 +164,7 @@ impl<'a> RunWriter<'a> {
         pace: &mut Paced<'_, '_>,
     ) -> Result<(), IndexError> {
         let below = state.runs.clone();
-        let mut widening = ExtentJoiner::new(&below);
+        let mut joiner = ExtentJoiner::new(&below);
         let mut sample = OverwriteSample::new(&below);
         let mut narrow = NarrowExtents::new(&below);
         let (mut copies, mut name, mut head) = (ByteArena::default(), Vec::new(), Vec::new());
@@ -173,11 +174,11 @@ impl<'a> RunWriter<'a> {
             name.extend_from_slice(cut(key));
             let value = match cell {
                 Cell::Live(value) => value,
-                Cell::Gone { .. } if planted::is(Bug::ForgetRemovals) => continue,
-                Cell::Gone { end } => {
-                    let (start, end) = (copies.keep(&name), family.end(end.as_deref().map(cut)));
+                Cell::Deleted { .. } if planted::is(Bug::ForgetRemovals) => continue,
+                Cell::Deleted { end } => {
+                    let (start, end) = (copies.copy(&name), family.end(end.as_deref().map(cut)));
                     if start < end
-                        && let Some(extent) = widening.push(start, end)?
+                        && let Some(extent) = joiner.push(start, end)?
                     {
                         self.push_extent(state, extent, &mut narrow, pace)?;
                     }
@@ -201,17 +202,17 @@ impl<'a> RunWriter<'a> {
                 }
                 (Family::Expiries, None) => continue,
             };
-            if let Some(extent) = widening.take() {
+            if let Some(extent) = joiner.take() {
                 self.push_extent(state, extent, &mut narrow, pace)?;
             }
             let cell = CellRef { key: &name, content: Content::Put(&head, rest) };
-            sample.look_at(&name, name.len() + value.bytes.len())?;
+            sample.observe(&name, name.len() + value.bytes.len())?;
             self.push(state, &cell, pace)?;
         }
-        if let Some(extent) = widening.take() {
+        if let Some(extent) = joiner.take() {
             self.push_extent(state, extent, &mut narrow, pace)?;
         }
-        self.hides(sample.hidden_bytes() + narrow.hidden_bytes());
+        self.add_hidden_bytes(sample.hidden_bytes() + narrow.hidden_bytes());
         Ok(())
     }
 
@@ -232,11 +233,11 @@ impl<'a> RunWriter<'a> {
             }
         };
         writer.push(cell)?;
-        pace.did(cell.bytes());
+        pace.add_work(cell.bytes());
         Ok(())
     }
 
-    /// Whether the next value, of so many bytes, is separated.
+    /// Whether the next value, of size `bytes`, goes into a value file.
     fn is_separated(&mut self, bytes: usize) -> bool {
         let sizes = &self.index.sizes;
         let large = bytes >= sizes.separated_bytes;
@@ -262,7 +263,7 @@ impl<'a> RunWriter<'a> {
             none => none.insert(ValuesWriter::new(&*self.index.disk, Index::next_id(state))?),
         };
         let pointer = values.push(value)?;
-        pace.did(value.len());
+        pace.add_work(value.len());
         Ok(pointer)
     }
 
@@ -273,7 +274,7 @@ impl<'a> RunWriter<'a> {
         Ok(())
     }
 
-    /// Adds an extent, and notes what it hides.
+    /// Adds an extent, and estimates the bytes that it hides.
     fn push_extent(
         &mut self,
         state: &mut State,
@@ -288,29 +289,29 @@ impl<'a> RunWriter<'a> {
             }
         }
         if hidden == 0 {
-            narrow.look_at(&start, &end)?;
+            narrow.observe(&start, &end)?;
         }
-        self.push(state, &CellRef { key: &start, content: Content::Gone(&end) }, pace)?;
-        self.hides(hidden);
+        self.push(state, &CellRef { key: &start, content: Content::Deleted(&end) }, pace)?;
+        self.add_hidden_bytes(hidden);
         Ok(())
     }
 
-    /// Notes that what was added hides so many bytes more in older runs.
-    pub(super) fn hides(&mut self, bytes: u64) {
+    /// Adds `bytes` to the estimate of data hidden in older runs.
+    pub(super) fn add_hidden_bytes(&mut self, bytes: u64) {
         self.hidden += bytes;
     }
 
     /// Ends the table being written, if there is one.
     pub(super) fn end_table(&mut self) -> Result<(), IndexError> {
         if let Some(mut writer) = self.writer.take() {
-            writer.hides(std::mem::take(&mut self.hidden));
+            writer.add_hidden_bytes(std::mem::take(&mut self.hidden));
             self.done.push(self.index.table(writer.finish()?));
         }
         Ok(())
     }
 
-    /// Takes a table over as it is; it comes after all that was added before.
-    pub(super) fn take_over(&mut self, table: Arc<Table>) -> Result<(), IndexError> {
+    /// Adds an existing table without rewriting it; its keys must come after all keys added before.
+    pub(super) fn add_existing_table(&mut self, table: Arc<Table>) -> Result<(), IndexError> {
         self.end_table()?;
         self.done.push(table);
         Ok(())
@@ -323,14 +324,14 @@ impl<'a> RunWriter<'a> {
     }
 }
 
-/// About how long the row at `key` is in `below`, if it is there.
+/// The approximate size of the row at `key` in `below`; 0 if there is none.
 fn row_bytes(below: &[Run], key: &[u8]) -> Result<u64, ReadError> {
     let hash = filter::hash(key);
     for run in below {
         if let Some(entry) = run.get(key, hash)? {
             return Ok(match &entry.item {
                 Item::Put(payload) => entry.bytes() as u64 + separated_bytes(&entry.key, payload),
-                Item::Gone(_) => 0,
+                Item::Deleted(_) => 0,
             });
         }
     }
@@ -343,63 +344,63 @@ fn separated_bytes(key: &[u8], payload: &[u8]) -> u64 {
     row.pointer(payload).map_or(0, |pointer| pointer.bytes)
 }
 
-/// How much of what is put replaces rows below: a few keys are looked up, the rest is taken to be like them.
+/// Estimates how many written bytes replace rows in older runs, by looking up a sample of the keys.
 struct OverwriteSample<'a> {
     below: &'a [Run],
     rows: u64,
     bytes: u64,
-    looked_at: u64,
+    sampled: u64,
     found: u64,
 }
 
-/// So many rows are all looked at; of the others one in [`SAMPLE_EACH`].
+/// The first rows, up to this number, are all sampled; after them one in [`SAMPLE_EACH`].
 const SAMPLE_ALL: u64 = 128;
 const SAMPLE_EACH: u64 = 128;
 
 impl<'a> OverwriteSample<'a> {
     fn new(below: &'a [Run]) -> Self {
-        Self { below, rows: 0, bytes: 0, looked_at: 0, found: 0 }
+        Self { below, rows: 0, bytes: 0, sampled: 0, found: 0 }
     }
 
-    fn look_at(&mut self, key: &[u8], bytes: usize) -> Result<(), ReadError> {
+    fn observe(&mut self, key: &[u8], bytes: usize) -> Result<(), ReadError> {
         self.rows += 1;
         self.bytes += bytes as u64;
         if self.rows > SAMPLE_ALL && !self.rows.is_multiple_of(SAMPLE_EACH) {
             return Ok(());
         }
-        self.looked_at += 1;
+        self.sampled += 1;
         self.found += u64::from(row_bytes(self.below, key)? > 0);
         Ok(())
     }
 
     fn hidden_bytes(&self) -> u64 {
-        self.bytes / self.looked_at.max(1) * self.found
+        self.bytes / self.sampled.max(1) * self.found
     }
 }
 
-/// How much is hidden by extents that lie within a block or so, of which the maps know nothing: the rows of a few are
-/// counted, the rest is taken to be like them.
+/// Estimates the bytes hidden by extents within about one block, which block maps cannot measure, by counting the rows
+/// of a sample of the extents.
 struct NarrowExtents<'a> {
     below: &'a [Run],
     extents: u64,
-    looked_at: u64,
+    sampled: u64,
     bytes: u64,
 }
 
-/// Of one extent so many rows are counted.
+/// The most rows counted for one extent.
 const NARROW_ROWS_MAX: usize = 64;
 
 impl<'a> NarrowExtents<'a> {
     fn new(below: &'a [Run]) -> Self {
-        Self { below, extents: 0, looked_at: 0, bytes: 0 }
+        Self { below, extents: 0, sampled: 0, bytes: 0 }
     }
 
-    fn look_at(&mut self, start: &Bytes, end: &Bytes) -> Result<(), ReadError> {
+    fn observe(&mut self, start: &Bytes, end: &Bytes) -> Result<(), ReadError> {
         self.extents += 1;
         if self.extents > SAMPLE_ALL && !self.extents.is_multiple_of(SAMPLE_EACH) {
             return Ok(());
         }
-        self.looked_at += 1;
+        self.sampled += 1;
         if is_point(start, end) {
             self.bytes += row_bytes(self.below, start)?;
             return Ok(());
@@ -414,7 +415,7 @@ impl<'a> NarrowExtents<'a> {
     }
 
     fn hidden_bytes(&self) -> u64 {
-        self.bytes / self.looked_at.max(1) * self.extents
+        self.bytes / self.sampled.max(1) * self.extents
     }
 }
 
@@ -423,36 +424,46 @@ struct ExtentJoiner<'a> {
     below: &'a [Run],
     open: Option<(Bytes, Bytes)>,
     probe: Option<Probe>,
-    /// How often looking has paid lately: where keys are deleted here and there it never does.
-    luck: u32,
-    misses: u32,
-    misses_max: u32,
+    /// The remaining probes before backing off; refilled by a successful join. With scattered deletes, probes never
+    /// succeed.
+    credit: u32,
+    skipped: u32,
+    probe_interval: u32,
 }
 
-/// Where the rows below are being looked at.
+/// A cursor over the rows of the older runs.
 struct Probe {
     rows: MergedRows,
     next: Option<Bytes>,
 }
 
-const LUCK_MAX: u32 = 16;
-/// Without luck every so many-th chance is still taken; each time that is in vain, half as many.
-const MISSES_MAX: u32 = 64;
-const MISSES_MOST: u32 = 2_048;
-/// A probe steps over so many rows before it seeks.
+const CREDIT_MAX: u32 = 16;
+/// Without credit, one in this many gaps is still probed; each failed probe doubles the interval, up to the maximum
+/// below.
+const PROBE_INTERVAL_MIN: u32 = 64;
+const PROBE_INTERVAL_MAX: u32 = 2_048;
+/// A probe steps over this many rows before it seeks.
 const STEPS_MAX: usize = 16;
 
 impl<'a> ExtentJoiner<'a> {
     fn new(below: &'a [Run]) -> Self {
-        Self { below, open: None, probe: None, luck: LUCK_MAX, misses: 0, misses_max: MISSES_MAX }
+        Self {
+            below,
+            open: None,
+            probe: None,
+            credit: CREDIT_MAX,
+            skipped: 0,
+            probe_interval: PROBE_INTERVAL_MIN,
+        }
     }
 
-    /// The extent that grows no more.
+    /// Takes the open extent, which ends it.
     fn take(&mut self) -> Option<(Bytes, Bytes)> {
         self.open.take()
     }
 
-    /// Adds an extent, which must come after those added before; the one before it comes back if it grows no more.
+    /// Adds an extent, which must come after those added before. Returns the previous extent if the two cannot be
+    /// joined.
     fn push(&mut self, start: Bytes, end: Bytes) -> Result<Option<(Bytes, Bytes)>, ReadError> {
         let Some((open_start, open_end)) = self.open.take() else {
             self.open = Some((start, end));
@@ -470,24 +481,25 @@ impl<'a> ExtentJoiner<'a> {
         if from == to {
             return Ok(true);
         }
-        if self.luck == 0 {
-            self.misses += 1;
-            if self.misses < self.misses_max {
+        if self.credit == 0 {
+            self.skipped += 1;
+            if self.skipped < self.probe_interval {
                 return Ok(false);
             }
-            (self.misses, self.misses_max) = (0, MISSES_MOST.min(2 * self.misses_max));
+            (self.skipped, self.probe_interval) =
+                (0, PROBE_INTERVAL_MAX.min(2 * self.probe_interval));
         }
         let next = self.next_row_from(from)?;
         let empty = next.is_none_or(|next| next >= *to);
         if empty {
-            (self.luck, self.misses_max) = (LUCK_MAX, MISSES_MAX);
+            (self.credit, self.probe_interval) = (CREDIT_MAX, PROBE_INTERVAL_MIN);
         } else {
-            self.luck = self.luck.saturating_sub(1);
+            self.credit = self.credit.saturating_sub(1);
         }
         Ok(empty)
     }
 
-    /// The first row below from `from` on.
+    /// The first key from `from` on that has a row in the older runs.
     fn next_row_from(&mut self, from: &Bytes) -> Result<Option<Bytes>, ReadError> {
         if let Some(Probe { rows, next }) = &mut self.probe {
             for _ in 0..STEPS_MAX {

@@ -5,45 +5,45 @@
 //!   cell: kind (1) | key length (2) | payload length (4) | key | payload       integers little-endian
 //! ```
 //!
-//! A block carries no checksum of its own: what points at it has it (the run's table of blocks; for that table the
-//! manifest). So a block that was lost, misplaced or left over from another file is found like one with a flipped bit.
+//! A block carries no checksum of its own: the table's block map has it, and the manifest has that of the map. So a
+//! block that was lost, misplaced or left over from another file is detected like a flipped bit.
 
 use super::cell::{CellRef, Content, Entry, Item, after, is_point};
 use bytes::Bytes;
 use outrigger_keyspace::ReadError;
 
 const KIND_PUT: u8 = 1;
-const KIND_GONE: u8 = 2;
-const KIND_GONE_ONE: u8 = 3;
+const KIND_DELETED: u8 = 2;
+const KIND_DELETED_KEY: u8 = 3;
 const CELL_HEAD_BYTES: usize = 7;
 
-/// The checksum of bytes that lie at `at` of the file `file`: the same bytes elsewhere have another.
+/// The checksum of bytes at offset `at` of the file `file`; the same bytes elsewhere have a different checksum.
 pub(super) fn checksum(bytes: &[u8], file: u64, at: u64) -> u64 {
     let seed = file.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ at;
     xxhash_rust::xxh3::xxh3_64_with_seed(bytes, seed)
 }
 
-/// A block being filled, at the end of what its file gets next.
+/// Builds a block at the end of its file's write buffer.
 #[derive(Debug, Default)]
 pub(super) struct BlockBuilder {
-    /// How long its cells are.
+    /// The total size of the cells.
     bytes: usize,
-    begins: Vec<u32>,
+    offsets: Vec<u32>,
     first: Vec<u8>,
 }
 
 impl BlockBuilder {
-    /// Takes a cell, which must come after those taken before, and appends it to `to`.
+    /// Appends a cell to `to`. Cells must be pushed in key order.
     pub(super) fn push(&mut self, cell: &CellRef<'_>, to: &mut Vec<u8>) {
-        if self.begins.is_empty() {
+        if self.offsets.is_empty() {
             self.first.clear();
             self.first.extend_from_slice(cell.key);
         }
-        self.begins.push(u32::try_from(self.bytes).unwrap_or(u32::MAX));
+        self.offsets.push(u32::try_from(self.bytes).unwrap_or(u32::MAX));
         let (kind, payload): (u8, [&[u8]; 2]) = match cell.content {
             Content::Put(head, rest) => (KIND_PUT, [head, rest]),
-            Content::Gone(end) if is_point(cell.key, end) => (KIND_GONE_ONE, [&[], &[]]),
-            Content::Gone(end) => (KIND_GONE, [end, &[]]),
+            Content::Deleted(end) if is_point(cell.key, end) => (KIND_DELETED_KEY, [&[], &[]]),
+            Content::Deleted(end) => (KIND_DELETED, [end, &[]]),
         };
         let payload_bytes = payload[0].len() + payload[1].len();
         let mut head = [0; CELL_HEAD_BYTES];
@@ -59,12 +59,12 @@ impl BlockBuilder {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.begins.is_empty()
+        self.offsets.is_empty()
     }
 
-    /// How long it is so far.
+    /// The size of the block so far.
     pub(super) fn bytes(&self) -> usize {
-        self.bytes + self.begins.len() * 4
+        self.bytes + self.offsets.len() * 4
     }
 
     /// The first key of the block.
@@ -72,25 +72,25 @@ impl BlockBuilder {
         &self.first
     }
 
-    /// Ends the block in `to`, answers its length, and begins the next one.
+    /// Ends the block in `to`, returns its length, and begins the next block.
     pub(super) fn finish(&mut self, to: &mut Vec<u8>) -> usize {
-        for begin in &self.begins {
+        for begin in &self.offsets {
             to.extend_from_slice(&begin.to_le_bytes());
         }
-        let count = u32::try_from(self.begins.len()).unwrap_or(u32::MAX);
+        let count = u32::try_from(self.offsets.len()).unwrap_or(u32::MAX);
         to.extend_from_slice(&count.to_le_bytes());
         let bytes = self.bytes() + 4;
         self.bytes = 0;
-        self.begins.clear();
+        self.offsets.clear();
         bytes
     }
 }
 
-/// A block as it was read; its checksum has been looked at.
+/// A block that was read and whose checksum was verified.
 #[derive(Clone, Debug)]
 pub(super) struct Block {
     bytes: Bytes,
-    /// Where the cells end.
+    /// The offset at which the cells end.
     cells_end: usize,
     count: usize,
 }
@@ -110,7 +110,7 @@ impl Block {
         self.count
     }
 
-    /// Its length.
+    /// The size of the block.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.len()
     }
@@ -120,7 +120,7 @@ impl Block {
         Some(u32::from_le_bytes(self.bytes.get(at..at + 4)?.try_into().ok()?) as usize)
     }
 
-    /// The kind of a cell and where its key and payload lie.
+    /// The kind of a cell, and the offsets of its key, its payload and its end.
     fn parts(&self, index: usize) -> Option<(u8, usize, usize, usize)> {
         let begin = self.begin(index)?;
         let head = self.bytes.get(begin..begin + CELL_HEAD_BYTES)?;
@@ -142,8 +142,8 @@ impl Block {
         let key = self.bytes.slice(key..payload);
         let item = match kind {
             KIND_PUT => Item::Put(self.bytes.slice(payload..end)),
-            KIND_GONE => Item::Gone(self.bytes.slice(payload..end)),
-            KIND_GONE_ONE => Item::Gone(after(&key)),
+            KIND_DELETED => Item::Deleted(self.bytes.slice(payload..end)),
+            KIND_DELETED_KEY => Item::Deleted(after(&key)),
             _ => return Err(malformed()),
         };
         Ok(Entry { key, item })

@@ -1,8 +1,8 @@
 //! Block cache shared by all readers: bounds the memory of blocks, and of tables' block maps and Bloom filters (least
 //! recently used first). Also counts how much scans have read, which tells when runs are worth merging.
 //!
-//! Blocks are cached direct-mapped: each has one slot, until another one needs that; nothing to be counted, nothing to wait
-//! for. What is read again and again stays, mostly; what was displaced is read once more.
+//! Blocks are cached direct-mapped: each block has one slot, and stays until another block needs that slot. This needs
+//! no accounting and no lock. Frequently read blocks mostly stay; an evicted block is read again.
 
 use super::{BLOCK_BYTES, block::Block, table::Table};
 use arc_swap::ArcSwapOption;
@@ -15,13 +15,13 @@ use std::sync::{
 pub(super) struct BlockCache {
     limit: usize,
     clock: AtomicU64,
-    /// How many runs were looked at by scans, beyond one for each, since it was last forgotten.
+    /// The runs that scans have read since the last reset, not counting one per scan.
     scanned: AtomicU64,
     held: Mutex<LoadedTables>,
     blocks: Box<[ArcSwapOption<CachedBlock>]>,
 }
 
-/// A block, and where it was read.
+/// A cached block with its table and offset.
 #[derive(Debug)]
 struct CachedBlock {
     table: u64,
@@ -29,7 +29,7 @@ struct CachedBlock {
     block: Block,
 }
 
-/// Which part of all memory is for blocks.
+/// Blocks get the memory limit divided by this.
 const BLOCKS_SHARE: usize = 8;
 
 #[derive(Debug, Default)]
@@ -51,14 +51,14 @@ impl BlockCache {
         })
     }
 
-    /// The block at `at` of `table`, if it was read lately.
+    /// The block at offset `at` of `table`, if it is cached.
     pub(super) fn block(&self, table: u64, at: u64) -> Option<Block> {
-        let kept = self.slot(table, at)?.load();
-        let kept = kept.as_ref().filter(|kept| (kept.table, kept.at) == (table, at))?;
-        Some(kept.block.clone())
+        let cached = self.slot(table, at)?.load();
+        let cached = cached.as_ref().filter(|cached| (cached.table, cached.at) == (table, at))?;
+        Some(cached.block.clone())
     }
 
-    /// Keeps a block that was read, unless it is one of the few large ones.
+    /// Caches a block, unless it is one of the few large blocks.
     pub(super) fn keep(&self, table: u64, at: u64, block: &Block) {
         if let Some(slot) = self.slot(table, at).filter(|_| block.bytes() < 2 * BLOCK_BYTES) {
             slot.store(Some(Arc::new(CachedBlock { table, at, block: block.clone() })));
@@ -71,12 +71,12 @@ impl BlockCache {
         self.blocks.get(usize::try_from(slot).ok()?)
     }
 
-    /// Notes that a scan looks at so many runs.
+    /// Records that a scan reads `runs` runs.
     pub(super) fn note_scan(&self, runs: usize) {
         self.scanned.fetch_add(runs.saturating_sub(1) as u64, Ordering::Relaxed);
     }
 
-    /// How many runs scans have looked at that would not be there if all were one.
+    /// The number of run reads that scans would have saved if all runs were merged.
     pub(super) fn scanned(&self) -> u64 {
         self.scanned.load(Ordering::Relaxed)
     }
@@ -85,20 +85,20 @@ impl BlockCache {
         self.scanned.store(0, Ordering::Relaxed);
     }
 
-    /// The next instant of its own count of time.
+    /// The next value of the logical clock that orders table uses.
     pub(super) fn tick(&self) -> u64 {
         self.clock.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// `table` has been given `bytes` of memory: others are let go until all fits.
+    /// Records that `table` has loaded `bytes` of metadata, and evicts other tables' metadata until the total fits.
     pub(super) fn put(&self, table: &Arc<Table>, bytes: usize) {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         let LoadedTables { bytes: total, tables } = &mut *held;
-        tables.retain(|(other, its_bytes)| {
-            // A table read by two at once is put twice, and one that is gone takes no memory.
+        tables.retain(|(other, table_bytes)| {
+            // A table loaded by two readers at once is recorded twice, and a dropped table takes no memory.
             let keep = other.upgrade().is_some_and(|other| !Arc::ptr_eq(&other, table));
             if !keep {
-                *total = total.saturating_sub(*its_bytes);
+                *total = total.saturating_sub(*table_bytes);
             }
             keep
         });
@@ -108,8 +108,8 @@ impl BlockCache {
                 (table.upgrade().map_or(0, |table| table.used()), at)
             };
             let Some((_, oldest)) = tables.iter().enumerate().map(used).min() else { break };
-            let (table, its_bytes) = tables.swap_remove(oldest);
-            *total = total.saturating_sub(its_bytes);
+            let (table, table_bytes) = tables.swap_remove(oldest);
+            *total = total.saturating_sub(table_bytes);
             if let Some(table) = table.upgrade() {
                 table.forget();
             }

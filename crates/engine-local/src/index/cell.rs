@@ -1,15 +1,15 @@
 //! Cells, the entries of a sorted run: a row, or an extent of deleted keys (a range tombstone).
 //!
-//! Two families of keys share every run. One leading byte tells them apart, so that the rows of each lie together:
+//! Two families of keys share every run. A leading byte distinguishes them, so that the rows of each are adjacent:
 //!
 //! | first byte | then | payload                                                                  |
 //! |------------|------|--------------------------------------------------------------------------|
 //! | `00`       | key  | when the key expires (8 bytes, little-endian)                            |
 //! | `01`       | key  | the value, as everywhere ([`crate::record`])                             |
 //!
-//! The first is there so that a start need not read all rows to know what expires. It is ordered by key, not by time, so
-//! that a key put again and again leaves one entry behind, not many; and it may be out of date where a key that expired was
-//! put to stay.
+//! The first family exists so that startup need not read all rows to find the expiries. It is ordered by key, not by
+//! time, so that a key that is put repeatedly has one entry, not many. An entry may be stale if its key was put again
+//! without an expiry.
 //!
 //! The invariants are those of a layer in memory: cells are ordered by where they start, extents never overlap, and no
 //! cell starts inside another's extent.
@@ -21,7 +21,7 @@ use outrigger_kernel::Wall;
 use outrigger_keyspace::{KeyRange, ReadError, Value, limits::KEY_BYTES_MAX};
 use std::sync::Arc;
 
-/// What the keys of a family begin with.
+/// A family of keys; the discriminant is their first byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Family {
     /// When keys expire.
@@ -32,7 +32,7 @@ pub(super) enum Family {
 /// Past every key of every family.
 pub(super) const END: Bytes = Bytes::from_static(&[Family::Rows as u8 + 1]);
 
-/// A cell and where it starts; keys carry the byte of their family.
+/// A cell with its start key; keys include the byte of their family.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) key: Bytes,
@@ -43,11 +43,11 @@ pub(super) struct Entry {
 pub(super) enum Item {
     /// The key has this payload.
     Put(Bytes),
-    /// Every key from the entry's up to this one (excluded) is absent.
-    Gone(Bytes),
+    /// Every key from the entry's key up to this end (excluded) is absent.
+    Deleted(Bytes),
 }
 
-/// A cell that is about to be written; its parts may lie anywhere.
+/// A borrowed cell that is about to be written.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CellRef<'a> {
     pub(super) key: &'a [u8],
@@ -58,52 +58,52 @@ pub(super) struct CellRef<'a> {
 pub(super) enum Content<'a> {
     /// The key has this payload, which is in two pieces.
     Put(&'a [u8], &'a [u8]),
-    /// As [`Item::Gone`].
-    Gone(&'a [u8]),
+    /// As [`Item::Deleted`].
+    Deleted(&'a [u8]),
 }
 
 impl CellRef<'_> {
-    /// Where its value is that has this head, if it is separated.
+    /// The value pointer in the row head `head`, if the value is separated.
     pub(super) fn pointer(&self, head: &[u8]) -> Option<ValuePointer> {
         if Family::Rows.has(self.key) { record::pointer_of(head) } else { None }
     }
 
-    /// Roughly the bytes it takes in a run.
+    /// The cell's approximate size in a run.
     pub(super) fn bytes(&self) -> usize {
         let more = match self.content {
             Content::Put(head, rest) => head.len() + rest.len(),
-            Content::Gone(end) if is_point(self.key, end) => 0,
-            Content::Gone(end) => end.len(),
+            Content::Deleted(end) if is_point(self.key, end) => 0,
+            Content::Deleted(end) => end.len(),
         };
         self.key.len() + more
     }
 }
 
 impl Entry {
-    /// As it is written.
+    /// The entry as a borrowed cell, for writing.
     pub(super) fn written(&self) -> CellRef<'_> {
         let content = match &self.item {
             Item::Put(payload) => Content::Put(payload, &[]),
-            Item::Gone(end) => Content::Gone(end),
+            Item::Deleted(end) => Content::Deleted(end),
         };
         CellRef { key: &self.key, content }
     }
 
-    /// Whether it says something about `key`, which is not before the entry's own.
+    /// Whether the entry covers `key`, which must not be before the entry's key.
     pub(super) fn reaches(&self, key: &[u8]) -> bool {
         match &self.item {
             Item::Put(_) => self.key == key,
-            Item::Gone(end) => key < &end[..],
+            Item::Deleted(end) => key < &end[..],
         }
     }
 
-    /// Roughly the bytes it takes in a run.
+    /// The entry's approximate size in a run.
     pub(super) fn bytes(&self) -> usize {
         self.written().bytes()
     }
 }
 
-/// Whether the extent from `start` to `end` is that of one key.
+/// Whether the extent from `start` to `end` covers exactly one key.
 pub(super) fn is_point(start: &[u8], end: &[u8]) -> bool {
     end.len() == start.len() + 1 && end[start.len()] == 0 && end.starts_with(start)
 }
@@ -116,8 +116,7 @@ pub(super) fn after(key: &[u8]) -> Bytes {
     after.into()
 }
 
-/// A bound of a range, cut to what can matter: no key is longer than [`KEY_BYTES_MAX`], so all keys lie on the same side of
-/// it and of its first bytes.
+/// Truncates a range bound. No key is longer than [`KEY_BYTES_MAX`], so the truncated bound selects the same keys.
 pub(super) fn cut(bound: &[u8]) -> &[u8] {
     bound.get(..=KEY_BYTES_MAX).unwrap_or(bound)
 }
@@ -136,7 +135,7 @@ impl Family {
         end.map_or_else(|| Bytes::copy_from_slice(&[self as u8 + 1]), |end| self.key(end))
     }
 
-    /// Where the keys of `range` lie.
+    /// The bounds of `range` within this family.
     pub(super) fn range(self, range: &KeyRange) -> (Bytes, Bytes) {
         (self.key(&range.start), self.end(range.end.as_deref()))
     }
@@ -146,18 +145,18 @@ impl Family {
         first.first().is_some_and(|family| *family <= self as u8)
     }
 
-    /// Whether `key`, with its family, is of this one.
+    /// Whether `key`, with its family byte, belongs to this family.
     pub(super) fn has(self, key: &[u8]) -> bool {
         key.first() == Some(&(self as u8))
     }
 }
 
-/// The payload that says that a key expires at `due`.
+/// Encodes the expiry time `due` as the payload of an expiry entry.
 pub(super) fn encode_expiry(due: Wall) -> [u8; 8] {
     due.0.to_le_bytes()
 }
 
-/// When a key expires, by its entry among the expiries.
+/// Decodes the payload of an expiry entry.
 pub(super) fn decode_expiry(payload: &[u8]) -> Result<Wall, ReadError> {
     let due = payload.try_into().map_err(|_| malformed("an expiry"))?;
     Ok(Wall(u64::from_le_bytes(due)))
@@ -167,8 +166,8 @@ fn malformed(what: &str) -> ReadError {
     ReadError::Damaged(format!("{what} in the index is malformed"))
 }
 
-/// A row's value as it was written. The bytes are copied, so that a value kept for long keeps no whole block alive; of one
-/// that is separated they are read from one of `files`.
+/// Decodes a row's value. The bytes are copied, so that a long-lived value does not keep a whole block alive; a
+/// separated value is read from one of `files`.
 pub(super) fn decode_row(payload: &[u8], files: &[Arc<Values>]) -> Result<Value, ReadError> {
     match record::decode_stored(payload).map_err(|_| malformed("a row"))? {
         (value, None) => Ok(value),
@@ -182,7 +181,7 @@ pub(super) fn decode_row_expiry(payload: &[u8]) -> Result<Option<Wall>, ReadErro
     Ok(head.0.expires_at)
 }
 
-/// The same, for callers that ignore corruption.
+/// Like `decode_row_expiry`, for callers that ignore corruption.
 pub(super) fn expiry_of(payload: &[u8]) -> Option<Wall> {
     decode_row_expiry(payload).ok().flatten()
 }

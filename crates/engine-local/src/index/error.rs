@@ -5,19 +5,19 @@ use std::io;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum IndexError {
-    /// There is no index in the folder. Whether there should be one is for the log to say.
+    /// There is no index in the folder. The log determines whether there should be one.
     #[error("there is no index")]
     Missing,
-    /// It was written by a newer release.
+    /// A newer release wrote the index.
     #[error("the index has format {found}; this release knows formats up to {known}")]
     Newer { found: u32, known: u32 },
-    /// Its bytes are not those that were written.
+    /// The index is corrupt.
     #[error("{0}")]
     Damaged(String),
-    /// The disk has no room for what was to be written. Nothing has changed, and trying again may help.
+    /// The disk is full. Nothing has changed, and a retry may succeed.
     #[error("{0}")]
     Full(String),
-    /// The system failed. What is on the disk is whole, but this index takes no more changes until it is opened again.
+    /// An I/O error. The files on disk are consistent, but the index accepts no changes until it is opened again.
     #[error("{0}")]
     Failed(String),
 }
@@ -33,7 +33,7 @@ impl From<io::Error> for IndexError {
 }
 
 impl IndexError {
-    /// What went wrong where there is no way back.
+    /// A fatal error, for a step that cannot be undone, even if the cause is a full disk.
     pub(super) fn failed(error: &io::Error) -> Self {
         Self::Failed(format!("writing the index: {error}"))
     }
@@ -48,14 +48,14 @@ impl From<ReadError> for IndexError {
     }
 }
 
-/// The file `name` does not hold at `at` what was written there.
+/// The error for corrupt bytes at offset `at` of the file `name`.
 pub(super) fn damaged(name: &str, at: u64) -> ReadError {
     ReadError::Damaged(format!(
         "file {name} of the index holds other bytes at {at} than were written"
     ))
 }
 
-/// What `error` says of the file `name`, whose bytes were on disk before anything referred to it.
+/// Classifies a read error of the file `name`, which was durable before anything referred to it.
 pub(super) fn unreadable(name: &str, error: &io::Error) -> ReadError {
     match error.kind() {
         io::ErrorKind::NotFound => {

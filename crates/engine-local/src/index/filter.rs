@@ -1,11 +1,11 @@
 //! A table's Bloom filter, blocked so that the bits of one key lie in one cache line.
 //!
-//! It answers "certainly not" for all but about one in a hundred of the keys that are not there, so that a lookup reads
-//! from the runs that hold the key and hardly from any other.
+//! The false-positive rate is about one in a hundred, so a lookup reads from the runs that hold the key and hardly from
+//! any other.
 
 /// Bits per key.
 const BITS_PER_KEY: usize = 12;
-/// A line is so many words of 32 bits; a key sets one bit in each.
+/// The 32-bit words in a line; a key sets one bit in each.
 const LINE_WORDS: usize = 8;
 pub(super) const LINE_BYTES: usize = LINE_WORDS * 4;
 /// Odd numbers that spread a hash over the words of a line.
@@ -20,7 +20,7 @@ const SALTS: [u32; LINE_WORDS] = [
     0x5c6b_fb31,
 ];
 
-/// What a filter remembers of a key.
+/// The filter hash of a key.
 pub(super) fn hash(key: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(key)
 }
@@ -52,12 +52,12 @@ pub(super) fn may_hold(filter: &[u8], hash: u64) -> bool {
     })
 }
 
-/// The upper half chooses the line, without a division.
+/// The upper half of the hash chooses the line, without a division.
 fn line_of(hash: u64, lines: usize) -> usize {
     usize::try_from(((hash >> 32) * lines as u64) >> 32).unwrap_or(0)
 }
 
-/// The lower half chooses a bit in each word.
+/// The lower half of the hash chooses a bit in each word.
 fn masks(hash: u64) -> impl Iterator<Item = u32> {
     let low = u32::try_from(hash & u64::from(u32::MAX)).unwrap_or(0);
     SALTS.into_iter().map(move |salt| 1 << (low.wrapping_mul(salt) >> 27))
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_knows_its_keys_and_few_others() {
+    fn a_filter_matches_its_keys_with_few_false_positives() {
         let hashes: Vec<u64> = (0..10_000_u32).map(|n| hash(&n.to_be_bytes())).collect();
         let filter = build(&hashes);
         assert!(hashes.iter().all(|&hash| may_hold(&filter, hash)));
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_filter_knows_nothing() {
+    fn an_empty_filter_matches_nothing() {
         assert!(!may_hold(&build(&[]), hash(b"a")));
     }
 }

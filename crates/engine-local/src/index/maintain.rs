@@ -1,21 +1,21 @@
 //! Compaction: merges runs to keep the index small and fast to read, in steps that fit between two layer flushes.
 //!
 //! Two rules decide. When too many runs lie above the base, or scans have read more in them than folding would, a few
-//! neighbours are folded (merged) into one: those that cost least for each run that is then less. When what runs hide in
-//! older ones comes near what there is to be seen, or folding would mean very large runs, all that lies above the base is
-//! *drained* into it: the disk holds less than twice the live data, and rows that are never replaced are not written again
-//! and again for that.
+//! adjacent runs are *folded* (merged) into one: the runs that cost the fewest bytes per eliminated run. When the
+//! hidden data in older runs approaches the size of the live data, or folding would produce very large runs, all runs
+//! above the base are *drained* into it. So the disk holds less than twice the live data, and rows that are never
+//! replaced are not rewritten again and again.
 //!
-//! Merges refer to separated values and do not copy them. When much of their files is dead, the tables that refer to
-//! the one that is dead the most are written anew with what lives of it (*gathered*: garbage collection of values), and it
-//! goes.
+//! Merges refer to separated values and do not copy them. When much of the value files is dead, the tables that refer
+//! to the file with the most dead bytes are rewritten with that file's live values (*gathered*: garbage collection of
+//! values), and the file is removed.
 //!
-//! While nothing is written to the store, less is allowed to be dead.
+//! While the store is idle, less dead data is tolerated.
 //!
-//! A drain goes through the keys in order and stops after each step, however large the base is: what it has done lies
-//! before the key at which the drained runs begin from then on ([`Run::from`]). Where the drained runs say nothing, the
-//! base's files stay as they are; and a file of new rows that nothing overlaps becomes part of the base as it is, so rows
-//! that only ever come at the end are written once.
+//! A drain goes through the keys in order and stops after each step, however large the base is; its progress is the key
+//! at which the drained runs then begin ([`Run::from`]). Base files that the drained runs do not overlap stay as they
+//! are; and a file of new rows that nothing overlaps moves into the base unchanged, so append-only rows are written
+//! once.
 
 use super::{
     BUSY, Index, IndexError, Pace, State,
@@ -37,27 +37,27 @@ use std::{
     time::Duration,
 };
 
-/// What has been due for so long need not be kept any more: a row is invisible since, and the store had every occasion
-/// to remove it.
-const DUE_FOR: Duration = Duration::from_secs(3_600);
+/// Compaction drops rows that expired this long ago: they have been invisible since, and the store had every occasion
+/// to remove them.
+const EXPIRED_RETENTION: Duration = Duration::from_secs(3_600);
 
-/// The base has at most about so many files.
+/// The approximate maximum number of files in the base.
 const BASE_FILES: u64 = 256;
 
-/// At rest so much less than otherwise may be dead whatever is live.
-const REST_SLACK_PART: u64 = 12;
+/// While the store is idle, the fixed allowance for dead data is divided by this.
+const IDLE_SLACK_DIVISOR: u64 = 12;
 
-/// A file of values is gathered from when this part of it is unused. As long as all have less, a quarter of what is live is
-/// unused at most.
-const UNUSED_PART: u64 = 5;
+/// A value file is gathered when its unused bytes reach its size divided by this. While all files are below that,
+/// unused data is at most a quarter of the live data.
+const UNUSED_DIVISOR: u64 = 5;
 
-/// A fold takes so many runs. Folding more at once would make fewer of them for the same writing, but all of it sooner:
-/// much of a store is never folded at all.
+/// The minimum and maximum runs in one fold. Folding more at once would leave fewer runs for the same writing, but
+/// write it all sooner: much of a store is never folded at all.
 const FOLD_MIN: usize = 4;
 const FOLD_MAX: usize = 8;
 
 impl Index {
-    /// Does one step of merging, if anything is worth it and there is room for it. Whether there may be more to do.
+    /// Does one step of compaction, if it is worthwhile and there is space. Returns whether there may be more to do.
     pub(crate) fn maintain(&self, pace: &mut Pace<'_>) -> Result<bool, IndexError> {
         self.change(|state| {
             let more = self.step(state, &mut Paced::new(pace))?;
@@ -74,33 +74,33 @@ impl Index {
         let above = state.runs.len() - 1;
         let fresh = above - state.draining as usize;
         let free = self.disk.room().map_or(u64::MAX, |room| room.free_bytes);
-        if let Some(folded) = self.what_to_fold(&state.runs[..fresh]) {
-            // A merge must not take the room that commits need: there is time until there is more.
+        if let Some(folded) = self.runs_to_fold(&state.runs[..fresh]) {
+            // A merge must not use the space that commits need; it can wait until there is more.
             if state.runs[folded.clone()].iter().map(Run::bytes).sum::<u64>() > free / 2 {
                 return Ok(false);
             }
             self.fold(state, folded, pace)?;
             return Ok(true);
         }
-        let enough = self.sizes.step_bytes.min(free / 8).max(1);
+        let step_bytes_max = self.sizes.step_bytes.min(free / 8).max(1);
         match self.next_compaction(state) {
             None => Ok(false),
-            Some(Compaction::Gather) => self.gather(state, enough, free / 2, pace),
+            Some(Compaction::Gather) => self.gather(state, step_bytes_max, free / 2, pace),
             Some(Compaction::Drain) => {
-                if drained_bytes(state, enough) > free / 2 {
+                if drained_bytes(state, step_bytes_max) > free / 2 {
                     return Ok(false);
                 }
                 if state.draining == 0 {
                     state.draining = u32::try_from(above).unwrap_or(u32::MAX);
                 }
-                self.drain(state, enough, pace)?;
-                // The next call removes files that are not read by then.
+                self.drain(state, step_bytes_max, pace)?;
+                // The next call removes the files that are no longer read by then.
                 Ok(true)
             }
         }
     }
 
-    /// What should be done for room, or for fewer runs.
+    /// The compaction that is due, to free space or to reduce the number of runs.
     fn next_compaction(&self, state: &State) -> Option<Compaction> {
         let above = state.runs.len() - 1;
         if state.draining > 0 || above > self.sizes.runs_max {
@@ -108,9 +108,12 @@ impl Index {
         }
         let Space { live, hidden, unused } = state.space();
         let slack = self.sizes.slack_bytes;
-        let allowed = match self.rest.load(Ordering::Relaxed) {
+        let allowed = match self.idle_other_bytes.load(Ordering::Relaxed) {
             BUSY => live / 10 * 7 + slack,
-            beside => (live / 5 * 4).saturating_sub(beside).max(live / 4) + slack / REST_SLACK_PART,
+            other_bytes => {
+                (live / 5 * 4).saturating_sub(other_bytes).max(live / 4)
+                    + slack / IDLE_SLACK_DIVISOR
+            }
         };
         if hidden + unused <= allowed {
             return None;
@@ -123,7 +126,7 @@ impl Index {
     }
 
     /// Which of the newest runs to fold, if any.
-    fn what_to_fold(&self, runs: &[Run]) -> Option<Range<usize>> {
+    fn runs_to_fold(&self, runs: &[Run]) -> Option<Range<usize>> {
         if runs.len() <= self.sizes.runs_max.min(FOLD_MAX) {
             return None;
         }
@@ -137,7 +140,7 @@ impl Index {
         Some(folded)
     }
 
-    /// Makes one run of a few neighbours.
+    /// Merges the adjacent runs `at` into one run.
     fn fold(
         &self,
         state: &mut State,
@@ -170,9 +173,9 @@ impl Index {
         }
         let before = folded.iter().flat_map(|run| &run.tables);
         let hidden: u64 = before.map(|table| table.info.hidden_bytes).sum();
-        // What they hid in each other is gone now.
+        // The data that the folded runs hid in each other is gone now.
         let before: u64 = folded.iter().map(Run::all_bytes).sum();
-        tables.hides(hidden.saturating_sub(before.saturating_sub(tables.all_bytes())));
+        tables.add_hidden_bytes(hidden.saturating_sub(before.saturating_sub(tables.all_bytes())));
         tables.finish(state)
     }
 
@@ -180,7 +183,7 @@ impl Index {
     fn drain(
         &self,
         state: &mut State,
-        enough: u64,
+        step_bytes_max: u64,
         pace: &mut Paced<'_, '_>,
     ) -> Result<(), IndexError> {
         let draining = state.draining as usize;
@@ -191,20 +194,25 @@ impl Index {
         };
         let from = drained.first().map(|run| run.from.clone()).unwrap_or_default();
         let done = base.tables_before(&from, false);
-        let mut step = Step {
+        let mut step = DrainStep {
             index: self,
             tables: RunWriter::new(self, self.table_bytes(&base)),
             drained: &drained,
             rest: &base.tables[done..],
             from,
             written: 0,
-            enough,
+            step_bytes_max,
             dead_before: Wall(
-                state.checkpoint.committed.time.0.saturating_sub(DUE_FOR.as_millis() as u64),
+                state
+                    .checkpoint
+                    .committed
+                    .time
+                    .0
+                    .saturating_sub(EXPIRED_RETENTION.as_millis() as u64),
             ),
         };
         step.run(state, pace)?;
-        let Step { tables, rest, from, .. } = step;
+        let DrainStep { tables, rest, from, .. } = step;
         let mut merged = base.tables[..done].to_vec();
         merged.extend(tables.finish(state)?);
         merged.extend(rest.iter().cloned());
@@ -226,12 +234,12 @@ impl Index {
         Ok(())
     }
 
-    /// Writes tables anew that refer to the file of values that is dead the most, with the values they refer to. Whether
-    /// there was room.
+    /// Rewrites tables that refer to the value file with the most dead bytes, moving their values out of it. Returns
+    /// whether there was space.
     fn gather(
         &self,
         state: &mut State,
-        enough: u64,
+        step_bytes_max: u64,
         room: u64,
         pace: &mut Paced<'_, '_>,
     ) -> Result<bool, IndexError> {
@@ -240,16 +248,16 @@ impl Index {
         let mut moved = RunWriter::new(self, self.sizes.table_bytes);
         let mut written = 0;
         for table in runs.iter_mut().flat_map(|run| &mut run.tables) {
-            let Some(its_bytes) = table.info.refs.get(&file) else { continue };
-            let bytes = table.info.bytes + its_bytes;
+            let Some(value_bytes) = table.info.refs.get(&file) else { continue };
+            let bytes = table.info.bytes + value_bytes;
             match written {
                 0 if bytes > room => return Ok(false),
                 0 => {}
-                _ if written + bytes > enough.min(room) => break,
+                _ if written + bytes > step_bytes_max.min(room) => break,
                 _ => {}
             }
             written += bytes;
-            *table = self.without(state, table, file, &mut moved, pace)?;
+            *table = self.rewrite_without_file(state, table, file, &mut moved, pace)?;
         }
         moved.finish(state)?;
         let checkpoint = state.checkpoint.clone();
@@ -257,8 +265,8 @@ impl Index {
         Ok(true)
     }
 
-    /// The same table, with the values in `file` moved to `moved`.
-    fn without(
+    /// Rewrites `table` with its values in `file` moved to `moved`.
+    fn rewrite_without_file(
         &self,
         state: &mut State,
         table: &Arc<Table>,
@@ -285,19 +293,19 @@ impl Index {
             tables.push(state, &cell, pace)?;
             cursor.step()?;
         }
-        tables.hides(table.info.hidden_bytes);
-        let anew = tables.finish(state)?.pop();
-        anew.ok_or_else(|| IndexError::Failed("a table of the index has no cells".to_owned()))
+        tables.add_hidden_bytes(table.info.hidden_bytes);
+        let rewritten = tables.finish(state)?.pop();
+        rewritten.ok_or_else(|| IndexError::Failed("a table of the index has no cells".to_owned()))
     }
 
-    /// How large a file of the base becomes: larger in a large base, so that there are not too many.
+    /// The target size of a base file: larger in a large base, to limit the number of files.
     fn table_bytes(&self, base: &Run) -> u64 {
         self.sizes.table_bytes.max(base.bytes() / BASE_FILES)
     }
 }
 
 impl State {
-    /// What the files take. The base hides nothing, whatever its files hid before they became part of it.
+    /// The space usage of the files. The base hides nothing, whatever its files hid before they became part of it.
     fn space(&self) -> Space {
         let above = self.runs.split_last().map_or(&[][..], |(_, above)| above);
         let values = self.values.iter().map(|values| values.info.bytes);
@@ -308,7 +316,7 @@ impl State {
         Space { live: all.saturating_sub(hidden + unused), hidden, unused }
     }
 
-    /// Of each file of values: its id, how much of it nothing refers to, and its length.
+    /// For each value file: its id, its unreferenced bytes, and its length.
     fn unused(&self) -> impl Iterator<Item = (u64, u64, u64)> {
         let refs = refs(&self.runs);
         self.values.iter().map(move |values| {
@@ -318,41 +326,41 @@ impl State {
         })
     }
 
-    /// The file of values of which most is unused, if that is a part of it worth gathering the rest.
+    /// The value file with the most unused bytes, among those whose unused share is worth gathering.
     fn most_unused(&self) -> Option<u64> {
-        let worth = self.unused().filter(|(_, unused, bytes)| unused * UNUSED_PART >= *bytes);
+        let worth = self.unused().filter(|(_, unused, bytes)| unused * UNUSED_DIVISOR >= *bytes);
         worth.max_by_key(|(id, unused, _)| (*unused, *id)).map(|(id, ..)| id)
     }
 }
 
-/// What the files of an index take.
+/// The space usage of an index's files, in bytes.
 struct Space {
-    /// About what is to be seen.
+    /// The approximate size of the visible data.
     live: u64,
-    /// About what newer runs hide.
+    /// The approximate size of the data that newer runs hide.
     hidden: u64,
-    /// Separated values that no row has any more.
+    /// The size of separated values that no row refers to.
     unused: u64,
 }
 
 /// A kind of compaction that is due.
 enum Compaction {
-    /// What lies above the base should be drained into it.
+    /// Drain the runs above the base into the base.
     Drain,
-    /// Values that are used should be taken out of files that are mostly not.
+    /// Move the live values out of a value file with much dead data.
     Gather,
 }
 
-/// About how much a step of a drain writes at most: it ends within one file of the base and what is merged with it.
-fn drained_bytes(state: &State, enough: u64) -> u64 {
+/// An estimate of the most bytes that a drain step writes: it ends within one base file and the data merged with it.
+fn drained_bytes(state: &State, step_bytes_max: u64) -> u64 {
     let Some((base, above)) = state.runs.split_last() else { return 0 };
     let files = u64::try_from(base.tables.len()).unwrap_or(u64::MAX).max(1);
     let largest = base.tables.iter().map(|table| table.info.bytes).max().unwrap_or(0);
     let share = above.iter().map(Run::bytes).sum::<u64>() / files;
-    (enough + largest + 2 * share).min(state.space().live + enough / 8)
+    (step_bytes_max + largest + 2 * share).min(state.space().live + step_bytes_max / 8)
 }
 
-/// The files of all runs in order, if no two say anything about the same keys: they are one run as they are.
+/// The tables of all runs in key order, if no two overlap: then they form one run without rewriting.
 fn disjoint_tables(runs: &[Run]) -> Option<Vec<Arc<Table>>> {
     let mut tables: Vec<_> = runs.iter().flat_map(|run| &run.tables).cloned().collect();
     tables.sort_by(|a, b| a.info.first.cmp(&b.info.first));
@@ -363,8 +371,8 @@ fn disjoint_tables(runs: &[Run]) -> Option<Vec<Arc<Table>>> {
     tables.windows(2).all(disjoint).then_some(tables)
 }
 
-/// Which neighbours of runs with these sizes to fold: those for which least is written for each run that there is less.
-/// None when all would be larger than `bytes_max`. With it how much is written.
+/// Chooses the adjacent runs to fold, given their sizes: those with the fewest bytes written per eliminated run.
+/// Returns the bytes to write and the runs; `None` if every choice exceeds `bytes_max`.
 fn cheapest_fold(sizes: &[u64], bytes_max: u64) -> Option<(u64, Range<usize>)> {
     let mut best: Option<(u64, u64, Range<usize>)> = None;
     for start in 0..sizes.len() {
@@ -384,22 +392,22 @@ fn cheapest_fold(sizes: &[u64], bytes_max: u64) -> Option<(u64, Range<usize>)> {
 }
 
 /// One step of a drain.
-struct Step<'a> {
+struct DrainStep<'a> {
     index: &'a Index,
     tables: RunWriter<'a>,
-    /// What is drained, newest first.
+    /// The runs being drained, newest first.
     drained: &'a [Run],
-    /// The files of the base that were not reached.
+    /// The base files that the drain has not reached yet.
     rest: &'a [Arc<Table>],
     /// Everything before this key is done.
     from: Bytes,
     written: u64,
-    /// How much a step writes, about.
-    enough: u64,
+    /// The approximate bytes that a step writes.
+    step_bytes_max: u64,
     dead_before: Wall,
 }
 
-impl Step<'_> {
+impl DrainStep<'_> {
     fn run(&mut self, state: &mut State, pace: &mut Paced<'_, '_>) -> Result<(), IndexError> {
         let end = END;
         while self.from < end && !self.is_enough() {
@@ -420,10 +428,10 @@ impl Step<'_> {
     }
 
     fn is_enough(&self) -> bool {
-        self.written >= self.enough
+        self.written >= self.step_bytes_max
     }
 
-    /// Where one file of the base lies.
+    /// Drains the key range of one base file.
     fn file(
         &mut self,
         state: &mut State,
@@ -432,10 +440,10 @@ impl Step<'_> {
     ) -> Result<(), IndexError> {
         let until = after(&table.info.last);
         let alone = self.next_drained(&self.from)?.is_none_or(|(key, ..)| key >= until);
-        // A small file before it is rather continued than left behind.
+        // Extend a small open table rather than leave it small.
         let small = 1..self.index.sizes.table_bytes / 4;
         if alone && !small.contains(&self.tables.open_bytes()) {
-            self.tables.take_over(table)?;
+            self.tables.add_existing_table(table)?;
         } else {
             let mut runs = self.drained.to_vec();
             runs.push(Run { tables: vec![table], from: Bytes::new() });
@@ -445,7 +453,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Where the base has nothing, up to `until`.
+    /// Drains a key range up to `until` in which the base has no file.
     fn gap(
         &mut self,
         state: &mut State,
@@ -461,10 +469,10 @@ impl Step<'_> {
             };
             if self.is_movable(&key, run, &table, &until)? {
                 self.from = after(&table.info.last);
-                self.tables.take_over(table)?;
+                self.tables.add_existing_table(table)?;
                 continue;
             }
-            // Up to where a file might be taken over as it is.
+            // Merge up to the next file that might be moved into the base unchanged.
             let firsts = self.drained.iter().flat_map(|run| &run.tables);
             let firsts = firsts.map(|table| &table.info.first).filter(|first| **first > key);
             let stop = firsts.min().map_or(&until, |first| first.min(&until)).clone();
@@ -474,7 +482,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Merges what `runs` say up to `until`; where it may, it stops before when it is enough.
+    /// Merges `runs` up to `until`. If `may_stop`, stops earlier once the step has written enough.
     fn merge(
         &mut self,
         state: &mut State,
@@ -508,7 +516,7 @@ impl Step<'_> {
         due.is_some_and(|due| due < self.dead_before)
     }
 
-    /// The first cell of the drained runs from `from` on, and where it is.
+    /// The first key of the drained runs from `from` on, with the index of its run and its table.
     fn next_drained(&self, from: &[u8]) -> Result<Option<(Bytes, usize, Arc<Table>)>, ReadError> {
         let mut first: Option<(Bytes, usize, Arc<Table>)> = None;
         for (at, run) in self.drained.iter().enumerate() {
@@ -523,7 +531,7 @@ impl Step<'_> {
         Ok(first)
     }
 
-    /// Whether `table` of the drained run `run`, in which `key` is the next cell, can become part of the base as it is.
+    /// Whether `table` of the drained run `run`, in which `key` is the next cell, can move into the base unchanged.
     fn is_movable(
         &self,
         key: &Bytes,

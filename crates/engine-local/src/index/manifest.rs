@@ -1,10 +1,10 @@
 //! The index's manifest: its tables, and the log position up to which it is complete. It is the small file `index`,
 //! rewritten for every change and replaced atomically by a rename.
 //!
-//! Format 2 is format 1 with separated values; the former is read, too.
+//! Format 2 is format 1 with separated values; format 1 is still read.
 //!
 //! ```text
-//!   file: copy | copy                     the second is there for the day the first is damaged
+//!   file: copy | copy                     the second is used if the first is damaged
 //!   copy: magic (8) | format (4) | zero (4) | content length (8) | content | checksum (8)      integers little-endian
 //! ```
 
@@ -20,7 +20,7 @@ use outrigger_keyspace::{CommitId, Committed};
 
 /// The format of the manifest. A newer one is refused.
 pub(super) const FORMAT: u32 = 2;
-/// The one before, which knew no separated values.
+/// The previous format, which had no separated values.
 const FORMAT_WITHOUT_VALUES: u32 = 1;
 
 const MAGIC: [u8; 8] = *b"outr.idx";
@@ -34,7 +34,7 @@ pub(super) struct Manifest {
     pub(super) next_id: u64,
     /// Newest first; the last is the base, which hides nothing and so has no extents.
     pub(super) runs: Vec<RunInfo>,
-    /// So many runs right above the base are being merged into it. What is done lies before their `from`.
+    /// The number of runs right above the base that are being drained into it. Keys before their `from` are done.
     pub(super) draining: u32,
     /// The files of separated values, by their ids.
     pub(super) values: Vec<ValuesInfo>,
@@ -77,7 +77,7 @@ impl Manifest {
         }
     }
 
-    /// Reads it only if both copies are sound.
+    /// Decodes the manifest only if both copies are valid and equal.
     pub(super) fn decode_both(file: &[u8]) -> Result<Self, Unreadable> {
         let (first, second) = file.split_at(file.len() / 2);
         let (first, second) = (decode_copy(first)?, decode_copy(second)?);
@@ -138,7 +138,7 @@ fn encode_table(table: &TableInfo, into: &mut Vec<u8>) {
     }
     put_slice(into, first);
     put_slice(into, last);
-    // No extent: an empty hull, which no real one is.
+    // No extents are encoded as an empty hull; a real hull is never empty.
     let (start, end) = hull.clone().unwrap_or_default();
     put_slice(into, &start);
     put_slice(into, &end);
@@ -163,21 +163,21 @@ fn decode_copy(copy: &[u8]) -> Result<Manifest, Unreadable> {
     if xxhash_rust::xxh3::xxh3_64(rest) != u64::from_le_bytes(*checksum) {
         return Err(Unreadable::Damaged);
     }
-    let mut reading = Decoder { rest, has_values: true };
-    let magic = reading.take(MAGIC.len()).ok_or(Unreadable::Damaged)?;
-    let format = reading.u32().ok_or(Unreadable::Damaged)?;
+    let mut decoder = Decoder { rest, has_values: true };
+    let magic = decoder.take(MAGIC.len()).ok_or(Unreadable::Damaged)?;
+    let format = decoder.u32().ok_or(Unreadable::Damaged)?;
     if magic != MAGIC {
         return Err(Unreadable::Damaged);
     }
     if format > FORMAT {
         return Err(Unreadable::Newer(format));
     }
-    reading.has_values = format > FORMAT_WITHOUT_VALUES;
-    let content = reading.take(12).and_then(|_| reading.manifest());
-    content.filter(|_| reading.rest.is_empty()).ok_or(Unreadable::Damaged)
+    decoder.has_values = format > FORMAT_WITHOUT_VALUES;
+    let content = decoder.take(12).and_then(|_| decoder.manifest());
+    content.filter(|_| decoder.rest.is_empty()).ok_or(Unreadable::Damaged)
 }
 
-/// What was not read yet.
+/// The unread rest of a manifest.
 struct Decoder<'a> {
     rest: &'a [u8],
     has_values: bool,
@@ -203,12 +203,12 @@ impl<'a> Decoder<'a> {
         self.take(length).map(Bytes::copy_from_slice)
     }
 
-    /// So many of what `one` reads.
-    fn list<T>(&mut self, mut one: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+    /// Reads a count, then that many items with `item`.
+    fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         let count = self.u64()?;
         let mut list = Vec::new();
         for _ in 0..count {
-            list.push(one(self)?);
+            list.push(item(self)?);
         }
         Some(list)
     }
@@ -221,25 +221,25 @@ impl<'a> Decoder<'a> {
         let next_id = self.u64()?;
         let committed = self.committed()?;
         let log = Position { segment: self.u64()?, offset: self.u64()?, chain: self.u64()? };
-        let ids = self.list(|reading| {
-            let id = CommitId(reading.take(16)?.try_into().ok()?);
-            Some((id, reading.committed()?))
+        let ids = self.list(|decoder| {
+            let id = CommitId(decoder.take(16)?.try_into().ok()?);
+            Some((id, decoder.committed()?))
         })?;
         let draining = u32::try_from(self.u64()?).ok()?;
-        let runs = self.list(|reading| {
-            Some(RunInfo { from: reading.bytes()?, tables: reading.list(Decoder::table)? })
+        let runs = self.list(|decoder| {
+            Some(RunInfo { from: decoder.bytes()?, tables: decoder.list(Decoder::table)? })
         })?;
         // Without a base there is nothing to merge into.
-        let sound = (draining as usize) < runs.len();
+        let is_valid = (draining as usize) < runs.len();
         let values = self.values(|id, bytes| ValuesInfo { id, bytes })?;
         let checkpoint = Checkpoint { committed, log, ids };
-        sound.then_some(Manifest { checkpoint, next_id, runs, draining, values })
+        is_valid.then_some(Manifest { checkpoint, next_id, runs, draining, values })
     }
 
-    /// Pairs of a file of values and a number.
-    fn values<T>(&mut self, one: impl Fn(u64, u64) -> T) -> Option<Vec<T>> {
+    /// Reads pairs of a value file's id and a number.
+    fn values<T>(&mut self, item: impl Fn(u64, u64) -> T) -> Option<Vec<T>> {
         match self.has_values {
-            true => self.list(|reading| Some(one(reading.u64()?, reading.u64()?))),
+            true => self.list(|decoder| Some(item(decoder.u64()?, decoder.u64()?))),
             false => Some(Vec::new()),
         }
     }

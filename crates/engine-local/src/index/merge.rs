@@ -1,8 +1,8 @@
 //! K-way merge of several sorted runs, for scans and for compaction.
 //!
-//! [`MergedRows`] yields the rows to be seen, in either direction. Where a run has an extent of keys that are gone, older
-//! runs are moved past it in one step, so hiding many rows costs a reader nothing. [`MergedCells`] yields the cells of one
-//! run that says the same as all of them: what a merge writes.
+//! [`MergedRows`] yields the visible rows, in either direction. Where a run has an extent of deleted keys, older runs
+//! are moved past it in one step, so hiding many rows costs a reader nothing. [`MergedCells`] yields the cells of one
+//! run that is equivalent to all of them: the output of a merge.
 
 use super::{
     cell::{Entry, Item, after},
@@ -18,8 +18,8 @@ use std::cmp::Ordering;
 pub(super) struct MergedRows {
     /// Newest first.
     cursors: Vec<Cursor>,
-    /// Those that stand at a cell, as a heap: the one whose cell comes first is on top, of several at the same place the
-    /// newest run's.
+    /// A heap of the cursors that are at a cell. The cursor whose cell comes first is on top; on a tie, the newest
+    /// run's.
     heap: Vec<usize>,
     direction: Direction,
     start: Bytes,
@@ -27,7 +27,7 @@ pub(super) struct MergedRows {
 }
 
 impl MergedRows {
-    /// What `runs`, newest first, say about keys from `start` to `end` (excluded).
+    /// Merges `runs`, newest first, for the keys from `start` to `end` (excluded).
     pub(super) fn new(
         runs: &[Run],
         start: Bytes,
@@ -38,7 +38,7 @@ impl MergedRows {
         Self::at(cursors, start, end, direction)
     }
 
-    /// The same for a reader that goes to the end: several blocks are read at once.
+    /// Like `new`, for a forward reader that reads to the end: several blocks are read at once.
     pub(super) fn through(runs: &[Run], start: Bytes, end: Bytes) -> Result<Self, ReadError> {
         Self::at(runs.iter().map(Cursor::through).collect(), start, end, Direction::Forward)
     }
@@ -57,11 +57,11 @@ impl MergedRows {
             }
         }
         let mut merged = Self { cursors, heap: Vec::new(), direction, start, end };
-        merged.heap_up();
+        merged.rebuild_heap();
         Ok(merged)
     }
 
-    /// The next row to be seen: its key and payload.
+    /// The next visible row: its key and payload.
     pub(super) fn next_row(&mut self) -> Result<Option<(Bytes, Bytes)>, ReadError> {
         while let Some(Entry { key, item }) = self.next_cell()? {
             if let Item::Put(payload) = item {
@@ -78,23 +78,23 @@ impl MergedRows {
         let inside = cursor.current().is_some_and(|entry| match (self.direction, &entry.item) {
             (Direction::Forward, _) => entry.key < self.end,
             (Direction::Backward, Item::Put(_)) => entry.key >= self.start,
-            (Direction::Backward, Item::Gone(end)) => *end > self.start,
+            (Direction::Backward, Item::Deleted(end)) => *end > self.start,
         });
         let Some(entry) = cursor.take().filter(|_| inside) else {
             self.heap.clear();
             return Ok(None);
         };
         cursor.step()?;
-        self.sink(0);
+        self.sift_down(0);
         match &entry.item {
-            Item::Put(_) => self.pass_key(&entry.key)?,
-            Item::Gone(_) => {
+            Item::Put(_) => self.skip_key(&entry.key)?,
+            Item::Deleted(_) => {
                 let mut moved = false;
                 for older in self.cursors.iter_mut().skip(at + 1) {
-                    moved |= pass(older, &entry, self.direction)?;
+                    moved |= skip_extent(older, &entry, self.direction)?;
                 }
                 if moved {
-                    self.heap_up();
+                    self.rebuild_heap();
                 }
             }
         }
@@ -102,15 +102,15 @@ impl MergedRows {
     }
 
     /// Moves past the rows of older runs that have `key`, too.
-    fn pass_key(&mut self, key: &Bytes) -> Result<(), ReadError> {
+    fn skip_key(&mut self, key: &Bytes) -> Result<(), ReadError> {
         while let Some(cursor) = self.heap.first().and_then(|top| self.cursors.get_mut(*top)) {
             match cursor.current() {
-                Some(Entry { key: its_key, item: Item::Put(_) }) if its_key == key => {
+                Some(Entry { key: other_key, item: Item::Put(_) }) if other_key == key => {
                     cursor.step()?;
                 }
                 _ => break,
             }
-            self.sink(0);
+            self.sift_down(0);
         }
         Ok(())
     }
@@ -132,18 +132,18 @@ impl MergedRows {
         order.then(newer_first) == Ordering::Less
     }
 
-    /// Puts all cursors in order.
-    fn heap_up(&mut self) {
+    /// Rebuilds the heap from all cursors.
+    fn rebuild_heap(&mut self) {
         self.heap.clear();
-        let standing = self.cursors.iter().enumerate().filter(|(_, c)| c.current().is_some());
-        self.heap.extend(standing.map(|(at, _)| at));
+        let active = self.cursors.iter().enumerate().filter(|(_, c)| c.current().is_some());
+        self.heap.extend(active.map(|(at, _)| at));
         for at in (0..self.heap.len() / 2).rev() {
-            self.sink(at);
+            self.sift_down(at);
         }
     }
 
-    /// Puts the cursor at `at` of the heap, which has moved on, where it belongs; at its end it leaves.
-    fn sink(&mut self, mut at: usize) {
+    /// Sifts down the cursor at heap position `at` after it has moved; removes it if it is exhausted.
+    fn sift_down(&mut self, mut at: usize) {
         let ended =
             |cursor: &usize| self.cursors.get(*cursor).is_none_or(|c| c.current().is_none());
         if self.heap.get(at).is_some_and(ended) {
@@ -165,9 +165,13 @@ impl MergedRows {
     }
 }
 
-/// Moves the cursor of an older run past the keys that `entry` says are gone. Whether it had to be moved.
-fn pass(cursor: &mut Cursor, entry: &Entry, direction: Direction) -> Result<bool, ReadError> {
-    let (Some(current), Item::Gone(end)) = (cursor.current(), &entry.item) else {
+/// Moves the cursor of an older run past the keys that `entry` deletes. Returns whether the cursor moved.
+fn skip_extent(
+    cursor: &mut Cursor,
+    entry: &Entry,
+    direction: Direction,
+) -> Result<bool, ReadError> {
+    let (Some(current), Item::Deleted(end)) = (cursor.current(), &entry.item) else {
         return Ok(false);
     };
     match direction {
@@ -176,7 +180,7 @@ fn pass(cursor: &mut Cursor, entry: &Entry, direction: Direction) -> Result<bool
         Direction::Backward => {
             let reaches_in = match &current.item {
                 Item::Put(_) => current.key >= entry.key,
-                Item::Gone(end) => *end > entry.key,
+                Item::Deleted(end) => *end > entry.key,
             };
             if !reaches_in {
                 return Ok(false);
@@ -191,9 +195,9 @@ fn pass(cursor: &mut Cursor, entry: &Entry, direction: Direction) -> Result<bool
 fn compare_ends(a: &Entry, b: &Entry) -> Ordering {
     match (&a.item, &b.item) {
         (Item::Put(_), Item::Put(_)) => a.key.cmp(&b.key),
-        (Item::Gone(a), Item::Gone(b)) => a.cmp(b),
-        (Item::Put(_), Item::Gone(end)) => compare_end_of(&a.key, end),
-        (Item::Gone(end), Item::Put(_)) => compare_end_of(&b.key, end).reverse(),
+        (Item::Deleted(a), Item::Deleted(b)) => a.cmp(b),
+        (Item::Put(_), Item::Deleted(end)) => compare_end_of(&a.key, end),
+        (Item::Deleted(end), Item::Put(_)) => compare_end_of(&b.key, end).reverse(),
     }
 }
 
@@ -208,21 +212,21 @@ fn compare_end_of(key: &[u8], end: &[u8]) -> Ordering {
     }
 }
 
-/// The cells of one run that says the same as several: extents joined, rows that are hidden left out.
+/// The cells of one run that is equivalent to several runs: extents are joined, hidden rows are left out.
 #[derive(Debug)]
 pub(super) struct MergedCells {
     merged: MergedRows,
     /// A joined extent whose end is not known yet.
     open: Option<(Bytes, Bytes)>,
-    /// What comes after `open`.
+    /// The entry that follows `open`.
     ready: Option<Entry>,
-    /// Extents before this key have been dealt with, and the key itself when it is a row's.
+    /// Extents before this key have been handled, and so has the key itself if it is a row's.
     done: Bytes,
     is_past: bool,
 }
 
 impl MergedCells {
-    /// What `runs`, newest first, say about keys from `start` to `end` (excluded).
+    /// Merges `runs`, newest first, for the keys from `start` to `end` (excluded).
     pub(super) fn new(runs: &[Run], start: Bytes, end: Bytes) -> Result<Self, ReadError> {
         let done = start.clone();
         let merged = MergedRows::through(runs, start, end)?;
@@ -237,7 +241,7 @@ impl MergedCells {
             }
             let Some(entry) = self.merged.next_cell()? else { return Ok(self.close()) };
             match entry.item {
-                Item::Gone(end) => {
+                Item::Deleted(end) => {
                     let end = end.min(self.merged.end.clone());
                     let start = entry.key.max(self.done_up_to());
                     if start >= end {
@@ -282,5 +286,5 @@ impl MergedCells {
 }
 
 fn extent((start, end): (Bytes, Bytes)) -> Option<Entry> {
-    (start < end).then_some(Entry { key: start, item: Item::Gone(end) })
+    (start < end).then_some(Entry { key: start, item: Item::Deleted(end) })
 }

@@ -9,14 +9,14 @@
 //!   `index`: which files these are, and up to where in the log they hold everything (the checkpoint)
 //! ```
 //!
-//! The log carries durability, so the index may lag behind and is brought up to date in large sorted batches: a layer
-//! becomes a run in one sequential write, and no row is looked up to be replaced. Files are never changed, only written,
-//! referred to by the next manifest, and removed when no view reads them any more. Whatever a power cut leaves, the
-//! manifest that lasts is whole and so are all files it names.
+//! The log provides durability, so the index may lag behind and is updated in large sorted batches: a layer becomes a
+//! run in one sequential write, and no row is looked up to be replaced. Files are never changed, only written, referred
+//! to by the next manifest, and removed when no view reads them any more. After any power cut, the surviving manifest
+//! and all files it lists are complete.
 //!
-//! The invariants: everything committed up to the checkpoint is in the index; the newest cell for a key decides; the base
-//! has no extents; a byte that is not what was written is an error, never an answer (the manifest knows the checksum of
-//! each file's map, the map those of the blocks, and a block's is looked at on every read).
+//! The invariants: everything committed up to the checkpoint is in the index; the newest cell for a key decides; the
+//! base has no extents; a corrupt byte causes an error, never a wrong result (the manifest has the checksum of each
+//! file's block map, the map has those of the blocks, and a block's checksum is verified on every read).
 //!
 //! [`apply`] writes layers, [`maintain`] merges, [`view`] reads, [`verify`](mod@verify) checks.
 
@@ -67,53 +67,53 @@ use values::{Refs, Values};
 
 /// The manifest's file.
 const FILE: &str = "index";
-/// The next manifest, before it is put in place.
+/// The next manifest, before it is renamed into place.
 const FILE_NEW: &str = "index.new";
-/// About how long a block is.
+/// The approximate size of a block.
 const BLOCK_BYTES: usize = 8 << 10;
-/// A manifest is not larger, whatever its length claims.
+/// The largest manifest that is read; a larger file counts as damaged.
 const MANIFEST_BYTES_MAX: u64 = 1 << 30;
 
-/// Whether a file of this name is the index's.
+/// Whether a file of this name belongs to the index.
 pub(crate) fn owns(name: &str) -> bool {
     let prefixes = [FILE_PREFIX, values::FILE_PREFIX];
     name == FILE || name == FILE_NEW || prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Up to where everything is in the index.
+/// The point up to which the index contains all commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
-    /// The last commit in it.
+    /// The last commit in the index.
     pub(crate) committed: Committed,
-    /// Where the log goes on.
+    /// The log position after that commit.
     pub(crate) log: Position,
-    /// Named commits that may still be asked about.
+    /// The ids of recent commits that may still be resent, with their results.
     pub(crate) ids: Vec<(CommitId, Committed)>,
 }
 
-/// How an index is kept.
+/// The options of an index.
 #[derive(Clone, Debug)]
 pub(crate) struct IndexOptions {
-    /// How much memory the maps and filters of its files may take: about 1 % of the data makes every read quick.
+    /// The memory limit for block maps and filters; about 1 % of the data makes every read fast.
     pub(crate) cache_bytes: usize,
-    /// How large the layers become that are written into it; when something is merged follows from that.
+    /// The size of the layers that are written to the index; the compaction thresholds derive from it.
     pub(crate) layer_bytes: u64,
 }
 
-/// The sizes that decide when something is merged.
+/// The size thresholds for files and compaction.
 #[derive(Clone, Debug)]
 struct Sizes {
-    /// How large a block becomes: what a lookup reads.
+    /// The target size of a block, which is the unit that a lookup reads.
     block_bytes: usize,
-    /// How large a file becomes.
+    /// The target size of a file.
     table_bytes: u64,
-    /// From which size on a value is separated.
+    /// The minimum size of a separated value.
     separated_bytes: usize,
-    /// So much of such values stays with the rows of a layer: not every layer is worth a file of values.
+    /// The bytes of large values per layer that stay inline: not every layer is worth a value file.
     inline_bytes: usize,
-    /// How much one step of a merge writes, about.
+    /// The approximate bytes that one step of compaction writes.
     step_bytes: u64,
-    /// How much more than its share may be dead.
+    /// The dead bytes allowed beyond the share that is proportional to the live data.
     slack_bytes: u64,
     /// How many runs may lie above the base.
     runs_max: usize,
@@ -144,30 +144,30 @@ pub(crate) struct Index {
     block_cache: Arc<BlockCache>,
     view: Mutex<Arc<IndexView>>,
     state: Mutex<State>,
-    /// The bytes of the store beside the index while it is at rest; [`BUSY`] while it is written to.
-    rest: AtomicU64,
+    /// While the store is idle, its size outside the index; [`BUSY`] while it is written to.
+    idle_other_bytes: AtomicU64,
     /// How many bytes were written to its files since it was opened.
     pub(crate) bytes_written: Arc<AtomicU64>,
 }
 
-/// The store is being written to: merging does what it must and no more.
+/// The store is being written to: compaction does only the necessary work.
 const BUSY: u64 = u64::MAX;
 
-/// What the next manifest is made from.
+/// The state from which the next manifest is built.
 #[derive(Debug)]
 struct State {
     checkpoint: Checkpoint,
     next_id: u64,
-    /// Files from this one on are not in the last manifest.
+    /// Files with this id or a higher id are not in the last manifest.
     unpublished_id: u64,
     /// Newest first; the last is the base.
     runs: Vec<Run>,
     draining: u32,
     /// The files of separated values, by their ids.
     values: Vec<Arc<Values>>,
-    /// Those that are written and of no manifest yet.
+    /// Value files that are written but in no manifest yet.
     written: Vec<Arc<Values>>,
-    /// Files of no manifest that may still be read.
+    /// Files that are no longer in the manifest but may still be read.
     obsolete: Vec<Arc<Table>>,
     obsolete_values: Vec<Arc<Values>>,
     /// The first failure: nothing is changed after it.
@@ -175,7 +175,7 @@ struct State {
 }
 
 impl Index {
-    /// Creates an empty index that holds everything up to `checkpoint`, in place of any that is there.
+    /// Creates an empty index at `checkpoint`, replacing any existing index.
     pub(crate) fn create(
         disk: Arc<dyn Disk>,
         options: IndexOptions,
@@ -197,7 +197,7 @@ impl Index {
         Ok(Self::with(disk, &options, manifest))
     }
 
-    /// Opens the index. What a crash left behind is removed.
+    /// Opens the index, and removes files that a crash left behind.
     pub(crate) fn open(disk: Arc<dyn Disk>, options: IndexOptions) -> Result<Self, IndexError> {
         let manifest = read_manifest(&*disk)?;
         sweep(&*disk, &manifest)?;
@@ -237,23 +237,32 @@ impl Index {
             failed: None,
         };
         let (view, state) = (Mutex::new(view), Mutex::new(state));
-        let (sizes, rest) = (Sizes::for_layers_of(options.layer_bytes), AtomicU64::new(BUSY));
-        Self { disk, sizes, block_cache, view, state, rest, bytes_written: Arc::default() }
+        let (sizes, idle_other_bytes) =
+            (Sizes::for_layers_of(options.layer_bytes), AtomicU64::new(BUSY));
+        Self {
+            disk,
+            sizes,
+            block_cache,
+            view,
+            state,
+            idle_other_bytes,
+            bytes_written: Arc::default(),
+        }
     }
 
-    /// Says that nothing is written to the store, which has `beside` bytes beside the index: there is time to give space
-    /// back that is not worth it otherwise. Or that it is written to again.
-    pub(crate) fn set_rest(&self, beside: Option<u64>) {
-        self.rest.store(beside.unwrap_or(BUSY), Ordering::Relaxed);
+    /// `Some` marks the store as idle, with `other_bytes` outside the index: compaction then reclaims space that is
+    /// otherwise not worth the work. `None` marks the store as busy again.
+    pub(crate) fn set_idle(&self, other_bytes: Option<u64>) {
+        self.idle_other_bytes.store(other_bytes.unwrap_or(BUSY), Ordering::Relaxed);
     }
 
-    /// What is in it now.
+    /// A view of the current state.
     pub(crate) fn view(&self) -> Arc<IndexView> {
         self.view.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Runs `change` unless one has failed before. A change that fails is the last, but for one that found no room, or
-    /// something that it could not read: of that nothing is left.
+    /// Runs `change` unless an earlier change has failed. A failure is final, except for a full disk or damaged data:
+    /// then the change's files are removed and later changes are accepted.
     fn change<T>(
         &self,
         change: impl FnOnce(&mut State) -> Result<T, IndexError>,
@@ -266,22 +275,22 @@ impl Index {
         let first_id = state.next_id;
         let mut result = change(&mut state);
         state.written.clear();
-        let leaves_all =
+        let is_recoverable =
             |error: &IndexError| matches!(error, IndexError::Full(_) | IndexError::Damaged(_));
-        if result.as_ref().is_err_and(leaves_all)
+        if result.as_ref().is_err_and(is_recoverable)
             && let Err(error) = self.clean(&state, first_id)
         {
             result = Err(error);
         }
         if let Err(error) = &result
-            && !leaves_all(error)
+            && !is_recoverable(error)
         {
             state.failed = Some(error.clone());
         }
         result
     }
 
-    /// Removes the files from `first_id` on that are part of nothing.
+    /// Removes the unreferenced files with ids from `first_id` on.
     fn clean(&self, state: &State, first_id: u64) -> Result<(), IndexError> {
         let named = |id| {
             let mut tables = state.runs.iter().flat_map(|run| &run.tables).chain(&state.obsolete);
@@ -301,7 +310,7 @@ impl Index {
         Ok(())
     }
 
-    /// Makes `runs` the index, durably, and lets go of what they replace.
+    /// Makes `runs` the index, durably, and releases the files that they replace.
     fn publish(
         &self,
         state: &mut State,
@@ -309,7 +318,7 @@ impl Index {
         draining: u32,
         checkpoint: Checkpoint,
     ) -> Result<Arc<IndexView>, IndexError> {
-        // What nothing refers to any more goes.
+        // Value files that no table refers to become obsolete.
         let refs = refs(&runs);
         let known = state.values.iter().chain(&state.written);
         let (values, unused): (Vec<_>, Vec<_>) =
@@ -369,7 +378,7 @@ impl Index {
         Ok(())
     }
 
-    /// Whether files wait to be removed until they are not read any more.
+    /// Whether obsolete files wait for their last reader before they can be removed.
     pub(crate) fn has_obsolete(&self) -> bool {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         !state.obsolete.is_empty() || !state.obsolete_values.is_empty()
@@ -387,7 +396,7 @@ impl Index {
     }
 }
 
-/// How many bytes of which files of values the rows of `runs` refer to.
+/// For each value file, the bytes that the rows of `runs` refer to.
 fn refs(runs: &[Run]) -> Refs {
     let (mut refs, mut seen) = (Refs::new(), BTreeSet::new());
     for table in runs.iter().flat_map(|run| &run.tables) {
@@ -428,14 +437,14 @@ fn unreadable(unreadable: Unreadable) -> IndexError {
     }
 }
 
-/// Writes `manifest` aside and puts it in place. The files it names must last already, but for their names.
+/// Writes `manifest` to a temporary file and renames it into place. The contents of its files must be durable already.
 fn put_manifest(disk: &dyn Disk, manifest: &Manifest) -> Result<(), IndexError> {
     let file = disk.create(FILE_NEW)?;
     file.write_at(&manifest.encode(), 0)?;
     file.sync()?;
-    // First the names of what it refers to, then its own.
+    // Sync the names of the listed files first, then the manifest's own name.
     disk.sync_folder()?;
-    // From here on it is not known which of the two a crash would leave.
+    // From here on, a crash may leave either manifest.
     disk.rename(FILE_NEW, FILE).map_err(|error| IndexError::failed(&error))?;
     if !planted::is(Bug::ForgetManifestName) {
         disk.sync_folder().map_err(|error| IndexError::failed(&error))?;
@@ -443,7 +452,7 @@ fn put_manifest(disk: &dyn Disk, manifest: &Manifest) -> Result<(), IndexError> 
     Ok(())
 }
 
-/// Removes what no manifest names, and refuses when something it names is missing.
+/// Removes files that the manifest does not list, and fails if a listed file is missing.
 fn sweep(disk: &dyn Disk, manifest: &Manifest) -> Result<(), IndexError> {
     let mut named: Vec<String> = manifest
         .runs
@@ -468,8 +477,8 @@ fn sweep(disk: &dyn Disk, manifest: &Manifest) -> Result<(), IndexError> {
         return Err(ReadError::Damaged(format!("{missing} files of the index are missing")).into());
     }
     if !left.is_empty() {
-        // The process that wrote the manifest may have ended before its name was on disk; what the one before
-        // names must not go first.
+        // The process that wrote the manifest may have ended before the rename was durable; the files of the previous
+        // manifest must not be removed before it is.
         disk.sync_folder()?;
     }
     for name in left {

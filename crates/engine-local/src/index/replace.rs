@@ -5,7 +5,7 @@ use crate::layer::Layer;
 use bytes::Bytes;
 use std::{mem, sync::Arc};
 
-/// Files that no manifest names yet. After a crash they are removed like any other such file.
+/// Files that no manifest lists yet. After a crash they are removed like any other unlisted file.
 #[derive(Default)]
 pub(crate) struct Replacement {
     tables: Vec<Arc<Table>>,
@@ -13,14 +13,14 @@ pub(crate) struct Replacement {
 }
 
 impl Index {
-    /// Writes `rows`, whose keys come after all that `replacement` has.
+    /// Writes `rows`, whose keys must come after all keys in `replacement`.
     pub(crate) fn stage(
         &self,
         rows: &Layer,
         replacement: &mut Replacement,
     ) -> Result<(), IndexError> {
         self.change(|state| {
-            // They will lie over nothing.
+            // The new files will have no older runs below them.
             let runs = mem::take(&mut state.runs);
             let run = self.write_run(state, rows.iter(), &mut Paced::new(&mut |_bytes| ()));
             state.runs = runs;
@@ -44,11 +44,11 @@ impl Index {
         })
     }
 
-    /// Removes the files of a replacement that was given up.
+    /// Removes the files of a cancelled replacement.
     pub(crate) fn discard(&self, replacement: Replacement) {
         let tables = replacement.tables.iter().map(|table| table.file_name());
         for name in tables.chain(replacement.values.iter().map(|values| values.file_name())) {
-            // What stays is removed at the next start.
+            // A file that cannot be removed now is removed at the next start.
             drop(self.disk.remove(&name));
         }
     }

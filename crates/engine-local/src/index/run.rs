@@ -1,8 +1,8 @@
 //! A sorted run and its cursor: ordered cells in one or more non-overlapping tables. A newer run's entry for a key hides
 //! those of older runs.
 //!
-//! A run may begin at a key (`from`): what it says about keys before that has been taken over by an older run and is not
-//! looked at any more. That is how a large merge goes forward in steps ([`super::merge`]).
+//! A run may begin at a key (`from`): its entries before that key have been merged into an older run and are ignored.
+//! That is how a large merge proceeds in steps ([`super::merge`]).
 
 use super::{
     block::Block,
@@ -18,28 +18,28 @@ use std::sync::Arc;
 pub(super) struct Run {
     /// Ordered by key.
     pub(super) tables: Vec<Arc<Table>>,
-    /// Cells before this key do not count; an extent that reaches over it begins there.
+    /// Cells before this key are ignored; an extent that crosses it begins there.
     pub(super) from: Bytes,
 }
 
 impl Run {
-    /// What the manifest says about it.
+    /// The run's entry in the manifest.
     pub(super) fn info(&self) -> RunInfo {
         let tables = self.tables.iter().map(|table| table.info.clone()).collect();
         RunInfo { from: self.from.clone(), tables }
     }
 
-    /// The length of its files.
+    /// The total size of the run's tables.
     pub(super) fn bytes(&self) -> u64 {
         self.tables.iter().map(|table| table.info.bytes).sum()
     }
 
-    /// The same, with the separated values of its rows.
+    /// The total size of the run's tables and their separated values.
     pub(super) fn all_bytes(&self) -> u64 {
         self.tables.iter().map(|table| table.info.all_bytes()).sum()
     }
 
-    /// What it says about `key`, whose filter hash is `hash`.
+    /// The run's entry that covers `key`, whose filter hash is `hash`.
     pub(super) fn get(&self, key: &[u8], hash: u64) -> Result<Option<Entry>, ReadError> {
         if key < &self.from[..] {
             return Ok(None);
@@ -69,7 +69,7 @@ impl Run {
     }
 }
 
-/// A place in a run, moving in one direction. It holds the cell it stands at.
+/// A position in a run, moving in one direction. It holds the current cell.
 #[derive(Debug)]
 pub(super) struct Cursor {
     run: Run,
@@ -80,16 +80,16 @@ pub(super) struct Cursor {
     block: Option<Block>,
     entry_at: usize,
     current: Option<Entry>,
-    /// About so much is read at once; nothing: a block at a time.
+    /// The approximate read-ahead size; 0 reads one block at a time.
     ahead_bytes: usize,
-    piece: Option<ReadAhead>,
+    read_ahead: Option<ReadAhead>,
 }
 
-/// What a reader that goes on to the end reads at once.
+/// The read-ahead size of a cursor that reads to the end.
 const AHEAD_BYTES: usize = 64 << 10;
 
 impl Cursor {
-    /// A cursor that stands nowhere yet.
+    /// A cursor that is not positioned yet.
     pub(super) fn new(run: &Run, direction: Direction) -> Self {
         Self {
             run: run.clone(),
@@ -101,31 +101,31 @@ impl Cursor {
             entry_at: 0,
             current: None,
             ahead_bytes: 0,
-            piece: None,
+            read_ahead: None,
         }
     }
 
-    /// The same for a reader that goes forward to the end.
+    /// A forward cursor with read-ahead, for reading to the end.
     pub(super) fn through(run: &Run) -> Self {
         Self { ahead_bytes: AHEAD_BYTES, ..Self::new(run, Direction::Forward) }
     }
 
-    /// The cell it stands at; `None` past the last one.
+    /// The current cell; `None` past the last cell.
     pub(super) fn current(&self) -> Option<&Entry> {
         self.current.as_ref()
     }
 
-    /// Takes the cell it stands at; it must be moved next.
+    /// Takes the current cell; the cursor must be moved next.
     pub(super) fn take(&mut self) -> Option<Entry> {
         self.current.take()
     }
 
-    /// The table it is in.
+    /// The current table.
     pub(super) fn table(&self) -> Option<Arc<Table>> {
         self.run.tables.get(self.table).cloned()
     }
 
-    /// Moves to the first cell that says something about keys from `key` on. An extent that begins before is cut.
+    /// Moves to the first cell that covers a key from `key` on. An extent that begins earlier is clipped.
     pub(super) fn seek(&mut self, key: &[u8]) -> Result<(), ReadError> {
         let from = self.run.from.clone();
         let key = key.max(&from);
@@ -145,17 +145,17 @@ impl Cursor {
         Ok(())
     }
 
-    /// Moves to the last cell that says something about keys before `end`. An extent that reaches further is cut.
+    /// Moves to the last cell that covers a key before `end`. An extent that reaches further is clipped.
     pub(super) fn seek_back(&mut self, end: &[u8]) -> Result<(), ReadError> {
         self.find(end, false)?;
         let entry = self.entry()?.filter(|entry| &entry.key[..] < end);
         self.current = entry.map(|entry| match entry.item {
-            Item::Gone(its_end) if &its_end[..] > end => {
-                Entry { key: entry.key, item: Item::Gone(Bytes::copy_from_slice(end)) }
+            Item::Deleted(extent_end) if &extent_end[..] > end => {
+                Entry { key: entry.key, item: Item::Deleted(Bytes::copy_from_slice(end)) }
             }
             item => Entry { key: entry.key, item },
         });
-        self.cut_back();
+        self.clip_to_from();
         Ok(())
     }
 
@@ -205,12 +205,12 @@ impl Cursor {
             self.entry_at = block.count() - 1;
         }
         self.current = self.entry()?;
-        self.cut_back();
+        self.clip_to_from();
         Ok(())
     }
 
-    /// Hides what lies before the run's beginning.
-    fn cut_back(&mut self) {
+    /// Clips the current cell to the run's `from`.
+    fn clip_to_from(&mut self) {
         let from = &self.run.from;
         if let Some(entry) = self.current.take_if(|entry| entry.key < *from)
             && entry.reaches(from)
@@ -219,7 +219,7 @@ impl Cursor {
         }
     }
 
-    /// Places it at the last cell that starts before `key`, or at it when `or_at`; at the first one when there is none.
+    /// Moves to the last cell that starts before `key`, or at it when `or_at`; to the first cell if there is none.
     fn find(&mut self, key: &[u8], or_at: bool) -> Result<(), ReadError> {
         let table = self.run.tables_before(key, or_at).saturating_sub(1);
         if table != self.table {
@@ -248,7 +248,7 @@ impl Cursor {
         Ok(self.meta.clone())
     }
 
-    /// The block it is in; `None` past the last table.
+    /// Loads the current block; `None` past the last table.
     fn load(&mut self) -> Result<Option<&Block>, ReadError> {
         if self.block.is_none() {
             let Some(meta) = self.meta()? else { return Ok(None) };
@@ -256,7 +256,7 @@ impl Cursor {
             self.block_at = self.block_at.min(meta.blocks().saturating_sub(1));
             self.block = Some(match self.ahead_bytes {
                 0 => table.block(&meta, self.block_at)?,
-                bytes => table.block_ahead(&meta, self.block_at, bytes, &mut self.piece)?,
+                bytes => table.block_ahead(&meta, self.block_at, bytes, &mut self.read_ahead)?,
             });
         }
         Ok(self.block.as_ref())

@@ -4,10 +4,10 @@
 //!   head (32 bytes) | block .. block | map of the blocks | filter
 //! ```
 //!
-//! What lies where, and the checksums of map and filter, stand in the manifest ([`TableInfo`]); the checksums of blocks
-//! stand in the map. Map and filter are read when first needed and kept while they are used; so are some of the blocks
-//! ([`super::block_cache`]). The others are read each time, from the memory in which the system keeps files. Whenever something is
-//! read, its checksum is looked at.
+//! The manifest has the positions and checksums of the map and the filter ([`TableInfo`]); the map has the checksums of
+//! the blocks. Map and filter are loaded when first needed and cached while they are used; so are some of the blocks
+//! ([`super::block_cache`]). Other blocks are read each time, from the operating system's page cache. Every read
+//! verifies a checksum.
 
 use super::{
     block::{Block, checksum},
@@ -29,16 +29,16 @@ use std::{
     },
 };
 
-/// What a table's file begins with.
+/// The magic bytes of a table file.
 pub(super) const MAGIC: [u8; 8] = *b"outr.run";
 pub(super) const HEAD_BYTES: usize = 32;
 
-/// What the manifest says about a table.
+/// A table's entry in the manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TableInfo {
     /// Names the file; never used twice.
     pub(super) id: u64,
-    /// Its length.
+    /// The size of the file.
     pub(super) bytes: u64,
     /// The first key.
     pub(super) first: Bytes,
@@ -46,14 +46,14 @@ pub(super) struct TableInfo {
     pub(super) last: Bytes,
     /// From the first start to the last end of extents wider than one key.
     pub(super) hull: Option<(Bytes, Bytes)>,
-    /// How many rows, and their bytes.
+    /// The number of rows; `put_bytes` is their size.
     pub(super) puts: u64,
     pub(super) put_bytes: u64,
-    /// How many extents.
+    /// The number of extents.
     pub(super) extents: u64,
     /// Roughly the bytes in older runs that its cells hide.
     pub(super) hidden_bytes: u64,
-    /// Where the separated values of its rows are.
+    /// The value files that the table's rows refer to.
     pub(super) refs: Refs,
     pub(super) map: Section,
     pub(super) filter: Section,
@@ -68,17 +68,17 @@ pub(super) struct Section {
 }
 
 impl TableInfo {
-    /// Its length, and that of the separated values of its rows.
+    /// The size of the table and of the separated values of its rows.
     pub(super) fn all_bytes(&self) -> u64 {
         self.bytes + self.refs.values().sum::<u64>()
     }
 
-    /// Whether it says nothing about keys from `key` on.
+    /// Whether the table covers no key from `key` on.
     pub(super) fn is_before(&self, key: &[u8]) -> bool {
         self.last < key && self.hull.as_ref().is_none_or(|(_, end)| end <= key)
     }
 
-    /// Whether an extent wider than one key may say something about `key`.
+    /// Whether an extent wider than one key may cover `key`.
     fn is_in_hull(&self, key: &[u8]) -> bool {
         self.hull.as_ref().is_some_and(|(start, end)| &start[..] <= key && key < &end[..])
     }
@@ -89,7 +89,7 @@ pub(super) fn file_name(id: u64) -> String {
     format!("{FILE_PREFIX}{id:020}")
 }
 
-/// What the names of tables begin with.
+/// The prefix of table file names.
 pub(super) const FILE_PREFIX: &str = "run-";
 
 #[derive(Debug)]
@@ -98,7 +98,7 @@ pub(super) struct Table {
     disk: Arc<dyn Disk>,
     block_cache: Arc<BlockCache>,
     meta: ArcSwapOption<TableMeta>,
-    /// When it was last used, in the block_cache's ticks.
+    /// When the table was last used, in ticks of the block cache.
     used: AtomicU64,
 }
 
@@ -107,12 +107,12 @@ pub(super) struct Table {
 pub(super) struct TableMeta {
     file: Arc<dyn DiskFile>,
     map: Bytes,
-    /// Where in the map each block's entry begins.
+    /// The offset of each block's entry in the map.
     entry_offsets: Vec<u32>,
     filter: Bytes,
 }
 
-/// Several blocks of a table as they were read, not checked yet.
+/// Several blocks of a table that were read at once and are not verified yet.
 #[derive(Debug)]
 pub(super) struct ReadAhead {
     table: u64,
@@ -121,7 +121,7 @@ pub(super) struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// The bytes of a block, if it lies in here.
+    /// The bytes of a block, if this buffer contains it.
     fn get(&self, table: u64, section: Section) -> Option<Bytes> {
         let begin = usize::try_from(section.at.checked_sub(self.at)?).ok()?;
         let end = begin.checked_add(usize::try_from(section.bytes).ok()?)?;
@@ -129,10 +129,10 @@ impl ReadAhead {
     }
 }
 
-/// What stands before the key in a map's entry.
+/// The size of a map entry without its key.
 const ENTRY_HEAD_BYTES: usize = 22;
 
-/// An entry of a map: the block, its first key, and what follows.
+/// Decodes the first entry of `map`: the block's section, its first key, and the rest of the map.
 fn entry(map: &[u8]) -> Option<(Section, &[u8], &[u8])> {
     let (key_bytes, rest) = map.split_first_chunk()?;
     let (at, rest) = rest.split_first_chunk()?;
@@ -161,7 +161,7 @@ impl TableMeta {
         filter::may_hold(&self.filter, hash)
     }
 
-    /// Where the block `index` lies, and its first key.
+    /// The section and first key of the block `index`.
     fn block_entry(&self, index: usize) -> Option<(Section, &[u8])> {
         let begin = *self.entry_offsets.get(index)? as usize;
         entry(self.map.get(begin..)?).map(|(section, key, _)| (section, key))
@@ -198,17 +198,17 @@ impl Table {
         file_name(self.info.id)
     }
 
-    /// When it was last used.
+    /// When the table was last used, in ticks of the block cache.
     pub(super) fn used(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Lets go of the memory that reading from it needs; it is read again when need be.
+    /// Evicts the block map and filter; they are loaded again when needed.
     pub(super) fn forget(&self) {
         self.meta.store(None);
     }
 
-    /// Whether what must be in memory to read from it is there.
+    /// Whether the block map and filter are in memory.
     #[cfg(test)]
     pub(super) fn is_loaded(&self) -> bool {
         self.meta.load().is_some()
@@ -252,16 +252,19 @@ impl Table {
         Ok(block)
     }
 
-    /// The same, out of `piece`; one that does not have it is read anew, with as many blocks as `bytes` hold.
+    /// The block `index` from the buffer `read_ahead`. On a miss, refills the buffer with as many blocks as fit in
+    /// `bytes`.
     pub(super) fn block_ahead(
         &self,
         meta: &TableMeta,
         index: usize,
         bytes: usize,
-        piece: &mut Option<ReadAhead>,
+        read_ahead: &mut Option<ReadAhead>,
     ) -> Result<Block, ReadError> {
         let (section, _) = meta.block_entry(index).ok_or_else(|| self.damaged(self.info.map.at))?;
-        if let Some(found) = piece.as_ref().and_then(|piece| piece.get(self.info.id, section)) {
+        if let Some(found) =
+            read_ahead.as_ref().and_then(|read_ahead| read_ahead.get(self.info.id, section))
+        {
             self.check(&found, section)?;
             return Block::new(found);
         }
@@ -278,7 +281,7 @@ impl Table {
             bytes: self.read(&*meta.file, whole)?,
         };
         let found = read.get(self.info.id, section).ok_or_else(|| self.damaged(section.at))?;
-        *piece = Some(read);
+        *read_ahead = Some(read);
         self.check(&found, section)?;
         Block::new(found)
     }
@@ -290,7 +293,7 @@ impl Table {
     }
 
     fn read(&self, file: &dyn DiskFile, section: Section) -> Result<Bytes, ReadError> {
-        // A section lies within the file: a damaged length must not ask for all memory.
+        // A section must lie within the file: a damaged length must not cause a huge allocation.
         let end = section.at.checked_add(section.bytes).filter(|end| *end <= self.info.bytes);
         let length = end.and_then(|_| usize::try_from(section.bytes).ok());
         let mut bytes = vec![0; length.ok_or_else(|| self.damaged(section.at))?];
@@ -299,14 +302,14 @@ impl Table {
     }
 
     fn check(&self, bytes: &[u8], section: Section) -> Result<(), ReadError> {
-        let holds = checksum(bytes, self.info.id, section.at) == section.checksum;
-        if holds || planted::is(Bug::SkipBlockChecksum) {
+        let is_valid = checksum(bytes, self.info.id, section.at) == section.checksum;
+        if is_valid || planted::is(Bug::SkipBlockChecksum) {
             return Ok(());
         }
         Err(self.damaged(section.at))
     }
 
-    /// What it says about `key`, whose filter hash is `hash`.
+    /// The table's entry that covers `key`, whose filter hash is `hash`.
     pub(super) fn get(self: &Arc<Self>, key: &[u8], hash: u64) -> Result<Option<Entry>, ReadError> {
         let in_hull = self.info.is_in_hull(key);
         if key < &self.info.first[..] || (key > &self.info.last[..] && !in_hull) {
@@ -350,10 +353,10 @@ impl Table {
     }
 }
 
-/// The format of tables and files of values. The manifest refuses what is newer before one is read.
+/// The format of tables and value files. The manifest rejects a newer format before any such file is read.
 const FORMAT: u32 = 1;
 
-/// What the file `id` begins with.
+/// The header of the file `id`.
 pub(super) fn head_of(magic: [u8; 8], id: u64) -> [u8; HEAD_BYTES] {
     let mut head = [0; HEAD_BYTES];
     head[..8].copy_from_slice(&magic);
@@ -372,7 +375,7 @@ pub(super) fn add_to_map(map: &mut Vec<u8>, first: &[u8], section: Section) {
     map.extend_from_slice(first);
 }
 
-/// Where the entries of a map begin; `None` when it is malformed.
+/// The offsets of a map's entries; `None` if the map is malformed.
 fn entry_offsets(map: &[u8]) -> Option<Vec<u32>> {
     let mut entry_offsets = Vec::with_capacity(map.len() / (2 * ENTRY_HEAD_BYTES));
     let mut rest = map;

@@ -8,7 +8,7 @@ mod space;
 mod values;
 
 use super::{Checkpoint, Index, IndexError, IndexOptions, IndexView, Sizes};
-use crate::{layer::Layer, log::Position, stack::Bottom};
+use crate::{layer::Layer, log::Position, stack::IndexSource};
 use bytes::Bytes;
 use outrigger_kernel::{Wall, disk::Disk};
 use outrigger_keyspace::{
@@ -22,7 +22,7 @@ use std::{
     sync::Arc,
 };
 
-/// What should be in the index.
+/// The expected content of the index.
 type Map = BTreeMap<Bytes, Value>;
 
 const OPTIONS: IndexOptions = IndexOptions { cache_bytes: 1 << 20, layer_bytes: 24 << 20 };
@@ -90,7 +90,7 @@ fn plan(revision: u64, clears: Vec<KeyRange>, mut changes: Vec<Change>) -> Plan 
     Plan { committed, id: None, clears, changes }
 }
 
-/// The same in a map.
+/// Applies `plan` to the model map.
 fn apply_to(map: &mut Map, plan: &Plan) {
     map.retain(|key, _| !plan.clears.iter().any(|range| range.contains(key)));
     for change in &plan.changes {
@@ -172,13 +172,13 @@ fn check_expiries(view: &IndexView, map: &Map, range: &KeyRange) {
     assert_eq!(stale.count(), 0, "what is deleted does not expire");
 }
 
-/// How large an index is.
+/// The size of an index.
 #[derive(Clone, Copy, Debug, Default)]
 struct Figures {
-    /// What its files take, without those that only old views read.
+    /// The size of its files, without those that only old views read.
     disk_bytes: u64,
     files: usize,
-    /// What only old views still read.
+    /// The size of the files that only old views still read.
     obsolete_bytes: u64,
 }
 
@@ -187,7 +187,7 @@ fn figures(index: &Index) -> Figures {
     let mut figures = Figures::default();
     let mut counted = BTreeSet::new();
     for table in view.runs().iter().flat_map(|run| &run.tables) {
-        // A file may be part of two runs: of the one being merged and of the base.
+        // A file may be part of two runs: the run being drained and the base.
         if counted.insert(table.info.id) {
             figures.files += 1;
             figures.disk_bytes += table.info.bytes;

@@ -4,10 +4,10 @@
 //!   head (32 bytes) | value .. value          each as it was put, one right after the other
 //! ```
 //!
-//! A row whose value is separated says where it lies and what its checksum is ([`ValuePointer`]); the manifest says which
-//! files there are, and of each table how much of which file its rows refer to. So it is known without reading how much of
-//! a file is dead: a file that nothing refers to goes with the next manifest, and out of those that are mostly dead the
-//! rest is written anew ([`super::maintain`]).
+//! A row with a separated value holds its position and checksum ([`ValuePointer`]); the manifest lists the value files,
+//! and for each table how many bytes of which file its rows refer to. So a file's dead bytes are known without reading
+//! it: an unreferenced file is removed with the next manifest, and the live values of mostly dead files are rewritten
+//! ([`super::maintain`]).
 
 use super::{
     block::checksum,
@@ -20,27 +20,27 @@ use outrigger_kernel::disk::{Disk, DiskFile};
 use outrigger_keyspace::ReadError;
 use std::{collections::BTreeMap, io, sync::Arc};
 
-/// What the file begins with.
+/// The magic bytes of a value file.
 const MAGIC: [u8; 8] = *b"outr.val";
-/// What the names of such files begin with.
+/// The prefix of value file names.
 pub(super) const FILE_PREFIX: &str = "values-";
-/// So much is written at once.
+/// The size of the write buffer.
 const WRITE_BYTES: usize = 256 << 10;
 
 pub(super) fn file_name(id: u64) -> String {
     format!("{FILE_PREFIX}{id:020}")
 }
 
-/// What the manifest says about a file of values.
+/// A value file's entry in the manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ValuesInfo {
-    /// Names the file; from the same numbers as those of tables.
+    /// Names the file; tables and value files share one sequence of ids.
     pub(super) id: u64,
-    /// Its length.
+    /// The size of the file.
     pub(super) bytes: u64,
 }
 
-/// How many bytes of which files of values the rows of a table refer to.
+/// For each value file, the bytes that the rows of a table refer to.
 pub(super) type Refs = BTreeMap<u64, u64>;
 
 /// A file of values.
@@ -61,7 +61,7 @@ impl Values {
 
     /// The value at `pointer`, which is in this file.
     pub(super) fn get(&self, pointer: &ValuePointer) -> Result<Bytes, ReadError> {
-        // A place lies within the file: a damaged length must not ask for all memory.
+        // A value must lie within the file: a damaged length must not cause a huge allocation.
         let end = pointer.at.checked_add(pointer.bytes).filter(|end| *end <= self.info.bytes);
         let length = end.and_then(|_| usize::try_from(pointer.bytes).ok());
         let mut bytes = vec![0; length.ok_or_else(|| self.damaged(pointer.at))?];
@@ -73,21 +73,21 @@ impl Values {
         Ok(bytes.into())
     }
 
-    /// Reads all of it, also what nothing refers to any more and has no known checksum.
-    pub(super) fn read_through(&self) -> Result<(), ReadError> {
+    /// Reads the whole file, including unreferenced values, whose checksums are unknown.
+    pub(super) fn read_all_bytes(&self) -> Result<(), ReadError> {
         let file = self.file()?;
-        let mut piece = vec![0; WRITE_BYTES];
+        let mut buffer = vec![0; WRITE_BYTES];
         let mut at = 0;
         while at < self.info.bytes {
             let left = usize::try_from(self.info.bytes - at).unwrap_or(usize::MAX);
-            let part = &mut piece[..left.min(WRITE_BYTES)];
+            let part = &mut buffer[..left.min(WRITE_BYTES)];
             file.read_at(part, at).map_err(|error| self.unreadable(&error))?;
             at += part.len() as u64;
         }
         Ok(())
     }
 
-    /// Opened for each value: that takes little beside reading one, and there may be many files.
+    /// Opens the file. Done for each value: it is cheap compared with reading the value, and there may be many files.
     fn file(&self) -> Result<Arc<dyn DiskFile>, ReadError> {
         let file = self.disk.open(&self.file_name()).map_err(|error| self.unreadable(&error))?;
         let mut head = [0; HEAD_BYTES];
@@ -135,12 +135,12 @@ impl ValuesWriter {
         Ok(Self { file: disk.create(&file_name(id))?, id, pending, pending_at: 0, synced_to: 0 })
     }
 
-    /// How long the file is so far.
+    /// The size of the file so far.
     pub(super) fn bytes(&self) -> u64 {
         self.pending_at + self.pending.len() as u64
     }
 
-    /// Adds a value; answers where it lies.
+    /// Appends a value and returns its pointer.
     pub(super) fn push(&mut self, value: &[u8]) -> io::Result<ValuePointer> {
         let at = self.bytes();
         let checksum = checksum(value, self.id, at);
@@ -149,8 +149,8 @@ impl ValuesWriter {
         Ok(ValuePointer { file: self.id, at, bytes: value.len() as u64, checksum })
     }
 
-    fn write(&mut self, least: usize) -> io::Result<()> {
-        if self.pending.len() < least {
+    fn write(&mut self, bytes_min: usize) -> io::Result<()> {
+        if self.pending.len() < bytes_min {
             return Ok(());
         }
         self.file.write_at(&self.pending, self.pending_at)?;
@@ -163,7 +163,7 @@ impl ValuesWriter {
         Ok(())
     }
 
-    /// Ends the file. It lasts; its name does once the folder has been synced.
+    /// Finishes the file. Its contents are durable; its name is durable once the folder has been synced.
     pub(super) fn finish(mut self) -> io::Result<ValuesInfo> {
         self.write(0)?;
         self.file.sync()?;

@@ -16,7 +16,7 @@ use outrigger_kernel::disk::Disk;
 use outrigger_keyspace::ReadError;
 use std::sync::Arc;
 
-/// What was read and passed its checksums.
+/// Counts of the data that was read and passed its checksums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VerifiedIndex {
     pub(crate) files: u64,
@@ -26,7 +26,7 @@ pub(crate) struct VerifiedIndex {
     pub(crate) bytes: u64,
 }
 
-/// Reads everything of the index on `disk`, which must not be open, and changes nothing. The first damage is the answer.
+/// Reads the whole index on `disk`, which must not be open, and changes nothing. Fails with the first damage found.
 pub(crate) fn verify(disk: &Arc<dyn Disk>) -> Result<(Checkpoint, VerifiedIndex), IndexError> {
     let manifest = Manifest::decode_both(&read_manifest_file(&**disk)?).map_err(unreadable)?;
     let index =
@@ -36,7 +36,7 @@ pub(crate) fn verify(disk: &Arc<dyn Disk>) -> Result<(Checkpoint, VerifiedIndex)
 }
 
 impl IndexView {
-    /// Reads every file from end to end. The first damage is the answer; readers and writers do not wait meanwhile.
+    /// Reads every file completely, without blocking readers or writers. Fails with the first damage found.
     pub(crate) fn verify(&self) -> Result<VerifiedIndex, IndexError> {
         let mut verified = VerifiedIndex::default();
         let base = self.runs().len().saturating_sub(1);
@@ -44,8 +44,8 @@ impl IndexView {
             verify_run(run, self.values(), at == base, &mut verified)?;
         }
         for values in self.values() {
-            // What rows refer to was compared with its checksum. A disk that cannot read the rest is found out, too.
-            values.read_through()?;
+            // Referenced values were already verified. This also detects a disk that cannot read the rest.
+            values.read_all_bytes()?;
             verified.files += 1;
             verified.bytes += values.info.bytes;
         }
@@ -93,7 +93,7 @@ fn verify_table(
                         *refs.entry(pointer.file).or_default() += pointer.bytes;
                     }
                 }
-                Item::Gone(_) => extents += 1,
+                Item::Deleted(_) => extents += 1,
             }
             last = Bytes::copy_from_slice(&entry.key);
         }
@@ -128,10 +128,10 @@ fn verify_entry(
             }
             super::cell::after(&entry.key)
         }
-        Item::Gone(end) if *end <= entry.key => {
+        Item::Deleted(end) if *end <= entry.key => {
             return Err(malformed(table, "an extent ends before it begins"));
         }
-        Item::Gone(end) => Bytes::copy_from_slice(end),
+        Item::Deleted(end) => Bytes::copy_from_slice(end),
     };
     Ok(())
 }

@@ -9,7 +9,7 @@ use super::{
     run::Run,
     values::Values,
 };
-use crate::stack::{Bottom, Entries};
+use crate::stack::{Entries, IndexSource};
 use bytes::Bytes;
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Direction, KeyRange, ReadError, Value};
@@ -35,7 +35,7 @@ impl IndexView {
         Self { checkpoint, runs, values, block_cache }
     }
 
-    /// Up to where everything is in it.
+    /// The checkpoint up to which the view contains all commits.
     pub(crate) fn checkpoint(&self) -> &Checkpoint {
         &self.checkpoint
     }
@@ -47,7 +47,7 @@ impl IndexView {
             if let Some(entry) = run.get(&key, hash)? {
                 return Ok(match entry.item {
                     Item::Put(payload) => Some(payload),
-                    Item::Gone(_) => None,
+                    Item::Deleted(_) => None,
                 });
             }
         }
@@ -62,14 +62,14 @@ impl IndexView {
         &self.values
     }
 
-    /// The length of all its files.
+    /// The total size of the view's files.
     pub(crate) fn bytes(&self) -> u64 {
         let values = self.values.iter().map(|values| values.info.bytes);
         self.runs.iter().map(Run::bytes).chain(values).sum()
     }
 }
 
-impl Bottom for IndexView {
+impl IndexSource for IndexView {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, ReadError> {
         self.row(key)?.map(|payload| decode_row(&payload, &self.values)).transpose()
     }
@@ -79,7 +79,7 @@ impl Bottom for IndexView {
         self.row(key)?.map_or(Ok(None), |payload| decode_row_expiry(&payload))
     }
 
-    /// Nothing is read before the first entry is asked for; after an error there are no more.
+    /// Nothing is read before the first entry is requested; the iterator ends after an error.
     fn range<'a>(&'a self, range: &KeyRange, direction: Direction) -> Entries<'a> {
         let (start, end) = Family::Rows.range(range);
         Box::new(Rows { view: self, state: ScanState::New { start, end, direction } })

@@ -1,8 +1,8 @@
 //! Table (SSTable) writer: streams ordered cells into a new file.
 //!
-//! Nothing refers to the file before the manifest does, so it may be torn in any way until [`TableWriter::finish`] has synced
-//! it. It is synced now and then on the way: otherwise the last sync would have to write everything at once, and the log's
-//! own syncs would wait behind it.
+//! Nothing refers to the file before the manifest does, so it may be torn in any way until [`TableWriter::finish`] has
+//! synced it. It is also synced periodically: otherwise the last sync would have to write everything at once, and the
+//! log's own syncs would wait behind it.
 
 use super::{
     block::{BlockBuilder, checksum},
@@ -19,19 +19,20 @@ use std::{io, sync::Arc};
 /// The lengths of a key and of a cell are written in 2 and 4 bytes.
 const KEY_BYTES_MAX: usize = u16::MAX as usize;
 const ENTRY_BYTES_MAX: usize = 1 << 30;
-/// So much is written at once.
+/// The size of the write buffer.
 const WRITE_BYTES: usize = 256 << 10;
-/// So much is written between two syncs. Commits wait behind each: with 4 MiB for 9 ms, which was their 99th percentile.
+/// The bytes written between two syncs. Commits wait behind each sync: with 4 MiB for 9 ms, which was their 99th
+/// percentile.
 pub(super) const SYNC_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct TableWriter {
     file: Arc<dyn DiskFile>,
-    /// A block is closed before it has more. A larger value has a block of its own.
+    /// The size limit of a block. A larger value has a block of its own.
     block_bytes: usize,
     info: TableInfo,
     block: BlockBuilder,
-    /// What was not written yet, and where it goes.
+    /// The write buffer; `pending_at` is its offset in the file.
     pending: Vec<u8>,
     pending_at: u64,
     unsynced: usize,
@@ -72,18 +73,18 @@ impl TableWriter {
         })
     }
 
-    /// How long the file is so far.
+    /// The size of the file so far.
     pub(super) fn bytes(&self) -> u64 {
         self.pending_at + self.pending.len() as u64
     }
 
-    /// The same, with the separated values.
+    /// The size of the file so far, with its separated values.
     pub(super) fn all_bytes(&self) -> u64 {
         self.bytes() + self.info.refs.values().sum::<u64>()
     }
 
-    /// Notes that what was written hides so many bytes more in older runs.
-    pub(super) fn hides(&mut self, bytes: u64) {
+    /// Adds `bytes` to the estimate of data hidden in older runs.
+    pub(super) fn add_hidden_bytes(&mut self, bytes: u64) {
         self.info.hidden_bytes += bytes;
     }
 
@@ -92,7 +93,7 @@ impl TableWriter {
         let (key, bytes) = (cell.key, cell.bytes());
         let end = match cell.content {
             Content::Put(..) => 0,
-            Content::Gone(end) => end.len(),
+            Content::Deleted(end) => end.len(),
         };
         if key.len().max(end) > KEY_BYTES_MAX || bytes > ENTRY_BYTES_MAX {
             let what = "a key or row is longer than a file of the index can say";
@@ -114,8 +115,8 @@ impl TableWriter {
                     *self.info.refs.entry(pointer.file).or_default() += pointer.bytes;
                 }
             }
-            Content::Gone(end) if is_point(key, end) => self.info.extents += 1,
-            Content::Gone(end) => {
+            Content::Deleted(end) if is_point(key, end) => self.info.extents += 1,
+            Content::Deleted(end) => {
                 self.info.extents += 1;
                 let end = Bytes::copy_from_slice(end);
                 self.info.hull = Some(match self.info.hull.take() {
@@ -142,9 +143,9 @@ impl TableWriter {
         self.write(WRITE_BYTES)
     }
 
-    /// Writes what is pending, once it is at least `least` bytes.
-    fn write(&mut self, least: usize) -> io::Result<()> {
-        if self.pending.len() < least {
+    /// Writes the buffer if it holds at least `bytes_min` bytes.
+    fn write(&mut self, bytes_min: usize) -> io::Result<()> {
+        if self.pending.len() < bytes_min {
             return Ok(());
         }
         self.file.write_at(&self.pending, self.pending_at)?;
@@ -158,7 +159,7 @@ impl TableWriter {
         Ok(())
     }
 
-    /// Ends the table. The file lasts; its name does once the folder has been synced.
+    /// Finishes the table. Its contents are durable; its name is durable once the folder has been synced.
     pub(super) fn finish(mut self) -> io::Result<TableInfo> {
         self.end_block()?;
         self.info.last = Bytes::copy_from_slice(&self.last);

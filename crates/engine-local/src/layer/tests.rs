@@ -1,4 +1,4 @@
-//! Layers against a plain map from key to what is known of it.
+//! Layers, checked against a plain map from each key to its last write.
 
 use super::{Cell, Layer};
 use bytes::Bytes;
@@ -71,7 +71,7 @@ fn check_invariants(layer: &Layer) -> Result<(), TestCaseError> {
     let cells: Vec<_> = layer.iter().collect();
     for pair in cells.windows(2) {
         let [(_, cell), (next, _)] = pair else { unreachable!() };
-        if let Cell::Gone { end } = cell {
+        if let Cell::Deleted { end } = cell {
             prop_assert!(
                 end.as_ref().is_some_and(|end| end <= next),
                 "an extent reaches over a cell"
@@ -86,7 +86,7 @@ fn check_invariants(layer: &Layer) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn a_layer_says_of_each_key_what_was_done_to_it_last(steps in steps(60)) {
+    fn a_layer_returns_the_last_write_of_each_key(steps in steps(60)) {
         let (mut layer, mut model) = (Layer::default(), Model::new());
         for (step, revision) in steps.iter().zip(1..) {
             layer.apply(&plan(revision, step));
@@ -94,13 +94,13 @@ proptest! {
             check_invariants(&layer)?;
         }
         for byte in 0..50 {
-            let said = layer.get(&[byte]).map(|known| known.map(|value| value.revision));
-            prop_assert_eq!(said, model.get(&byte).copied(), "key {}", byte);
+            let found = layer.get(&[byte]).map(|known| known.map(|value| value.revision));
+            prop_assert_eq!(found, model.get(&byte).copied(), "key {}", byte);
         }
     }
 
     #[test]
-    fn cells_of_a_range_are_those_that_speak_of_it(steps in steps(40), from in 0..45_u8, to in 0..45_u8) {
+    fn a_range_yields_the_cells_that_cover_it(steps in steps(40), from in 0..45_u8, to in 0..45_u8) {
         let mut layer = Layer::default();
         for (step, revision) in steps.iter().zip(1..) {
             layer.apply(&plan(revision, step));
@@ -108,13 +108,13 @@ proptest! {
         let range = KeyRange::new(key(from), key(to));
         let cells: Vec<_> = layer.range(&range).collect();
         for byte in from..to {
-            let spoken = cells.iter().any(|(start, cell)| match cell {
+            let is_covered = cells.iter().any(|(start, cell)| match cell {
                 Cell::Live(_) => start[..] == [byte],
-                Cell::Gone { end } => {
+                Cell::Deleted { end } => {
                     start[..] <= [byte][..] && super::before_end(&[byte], end.as_deref())
                 }
             });
-            prop_assert_eq!(spoken, layer.get(&[byte]).is_some());
+            prop_assert_eq!(is_covered, layer.get(&[byte]).is_some());
         }
         if from >= to {
             prop_assert!(cells.is_empty());
@@ -122,7 +122,7 @@ proptest! {
     }
 
     #[test]
-    fn folding_changes_nothing_that_is_seen(steps in steps(60), from in 0..40_u8, to in 0..40_u8) {
+    fn folding_changes_nothing_visible(steps in steps(60), from in 0..40_u8, to in 0..40_u8) {
         let mut layer = Layer::default();
         for (step, revision) in steps.iter().zip(1..) {
             layer.apply(&plan(revision, step));
@@ -133,11 +133,11 @@ proptest! {
         prop_assert_eq!(layer.fold(&range), !has_live);
         check_invariants(&layer)?;
         for byte in 0..50 {
-            let said = layer.get(&[byte]);
+            let found = layer.get(&[byte]);
             if (from..to).contains(&byte) && !has_live {
-                prop_assert_eq!(said, Some(None));
+                prop_assert_eq!(found, Some(None));
             } else {
-                prop_assert_eq!(said, before.get(&[byte]));
+                prop_assert_eq!(found, before.get(&[byte]));
             }
         }
     }

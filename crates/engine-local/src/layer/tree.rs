@@ -6,23 +6,24 @@
 //!   tree    [ 2, 3, 1 ]                             numbers of slots, in the order of their keys; 3 has replaced 0
 //! ```
 //!
-//! A node is numbers and nothing else, so copying one is copying a few hundred bytes, where a map of handles would count
-//! each of them up, in memory all over the place. Beside each number stands the *head* of its key: the eight bytes after
-//! what all keys of the node share. A search compares heads, and looks into the arena for the one or two keys left.
+//! A node holds only numbers, so copying it copies a few hundred bytes, whereas a map of handles would increment
+//! reference counts all over memory. Each slot number is stored with the *head* of its key: the eight bytes after the
+//! prefix that all keys of the node share. A search compares heads, and reads the arena only for the one or two
+//! remaining keys.
 //!
-//! Invariants: within a node heads never decrease; the slot that stands for a child is not behind any key in it, and is
-//! behind all keys of the children before; only an empty tree has an empty node. Nodes are split when full and not merged
-//! when they empty, since a tree lives for one layer and is then dropped.
+//! Invariants: within a node heads never decrease; a child's separator key is not greater than any key in the child,
+//! and is greater than all keys of earlier children; only an empty tree has an empty node. Nodes are split when full
+//! and not merged when they empty, since a tree lives for one layer and is then dropped.
 
 use std::{cmp::Ordering, sync::Arc};
 
 /// Most entries of a node.
 const NODE_MAX: usize = 32;
-/// Most nodes above a leaf. Each needs sixteen times as many insertions as the one below it, and slots are numbered with
-/// 32 bits.
+/// Most nodes above a leaf. Each level needs sixteen times as many insertions as the level below, and slots are
+/// numbered with 32 bits.
 const DEPTH_MAX: usize = 8;
 
-/// Where the keys are.
+/// The storage of the keys.
 pub(super) trait Keys {
     /// The key in `slot`.
     fn key(&self, slot: u32) -> &[u8];
@@ -43,7 +44,7 @@ struct Node {
 #[derive(Clone, Debug, Default)]
 struct NodeEntries {
     len: usize,
-    /// How many bytes all the keys begin with in common, at least.
+    /// The length of a prefix that all keys of the node share.
     shared: usize,
     heads: [u64; NODE_MAX],
     slots: [u32; NODE_MAX],
@@ -63,7 +64,7 @@ impl Tree {
         node.entries.search(keys, key).ok().map(|at| node.entries.slots[at])
     }
 
-    /// Puts `slot` where its key belongs. Answers the slot that had this key.
+    /// Inserts `slot` by its key. Returns the slot that had this key before.
     pub(super) fn insert(&mut self, keys: &impl Keys, slot: u32) -> Option<u32> {
         let mut inserted = Inserted::default();
         Arc::make_mut(&mut self.root).insert(keys, keys.key(slot), slot, &mut inserted);
@@ -78,7 +79,7 @@ impl Tree {
         inserted.replaced
     }
 
-    /// Takes out the slot with `key`.
+    /// Removes the slot with `key`.
     pub(super) fn remove(&mut self, keys: &impl Keys, key: &[u8]) -> Option<u32> {
         self.find(keys, key)?;
         let removed = Arc::make_mut(&mut self.root).remove(keys, key);
@@ -97,11 +98,11 @@ impl Tree {
             path.descend(at);
         }
         path.at = path.leaf.entries.search(keys, key).unwrap_or_else(|at| at);
-        path.settle();
+        path.skip_leaf_end();
         path
     }
 
-    /// Before the first entry.
+    /// The position before the first entry.
     pub(super) fn begin(&self) -> Path<'_> {
         let mut path = self.path();
         while !path.leaf.children.is_empty() {
@@ -110,7 +111,7 @@ impl Tree {
         path
     }
 
-    /// Behind the last entry.
+    /// The position after the last entry.
     pub(super) fn end(&self) -> Path<'_> {
         let mut path = self.path();
         while !path.leaf.children.is_empty() {
@@ -125,16 +126,16 @@ impl Tree {
     }
 }
 
-/// What came of an insertion below.
+/// The result of an insertion into a subtree.
 #[derive(Default)]
 struct Inserted {
     replaced: Option<u32>,
-    /// A node with the upper part of what the node had, to stand behind it.
+    /// If the node was split: the new right sibling, with the upper part of the entries.
     split: Option<Arc<Node>>,
 }
 
 impl Node {
-    /// Which child has `key`, if any has.
+    /// The child that would contain `key`.
     fn child_for(&self, keys: &impl Keys, key: &[u8]) -> usize {
         match self.entries.search(keys, key) {
             Ok(at) => at,
@@ -153,7 +154,7 @@ impl Node {
         let at = match self.entries.search(keys, key) {
             Ok(at) => at,
             Err(0) => {
-                // Before everything: what stands for the first child has to be so as well.
+                // The key is the new minimum, so it becomes the first child's separator.
                 self.entries.remove(0);
                 self.entries.insert(keys, 0, slot);
                 0
@@ -178,7 +179,7 @@ impl Node {
             self.put(keys, at, slot, child);
             return None;
         }
-        // Keys that come in order fill their nodes.
+        // Keys inserted in order leave their nodes full.
         let middle = if at == NODE_MAX { NODE_MAX } else { NODE_MAX / 2 };
         let mut right = Self::default();
         right.entries.take_from(keys, &mut self.entries, middle);
@@ -217,7 +218,7 @@ impl Node {
 }
 
 impl NodeEntries {
-    /// Where `key` is, or would be.
+    /// The index of `key`, or its insertion point.
     fn search(&self, keys: &impl Keys, key: &[u8]) -> Result<usize, usize> {
         if self.len == 0 {
             return Err(0);
@@ -231,9 +232,9 @@ impl NodeEntries {
         }
         let head = head(&key[self.shared..]);
         let first = self.heads[..self.len].partition_point(|other| *other < head);
-        let alike = self.heads[first..self.len].partition_point(|other| *other == head);
-        let found =
-            self.slots[first..first + alike].binary_search_by(|slot| keys.key(*slot).cmp(key));
+        let equal_heads = self.heads[first..self.len].partition_point(|other| *other == head);
+        let found = self.slots[first..first + equal_heads]
+            .binary_search_by(|slot| keys.key(*slot).cmp(key));
         found.map(|at| first + at).map_err(|at| first + at)
     }
 
@@ -241,18 +242,18 @@ impl NodeEntries {
         let key = keys.key(slot);
         let shared = match self.len {
             0 => key.len(),
-            _ => self.shared.min(common(key, keys.key(self.slots[0]))),
+            _ => self.shared.min(common_prefix_len(key, keys.key(self.slots[0]))),
         };
         self.heads.copy_within(at..self.len, at + 1);
         self.slots.copy_within(at..self.len, at + 1);
         (self.slots[at], self.heads[at]) = (slot, head(&key[shared..]));
         self.len += 1;
         if shared != self.shared {
-            self.share(keys, shared);
+            self.set_shared_prefix(keys, shared);
         }
     }
 
-    /// Puts a slot with the same key in the place of the one at `at`.
+    /// Replaces the slot at `at` with a slot that has the same key.
     fn replace(&mut self, at: usize, slot: u32) -> u32 {
         std::mem::replace(&mut self.slots[at], slot)
     }
@@ -265,21 +266,21 @@ impl NodeEntries {
         slot
     }
 
-    /// Takes the entries of `other` from `middle` on, having none itself.
+    /// Moves the entries of `other` from `middle` on into this empty node.
     fn take_from(&mut self, keys: &impl Keys, other: &mut Self, middle: usize) {
         self.len = other.len - middle;
         self.slots[..self.len].copy_from_slice(&other.slots[middle..other.len]);
         other.len = middle;
         for entries in [self, other] {
             if let [first, .., last] = entries.slots[..entries.len] {
-                entries.share(keys, common(keys.key(first), keys.key(last)));
+                entries.set_shared_prefix(keys, common_prefix_len(keys.key(first), keys.key(last)));
             } else if let [only] = entries.slots[..entries.len] {
-                entries.share(keys, keys.key(only).len());
+                entries.set_shared_prefix(keys, keys.key(only).len());
             }
         }
     }
 
-    fn share(&mut self, keys: &impl Keys, shared: usize) {
+    fn set_shared_prefix(&mut self, keys: &impl Keys, shared: usize) {
         self.shared = shared;
         for (head_at, slot) in self.heads.iter_mut().zip(self.slots).take(self.len) {
             *head_at = head(&keys.key(slot)[shared..]);
@@ -287,7 +288,7 @@ impl NodeEntries {
     }
 }
 
-/// The first eight bytes, as a number that input as they do; what is missing counts as zeros.
+/// The first eight bytes, padded with zeros, as a number that sorts as the bytes do.
 fn head(bytes: &[u8]) -> u64 {
     match bytes.first_chunk() {
         Some(first) => u64::from_be_bytes(*first),
@@ -299,12 +300,12 @@ fn head(bytes: &[u8]) -> u64 {
     }
 }
 
-/// How many bytes `a` and `b` begin with in common.
-fn common(a: &[u8], b: &[u8]) -> usize {
+/// The length of the common prefix of `a` and `b`.
+fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
-/// A place in a tree: before an entry, or behind the last one.
+/// A position in a tree: before an entry, or after the last entry.
 #[derive(Clone, Debug)]
 pub(super) struct Path<'a> {
     /// The nodes above the leaf, and which child of each is on the path.
@@ -315,23 +316,23 @@ pub(super) struct Path<'a> {
 }
 
 impl Path<'_> {
-    /// The slot of the entry it is before.
+    /// The slot of the next entry.
     pub(super) fn slot(&self) -> Option<u32> {
         self.leaf.entries.slots[..self.leaf.entries.len].get(self.at).copied()
     }
 
-    /// Whether both are before the same entry of the same tree.
+    /// Whether both paths are at the same position of the same tree.
     pub(super) fn is_at(&self, other: &Self) -> bool {
         std::ptr::eq(self.leaf, other.leaf) && self.at == other.at
     }
 
-    /// Moves behind the entry it is before.
+    /// Moves past the next entry.
     pub(super) fn advance(&mut self) {
         self.at += 1;
-        self.settle();
+        self.skip_leaf_end();
     }
 
-    /// Moves before the entry in front of it; whether there is one.
+    /// Moves back by one entry; returns whether there was one.
     pub(super) fn retreat(&mut self) -> bool {
         if self.at == 0 {
             let Some(before) = self.sibling(|at| at.checked_sub(1)) else { return false };
@@ -341,13 +342,13 @@ impl Path<'_> {
             }
             self.at = self.leaf.entries.len;
         }
-        // Only the leaf of an empty tree has nothing in it.
+        // Only the leaf of an empty tree is empty.
         self.at = self.at.saturating_sub(1);
         self.leaf.entries.len > 0
     }
 
-    /// Behind the last entry of a leaf is before the first one of the next, if there is one.
-    fn settle(&mut self) {
+    /// Moves from the end of a leaf to the start of the next leaf, if there is one.
+    fn skip_leaf_end(&mut self) {
         if self.at < self.leaf.entries.len {
             return;
         }
@@ -392,7 +393,7 @@ mod tests {
         }
     }
 
-    /// Keys of few bytes, so that many share beginnings, ends and heads.
+    /// Keys of few distinct bytes, so that many share prefixes, suffixes and heads.
     fn keys() -> impl Strategy<Value = Vec<u8>> {
         let byte = prop_oneof![Just(0_u8), Just(7), Just(255)];
         prop_oneof![

@@ -1,11 +1,11 @@
-//! What happens inside when a store is closed.
+//! Internal effects of closing a store.
 
 use super::Local;
 use crate::{
     Options,
     expiry_lookup::WantedExpiries,
     layer::Layer,
-    stack::{Bottom, Entries, Stack},
+    stack::{Entries, IndexSource, Stack},
     tests::clock,
 };
 use bytes::Bytes;
@@ -23,12 +23,12 @@ use std::{
 };
 
 /// An index that takes very long to read.
-struct Endless {
+struct EndlessIndex {
     begun: SyncSender<()>,
-    is_left: Arc<AtomicBool>,
+    has_returned: Arc<AtomicBool>,
 }
 
-impl Bottom for Endless {
+impl IndexSource for EndlessIndex {
     fn get(&self, _key: &[u8]) -> Result<Option<Value>, ReadError> {
         Ok(None)
     }
@@ -43,9 +43,9 @@ impl Bottom for Endless {
         visit: &mut dyn FnMut(Wall, &[u8]) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         self.begun.send(()).unwrap();
-        let broken_off = (0..u64::MAX).any(|n| visit(Wall(100), &n.to_be_bytes()).is_break());
-        assert!(broken_off);
-        self.is_left.store(true, Ordering::SeqCst);
+        let was_cancelled = (0..u64::MAX).any(|n| visit(Wall(100), &n.to_be_bytes()).is_break());
+        assert!(was_cancelled);
+        self.has_returned.store(true, Ordering::SeqCst);
         Ok(())
     }
 }
@@ -55,15 +55,20 @@ fn no_expiries_are_looked_up_once_the_store_is_closed() {
     let disk = Arc::new(SimDisk::new(1));
     let (local, _driver) = Local::open_by_hand(disk, clock(), Options::default()).unwrap();
     let engine = &local.engine;
-    let ((begun, has_begun), is_left) = (sync_channel(1), Arc::new(AtomicBool::new(false)));
-    let index = Arc::new(Endless { begun, is_left: is_left.clone() });
+    let ((begun, has_begun), has_returned) = (sync_channel(1), Arc::new(AtomicBool::new(false)));
+    let index = Arc::new(EndlessIndex { begun, has_returned: has_returned.clone() });
     let stack = Stack { active: Layer::default(), sealed: None, index };
-    engine.checkpointer.want(WantedExpiries { from: (Wall(10), Bytes::from_static(b"k")), stack });
+    engine
+        .checkpointer
+        .request_lookup(WantedExpiries { from: (Wall(10), Bytes::from_static(b"k")), stack });
     thread::scope(|scope| {
-        scope.spawn(|| engine.checkpointer.tidy(engine, &mut |_bytes| ()));
+        scope.spawn(|| engine.checkpointer.maintain_step(engine, &mut |_bytes| ()));
         has_begun.recv().unwrap();
         engine.checkpointer.end();
-        assert!(is_left.load(Ordering::SeqCst));
+        assert!(has_returned.load(Ordering::SeqCst));
     });
-    assert!(!engine.checkpointer.tidy(engine, &mut |_bytes| ()), "nothing is wanted any more");
+    assert!(
+        !engine.checkpointer.maintain_step(engine, &mut |_bytes| ()),
+        "nothing is wanted any more"
+    );
 }

@@ -3,33 +3,33 @@
 use crate::record::Malformed;
 use std::io;
 
-/// What to do about bytes that are not what was written.
-const RESTORE: &str = "the disk or whatever copied this folder has changed it: restore the store from a backup, and check the disk";
-/// What to do about a disk that did not keep what it said it had kept.
-const LYING: &str = "the disk has lost what it had confirmed, or the folder was put together from copies of different times: \
+/// The remedy for corrupt bytes.
+const REMEDY_CORRUPTION: &str = "the disk or whatever copied this folder has changed it: restore the store from a backup, and check the disk";
+/// The remedy for a disk that lost synced data.
+const REMEDY_LOST_WRITES: &str = "the disk has lost what it had confirmed, or the folder was put together from copies of different times: \
      restore the store from a backup, and check whether the disk's write cache honours flushes";
 
 /// Why a log cannot be opened or read. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LogError {
-    /// The system refused.
+    /// An I/O error.
     #[error("{file}: {source}")]
     Io {
         /// The file, or the folder.
         file: String,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Bytes are not what was written there.
+    /// A file is corrupt.
     #[error("{file} is damaged at byte {offset}: {what}; {remedy}")]
     Damaged {
         /// The file.
         file: String,
-        /// Where the first bad bytes begin.
+        /// The offset of the first corrupt bytes.
         offset: u64,
-        /// What is wrong with them.
+        /// A description of the damage.
         what: String,
-        /// What can be done.
+        /// The remedy.
         remedy: &'static str,
     },
     /// A newer release wrote the file.
@@ -37,12 +37,12 @@ pub(crate) enum LogError {
     Newer {
         /// The file.
         file: String,
-        /// Its format.
+        /// The file's format.
         found: u32,
-        /// The newest one known here.
+        /// The newest format this release knows.
         known: u32,
     },
-    /// A file that must be there is not.
+    /// A required file is missing.
     #[error(
         "{file} is missing, though later parts of the log are there; put it back or restore the store from a backup"
     )]
@@ -55,15 +55,15 @@ pub(crate) enum LogError {
         "the log ends in {file} at byte {offset}, though it was on disk up to {segment}:{expected}; {remedy}"
     )]
     Short {
-        /// The file in which it ends, or that is missing.
+        /// The file in which the log ends, or that is missing.
         file: String,
-        /// Where it ends.
+        /// The offset at which the log ends.
         offset: u64,
-        /// The segment in which it must not end before ..
+        /// The segment that the log must reach.
         segment: u64,
-        /// .. this offset.
+        /// The offset that the log must reach in that segment.
         expected: u64,
-        /// What can be done.
+        /// The remedy.
         remedy: &'static str,
     },
 }
@@ -75,12 +75,12 @@ impl LogError {
     }
 
     pub(crate) fn damaged(file: impl Into<String>, offset: u64, what: impl Into<String>) -> Self {
-        Self::Damaged { file: file.into(), offset, what: what.into(), remedy: RESTORE }
+        Self::Damaged { file: file.into(), offset, what: what.into(), remedy: REMEDY_CORRUPTION }
     }
 
     pub(crate) fn short(file: impl Into<String>, offset: u64, known: super::Position) -> Self {
         let (segment, expected) = (known.segment, known.offset);
-        Self::Short { file: file.into(), offset, segment, expected, remedy: LYING }
+        Self::Short { file: file.into(), offset, segment, expected, remedy: REMEDY_LOST_WRITES }
     }
 
     pub(crate) fn malformed(file: impl Into<String>, offset: u64, malformed: Malformed) -> Self {

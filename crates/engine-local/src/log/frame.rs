@@ -12,10 +12,10 @@
 //!   40  payload
 //! ```
 //!
-//! Numbers are little-endian. `previous` makes a chain of all frames: one that is left out, or stands there from an
-//! earlier life of the file, breaks it. `place` lets a search through the bytes of a damaged segment pass over all that
-//! is no frame of this segment without computing a checksum, and keeps a frame that was stored as a user's value from
-//! being taken for one of the log. `durable` tells damage from a torn write: see [`super::recover`].
+//! Numbers are little-endian. `previous` chains all frames: a missing frame, or a stale frame from an earlier use of
+//! the file, breaks the chain. `place` lets a search through a damaged segment skip everything that is no frame of this
+//! segment without computing a checksum, and keeps a frame that was stored as a user's value from being mistaken for a
+//! frame of the log. `durable` distinguishes damage from a torn write: see [`super::recover`].
 
 use super::Position;
 use crate::{
@@ -27,39 +27,39 @@ use outrigger_keyspace::{limits::TRANSACTION_BYTES_MAX, sequencer::Plan};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) const HEADER_BYTES: usize = 40;
-/// Where in a header the frame's place stands.
+/// The offset of the field `place` in a header.
 pub(crate) const PLACE_AT: usize = 8;
 /// Frames begin at multiples of this.
 pub(crate) const ALIGNMENT: usize = 8;
-/// Most bytes of one frame's payload, far beyond what one group of commits holds: the largest transaction, a step of time that
-/// removes four thousand of the longest keys, and what fits beside them.
+/// Most bytes of one frame's payload, far beyond what one group of commits holds: the largest transaction, a time step
+/// that removes four thousand of the longest keys, and some more.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = TRANSACTION_BYTES_MAX + 28 * 1024 * 1024;
-/// A buffer larger than this is given back after its frame is written.
+/// A buffer larger than this is shrunk after its frame is written.
 const KEPT_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// What a frame is for.
+/// The type of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Written when a log is opened; its payload is a random number, so that no two lives of a log share a chain.
+    /// Written when a log is opened; its payload is a random number, so that no two openings of a log share a chain.
     Opening = 1,
     /// Plans.
     Plans = 2,
-    /// Says by its `durable` that what is before it is on disk.
+    /// Has no payload; its `durable` field records that the frames before it are on disk.
     Mark = 3,
-    /// The last frame of a segment: the log goes on in the next one.
+    /// The last frame of a segment: the log continues in the next segment.
     Turn = 4,
     /// A mark that was synced itself, before the log was closed.
     Close = 5,
-    /// A record of the cluster engine, which alone reads it.
+    /// A record of the cluster engine, opaque to this crate.
     Record = 6,
 }
 
-/// What a valid frame says about itself.
+/// The header of a valid frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) checksum: u64,
     pub(crate) kind: Kind,
-    /// Of the payload.
+    /// The length of the payload.
     pub(crate) length: usize,
     pub(crate) durable: u64,
     pub(crate) revision: u64,
@@ -67,13 +67,13 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    /// What the frame takes in its file.
+    /// The size of the frame in its file.
     pub(crate) fn frame_bytes(&self) -> usize {
         frame_bytes(self.length)
     }
 }
 
-/// What a frame with a payload of `length` bytes takes in its file.
+/// The size in its file of a frame with a payload of `length` bytes.
 pub(crate) fn frame_bytes(length: usize) -> usize {
     (HEADER_BYTES + length).next_multiple_of(ALIGNMENT)
 }
@@ -82,8 +82,8 @@ fn place(salt: u64, offset: u64) -> u32 {
     (salt as u32).wrapping_add(offset as u32)
 }
 
-/// Where in `block`, which begins at `block_at` of its segment, the place of a frame stands that would begin
-/// [`PLACE_AT`] before.
+/// Searches `block`, which begins at offset `block_at` of its segment, for the `place` field of a frame that would
+/// begin [`PLACE_AT`] bytes earlier. Returns the field's offset in the segment.
 pub(crate) fn find_place(block: &[u8], salt: u64, block_at: u64) -> Option<u64> {
     let first = block_at - PLACE_AT as u64;
     let mut expected = place(salt, first);
@@ -98,20 +98,20 @@ pub(crate) fn find_place(block: &[u8], salt: u64, block_at: u64) -> Option<u64> 
 
 /// The length a frame at `offset` claims for its payload, if the bytes look like the header of a frame of this segment.
 pub(crate) fn claimed_length(header: &[u8; HEADER_BYTES], salt: u64, offset: u64) -> Option<usize> {
-    let looks = number32(header, PLACE_AT) == place(salt, offset)
+    let is_plausible = number32(header, PLACE_AT) == place(salt, offset)
         && (Kind::Opening as u8..=Kind::Record as u8).contains(&header[12])
         && header[13..16] == [0; 3];
     let length = number32(header, 16) as usize;
-    (looks && length <= PAYLOAD_BYTES_MAX).then_some(length)
+    (is_plausible && length <= PAYLOAD_BYTES_MAX).then_some(length)
 }
 
-/// What the whole frame `bytes` says about itself, if its checksum holds.
+/// The header of the whole frame `bytes`, if its checksum is valid.
 pub(crate) fn verify(bytes: &[u8], salt: u64) -> Option<Header> {
     let header = bytes.first_chunk::<HEADER_BYTES>()?;
     let previous = number64(header, 32);
     let checksum = number64(header, 0);
-    let holds = xxh3_64_with_seed(&bytes[8..], previous ^ salt) == checksum;
-    if !holds && !planted::is(Bug::SkipFrameChecksum) {
+    let is_valid = xxh3_64_with_seed(&bytes[8..], previous ^ salt) == checksum;
+    if !is_valid && !planted::is(Bug::SkipFrameChecksum) {
         return None;
     }
     let kind = match header[12] {
@@ -141,7 +141,7 @@ fn number64(header: &[u8; HEADER_BYTES], at: usize) -> u64 {
     u64::from(number32(header, at)) | u64::from(number32(header, at + 4)) << 32
 }
 
-/// Shows the plans of a payload to `visit`, whose first has `revision`.
+/// Decodes the plans of a payload, the first of which has `revision`, and passes them to `visit`.
 pub(crate) fn decode_plans<E: From<Malformed>>(
     payload: &[u8],
     revision: u64,
@@ -162,7 +162,7 @@ pub(crate) struct Frame {
     bytes: Vec<u8>,
     revision: u64,
     base: DeltaBase,
-    /// Whether the revisions do not rise.
+    /// Whether the revisions are not strictly increasing.
     unordered: bool,
 }
 
@@ -180,23 +180,23 @@ impl Frame {
         encode_plan_after(plan, &mut self.base, &mut self.bytes);
     }
 
-    /// Whether nothing was added since it was last written.
+    /// Whether nothing was added since the frame was last written.
     pub(crate) fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// What it would take in the log.
+    /// The size that the frame would have in the log.
     pub(crate) fn len(&self) -> usize {
         if self.is_empty() { 0 } else { self.bytes.len().next_multiple_of(ALIGNMENT) }
     }
 
-    /// Forgets what was added.
+    /// Removes all content.
     pub(crate) fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(KEPT_BYTES_MAX);
     }
 
-    /// A frame of another kind than plans.
+    /// A frame with a raw payload, for all kinds except plans.
     pub(crate) fn note(payload: &[u8]) -> Self {
         let mut frame = Self::default();
         frame.bytes.resize(HEADER_BYTES, 0);
@@ -204,12 +204,13 @@ impl Frame {
         frame
     }
 
-    /// The last revision, if all of them rise and come after `before`.
+    /// The last revision, if all revisions increase and come after `before`.
     pub(crate) fn rises_from(&self, before: u64) -> Option<u64> {
         (!self.unordered && self.revision > before).then_some(self.base.revision)
     }
 
-    /// Its bytes, ready for `at`, and the checksum that the next frame chains on.
+    /// Fills in the header for position `at`. Returns the frame's bytes, and the checksum that the next frame chains
+    /// on.
     pub(crate) fn seal(
         &mut self,
         kind: Kind,

@@ -10,20 +10,20 @@ use super::{
 use outrigger_keyspace::sequencer::Plan;
 use std::{collections::VecDeque, sync::Arc};
 
-/// The log as others than its writer see it. Calls may come from any thread.
+/// Access to the log for everything except its writer. Calls may come from any thread.
 #[derive(Debug)]
 pub(crate) struct History {
     pub(super) segment_pool: Arc<SegmentPool>,
 }
 
 impl History {
-    /// What tells the store of this log from all others.
+    /// The unique id of the log's store.
     pub(crate) fn store_id(&self) -> [u8; 16] {
         self.segment_pool.store_id
     }
 
-    /// Gives up the segments before that of `before`, but for the newest of them that fit in `keep_bytes`. What `before`
-    /// was must be on disk in the index by then.
+    /// Releases the segments before the segment of `before`, except for the newest of them that fit in `keep_bytes`.
+    /// The index must durably cover the log up to `before`.
     pub(crate) fn release(&self, before: &Position, keep_bytes: u64) {
         self.segment_pool.release(before.segment, keep_bytes);
     }
@@ -40,7 +40,7 @@ impl History {
     }
 }
 
-/// Reads plans. While it lives, no segment from its start on is used again.
+/// Reads plans. While the reader exists, no segment from its start on is recycled.
 #[derive(Debug)]
 pub(crate) struct Reader {
     walker: Walker,
@@ -61,7 +61,7 @@ impl Reader {
         Ok(self.plans.pop_front())
     }
 
-    /// Where the frame ends whose plans were read last: with no plan of it left, where to go on another time.
+    /// The end of the last frame read; once all its plans are consumed, a later reader can resume here.
     #[cfg(test)]
     pub(crate) fn position(&self) -> Position {
         self.walker.at
@@ -73,7 +73,7 @@ impl Reader {
             let what = "the end that was asked for is not between two frames";
             return Err(LogError::damaged(&self.walker.segment.name, at.offset, what));
         }
-        let Some(header) = self.walker.look()? else {
+        let Some(header) = self.walker.peek()? else {
             let what = "the frame here is not the one that was written";
             return Err(LogError::damaged(&self.walker.segment.name, at.offset, what));
         };
@@ -114,9 +114,9 @@ impl Drop for Pin {
     }
 }
 
-/// What tests look at beside.
+/// Inspection of the log, for tests.
 #[cfg(test)]
-mod looking {
+mod inspection {
     use super::{
         super::{segment::FRAMES_START, walk::frame_at},
         History, LogError, Pin, Position, segment,
@@ -125,9 +125,9 @@ mod looking {
     /// A segment that can be read.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub(crate) struct Segment {
-        /// Its number.
+        /// The segment's number.
         pub(crate) number: u64,
-        /// Its file.
+        /// The name of the segment's file.
         pub(crate) name: String,
         /// The size of that file.
         pub(crate) bytes: u64,

@@ -1,7 +1,8 @@
 //! # The write-ahead log: what is in it is committed
 //!
-//! One thread appends *frames*, each with the plans of one group of commits, to preallocated *segments*, and syncs them. What
-//! a sync has confirmed is what the store has promised; everything else on disk can be derived from it.
+//! One thread appends *frames*, each with the plans of one group of commits, to preallocated *segments*, and syncs
+//! them. The store guarantees exactly the frames that a sync has confirmed; everything else on disk can be derived from
+//! them.
 //!
 //! ```text
 //!   log-0..7        log-0..8                             log-0..9
@@ -14,25 +15,26 @@
 //!
 //! Invariants:
 //!
-//! - every frame holds the checksum of the frame before it and is checked with the identity of its store, its segment and
-//!   its place: nothing else on the disk can pass for it, not even itself from an earlier life of the file;
-//! - a segment ends with a frame that says so and is synced before the next one is written to, so only the last one can
+//! - every frame holds the checksum of the frame before it and is checked with the identity of its store, its segment
+//!   and its place: no other bytes on the disk can be mistaken for it, not even the same frame from an earlier use of
+//!   the file;
+//! - a segment ends with a turn frame and is synced before the next segment is written to, so only the last segment can
 //!   be torn, and none can be lost unnoticed;
-//! - a write or a sync that fails poisons the log for good. Only reading it again tells what is on the disk;
-//! - whatever is on the disk, reading it ends with what was written or with an error that says where it is not.
+//! - a failed write or sync poisons the log for good. Only reading it again shows what is on the disk;
+//! - whatever is on the disk, reading returns either the written data or an error that locates the damage.
 //!
 //! | module | |
 //! |---|---|
 //! | `frame` | the bytes of one write, and its builder |
 //! | `segment` | the bytes of a file's header, how a file is made, the window it is read through |
 //! | `segment_pool` | preallocating segments, recycling old ones |
-//! | `space_budget` | what may still be accepted when the disk is full |
-//! | `walk` | along the chain, and through the bytes behind its end |
-//! | `recover` | opening: what is torn, what is damaged |
-//! | `history` | what others read of it: backups, point in time, verification |
+//! | `space_budget` | how many more bytes may be accepted on a full disk |
+//! | `walk` | following the chain, and searching the bytes after its end |
+//! | `recover` | opening: torn writes and damage |
+//! | `history` | reading for backups, point-in-time restore and verification |
 //!
-//! What it is not: an archive (segments are used again once the index holds what is in them, but for what is asked to be
-//! kept), or safe to write to from two processes (the folder has a lock for that).
+//! The log is not an archive (segments are recycled once the index covers them, except for the retained history), and
+//! two processes must not write to it (the folder has a lock for that).
 
 mod error;
 mod frame;
@@ -68,22 +70,22 @@ use std::{
     },
 };
 
-/// Room that only the frame that closes the log and the one that turns to the next segment may take.
+/// Space at the end of a segment that is reserved for the close frame and the turn frame.
 const RESERVED_BYTES: u64 = 2 * HEADER_BYTES as u64;
-/// The next segment is asked for when a quarter of this one is written.
-const AHEAD_PART: u64 = 4;
+/// The next segment is requested when a quarter of the current segment is written.
+const PREALLOCATE_DIVISOR: u64 = 4;
 
-/// Whether a file of the store's folder is one of the log's.
+/// Whether a file in the store's folder belongs to the log.
 pub(crate) fn owns(name: &str) -> bool {
     segment::number_of(name).is_some() || segment::is_unfinished(name)
 }
 
-/// Where the next frame goes, and what it chains on: enough to go on from there.
+/// The position of the next frame and the checksum that it chains on: enough to continue from there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Position {
     /// The number of the segment.
     pub(crate) segment: u64,
-    /// The byte in it.
+    /// The byte offset in the segment.
     pub(crate) offset: u64,
     /// The checksum of the frame before.
     pub(crate) chain: u64,
@@ -93,7 +95,7 @@ impl Position {
     /// Where the first frame of every log goes.
     pub(crate) const START: Self = Self { segment: 1, offset: FRAMES_START, chain: 0 };
 
-    /// Its three numbers, little-endian.
+    /// The three fields, little-endian.
     pub(crate) fn encode(&self) -> [u8; 24] {
         let mut bytes = [0; 24];
         bytes[..8].copy_from_slice(&self.segment.to_le_bytes());
@@ -102,7 +104,7 @@ impl Position {
         bytes
     }
 
-    /// What [`Position::encode`] wrote.
+    /// The inverse of [`Position::encode`].
     pub(crate) fn decode(bytes: [u8; 24]) -> Self {
         let number = |at: usize| {
             bytes[at..at + 8].iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte))
@@ -116,13 +118,13 @@ impl Position {
 pub(crate) enum Preparation {
     /// A thread of the log's own.
     Thread,
-    /// The call that finds it is time; for simulations, where everything happens in one thread.
+    /// The thread that requests the segment; for simulations, where everything happens in one thread.
     Inline,
 }
 
 /// Sizes of segments, and which thread preallocates them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Options {
+pub(crate) struct LogOptions {
     /// Size of the first segment: small, because the store cannot be used before it is filled.
     pub(crate) first_bytes: u64,
     /// Each segment is twice as large as the one before, up to this; larger only for a frame that needs it.
@@ -131,42 +133,42 @@ pub(crate) struct Options {
     pub(crate) preparation: Preparation,
 }
 
-impl Default for Options {
+impl Default for LogOptions {
     fn default() -> Self {
         const MIB: u64 = 1024 * 1024;
         Self { first_bytes: MIB, max_bytes: 16 * MIB, preparation: Preparation::Thread }
     }
 }
 
-/// What was found when a log was opened.
+/// The findings of recovery when a log was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Opened {
-    /// Whether it had been closed, and nothing was torn.
+    /// Whether the log had been closed, and nothing was torn.
     pub(crate) clean: bool,
     /// How many plans were read.
     pub(crate) plans: u64,
-    /// How many bytes they took.
+    /// The size of the frames that were read.
     pub(crate) bytes: u64,
     /// How many bytes were cut off: written before a crash, confirmed by no sync.
     pub(crate) torn_bytes: u64,
     /// The last plan's revision and time.
     pub(crate) last: Option<Committed>,
-    /// How many segments hold something, those that are kept for history included.
+    /// How many segments hold frames, including those retained as history.
     pub(crate) segments: usize,
 }
 
-/// What a log has done since it was opened.
+/// Counters of a log since it was opened.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     /// Bytes of frames.
     pub(crate) bytes_written: AtomicU64,
-    /// Bytes written to make segments.
+    /// Bytes written to preallocate segments.
     pub(crate) bytes_prepared: AtomicU64,
-    /// Syncs of frames: what commits have waited for.
+    /// Syncs of frames, which commits wait for.
     pub(crate) syncs: AtomicU64,
 }
 
-/// The writing end of the log. See the module's head.
+/// The writer of the log. See the module documentation.
 #[derive(Debug)]
 pub(crate) struct Log {
     file: Arc<dyn DiskFile>,
@@ -174,29 +176,29 @@ pub(crate) struct Log {
     size: u64,
     salt: u64,
     durable: u64,
-    /// What the last frame said was on disk.
+    /// The `durable` offset recorded in the last frame.
     marked: u64,
     end: Position,
     last_revision: u64,
     poisoned: Option<String>,
-    /// The last segment that was asked for ahead of need.
-    asked: u64,
+    /// The number of the last segment requested for preallocation.
+    requested: u64,
     segment_pool: Arc<SegmentPool>,
     history: Arc<History>,
     space_budget: Arc<SpaceBudget>,
-    /// The records of the cluster engine that were found when it was opened.
+    /// The records of the cluster engine that were found when the log was opened.
     pub(crate) records: Vec<Bytes>,
 }
 
 impl Log {
-    /// Begins a log in a folder that has none.
+    /// Creates a log in a folder that has none.
     ///
     /// # Errors
-    /// When the disk refuses. What is there by then is of no use; begin in an empty folder.
+    /// On an I/O error. The files created so far are useless; start again in an empty folder.
     pub(crate) fn create(
         disk: Arc<dyn Disk>,
         store_id: [u8; 16],
-        options: Options,
+        options: LogOptions,
     ) -> Result<Self, LogError> {
         let bytes = options.first_bytes;
         let segment_pool =
@@ -204,21 +206,21 @@ impl Log {
         let number = Position::START.segment;
         let begun = segment_pool.begin(number, FRAMES_START + RESERVED_BYTES, bytes);
         let (file, size) = begun.map_err(LogError::io(segment::name(number)))?;
-        Self::over(segment_pool, file, size, Position::START, 0)
+        Self::from_parts(segment_pool, file, size, Position::START, 0)
     }
 
-    /// Opens a log and shows `visit` the plans from `from` on, which is where the index says it has everything before. When
-    /// this returns, all of them are on disk. `nonce` is a random number, another one each time.
+    /// Opens a log and passes to `visit` the plans from `from` on, which is the index's checkpoint. When this returns,
+    /// all of them are on disk. `nonce` must be a new random number each time.
     ///
     /// # Errors
-    /// When the log is not what was written, or ends before `from`; see [`recover`]. What `visit` refuses comes back as it
-    /// is. Nothing was changed then.
+    /// If the log is damaged, or ends before `from`; see [`recover`]. An error from `visit` is returned unchanged.
+    /// Nothing was changed then.
     pub(crate) fn open<E: From<LogError>>(
         disk: Arc<dyn Disk>,
         store_id: [u8; 16],
         from: Position,
         nonce: u64,
-        options: Options,
+        options: LogOptions,
         visit: &mut dyn FnMut(Plan) -> Result<(), E>,
     ) -> Result<(Self, Opened), E> {
         let mut records = Vec::new();
@@ -230,14 +232,14 @@ impl Log {
         segment_pool.note_indexed(from.segment);
         let last_revision = opened.last.map_or(0, |last| last.revision);
         let (file, size) = (Arc::clone(&found.file), found.header.bytes);
-        let mut log = Self::over(segment_pool, file, size, end, last_revision)?;
+        let mut log = Self::from_parts(segment_pool, file, size, end, last_revision)?;
         let begun = log.write(Kind::Opening, &mut Frame::note(&nonce.to_le_bytes()));
         begun.map_err(LogError::io(found.name))?;
         log.records = records;
         Ok((log, opened))
     }
 
-    fn over(
+    fn from_parts(
         segment_pool: SegmentPool,
         file: Arc<dyn DiskFile>,
         size: u64,
@@ -256,7 +258,7 @@ impl Log {
             end,
             last_revision,
             poisoned: None,
-            asked: end.segment,
+            requested: end.segment,
             history: Arc::new(History { segment_pool: Arc::clone(&segment_pool) }),
             segment_pool,
             space_budget,
@@ -264,11 +266,12 @@ impl Log {
         })
     }
 
-    /// Writes `frame` with one write, and empties it. Answers where the next one goes. It is on disk after [`Log::sync`].
+    /// Writes `frame` with one write, and empties it. Returns the new end of the log. The frame is on disk after
+    /// [`Log::sync`].
     ///
     /// # Errors
-    /// When the disk refuses. Whether the frame will be there when the log is opened again is unknown, and nothing is
-    /// taken any more.
+    /// On an I/O error. Whether the frame will be there when the log is opened again is unknown, and the log accepts
+    /// nothing more.
     pub(crate) fn append(&mut self, frame: &mut Frame) -> io::Result<Position> {
         let written = self.guarded(|log| {
             if frame.is_empty() {
@@ -288,24 +291,25 @@ impl Log {
         written.map(|()| self.end)
     }
 
-    /// The same for a record of the cluster engine.
+    /// Like `append`, for a record of the cluster engine.
     pub(crate) fn append_record(&mut self, record: &[u8]) -> io::Result<()> {
         self.guarded(|log| log.write(Kind::Record, &mut Frame::note(record)))
     }
 
-    /// Makes everything appended so far last, with one `fdatasync`, unless it does already.
+    /// Makes everything appended so far durable with one `fdatasync`, unless it is already.
     ///
     /// # Errors
-    /// When the disk refuses: as with [`Log::append`].
+    /// On an I/O error, as with [`Log::append`].
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         self.guarded(Self::flush)
     }
 
-    /// Marks for later readers of the log that everything synced so far was on disk, unless a frame says so already: so that
-    /// damage to the last frame is told from a torn write. Costs a write and no sync. Answers whether it was needed.
+    /// Writes a mark that records how far the log is synced, unless a frame records that already, so that recovery can
+    /// distinguish damage to the last frame from a torn write. Costs a write and no sync. Returns whether a mark was
+    /// written.
     ///
     /// # Errors
-    /// When the disk refuses: as with [`Log::append`].
+    /// On an I/O error, as with [`Log::append`].
     pub(crate) fn mark(&mut self) -> io::Result<bool> {
         self.guarded(|log| {
             let fits = log.end.offset + HEADER_BYTES as u64 + RESERVED_BYTES <= log.size;
@@ -317,10 +321,10 @@ impl Log {
         })
     }
 
-    /// Ends the log: everything is on disk, and the next process that opens it can tell.
+    /// Closes the log: everything is on disk, and the next process that opens it sees a clean shutdown.
     ///
     /// # Errors
-    /// When the disk refuses: as with [`Log::append`].
+    /// On an I/O error, as with [`Log::append`].
     pub(crate) fn close(mut self) -> io::Result<()> {
         self.guarded(|log| {
             log.flush()?;
@@ -329,27 +333,27 @@ impl Log {
         })
     }
 
-    /// Where the next frame goes.
+    /// The position of the next frame.
     pub(crate) fn end(&self) -> Position {
         self.end
     }
 
-    /// The log as others read it.
+    /// Read access to the log.
     pub(crate) fn history(&self) -> Arc<History> {
         Arc::clone(&self.history)
     }
 
-    /// What may be decided on, given the room there is.
+    /// The accounting of how many more bytes the log can accept.
     pub(crate) fn space_budget(&self) -> Arc<SpaceBudget> {
         Arc::clone(&self.space_budget)
     }
 
-    /// What was done since it was opened.
+    /// The counters since the log was opened.
     pub(crate) fn counters(&self) -> Arc<Counters> {
         Arc::clone(&self.segment_pool.counters)
     }
 
-    /// Does something after whose failure nothing is known any more.
+    /// Runs `act` unless the log is poisoned, and poisons the log if it fails.
     fn guarded<T>(&mut self, act: impl FnOnce(&mut Self) -> io::Result<T>) -> io::Result<T> {
         if let Some(reason) = &self.poisoned {
             return Err(io::Error::other(format!(
@@ -359,7 +363,7 @@ impl Log {
         act(self).inspect_err(|error| self.poisoned = Some(error.to_string()))
     }
 
-    /// Puts a frame where there is room for it.
+    /// Writes a frame, first switching to the next segment if the frame does not fit.
     fn write(&mut self, kind: Kind, frame: &mut Frame) -> io::Result<()> {
         if frame.len() > PAYLOAD_BYTES_MAX {
             return Err(io::Error::other("a frame is larger than any transaction"));
@@ -370,13 +374,13 @@ impl Log {
         }
         self.put(kind, frame)?;
         self.space_budget.note(self.end.segment, self.size, self.end.offset);
-        self.ask_ahead();
+        self.request_next_segment();
         Ok(())
     }
 
     fn put(&mut self, kind: Kind, frame: &mut Frame) -> io::Result<()> {
-        let boasts = planted::is(Bug::ClaimTooMuch);
-        let durable = if boasts { self.end.offset } else { self.durable };
+        let overclaims = planted::is(Bug::ClaimTooMuch);
+        let durable = if overclaims { self.end.offset } else { self.durable };
         let (bytes, chain) = frame.seal(kind, self.end, self.salt, durable);
         let written = self.file.write_at(bytes, self.end.offset);
         if !planted::is(Bug::BelieveShortWrite) {
@@ -404,7 +408,7 @@ impl Log {
         Ok(())
     }
 
-    /// Goes on in the next segment, with room for `need` bytes.
+    /// Switches to the next segment, with space for `need` bytes.
     fn turn(&mut self, need: u64) -> io::Result<()> {
         let number = self.end.segment + 1;
         let bytes_min = (FRAMES_START + need).next_multiple_of(FRAMES_START);
@@ -422,10 +426,10 @@ impl Log {
         Ok(())
     }
 
-    fn ask_ahead(&mut self) {
+    fn request_next_segment(&mut self) {
         let next = self.end.segment + 1;
-        if self.asked < next && self.end.offset >= self.size / AHEAD_PART {
-            self.asked = next;
+        if self.requested < next && self.end.offset >= self.size / PREALLOCATE_DIVISOR {
+            self.requested = next;
             self.segment_pool.want(next, self.segment_pool.size_after(self.size));
         }
     }

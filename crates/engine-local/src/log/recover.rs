@@ -1,29 +1,30 @@
 //! Crash recovery of the write-ahead log: replay, truncation of a torn tail, and detection of corruption.
 //!
-//! From the index's checkpoint on, every frame that chains on the one before is taken; the question is what to make of the
-//! place where that ends.
+//! From the index's checkpoint on, every frame that chains on the previous frame is replayed; the question is how to
+//! interpret the place where the chain ends.
 //!
 //! ```text
 //!   | frame | frame | ????? | frame, durable before here | ...      torn: writes that no sync had confirmed; cut
 //!   | frame | frame | ????? | frame, durable after here  | ...      damage: that was on disk, and is not any more; refused
 //! ```
 //!
-//! Each frame says how far the segment was known to be on disk when it was written. So the bytes where the chain ends are
-//! damage exactly when some sound frame after them says they were on disk; a search to the end of the log finds it. That
-//! a last frame can be told from a torn one at all takes a frame behind it: the mark that is written when nothing else is,
-//! and the close that is synced.
+//! Each frame records how far the segment was known to be on disk when the frame was written. So the bytes where the
+//! chain ends are damage exactly when some valid frame after them records that they were on disk; a search to the end
+//! of the log finds it. To distinguish a damaged last frame from a torn one therefore takes a frame after it: the mark
+//! that is written when the log is idle, or the synced close frame.
 //!
-//! A segment ends with a frame that says so, which is synced before anything is written to the next one. So a segment
-//! whose chain ends without it is the last, and those after it, made ahead of need, are as they were made. That is how a lost
-//! file is told from one that never was, too.
+//! A segment ends with a turn frame, which is synced before anything is written to the next segment. So a segment whose
+//! chain ends without a turn frame is the last, and the preallocated segments after it must be unused. That also
+//! distinguishes a lost file from a file that never existed.
 //!
-//! What is cut is made harmless: zeroed as far as it can be told from what an earlier life of the file has left, which no
-//! salt of this segment fits. And the first frame written then holds a random number, so that even a sector that
-//! appears late from before the crash chains on nothing.
+//! A torn tail is made harmless: it is zeroed as far as it can be distinguished from the leftovers of an earlier use of
+//! the file, which never match this segment's salt. And the first frame written afterwards holds a random number, so
+//! that even a sector from before the crash that appears late chains on nothing.
 //!
-//! What was read, names included, may be in the system's memory only. So everything is synced once before it is believed. A
-//! sync alone does not do for that: when one has failed before, in a process that is gone, the system takes what it could not
-//! write for written, goes on showing it and never tries again. So what no frame says was on disk is written again first.
+//! The data that was read, file names included, may be only in the page cache. So everything is synced once before it
+//! is trusted. A sync alone is not enough: if a sync failed in an earlier process, the system marks the unwritten pages
+//! as clean, keeps serving them and never retries. So the frames that no later frame records as durable are written
+//! again first.
 
 use super::{
     LogError, Opened, Position,
@@ -50,8 +51,8 @@ pub(crate) struct Recovered {
     pub(crate) ready: SegmentSizes,
 }
 
-/// Reads everything from `from` on and shows it to `visit`; it is on disk when this returns. The disk is changed only when
-/// nothing is wrong with it.
+/// Replays the log from `from` on to `visit`; it is on disk when this returns. The disk is changed only if the log is
+/// undamaged.
 pub(crate) fn recover<E: From<LogError>>(
     disk: &Arc<dyn Disk>,
     store_id: [u8; 16],
@@ -68,23 +69,24 @@ pub(crate) fn recover<E: From<LogError>>(
         cut.apply()?;
     }
     if !planted::is(Bug::ShowUnsyncedTail) {
-        confirm(&**disk, &mut walker, &unsynced)?;
+        make_durable(&**disk, &mut walker, &unsynced)?;
     }
     let (begun, ready) = files.sizes(&**disk, walker.at.segment)?;
     Ok(Recovered { opened, end: walker.at, segment: walker.segment, begun, ready })
 }
 
-/// Reads a log that is not open, from the oldest segment that is kept, and changes nothing. It must hold `checkpoint`.
+/// Verifies a log that is not open, from the oldest retained segment, and changes nothing. It must contain
+/// `checkpoint`.
 ///
 /// # Errors
-/// When it could not be opened, or when what is kept of the time before the checkpoint is damaged.
+/// If the log could not be opened, or if the retained history before the checkpoint is damaged.
 pub(crate) fn verify(
     disk: &Arc<dyn Disk>,
     store_id: [u8; 16],
     checkpoint: Position,
 ) -> Result<Opened, LogError> {
-    let nothing = &mut |_| Ok::<_, LogError>(());
-    read(disk, store_id, checkpoint, nothing, &mut |_| ())?;
+    let ignore_plan = &mut |_| Ok::<_, LogError>(());
+    read(disk, store_id, checkpoint, ignore_plan, &mut |_| ())?;
     let number = Files::list(&**disk, checkpoint)?.numbers.first().copied();
     let start = Position { offset: FRAMES_START, ..checkpoint };
     let mut oldest = Position { segment: number.unwrap_or(start.segment), ..start };
@@ -97,30 +99,30 @@ pub(crate) fn verify(
             return Err(LogError::damaged(segment.name, FRAMES_START, what));
         }
     };
-    Ok(read(disk, store_id, oldest, nothing, &mut |_| ())?.opened)
+    Ok(read(disk, store_id, oldest, ignore_plan, &mut |_| ())?.opened)
 }
 
-/// A log as it is.
+/// The result of reading a log, before any repair.
 struct ReadLog {
     files: Files,
-    /// At the end.
+    /// Positioned at the end of the chain.
     walker: Walker,
     opened: Opened,
-    /// What is torn there.
+    /// The torn tail, if any.
     cut: Option<Cut>,
-    /// What of it is not known to be on disk.
+    /// The frames that are not known to be on disk.
     unsynced: UnsyncedTail,
 }
 
-/// The last frames of a log: the process that wrote them may have died before they were synced. A segment's are all on disk once
-/// something was written to the next one.
+/// The last frames of a log: the process that wrote them may have died before they were synced. All frames of a segment
+/// are on disk once something was written to the next segment.
 #[derive(Clone, Copy)]
 struct UnsyncedTail {
-    /// The segment they are in, ..
+    /// The segment that holds the frames.
     segment: u64,
-    /// .. where the first of them begins, ..
+    /// The offset at which the first frame begins.
     from: u64,
-    /// .. and where the last one ends.
+    /// The offset at which the last frame ends.
     to: u64,
 }
 
@@ -132,14 +134,14 @@ fn read<E: From<LogError>>(
     visit_record: &mut dyn FnMut(&[u8]),
 ) -> Result<ReadLog, E> {
     let files = Files::list(&**disk, from)?;
-    let mut walker = reach(disk, store_id, from)?;
+    let mut walker = walk_to(disk, store_id, from)?;
     let mut opened = Opened::default();
     let mut closed = false;
     let mut unsynced = UnsyncedTail { segment: from.segment, from: from.offset, to: from.offset };
-    while let Some(header) = walker.look()? {
+    while let Some(header) = walker.peek()? {
         closed = header.kind == Kind::Close;
         if header.kind == Kind::Plans {
-            deliver(&mut walker, &header, &mut opened, visit)?;
+            replay_plans(&mut walker, &header, &mut opened, visit)?;
         } else if header.kind == Kind::Record {
             visit_record(walker.payload(&header)?);
         }
@@ -190,7 +192,7 @@ impl Files {
         Ok(Self { numbers, last, unfinished })
     }
 
-    /// The sizes of the segments up to `end`, and of those after it, which were never written to or are cut to nothing.
+    /// The sizes of the segments up to `end`, and of the later segments, which hold no frames.
     fn sizes(&self, disk: &dyn Disk, end: u64) -> Result<(SegmentSizes, SegmentSizes), LogError> {
         let mut begun = BTreeMap::new();
         for number in &self.numbers {
@@ -203,8 +205,8 @@ impl Files {
     }
 }
 
-/// A walker at `from`, after it was made sure that the log holds what comes before it in its segment.
-fn reach(disk: &Arc<dyn Disk>, store_id: [u8; 16], from: Position) -> Result<Walker, LogError> {
+/// A walker at `from`, after verifying the earlier frames of its segment.
+fn walk_to(disk: &Arc<dyn Disk>, store_id: [u8; 16], from: Position) -> Result<Walker, LogError> {
     let start = Position { offset: FRAMES_START, ..from };
     let mut walker = Walker::new(Arc::clone(disk), store_id, start)?;
     let first = frame_at(&mut walker.segment, FRAMES_START)?;
@@ -213,10 +215,10 @@ fn reach(disk: &Arc<dyn Disk>, store_id: [u8; 16], from: Position) -> Result<Wal
     }
     walker.at.chain = first.map_or(0, |first| first.previous);
     while walker.at.offset < from.offset {
-        let Some(header) = walker.look()? else {
+        let Some(header) = walker.peek()? else {
             let at = walker.at.offset;
             let tail = Tail::of(&mut walker.segment, at)?;
-            tail.refuse_claims(&walker.segment, at)?;
+            tail.fail_if_claimed_durable(&walker.segment, at)?;
             let name = &walker.segment.name;
             let what = "the frame here is not the one that was written, and the index says that it was on disk";
             return Err(match tail.end {
@@ -234,13 +236,13 @@ fn reach(disk: &Arc<dyn Disk>, store_id: [u8; 16], from: Position) -> Result<Wal
     Ok(walker)
 }
 
-fn deliver<E: From<LogError>>(
+fn replay_plans<E: From<LogError>>(
     walker: &mut Walker,
     header: &Header,
     opened: &mut Opened,
     visit: &mut dyn FnMut(Plan) -> Result<(), E>,
 ) -> Result<(), E> {
-    /// Tells what is wrong with the bytes from what the visitor of the plans finds wrong.
+    /// Distinguishes errors in the bytes from errors of the visitor.
     enum Stop<E> {
         Bytes(crate::record::Malformed),
         Order(Committed),
@@ -274,11 +276,11 @@ fn deliver<E: From<LogError>>(
     })
 }
 
-/// What follows a place where the chain ends, in one segment.
+/// The bytes of one segment after the end of the chain.
 struct Tail {
-    /// Where what was written ends, if anything was.
+    /// The end of the written bytes, if there are any.
     end: Option<u64>,
-    /// Whether a sound frame says that the bytes where the chain ends were on disk.
+    /// Whether a valid frame records that the bytes at the end of the chain were on disk.
     claims: bool,
 }
 
@@ -291,7 +293,7 @@ impl Tail {
         Ok(tail)
     }
 
-    fn refuse_claims(&self, segment: &SegmentReader, from: u64) -> Result<(), LogError> {
+    fn fail_if_claimed_durable(&self, segment: &SegmentReader, from: u64) -> Result<(), LogError> {
         if self.claims {
             let what = "the frame here is not the one that was written, and later ones say that it was on disk";
             return Err(LogError::damaged(&segment.name, from, what));
@@ -300,11 +302,11 @@ impl Tail {
     }
 }
 
-/// The log ends here, and nowhere else. Answers what is to be cut.
+/// Verifies that the log really ends at the walker's position. Returns the torn tail to cut, if any.
 fn end(walker: &mut Walker, last: u64) -> Result<Option<Cut>, LogError> {
     let at = walker.at;
     let tail = Tail::of(&mut walker.segment, at.offset)?;
-    tail.refuse_claims(&walker.segment, at.offset)?;
+    tail.fail_if_claimed_durable(&walker.segment, at.offset)?;
     for number in at.segment + 1..=last {
         let mut unused = walker.segment_at(number)?;
         let mut written = remains(&mut unused, FRAMES_START)?.is_some();
@@ -322,21 +324,21 @@ fn end(walker: &mut Walker, last: u64) -> Result<Option<Cut>, LogError> {
     Cut::of(&mut walker.segment, at.offset, tail.end)
 }
 
-/// Bytes that no sync had confirmed and that make no sense.
+/// A torn tail: invalid bytes that no sync had confirmed.
 struct Cut {
     file: Arc<dyn DiskFile>,
     name: String,
-    /// How much was torn.
+    /// The number of torn bytes.
     bytes: u64,
-    /// From where to where to write zeros.
+    /// The ranges to overwrite with zeros.
     zeros: Vec<(u64, u64)>,
 }
 
 impl Cut {
-    /// What is to be cut from `from` on, where something that was written ends at `end`.
+    /// The cut from `from` on, where the written bytes end at `end`.
     ///
-    /// In a file that was used before, the headers of all that looks like a frame of this life go; what is left of them then
-    /// is no frame, whatever is written around it.
+    /// In a recycled file, only the headers of everything that looks like a frame of this segment are zeroed; the rest
+    /// is then no frame, whatever is written around it.
     fn of(
         segment: &mut SegmentReader,
         from: u64,
@@ -370,29 +372,34 @@ impl Cut {
     }
 }
 
-/// Makes what was read and what was cut last: the process may have ended before it was synced, or because it could not be.
-fn confirm(disk: &dyn Disk, walker: &mut Walker, unsynced: &UnsyncedTail) -> Result<(), LogError> {
+/// Makes the replayed frames and the cut durable: the earlier process may have ended before a sync, or because one
+/// failed.
+fn make_durable(
+    disk: &dyn Disk,
+    walker: &mut Walker,
+    unsynced: &UnsyncedTail,
+) -> Result<(), LogError> {
     disk.sync_folder().map_err(LogError::io("the folder"))?;
     if unsynced.segment != walker.at.segment {
-        // The frame that turned to this segment is the newest.
+        // The newest frame is the turn frame of the previous segment.
         let mut before = walker.segment_at(unsynced.segment)?;
-        write_again(&mut before, unsynced)?;
+        rewrite_frames(&mut before, unsynced)?;
         before.file.sync().map_err(LogError::io(&before.name))?;
     } else {
-        write_again(&mut walker.segment, unsynced)?;
+        rewrite_frames(&mut walker.segment, unsynced)?;
     }
     walker.segment.file.sync().map_err(LogError::io(&walker.segment.name))
 }
 
-/// Writes frames over themselves, so that the next sync is about them.
-fn write_again(segment: &mut SegmentReader, unsynced: &UnsyncedTail) -> Result<(), LogError> {
+/// Rewrites frames in place, so that the next sync includes them.
+fn rewrite_frames(segment: &mut SegmentReader, unsynced: &UnsyncedTail) -> Result<(), LogError> {
     if planted::is(Bug::TrustWhatIsShown) {
         return Ok(());
     }
     let file = Arc::clone(&segment.file);
     let mut at = unsynced.from;
     while at < unsynced.to {
-        // They are read a second time here, and only what is as sound as it was is written.
+        // The frames are read a second time here, and are written only if they are still valid.
         let Some(header) = frame_at(segment, at)? else {
             let what = "what is read here is not what was read a moment ago";
             return Err(LogError::damaged(&segment.name, at, what));

@@ -14,8 +14,8 @@
 //!   64  zeros  4,032
 //! ```
 //!
-//! A segment gets its name last: what is called `log-<number>` was whole and on disk before. While it is made it is called
-//! `log-<number>.new`, which is not read, and is removed when the log is opened.
+//! A segment gets its name last: a file named `log-<number>` was complete and on disk before the rename. Until then it
+//! is named `log-<number>.new`, which is not read, and is removed when the log is opened.
 
 use super::LogError;
 use crate::planted::{self, Bug};
@@ -27,20 +27,20 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 pub(crate) const VERSION: u32 = 2;
 /// Segments up to this size are of version 1, whose frames are not larger either.
 const VERSION_1_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Where the first frame of a segment begins.
+/// The offset of the first frame of a segment.
 pub(crate) const FRAMES_START: u64 = 4096;
 /// Largest segment that can be read: offsets are written in four bytes.
 const BYTES_MAX: u64 = 1 << 30;
 const HEADER_BYTES: usize = FRAMES_START as usize;
-const TOLD_BYTES: usize = 64;
+const HEADER_FIELDS_BYTES: usize = 64;
 const MAGIC: [u8; 8] = *b"OUTRLOG\n";
 const FLAG_USED_BEFORE: u32 = 1;
-/// How much is zeroed, read or searched at once.
+/// The bytes that are zeroed, read or searched at once.
 pub(crate) const PIECE_BYTES: usize = 1024 * 1024;
-/// How much is synced at once while a segment is made ahead of need. With 32 MiB instead, a commit that wants its 256 bytes
-/// synced meanwhile was measured to take 11 ms instead of 0.3.
-const GENTLE_BYTES: usize = 256 * 1024;
-/// What the names of segments under construction end with.
+/// The bytes synced at once during preallocation. With 32 MiB instead, a concurrent commit of 256 bytes was measured to
+/// take 11 ms instead of 0.3.
+const THROTTLED_BYTES: usize = 256 * 1024;
+/// The file name suffix of segments under construction.
 pub(crate) const UNFINISHED: &str = ".new";
 
 /// The name of segment `number`. Names sort like numbers.
@@ -49,29 +49,29 @@ pub(crate) fn name(number: u64) -> String {
 }
 
 /// The number in a segment's name.
-pub(crate) fn number_of(name_of_file: &str) -> Option<u64> {
-    let digits = name_of_file.strip_prefix("log-")?;
+pub(crate) fn number_of(file_name: &str) -> Option<u64> {
+    let digits = file_name.strip_prefix("log-")?;
     let number = digits.parse().ok()?;
-    (name(number) == name_of_file).then_some(number)
+    (name(number) == file_name).then_some(number)
 }
 
 /// Whether a file is a segment under construction.
-pub(crate) fn is_unfinished(name_of_file: &str) -> bool {
-    name_of_file.strip_suffix(UNFINISHED).and_then(number_of).is_some()
+pub(crate) fn is_unfinished(file_name: &str) -> bool {
+    file_name.strip_suffix(UNFINISHED).and_then(number_of).is_some()
 }
 
-/// What makes frames of one segment of one store unlike all others.
+/// The salt that distinguishes the frames of one segment of one store from all others.
 pub(crate) fn salt(store_id: [u8; 16], number: u64) -> u64 {
     let number = if planted::is(Bug::IgnoreSalt) { 0 } else { number };
     xxh3_64_with_seed(&store_id, number)
 }
 
-/// What a segment's header tells.
+/// The fields of a segment's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) store_id: [u8; 16],
     pub(crate) number: u64,
-    /// Of the file.
+    /// The size of the file.
     pub(crate) bytes: u64,
     pub(crate) used_before: bool,
 }
@@ -107,14 +107,14 @@ impl SegmentHeader {
         if number(56, 8) != xxh3_64(part(0, 56)) {
             return Err(damaged(0, "the checksum of its header does not hold"));
         }
-        // The checksum stands where it stands in every version, so a newer one is told from damage.
+        // The checksum has the same position in every version, so a newer version can be distinguished from damage.
         let version = number(8, 4) as u32;
         if version > VERSION {
             return Err(LogError::Newer { file: file.to_owned(), found: version, known: VERSION });
         }
-        if header[TOLD_BYTES..].iter().any(|byte| *byte != 0) {
+        if header[HEADER_FIELDS_BYTES..].iter().any(|byte| *byte != 0) {
             return Err(damaged(
-                TOLD_BYTES as u64,
+                HEADER_FIELDS_BYTES as u64,
                 "its header is followed by bytes that should be zero",
             ));
         }
@@ -125,27 +125,28 @@ impl SegmentHeader {
     }
 }
 
-/// How a file is filled.
+/// How fast a file is filled with zeros.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FillPace {
-    /// In pieces that are synced each: small syncs of others wait behind one of them, not behind a whole segment.
-    Gentle,
-    /// As fast as it goes: a commit waits for it.
+    /// In pieces that are each synced: small syncs of commits wait behind one piece, not behind a whole segment.
+    Throttled,
+    /// As fast as possible: a commit waits for the segment.
     Fast,
-    /// Not any further.
+    /// Stop filling.
     Stop,
 }
 
-/// Makes the new file `unfinished` of `header.bytes` zeros behind a header, on disk but for its name.
+/// Creates the file `unfinished` of `header.bytes` bytes: a header, then zeros. Its contents are durable; its name is
+/// not yet.
 pub(crate) fn fill(
     disk: &dyn Disk,
     unfinished: &str,
     header: &SegmentHeader,
     pace: &dyn Fn() -> FillPace,
-) -> Result<(), Unprepared> {
+) -> Result<(), PrepareError> {
     match disk.remove(unfinished) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            return Err(Unprepared::Other(error));
+            return Err(PrepareError::Other(error));
         }
         _ => {}
     }
@@ -154,75 +155,75 @@ pub(crate) fn fill(
     let mut at = 0;
     while at < header.bytes {
         let pace = pace();
-        let most = match pace {
-            FillPace::Gentle => GENTLE_BYTES,
+        let bytes_max = match pace {
+            FillPace::Throttled => THROTTLED_BYTES,
             FillPace::Fast => PIECE_BYTES,
-            FillPace::Stop => return Err(Unprepared::Stopped),
+            FillPace::Stop => return Err(PrepareError::Stopped),
         };
-        let piece = (header.bytes - at).min(most as u64);
+        let piece = (header.bytes - at).min(bytes_max as u64);
         file.write_at(&zeros[..piece as usize], at)?;
         at += piece;
-        if pace == FillPace::Gentle {
-            file.sync().map_err(Unprepared::Sync)?;
+        if pace == FillPace::Throttled {
+            file.sync().map_err(PrepareError::Sync)?;
         }
     }
     file.write_at(&header.encode(), 0)?;
     if planted::is(Bug::ForgetSegmentHeader) {
         return Ok(());
     }
-    file.sync().map_err(Unprepared::Sync)
+    file.sync().map_err(PrepareError::Sync)
 }
 
-/// Turns the segment `from`, which is not needed any more, into the file `unfinished` with a new header, on disk but for its
-/// name.
+/// Recycles the unneeded segment `from` as the file `unfinished` with a new header. Its contents are durable; its final
+/// name is not set yet.
 ///
-/// The old name must be gone from the disk before the header changes: a file called `log-7` says 7, after any crash.
+/// The old name must be durably gone before the header changes: after any crash, the header of `log-7` says 7.
 pub(crate) fn reuse(
     disk: &dyn Disk,
     from: &str,
     unfinished: &str,
     header: &SegmentHeader,
-) -> Result<(), Unprepared> {
+) -> Result<(), PrepareError> {
     disk.rename(from, unfinished)?;
     if !planted::is(Bug::ForgetOldName) {
-        disk.sync_folder().map_err(Unprepared::Sync)?;
+        disk.sync_folder().map_err(PrepareError::Sync)?;
     }
     let file = disk.open(unfinished)?;
     file.write_at(&header.encode(), 0)?;
-    file.sync().map_err(Unprepared::Sync)
+    file.sync().map_err(PrepareError::Sync)
 }
 
-/// Gives a whole file its name, which lasts when this returns.
+/// Gives a complete file its final name, which is durable when this returns.
 pub(crate) fn finish(
     disk: &dyn Disk,
     unfinished: &str,
     number: u64,
-) -> Result<Arc<dyn DiskFile>, Unprepared> {
+) -> Result<Arc<dyn DiskFile>, PrepareError> {
     disk.rename(unfinished, &name(number))?;
     if !planted::is(Bug::ForgetSegmentName) {
-        disk.sync_folder().map_err(Unprepared::Sync)?;
+        disk.sync_folder().map_err(PrepareError::Sync)?;
     }
     Ok(disk.open(&name(number))?)
 }
 
 /// Why no segment was prepared.
 #[derive(Debug)]
-pub(crate) enum Unprepared {
-    /// A sync failed: what is on the disk is unknown, and asking again would not tell.
+pub(crate) enum PrepareError {
+    /// A sync failed: the contents of the disk are unknown, and a retry would prove nothing.
     Sync(io::Error),
-    /// Anything else, which may pass.
+    /// Any other error, which may be transient.
     Other(io::Error),
     /// The log is being closed.
     Stopped,
 }
 
-impl From<io::Error> for Unprepared {
+impl From<io::Error> for PrepareError {
     fn from(error: io::Error) -> Self {
         Self::Other(error)
     }
 }
 
-impl Unprepared {
+impl PrepareError {
     pub(crate) fn into_io(self) -> io::Error {
         match self {
             Self::Sync(error) | Self::Other(error) => error,
@@ -243,7 +244,7 @@ pub(crate) struct SegmentReader {
 }
 
 impl SegmentReader {
-    /// Opens segment `number`, whose header must be sound.
+    /// Opens segment `number` and verifies its header.
     pub(crate) fn open(disk: &dyn Disk, store_id: [u8; 16], number: u64) -> Result<Self, LogError> {
         let name = name(number);
         let file = match disk.open(&name) {
@@ -279,8 +280,8 @@ impl SegmentReader {
         let end = at + length as u64;
         debug_assert!(end <= self.header.bytes, "only what is inside of the file is asked for");
         if at < self.window_at || end > self.window_at + self.window.len() as u64 {
-            let most = (self.header.bytes - at).min(length.max(PIECE_BYTES) as u64);
-            self.window.resize(most as usize, 0);
+            let bytes_max = (self.header.bytes - at).min(length.max(PIECE_BYTES) as u64);
+            self.window.resize(bytes_max as usize, 0);
             self.window_at = at;
             if let Err(error) = self.file.read_at(&mut self.window, at) {
                 self.window.clear();

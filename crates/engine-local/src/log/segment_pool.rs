@@ -1,19 +1,20 @@
 //! The pool of log segments: which exist, which are preallocated, which may be recycled, and which thread creates the next.
 //!
-//! Zero-filling 16 MiB takes longer than a hundred commits, so it is done ahead of need, by a thread that is there only
-//! meanwhile or, for a simulator, in the call that finds it is time. Segments before the last checkpoint become new ones: their blocks are
-//! written already, so a write to them changes no metadata and a sync of them writes no journal.
+//! Zero-filling 16 MiB takes longer than a hundred commits, so it is done in advance, by a short-lived thread or, in a
+//! simulation, by the caller. Segments before the last checkpoint are recycled: their blocks are written already, so a
+//! write to them changes no metadata and a sync of them writes no journal.
 //!
 //! Invariants:
 //!
-//! - a name is given last, to a file that is whole and synced, and lasts before anything is written to it;
-//! - segments go oldest first and one at a time, each gone from the disk before the next is touched, so the numbers on a
-//!   disk never have a gap, whenever it stops;
-//! - a pinned segment and those after it stay.
+//! - a file gets its name last, when it is complete and synced, and the name is durable before anything is written to
+//!   it;
+//! - segments are removed oldest first and one at a time, each durably before the next, so the numbers on a disk never
+//!   have a gap after a crash;
+//! - a pinned segment and all later segments stay.
 
 use super::{
-    Counters, Options, Preparation,
-    segment::{self, FillPace, SegmentHeader, Unprepared},
+    Counters, LogOptions, Preparation,
+    segment::{self, FillPace, PrepareError, SegmentHeader},
 };
 use outrigger_kernel::disk::{Disk, DiskFile};
 use std::{
@@ -26,50 +27,50 @@ use std::{
     thread::JoinHandle,
 };
 
-/// Most segments kept for being used again, beside those that are kept for what is in them.
+/// Most segments kept for recycling, in addition to those retained for their contents.
 const SPARE_MAX: usize = 2;
 
-/// See the module's head.
+/// See the module documentation.
 #[derive(Debug)]
 pub(crate) struct SegmentPool {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) store_id: [u8; 16],
-    pub(crate) options: Options,
+    pub(crate) options: LogOptions,
     pub(crate) counters: Arc<Counters>,
     state: Mutex<PoolState>,
-    /// Held while files are made or unmade.
+    /// Held while files are created or removed.
     work: Mutex<()>,
-    /// The thread that does it, or did.
+    /// The current or last background thread.
     worker: Mutex<Option<JoinHandle<()>>>,
     stop: AtomicBool,
-    /// Whether the writer waits.
-    hurry: AtomicBool,
+    /// Whether the writer is waiting for a segment.
+    is_urgent: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct PoolState {
-    /// Segments that were begun, and their sizes.
+    /// Segments that are or were written to, and their sizes.
     begun: BTreeMap<u64, u64>,
-    /// Segments that can be begun.
+    /// Preallocated segments, and their sizes.
     ready: BTreeMap<u64, u64>,
-    /// How many readers need this segment and those after it.
+    /// For each pinned segment, the number of readers that need it and all later segments.
     pins: BTreeMap<u64, usize>,
-    /// Segments before this one may be used again, ..
+    /// Segments before this number may be recycled.
     released_below: u64,
-    /// .. and those before this one are being used: they may not be read any more.
+    /// Segments before this number are being recycled, and may no longer be read.
     taken_below: u64,
-    /// The index has everything before this one: what of it is not released is kept to look back.
+    /// The index covers all segments before this number; those that are not released are retained as history.
     indexed_below: u64,
     wanted: Option<WantedSegment>,
-    /// The segment that is being made ahead of need.
-    coming: Option<u64>,
-    /// Whether segments were released since the last look.
+    /// The segment that is being preallocated.
+    preallocating: Option<u64>,
+    /// Whether segments were released since the last trim.
     trim: bool,
-    /// Whether a thread is at it, and will look again before it ends.
-    at_work: bool,
-    /// Whether the last segment could not be made for lack of room.
+    /// Whether the background thread is running, and will check for work again before it ends.
+    is_worker_running: bool,
+    /// Whether the last segment could not be created because the disk was full.
     lacks_room: bool,
-    /// Why nothing more is made: a sync has failed.
+    /// The sync failure after which no more segments are created.
     broken: Option<String>,
 }
 
@@ -79,18 +80,18 @@ struct WantedSegment {
     bytes: u64,
 }
 
-/// How it stands with a segment that will be needed.
+/// The state of a segment that will be needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NextSegment {
-    /// It is there, of so many bytes.
+    /// Preallocated, with this size.
     Ready(u64),
-    /// It is being made.
-    Coming,
-    /// It is not being made, or could not be.
+    /// Being preallocated.
+    Preallocating,
+    /// Not being preallocated, or preallocation failed.
     Absent,
-    /// It is written to already, and has so many bytes.
+    /// Already being written to, with this size.
     Begun(u64),
-    /// Nothing is made any more.
+    /// A sync failed, so no more segments are created.
     Broken,
 }
 
@@ -108,7 +109,7 @@ impl Drop for UrgentGuard<'_> {
 }
 
 impl PoolState {
-    /// Segments before this one may be used again.
+    /// Segments before the returned number may be recycled.
     fn free_below(&self) -> u64 {
         let pinned = self.pins.keys().next().copied().unwrap_or(u64::MAX);
         self.released_below.min(pinned)
@@ -123,7 +124,7 @@ impl SegmentPool {
     pub(crate) fn new(
         disk: Arc<dyn Disk>,
         store_id: [u8; 16],
-        options: Options,
+        options: LogOptions,
         begun: BTreeMap<u64, u64>,
         ready: BTreeMap<u64, u64>,
     ) -> Self {
@@ -137,16 +138,16 @@ impl SegmentPool {
             work: Mutex::default(),
             worker: Mutex::default(),
             stop: AtomicBool::new(false),
-            hurry: AtomicBool::new(false),
+            is_urgent: AtomicBool::new(false),
         }
     }
 
-    /// How large the segment after one of `bytes` becomes.
+    /// The size of the segment that follows a segment of `bytes`.
     pub(crate) fn size_after(&self, bytes: u64) -> u64 {
         bytes.saturating_mul(2).min(self.options.max_bytes)
     }
 
-    /// Asks for segment `number` ahead of need. Unless it is made by then, the writer makes it.
+    /// Requests preallocation of segment `number`. If it is not ready in time, the writer creates it.
     pub(crate) fn want(self: &Arc<Self>, number: u64, bytes: u64) {
         let mut state = lock(&self.state);
         if state.begun.contains_key(&number) || state.ready.contains_key(&number) {
@@ -154,110 +155,113 @@ impl SegmentPool {
         }
         state.wanted = Some(WantedSegment { number, bytes });
         drop(state);
-        self.kick();
+        self.start_worker();
     }
 
-    /// How it stands with segment `number`.
+    /// The state of segment `number`.
     pub(crate) fn next(&self, number: u64) -> NextSegment {
         let state = lock(&self.state);
-        let is_coming = state.coming == Some(number)
+        let is_preallocating = state.preallocating == Some(number)
             || state.wanted.is_some_and(|wanted| wanted.number == number);
         match (state.begun.get(&number), state.ready.get(&number)) {
             _ if state.broken.is_some() => NextSegment::Broken,
             (Some(bytes), _) => NextSegment::Begun(*bytes),
             (None, Some(bytes)) => NextSegment::Ready(*bytes),
-            (None, None) if is_coming => NextSegment::Coming,
+            (None, None) if is_preallocating => NextSegment::Preallocating,
             (None, None) => NextSegment::Absent,
         }
     }
 
-    /// Whether the last segment could not be made for lack of room, and nothing has made room since.
+    /// Whether the last segment could not be created because the disk was full, and no space was released since.
     pub(crate) fn lacks_room(&self) -> bool {
         lock(&self.state).lacks_room
     }
 
-    /// Whether there is a segment that may be used again.
+    /// Whether there is a segment that may be recycled.
     pub(crate) fn has_spare(&self) -> bool {
         let state = lock(&self.state);
         let below = state.free_below();
         state.begun.range(..below).next().is_some()
     }
 
-    /// Makes segment `number` now, of `bytes` if there is room and of `bytes_min` at least, unless it is ready or begun.
+    /// Creates segment `number` now, of `bytes` if there is space and of `bytes_min` at least, unless it is ready or
+    /// begun.
     pub(crate) fn prepare(&self, number: u64, bytes_min: u64, bytes: u64) -> io::Result<()> {
-        let _work = self.hurried();
+        let _work = self.lock_work_urgently();
         let mut state = lock(&self.state);
         if let Some(reason) = &state.broken {
             return Err(io::Error::other(reason.clone()));
         }
-        let is_there = state.ready.get(&number).is_some_and(|ready| *ready >= bytes_min);
-        if is_there || state.begun.contains_key(&number) {
+        let is_ready = state.ready.get(&number).is_some_and(|ready| *ready >= bytes_min);
+        if is_ready || state.begun.contains_key(&number) {
             return Ok(());
         }
         state.wanted = None;
         drop(state);
-        let made = self.make_some(number, bytes_min, bytes).map_err(|error| self.note(error))?;
+        let made = self
+            .create_with_fallback(number, bytes_min, bytes)
+            .map_err(|error| self.record_failure(error))?;
         lock(&self.state).ready.insert(number, made);
         Ok(())
     }
 
-    /// Has the thread that makes segments look at what there is to do: a thread that is there only meanwhile.
-    fn kick(self: &Arc<Self>) {
+    /// Starts the short-lived background thread unless it is running, or does its work inline.
+    fn start_worker(self: &Arc<Self>) {
         if self.options.preparation == Preparation::Inline {
             self.work();
             return;
         }
         let mut worker = lock(&self.worker);
         let mut state = lock(&self.state);
-        if state.at_work || self.stop.load(Ordering::SeqCst) {
+        if state.is_worker_running || self.stop.load(Ordering::SeqCst) {
             return;
         }
-        state.at_work = true;
+        state.is_worker_running = true;
         drop(state);
         let segment_pool = Arc::clone(self);
         let builder = std::thread::Builder::new().name("log-segments".to_owned());
         match builder.spawn(move || segment_pool.serve()) {
-            // The thread before has nothing left to do.
+            // The previous thread has nothing left to do.
             Ok(spawned) => drop(worker.replace(spawned)),
             Err(error) => {
-                lock(&self.state).at_work = false;
+                lock(&self.state).is_worker_running = false;
                 tracing::warn!(%error, "no thread for the next segment of the log; the writer makes it");
             }
         }
     }
 
-    /// Works until there is nothing to do, or it is time to end.
+    /// Works until there is nothing to do, or the pool is stopped.
     fn serve(&self) {
         loop {
             self.work();
             let mut state = lock(&self.state);
             let idle = state.broken.is_some() || (state.wanted.is_none() && !state.trim);
             if idle || self.stop.load(Ordering::SeqCst) {
-                state.at_work = false;
+                state.is_worker_running = false;
                 return;
             }
         }
     }
 
-    /// Ends the work, in the middle if need be: what is half made is removed when the log is opened.
+    /// Stops the background thread, interrupting its work; a half-filled file is removed when the log is opened.
     pub(crate) fn stop(&self) {
         self.stop.store(true, Ordering::SeqCst);
         let worker = lock(&self.worker).take();
         if let Some(worker) = worker {
-            // It has reported its errors already.
+            // The thread has reported its errors already.
             let _ended = worker.join();
         }
     }
 
-    /// The right to make files, for a commit that waits: a file that is being made is finished first, fast.
-    fn hurried(&self) -> (MutexGuard<'_, ()>, UrgentGuard<'_>) {
-        self.hurry.store(true, Ordering::SeqCst);
+    /// Takes the work lock for a waiting commit: a file that is being filled is finished first, at full speed.
+    fn lock_work_urgently(&self) -> (MutexGuard<'_, ()>, UrgentGuard<'_>) {
+        self.is_urgent.store(true, Ordering::SeqCst);
         let work = lock(&self.work);
-        self.hurry.store(true, Ordering::SeqCst);
-        (work, UrgentGuard(&self.hurry))
+        self.is_urgent.store(true, Ordering::SeqCst);
+        (work, UrgentGuard(&self.is_urgent))
     }
 
-    /// Lets segments before `before` be used again, but for the newest of them that fit in `keep_bytes`.
+    /// Releases the segments before `before` for recycling, except for the newest of them that fit in `keep_bytes`.
     pub(crate) fn release(self: &Arc<Self>, before: u64, keep_bytes: u64) {
         let mut state = lock(&self.state);
         let mut kept_bytes = 0_u64;
@@ -276,17 +280,17 @@ impl SegmentPool {
         state.lacks_room &= !more;
         drop(state);
         if more {
-            self.kick();
+            self.start_worker();
         }
     }
 
-    /// The index has everything before segment `number`.
+    /// Records that the index covers everything before segment `number`.
     pub(crate) fn note_indexed(&self, number: u64) {
         lock(&self.state).indexed_below = number;
     }
 
-    /// Lets everything be used again that the index has: what is kept to look back is the first to go.
-    pub(crate) fn release_kept(self: &Arc<Self>) {
+    /// Releases all segments that the index covers, including the retained history.
+    pub(crate) fn release_history(self: &Arc<Self>) {
         let indexed_below = lock(&self.state).indexed_below;
         self.release(indexed_below, 0);
     }
@@ -299,14 +303,14 @@ impl SegmentPool {
         readable.map(|(number, bytes)| (*number, *bytes)).collect()
     }
 
-    /// Keeps segment `number` and those after it until [`SegmentPool::unpin`]; false when it is too late.
+    /// Keeps segment `number` and all later segments until [`SegmentPool::unpin`]; false if it is already gone.
     pub(crate) fn pin(&self, number: u64) -> bool {
         let mut state = lock(&self.state);
-        let there = number >= state.taken_below && state.begun.contains_key(&number);
-        if there {
+        let exists = number >= state.taken_below && state.begun.contains_key(&number);
+        if exists {
             *state.pins.entry(number).or_default() += 1;
         }
-        there
+        exists
     }
 
     pub(crate) fn unpin(self: &Arc<Self>, number: u64) {
@@ -321,18 +325,18 @@ impl SegmentPool {
         state.trim |= waits;
         drop(state);
         if waits {
-            self.kick();
+            self.start_worker();
         }
     }
 
-    /// Segment `number`, of `bytes_min` at least, to be written to now. It is made here when it is not ready.
+    /// Opens segment `number`, of `bytes_min` at least, for writing. Creates it if it is not ready.
     pub(crate) fn begin(
         &self,
         number: u64,
         bytes_min: u64,
         bytes: u64,
     ) -> io::Result<(Arc<dyn DiskFile>, u64)> {
-        let _work = self.hurried();
+        let _work = self.lock_work_urgently();
         let mut state = lock(&self.state);
         if let Some(reason) = &state.broken {
             return Err(io::Error::other(reason.clone()));
@@ -342,14 +346,16 @@ impl SegmentPool {
         drop(state);
         let bytes = match ready {
             Some(bytes) => bytes,
-            None => self.make_some(number, bytes_min, bytes).map_err(|error| self.note(error))?,
+            None => self
+                .create_with_fallback(number, bytes_min, bytes)
+                .map_err(|error| self.record_failure(error))?,
         };
         let file = self.disk.open(&segment::name(number))?;
         lock(&self.state).begun.insert(number, bytes);
         Ok((file, bytes))
     }
 
-    /// Does what there is to do: makes the wanted segment, removes what is too much.
+    /// Creates the requested segment, and removes excess spare segments.
     pub(crate) fn work(&self) {
         let _work = lock(&self.work);
         let mut state = lock(&self.state);
@@ -361,28 +367,33 @@ impl SegmentPool {
         let wanted = state.wanted.take().filter(|wanted| {
             !state.ready.contains_key(&wanted.number) && !state.begun.contains_key(&wanted.number)
         });
-        state.coming = wanted.map(|wanted| wanted.number);
+        state.preallocating = wanted.map(|wanted| wanted.number);
         drop(state);
         let done = wanted.map_or(Ok(()), |wanted| {
-            self.make(wanted).map(|bytes| {
+            self.create_segment(wanted).map(|bytes| {
                 lock(&self.state).ready.insert(wanted.number, bytes);
             })
         });
-        lock(&self.state).coming = None;
+        lock(&self.state).preallocating = None;
         if let Err(error) = done.and_then(|()| self.trim()) {
-            let error = self.note(error);
+            let error = self.record_failure(error);
             tracing::warn!(%error, "the next segment of the log could not be prepared");
         }
     }
 
-    /// Makes segment `number`, of `bytes` if there is room and of `bytes_min` at least. Answers its size.
-    fn make_some(&self, number: u64, bytes_min: u64, bytes: u64) -> Result<u64, Unprepared> {
+    /// Creates segment `number`, of `bytes` if there is space and of `bytes_min` at least. Returns its size.
+    fn create_with_fallback(
+        &self,
+        number: u64,
+        bytes_min: u64,
+        bytes: u64,
+    ) -> Result<u64, PrepareError> {
         let sizes = [bytes, self.options.first_bytes, bytes_min].map(|bytes| bytes.max(bytes_min));
-        let mut made = self.make(WantedSegment { number, bytes: sizes[0] });
+        let mut made = self.create_segment(WantedSegment { number, bytes: sizes[0] });
         for pair in sizes.windows(2) {
             match &made {
-                Err(Unprepared::Other(error)) if is_full(error) && pair[1] < pair[0] => {
-                    made = self.make(WantedSegment { number, bytes: pair[1] });
+                Err(PrepareError::Other(error)) if is_full(error) && pair[1] < pair[0] => {
+                    made = self.create_segment(WantedSegment { number, bytes: pair[1] });
                 }
                 _ => {}
             }
@@ -390,25 +401,25 @@ impl SegmentPool {
         made
     }
 
-    /// Makes a segment. Answers its size.
-    fn make(&self, wanted: WantedSegment) -> Result<u64, Unprepared> {
+    /// Creates a segment. Returns its size.
+    fn create_segment(&self, wanted: WantedSegment) -> Result<u64, PrepareError> {
         let unfinished = segment::name(wanted.number) + segment::UNFINISHED;
-        let made = self.make_from_some_file(&unfinished, wanted);
+        let made = self.recycle_or_create(&unfinished, wanted);
         lock(&self.state).lacks_room =
-            matches!(&made, Err(Unprepared::Other(error)) if is_full(error));
-        if let Err(Unprepared::Other(_)) = &made {
-            // A disk that is full needs the room; what cannot be removed now is when the log is opened.
+            matches!(&made, Err(PrepareError::Other(error)) if is_full(error));
+        if let Err(PrepareError::Other(_)) = &made {
+            // A full disk needs the space. A file that cannot be removed now is removed when the log is opened.
             let _left = self.disk.remove(&unfinished);
         }
         made
     }
 
-    /// Makes a segment out of an old one, or a new one.
-    fn make_from_some_file(
+    /// Recycles an old segment of a suitable size, or creates a new file.
+    fn recycle_or_create(
         &self,
         unfinished: &str,
         wanted: WantedSegment,
-    ) -> Result<u64, Unprepared> {
+    ) -> Result<u64, PrepareError> {
         let mut header = SegmentHeader {
             store_id: self.store_id,
             number: wanted.number,
@@ -417,7 +428,7 @@ impl SegmentPool {
         };
         let count = |bytes| self.counters.bytes_prepared.fetch_add(bytes, Ordering::Relaxed);
         loop {
-            let Some((old, bytes)) = self.oldest(0) else {
+            let Some((old, bytes)) = self.take_oldest(0) else {
                 header.used_before = false;
                 segment::fill(&*self.disk, unfinished, &header, &|| self.pace())?;
                 count(header.bytes);
@@ -439,33 +450,34 @@ impl SegmentPool {
     fn pace(&self) -> FillPace {
         if self.stop.load(Ordering::SeqCst) {
             FillPace::Stop
-        } else if self.hurry.load(Ordering::SeqCst) {
+        } else if self.is_urgent.load(Ordering::SeqCst) {
             FillPace::Fast
         } else {
-            FillPace::Gentle
+            FillPace::Throttled
         }
     }
 
-    /// Removes segments that may be used again but are more than will be.
-    fn trim(&self) -> Result<(), Unprepared> {
-        while let Some((old, _)) = self.oldest(SPARE_MAX) {
+    /// Removes the released segments beyond `SPARE_MAX`.
+    fn trim(&self) -> Result<(), PrepareError> {
+        while let Some((old, _)) = self.take_oldest(SPARE_MAX) {
             self.remove(old)?;
         }
         Ok(())
     }
 
-    fn remove(&self, old: u64) -> Result<(), Unprepared> {
+    fn remove(&self, old: u64) -> Result<(), PrepareError> {
         self.disk.remove(&segment::name(old))?;
-        self.disk.sync_folder().map_err(Unprepared::Sync)?;
+        self.disk.sync_folder().map_err(PrepareError::Sync)?;
         self.forget(old);
         Ok(())
     }
 
-    /// The oldest segment, if it may be used again and more than `but` may. From here on it is not read.
-    fn oldest(&self, but: usize) -> Option<(u64, u64)> {
+    /// Takes the oldest segment for recycling, if more than `spare` segments are released. It can no longer be read
+    /// then.
+    fn take_oldest(&self, spare: usize) -> Option<(u64, u64)> {
         let mut state = lock(&self.state);
         let free_below = state.free_below();
-        if state.begun.range(..free_below).count() <= but {
+        if state.begun.range(..free_below).count() <= spare {
             return None;
         }
         let oldest = state.begun.iter().next().map(|(number, bytes)| (*number, *bytes));
@@ -477,9 +489,9 @@ impl SegmentPool {
         lock(&self.state).begun.remove(&old);
     }
 
-    /// Takes note of why something was not made.
-    fn note(&self, error: Unprepared) -> io::Error {
-        if let Unprepared::Sync(error) = &error {
+    /// Marks the pool as broken if `error` is a failed sync, and converts it to an I/O error.
+    fn record_failure(&self, error: PrepareError) -> io::Error {
+        if let PrepareError::Sync(error) = &error {
             let reason = format!("a sync failed while a segment was prepared: {error}");
             lock(&self.state).broken = Some(reason);
         }

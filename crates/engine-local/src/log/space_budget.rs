@@ -1,8 +1,9 @@
 //! Disk space accounting of the log: how many more bytes may be accepted before it would meet a full disk.
 //!
-//! A log that needs a segment and finds no room for it has to end: what was decided rests on what cannot be written. So
-//! the committer asks first. What is *promised* is decided and not in the log yet; it and what is about to be decided
-//! must fit into the rest of this segment, or else into the next one, which is there already.
+//! A log that needs a segment and finds no space for it must stop, because sequenced commits would depend on frames
+//! that cannot be written. So the committer checks first. *Promised* bytes are sequenced but not in the log yet; they
+//! and the next commit must fit into the rest of the current segment, or else into the next segment, which must exist
+//! already.
 //!
 //! ```text
 //!   segment 7            left      segment 8, made
@@ -10,8 +11,9 @@
 //!                 promised ^ fits here, or as a whole here ^
 //! ```
 //!
-//! What frees room is decided on as long as there is any. Everything else stops while half a segment is left, or the next
-//! one is there whole: that is what deletes are written to until the index has them, which lets go of older segments.
+//! Commits that free space are accepted as long as they fit. All others are accepted only while half a segment remains,
+//! or the whole next segment exists: that reserve takes deletes until they reach the index, which releases older
+//! segments.
 
 use super::{
     FRAMES_START, HEADER_BYTES, RESERVED_BYTES,
@@ -19,12 +21,12 @@ use super::{
 };
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Marks and padding that come between what was promised.
+/// An allowance for marks and padding between promised frames.
 const SLACK_BYTES: u64 = 8 * HEADER_BYTES as u64;
-/// After so many refusals it is tried again, whatever the system says about room.
-const TRY_AGAIN_AFTER: u32 = 256;
+/// Creating a segment is retried after this many rejections, whatever free space the system reports.
+const REJECTIONS_PER_RETRY: u32 = 256;
 
-/// See the module's head.
+/// See the module documentation.
 #[derive(Debug)]
 pub(crate) struct SpaceBudget {
     segment_pool: Arc<SegmentPool>,
@@ -33,22 +35,22 @@ pub(crate) struct SpaceBudget {
 
 #[derive(Debug, Default)]
 struct BudgetState {
-    /// The segment that is written to, its size and what is left of it.
+    /// The current segment, its size and its remaining bytes.
     segment: u64,
     size: u64,
     left: u64,
-    /// Bytes of frames that were decided on and are not in the log yet.
+    /// Bytes of frames that are sequenced but not in the log yet.
     promised: u64,
-    /// The last time that no segment could be made.
-    starved: Option<NoSpace>,
+    /// The last failure to create a segment.
+    no_space: Option<NoSpace>,
 }
 
 #[derive(Debug)]
 struct NoSpace {
-    /// How large it should have been at least, and what was free.
+    /// The minimum size that the segment needed, and the free space at the time.
     bytes: u64,
     free_bytes: u64,
-    /// How often that was the answer since.
+    /// The number of rejections since.
     refused: u32,
 }
 
@@ -61,32 +63,33 @@ impl SpaceBudget {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A frame of `bytes` is on its way.
+    /// Reserves space for a frame of `bytes` that is about to be written.
     pub(crate) fn promise(&self, bytes: usize) {
         self.state().promised += bytes as u64;
     }
 
-    /// It has come.
+    /// Releases the reservation of a frame of `bytes` that was written.
     pub(super) fn keep(&self, bytes: usize) {
         let mut state = self.state();
         state.promised = state.promised.saturating_sub(bytes as u64);
     }
 
-    /// The log has gone on.
+    /// Records the log's new end.
     pub(super) fn note(&self, segment: u64, size: u64, offset: u64) {
         let mut state = self.state();
         (state.segment, state.size) = (segment, size);
         state.left = size.saturating_sub(offset + RESERVED_BYTES + SLACK_BYTES);
     }
 
-    /// Releases the log's retained history, and nothing needs any more.
-    pub(crate) fn release_kept(&self) {
-        self.segment_pool.release_kept();
+    /// Releases the log's retained history.
+    pub(crate) fn release_history(&self) {
+        self.segment_pool.release_history();
     }
 
-    /// Whether the log has no room for `bytes` beside what is promised. It makes a segment if it must and can.
-    pub(crate) fn are_short(&self, bytes: usize, frees: bool) -> bool {
-        // The log may turn while this is found out, but not often: what is decided on next waits for the answer.
+    /// Whether the log lacks space for `bytes` in addition to the promised bytes. Creates a segment if necessary and
+    /// possible.
+    pub(crate) fn lacks_space(&self, bytes: usize, frees: bool) -> bool {
+        // The log may switch segments during this check, but not often: the next commits wait for the result.
         for _ in 0..4 {
             let state = self.state();
             let total = state.promised + bytes as u64;
@@ -100,35 +103,35 @@ impl SpaceBudget {
             let bytes_min = bytes_min.next_multiple_of(FRAMES_START);
             match self.segment_pool.next(number) {
                 NextSegment::Ready(size) if fits || size >= bytes_min => return false,
-                // The log is about to note that it has turned.
+                // The log is about to record that it has switched segments.
                 NextSegment::Begun(size) if size >= bytes_min => return false,
                 NextSegment::Begun(_) => continue,
-                NextSegment::Coming if fits => return false,
+                NextSegment::Preallocating if fits => return false,
                 NextSegment::Broken => return false,
-                NextSegment::Ready(_) | NextSegment::Coming | NextSegment::Absent => {}
+                NextSegment::Ready(_) | NextSegment::Preallocating | NextSegment::Absent => {}
             }
             if fits && !self.segment_pool.lacks_room() {
-                // The writer asks for it in time, unless that has failed before.
+                // Request preallocation, unless that has failed before.
                 self.segment_pool.want(number, self.next_size());
                 if self.segment_pool.next(number) != NextSegment::Absent {
                     return false;
                 }
             }
             let bytes_min = if fits { self.segment_pool.options.first_bytes } else { bytes_min };
-            if self.is_still_starved(bytes_min) {
+            if self.is_still_full(bytes_min) {
                 return true;
             }
             if self.segment_pool.prepare(number, bytes_min, self.next_size()).is_err() {
                 if !self.segment_pool.lacks_room() {
-                    // Whatever it is, the next write meets it too, and tells.
+                    // Not a full disk: the next write meets the same error and reports it.
                     return false;
                 }
                 let free_bytes = self.free_bytes();
-                let starved = NoSpace { bytes: bytes_min, free_bytes, refused: 0 };
-                self.state().starved = Some(starved);
+                let no_space = NoSpace { bytes: bytes_min, free_bytes, refused: 0 };
+                self.state().no_space = Some(no_space);
                 return true;
             }
-            self.state().starved = None;
+            self.state().no_space = None;
         }
         false
     }
@@ -141,15 +144,15 @@ impl SpaceBudget {
         self.segment_pool.disk.room().map_or(0, |room| room.free_bytes)
     }
 
-    /// Whether trying to make a segment would only find again that there is no room.
-    fn is_still_starved(&self, bytes_min: u64) -> bool {
+    /// Whether another attempt to create a segment would only fail again for lack of space.
+    fn is_still_full(&self, bytes_min: u64) -> bool {
         let free_bytes = self.free_bytes();
         let can_reuse = self.segment_pool.has_spare();
         let mut state = self.state();
-        let Some(starved) = &mut state.starved else { return false };
-        starved.refused += 1;
-        let changed = free_bytes != starved.free_bytes && free_bytes >= bytes_min;
-        let less = bytes_min < starved.bytes;
-        !(changed || less || can_reuse || starved.refused.is_multiple_of(TRY_AGAIN_AFTER))
+        let Some(no_space) = &mut state.no_space else { return false };
+        no_space.refused += 1;
+        let changed = free_bytes != no_space.free_bytes && free_bytes >= bytes_min;
+        let less = bytes_min < no_space.bytes;
+        !(changed || less || can_reuse || no_space.refused.is_multiple_of(REJECTIONS_PER_RETRY))
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 const BLOCK_BYTES: usize = 4096;
 static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 
-/// The sound frame at `offset` of a segment, whatever it chains on.
+/// The valid frame at `offset` of a segment, whatever it chains on.
 pub(crate) fn frame_at(
     segment: &mut SegmentReader,
     offset: u64,
@@ -27,7 +27,7 @@ pub(crate) fn frame_at(
     }
 }
 
-/// The payload length claimed at `offset`, if the bytes there look like a frame of this segment, sound or not.
+/// The payload length claimed at `offset`, if the bytes there look like a frame of this segment, valid or not.
 pub(crate) fn claim_at(
     segment: &mut SegmentReader,
     offset: u64,
@@ -40,18 +40,18 @@ pub(crate) fn claim_at(
     Ok(header.and_then(|header| frame::claimed_length(header, salt, offset)))
 }
 
-/// Goes from frame to frame.
+/// A cursor that follows the chain of frames.
 #[derive(Debug)]
 pub(crate) struct Walker {
     disk: Arc<dyn Disk>,
     store_id: [u8; 16],
     pub(crate) segment: SegmentReader,
-    /// Where the next frame should stand.
+    /// The expected position of the next frame.
     pub(crate) at: Position,
 }
 
 impl Walker {
-    /// A walker whose next frame is the one at `at`.
+    /// A walker whose next frame is at `at`.
     pub(crate) fn new(
         disk: Arc<dyn Disk>,
         store_id: [u8; 16],
@@ -61,18 +61,18 @@ impl Walker {
         Ok(Self { disk, store_id, segment, at })
     }
 
-    /// The frame that goes on here, if it is sound and chains on the one before.
-    pub(crate) fn look(&mut self) -> Result<Option<Header>, LogError> {
+    /// The header of the next frame, if it is valid and chains on the previous frame.
+    pub(crate) fn peek(&mut self) -> Result<Option<Header>, LogError> {
         let found = frame_at(&mut self.segment, self.at.offset)?;
         Ok(found.filter(|header| header.previous == self.at.chain))
     }
 
-    /// The payload of the frame that was seen here.
+    /// The payload of the next frame, which has `header`.
     pub(crate) fn payload(&mut self, header: &Header) -> Result<&[u8], LogError> {
         self.segment.bytes(self.at.offset + frame::HEADER_BYTES as u64, header.length)
     }
 
-    /// Goes behind the frame that was seen here.
+    /// Moves past the next frame, which has `header`.
     pub(crate) fn pass(&mut self, header: &Header) {
         self.at.offset += header.frame_bytes() as u64;
         self.at.chain = header.checksum;
@@ -83,7 +83,8 @@ impl Walker {
         SegmentReader::open(&*self.disk, self.store_id, number)
     }
 
-    /// Goes on in the next segment, behind a frame that says so. Nothing but what an earlier life has left may follow it.
+    /// Continues in the next segment after a turn frame. Only leftovers of an earlier use of the file may follow that
+    /// frame.
     pub(crate) fn turn(&mut self) -> Result<(), LogError> {
         let next = self.segment_at(self.at.segment + 1)?;
         if remains(&mut self.segment, self.at.offset)?.is_some() {
@@ -96,9 +97,9 @@ impl Walker {
     }
 }
 
-/// Where what was written to a segment from `from` on ends, if anything was.
+/// The end of the bytes written to a segment from `from` on, if there are any.
 ///
-/// In a file that was used before only what looks like a frame right at `from` can be told from what an earlier life left.
+/// In a recycled file, only bytes that look like a frame right at `from` can be distinguished from older leftovers.
 pub(crate) fn remains(segment: &mut SegmentReader, from: u64) -> Result<Option<u64>, LogError> {
     if segment.header.used_before {
         let claim = claim_at(segment, from)?;
@@ -122,7 +123,7 @@ pub(crate) fn remains(segment: &mut SegmentReader, from: u64) -> Result<Option<u
     Ok(end)
 }
 
-/// Shows the sound frames of a segment from `from` on, whatever they chain on.
+/// Visits the valid frames of a segment from `from` on, whatever they chain on.
 pub(crate) fn search(
     segment: &mut SegmentReader,
     from: u64,
@@ -139,7 +140,7 @@ pub(crate) fn search(
     Ok(())
 }
 
-/// Shows the offsets of whatever looks like a frame of this segment from `from` on, sound or not.
+/// Visits the offsets of everything that looks like a frame of this segment from `from` on, valid or not.
 pub(crate) fn search_claims(
     segment: &mut SegmentReader,
     from: u64,
@@ -158,7 +159,8 @@ pub(crate) fn search_claims(
 /// The first offset from `from` on at which something looks like a frame.
 fn next_candidate(segment: &mut SegmentReader, from: u64) -> Result<Option<u64>, LogError> {
     let (salt, size) = (segment.salt, segment.header.bytes);
-    // A frame is known by its place, in the second word of its header. That word is never zero: the kind stands in it too.
+    // A frame is recognised by its place, in the second word of its header. That word is never zero: it also holds the
+    // kind.
     let mut at = from + frame::PLACE_AT as u64;
     while at < size {
         let piece = (size - at).min(PIECE_BYTES as u64) as usize;

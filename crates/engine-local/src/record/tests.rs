@@ -1,4 +1,4 @@
-//! Every record comes back as it was, and bytes that are no record are refused without harm.
+//! Every record survives a round trip, and invalid bytes are rejected without harm.
 
 use super::{
     DeltaBase, Malformed, decode_plan, decode_plan_after, decode_value, encode_plan,
@@ -55,7 +55,7 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn a_plan_comes_back(plan in any_plan()) {
+    fn a_plan_round_trips(plan in any_plan()) {
         let mut bytes = Vec::new();
         encode_plan(&plan, &mut bytes);
         prop_assert_eq!(decode_plan(&bytes), Ok(plan));
@@ -64,7 +64,7 @@ proptest! {
     }
 
     #[test]
-    fn plans_of_a_frame_come_back(plans in vec(any_plan(), 0..5), first in number()) {
+    fn plans_of_a_frame_round_trip(plans in vec(any_plan(), 0..5), first in number()) {
         let mut bytes = Vec::new();
         let mut base = DeltaBase { revision: first, time: Wall(0) };
         for plan in &plans {
@@ -79,14 +79,14 @@ proptest! {
     }
 
     #[test]
-    fn a_value_comes_back(value in any_value()) {
+    fn a_value_round_trips(value in any_value()) {
         let mut bytes = Vec::new();
         encode_value(&value, &mut bytes);
         prop_assert_eq!(decode_value(&bytes), Ok(value));
     }
 
     #[test]
-    fn no_part_of_a_plan_is_a_plan(plan in any_plan()) {
+    fn a_truncated_plan_is_rejected(plan in any_plan()) {
         let mut bytes = Vec::new();
         encode_plan(&plan, &mut bytes);
         for end in 0..bytes.len() {
@@ -94,7 +94,7 @@ proptest! {
         }
     }
 
-    /// Any bytes are refused or are the one form of what they say.
+    /// Arbitrary bytes are either rejected or the canonical encoding of their value.
     #[test]
     fn any_bytes_are_survived(bytes in vec(any::<u8>(), 0..400)) {
         if let Ok(plan) = decode_plan(&bytes) {
@@ -109,7 +109,7 @@ proptest! {
         }
     }
 
-    /// The same with bytes that look like a plan for a while.
+    /// The same for an encoded plan with one byte changed.
     #[test]
     fn a_changed_plan_is_survived(plan in any_plan(), at in any::<prop::sample::Index>(), to in any::<u8>()) {
         let mut bytes = Vec::new();
@@ -143,7 +143,7 @@ fn a_put_costs_little() {
     assert_eq!(bytes.len(), 11 + 8 + 6 + 8);
 }
 
-/// A count of four billion changes in ten bytes must not reserve room for them.
+/// A count of four billion changes in ten bytes must not reserve memory for them.
 #[test]
 fn a_count_reserves_no_more_than_its_input() {
     let many = [0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0];

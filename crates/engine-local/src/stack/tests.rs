@@ -1,6 +1,6 @@
 //! Stacks against a plain map.
 
-use super::{Bottom, Entries, Stack};
+use super::{Entries, IndexSource, Stack};
 use crate::layer::{
     Layer,
     tests::{Step, key, plan, steps, value},
@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 #[derive(Default)]
 pub(crate) struct Map(BTreeMap<Bytes, Value>);
 
-impl Bottom for Map {
+impl IndexSource for Map {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, ReadError> {
         Ok(self.0.get(key).cloned())
     }
@@ -107,9 +107,9 @@ proptest! {
         prop_assert_eq!(seen(&stack, &range, limit, Direction::Backward), cut(&expected));
     }
 
-    /// What a reader calls a empty range may be folded, and no reader sees a difference.
+    /// An empty range that a reader reports may be folded, and no reader sees a difference.
     #[test]
-    fn deserts_are_deserted(
+    fn a_reported_empty_range_has_no_live_key(
         bottom in proptest::collection::vec(0..45_u8, 0..30),
         sealed in proptest::option::of(steps(30)),
         from in 0..100_u8,
@@ -125,7 +125,7 @@ proptest! {
         let direction = if backward { Direction::Backward } else { Direction::Forward };
         let (_, empty_range) = stack.page(&range, limit, direction, Wall(0)).unwrap();
         if let Some(empty_range) = empty_range {
-            prop_assert!(stack.active.fold(&empty_range.0), "a empty_range has nothing alive in it");
+            prop_assert!(stack.active.fold(&empty_range.0), "an empty range has no live key");
             let all = seen(&stack, &KeyRange::all(), 1_000, Direction::Forward);
             prop_assert_eq!(all, model.into_iter().collect::<Vec<_>>());
         }
@@ -133,7 +133,7 @@ proptest! {
 }
 
 #[test]
-fn many_dead_in_a_row_are_told_once() {
+fn a_run_of_tombstones_is_reported_once() {
     let active: Vec<Step> = (0..200).map(Step::Delete).collect();
     let (mut stack, _) = stack_of(&[220], None, &active);
     let page = |stack: &Stack| {

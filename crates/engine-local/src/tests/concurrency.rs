@@ -1,4 +1,4 @@
-//! Many concurrent commits of every kind while the store is closed: each is answered, and correctly.
+//! Many concurrent commits of every kind while the store is closed: each gets a result, and the result is correct.
 
 use super::{clock, put};
 use crate::{Local, Options};
@@ -12,7 +12,7 @@ use std::{path::Path, sync::Arc};
 const WRITERS: u64 = 24;
 const COMMITS: u64 = 60;
 
-/// Everything is small, so that layers are sealed, segments turned and commits held all the time.
+/// Everything is small, so that layers are sealed, segments switched and commits held back all the time.
 fn tiny() -> Options {
     Options {
         layer_bytes_max: 48 * 1024,
@@ -25,7 +25,7 @@ fn tiny() -> Options {
     }
 }
 
-/// What one writer was answered: the number of the last commit that was accepted, and why there was no next one.
+/// Runs one writer. Returns the number of its last accepted commit, and the error that stopped it, if any.
 async fn write(engine: &Local, clock: &Clock, writer: u64) -> (u64, Option<CommitError>) {
     for number in 1..=COMMITS {
         let kind = clock.random() % 8;
@@ -35,11 +35,11 @@ async fn write(engine: &Local, clock: &Clock, writer: u64) -> (u64, Option<Commi
         let durability = if kind < 4 { Durability::Relaxed } else { Durability::Flush };
         let transaction = Transaction { writes, durability, ..Transaction::default() };
         if clock.random().is_multiple_of(16) {
-            // A caller that gives up; whether it happens does not matter.
+            // A caller that cancels; whether its commit happens does not matter.
             let transaction =
                 Transaction { writes: vec![put("given up", "1")], ..transaction.clone() };
-            let given_up = engine.commit(transaction);
-            tokio::select! { biased; _ = given_up => {}, () = std::future::ready(()) => {} }
+            let cancelled = engine.commit(transaction);
+            tokio::select! { biased; _ = cancelled => {}, () = std::future::ready(()) => {} }
         }
         if let Err(error) = engine.commit(transaction).await {
             return (number - 1, Some(error));
@@ -63,7 +63,7 @@ async fn last(dir: &Path, clock: &Arc<Clock>) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_is_answered_and_truly() {
+async fn every_commit_gets_a_correct_result() {
     for closed_after in [u64::MAX, 400, 100, 1] {
         let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
         let engine = Local::open(folder.path(), clock.clone(), tiny()).unwrap();
@@ -86,7 +86,7 @@ async fn each_is_answered_and_truly() {
     }
 }
 
-/// On one thread, each commit that its caller carries is done before the next one is seen.
+/// On one thread, each inline commit completes before the next commit is submitted.
 #[tokio::test]
 async fn commits_that_queue_for_a_thread_come_to_share_batches() {
     let (folder, clock) = (tempfile::tempdir().unwrap(), clock());

@@ -9,7 +9,7 @@ use std::sync::{
 };
 use tempfile::TempDir;
 
-/// The engines are in the folder.
+/// A suite, and the temporary folder that holds its engines.
 fn suite(seed: u64) -> (TempDir, Suite) {
     let folder = tempfile::tempdir().unwrap();
     let (parent, opened) = (folder.path().to_owned(), AtomicU64::new(0));

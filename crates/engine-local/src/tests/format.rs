@@ -1,4 +1,4 @@
-//! Today's format, for later releases: a store as this one wrote it, opened as any other.
+//! Format compatibility: a store written by this release must open in later releases.
 //!
 //! The fixture is text, so that a change of it can be read: each file of the folder by name and length, then its bytes in
 //! rows of 32 that are not all zero. It was copied from a running store, so the log holds commits that the index has not.
@@ -19,7 +19,7 @@ use std::{
 
 const FIXTURE: &str = include_str!("../../tests/fixtures/format-2.txt");
 const FIXTURE_WITH_VALUE_FILES: &str = include_str!("../../tests/fixtures/format-2-values.txt");
-/// So many values are separated in a store: more than stay with their rows.
+/// The number of large values in the store: more than are kept inline, so that some are separated.
 const LARGE_VALUES: u8 = 20;
 const ROW_BYTES: usize = 32;
 /// Far later than any test's clock.
@@ -32,7 +32,7 @@ fn large_value(n: u8) -> Vec<u8> {
     value
 }
 
-/// What is in the store: some of it merged, some in runs of the index, some only in the log.
+/// Fills a store: some data merged, some in runs of the index, some only in the log.
 async fn fill(dir: &Path) -> Arc<Local> {
     let clock = clock();
     let large = "large ".repeat(1_700);
@@ -174,7 +174,7 @@ async fn a_store_of_format_2_with_value_files_is_opened() {
 }
 
 #[tokio::test]
-async fn what_is_written_today_reads_like_the_fixture() {
+async fn a_newly_written_store_reads_like_the_fixture() {
     let (folder, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let engine = fill(folder.path()).await;
     to_folder(&to_text(folder.path()), copy.path());

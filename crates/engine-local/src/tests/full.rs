@@ -1,5 +1,5 @@
-//! A disk that others have filled to the last byte, when the log would have to go on in another segment; and what a clean
-//! close leaves of time.
+//! A disk that other processes have filled to the last byte when the log needs another segment; and time steps at a
+//! clean close.
 
 use super::{clock, key, put, put_until};
 use crate::{Driver, Local, Options};
@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-/// No reserve: what is left of the disk is for others to take.
+/// No reserve: other processes may fill the whole disk.
 fn options() -> Options {
     Options {
         log_first_bytes: 16 * 1024,
@@ -28,7 +28,7 @@ fn options() -> Options {
     }
 }
 
-/// A world whose clock goes on by a millisecond whenever it is read.
+/// A world whose clock advances by a millisecond whenever it is read.
 #[derive(Debug, Default)]
 struct Ticking(AtomicU64);
 
@@ -60,24 +60,24 @@ fn commit(
     writes: Vec<Write>,
 ) -> Result<u64, CommitError> {
     let transaction = Transaction { writes, ..Transaction::default() };
-    ask(engine, driver, transaction).map(|committed| committed.revision)
+    submit(engine, driver, transaction).map(|committed| committed.revision)
 }
 
-fn ask(
+fn submit(
     engine: &Arc<Local>,
     driver: &mut Driver,
     transaction: Transaction,
 ) -> Result<Committed, CommitError> {
     let engine = engine.clone();
-    // Unconstrained: a test that polls itself never yields, and would look pending to itself after a while.
-    let asked = tokio::task::unconstrained(async move { engine.commit(transaction).await });
-    let mut asked: BoxFuture<'_, _> = Box::pin(asked);
-    assert_eq!((&mut asked).now_or_never(), None);
+    // Unconstrained: a test that polls by itself never yields, so tokio's task budget would make the future pending.
+    let pending = tokio::task::unconstrained(async move { engine.commit(transaction).await });
+    let mut pending: BoxFuture<'_, _> = Box::pin(pending);
+    assert_eq!((&mut pending).now_or_never(), None);
     while driver.turn() {}
-    asked.now_or_never().unwrap()
+    pending.now_or_never().unwrap()
 }
 
-/// What the checkpointer's thread does.
+/// Does the work of the checkpointer's thread.
 fn checkpoint(driver: &mut Driver) {
     while driver.checkpoint() || driver.tidy() || driver.turn() {}
 }
@@ -91,7 +91,7 @@ fn get(engine: &Local, at: &str) -> Option<Bytes> {
 
 #[tokio::test]
 async fn a_full_disk_at_the_end_of_a_segment_refuses_writes_and_takes_deletes() {
-    // Full before the next segment was asked for, while it is, and when it is there.
+    // The disk runs full before the next segment is requested, while it is preallocated, and when it is ready.
     for written in [0, 1, 20, 40, 60, 100] {
         let disk = SimDisk::new(1);
         let (engine, mut driver) = open(&disk);
@@ -100,7 +100,7 @@ async fn a_full_disk_at_the_end_of_a_segment_refuses_writes_and_takes_deletes() 
         for number in 0..written {
             commit(&engine, &mut driver, vec![put(&name(number), &value)]).unwrap();
         }
-        // Not quite: a segment more is what does not fit.
+        // Not quite full: only another segment does not fit.
         disk.set_capacity(disk.used_bytes() + 12 * 1024);
         let mut taken = written;
         let refusal = loop {
@@ -120,23 +120,23 @@ async fn a_full_disk_at_the_end_of_a_segment_refuses_writes_and_takes_deletes() 
         }
         let all = Write::DeleteRange { range: KeyRange::prefix(Bytes::from_static(b"k/")) };
         commit(&engine, &mut driver, vec![all]).unwrap();
-        // Deletes make room in the end: what they made obsolete goes with the next checkpoint.
+        // Deletes free space eventually: the data they made obsolete is removed with the next checkpoint.
         driver.seal();
         while driver.turn() || driver.checkpoint() {}
-        // As soon as there is room, all is as before.
+        // As soon as there is space, writes work again.
         disk.set_capacity(u64::MAX);
         for number in 0..300 {
             commit(&engine, &mut driver, vec![put(&name(number), &value)]).unwrap();
         }
         assert_eq!(engine.failed(), None);
-        let (engine, _hands) = open(&disk.crash(Survivors::Nothing));
+        let (engine, _driver) = open(&disk.crash(Survivors::Nothing));
         assert!(get(&engine, &name(0)).is_some() && get(&engine, &name(299)).is_some());
     }
 }
 
-/// Whatever is asked of it, a store on a full disk says no and goes on.
+/// Whatever the commits, a store on a full disk rejects them and keeps running.
 #[tokio::test]
-async fn no_mixture_of_commits_ends_a_store_on_a_full_disk() {
+async fn no_mixture_of_commits_stops_a_store_on_a_full_disk() {
     for seed in 0..60_usize {
         let disk = SimDisk::new(1);
         let (engine, mut driver) = open(&disk);
@@ -170,7 +170,7 @@ async fn no_mixture_of_commits_ends_a_store_on_a_full_disk() {
     }
 }
 
-/// Steps of time are shown before they are in the log; those of the very last moment too.
+/// Time steps are visible before they are in the log, including those right before the close.
 #[tokio::test]
 async fn a_clean_close_leaves_no_step_of_time_unwritten() {
     for keys in 1..40_u64 {
@@ -181,18 +181,22 @@ async fn a_clean_close_leaves_no_step_of_time_unwritten() {
         commit(&engine, &mut driver, puts.collect()).unwrap();
         let mut watch = engine.watch(KeyRange::all());
         driver.close();
-        let told = watch.changed().now_or_never().unwrap_or_default();
+        let reported = watch.changed().now_or_never().unwrap_or_default();
         drop(engine);
-        let (engine, _hands) = open(&disk);
+        let (engine, _driver) = open(&disk);
         let found = engine.status().revision;
-        assert!(found >= told && found < 10_000, "{keys} keys: {told} was shown, {found} is there");
+        assert!(
+            found >= reported && found < 10_000,
+            "{keys} keys: {reported} was shown, {found} is there"
+        );
     }
 }
 
-/// Refused clients retry at once, so the store never comes to rest.
+/// Rejected clients retry at once, so the store is never idle.
 #[tokio::test]
 async fn a_full_store_frees_its_own_log_while_it_is_written_to() {
-    // Full for the log, which takes all that is left in the end; and full for all but deletes, with room for the index.
+    // First full for the log, which ends up using all remaining space; then full for all but deletes, with space for
+    // the index.
     for (reserve, room, least) in [(0, 15, 200), (64, 72, 1_000)] {
         let (disk, clock) = (SimDisk::new(1), clock());
         let options = Options { reserve_bytes: Some(reserve * 1024), ..options() };
@@ -223,9 +227,9 @@ async fn a_full_store_frees_its_own_log_while_it_is_written_to() {
     }
 }
 
-/// What is kept of the log to look back goes without any checkpoint, also what was kept by an earlier process.
+/// The retained log is released without any checkpoint, even if an earlier process retained it.
 #[tokio::test]
-async fn what_is_kept_to_look_back_goes_when_the_disk_is_full() {
+async fn the_retained_log_is_released_when_the_disk_is_full() {
     for reopens in [false, true] {
         let mut disk = SimDisk::new(1);
         let (mut engine, mut driver) = open(&disk);
@@ -254,9 +258,9 @@ async fn what_is_kept_to_look_back_goes_when_the_disk_is_full() {
     }
 }
 
-/// What is due takes more room than there is: it waits, and with it only what must.
+/// Removing the expired keys needs more space than there is: it waits, and so do only the commits that depend on it.
 #[tokio::test]
-async fn a_step_of_time_without_room_refuses_what_needs_it_and_nothing_else() {
+async fn a_time_step_without_space_rejects_only_dependent_commits() {
     let (disk, clock) = (SimDisk::new(1), clock());
     let (engine, mut driver) =
         Local::open_by_hand(Arc::new(disk.clone()), clock.clone(), options()).unwrap();
@@ -271,7 +275,7 @@ async fn a_step_of_time_without_room_refuses_what_needs_it_and_nothing_else() {
         writes: vec![put("named", "1")],
         ..Transaction::default()
     };
-    let done = ask(&engine, &mut driver, named.clone()).unwrap();
+    let done = submit(&engine, &mut driver, named.clone()).unwrap();
     disk.set_capacity(disk.used_bytes());
     let fill = || vec![put("fill", &"v".repeat(500))];
     while let Ok(_taken) = commit(&engine, &mut driver, fill()) {}
@@ -284,17 +288,17 @@ async fn a_step_of_time_without_room_refuses_what_needs_it_and_nothing_else() {
         ..Transaction::default()
     };
     let delete = |at: &str| vec![Write::Delete { key: key(at) }];
-    assert_eq!(ask(&engine, &mut driver, named), Ok(done));
-    ask(&engine, &mut driver, Transaction::default()).unwrap();
-    ask(&engine, &mut driver, reading("stays", Vec::new())).unwrap();
-    ask(&engine, &mut driver, reading("stays", delete("goes"))).unwrap();
+    assert_eq!(submit(&engine, &mut driver, named), Ok(done));
+    submit(&engine, &mut driver, Transaction::default()).unwrap();
+    submit(&engine, &mut driver, reading("stays", Vec::new())).unwrap();
+    submit(&engine, &mut driver, reading("stays", delete("goes"))).unwrap();
     commit(&engine, &mut driver, delete(&long(0))).unwrap();
     for refused in [
         reading("stays", fill()),
         reading(&long(1), Vec::new()),
         reading(&long(1), delete("stays")),
     ] {
-        let refusal = ask(&engine, &mut driver, refused).unwrap_err();
+        let refusal = submit(&engine, &mut driver, refused).unwrap_err();
         assert!(matches!(refusal, CommitError::Full(_)), "{refusal}");
     }
     assert_eq!(engine.failed(), None);
@@ -305,7 +309,7 @@ async fn a_step_of_time_without_room_refuses_what_needs_it_and_nothing_else() {
     clock.advance_ms(20);
     commit(&engine, &mut driver, fill()).unwrap();
     assert_eq!(get(&engine, &long(1)), None);
-    let (engine, _hands) = open(&disk.crash(Survivors::Nothing));
+    let (engine, _driver) = open(&disk.crash(Survivors::Nothing));
     assert!(get(&engine, "stays").is_some());
     assert_eq!((get(&engine, "goes"), get(&engine, &long(63))), (None, None));
 }

@@ -7,12 +7,12 @@ use outrigger_keyspace::{KeySpace, Transaction};
 use std::path::Path;
 
 const LAYER_BYTES: usize = 32 * 1024;
-/// One batch may come on top of what was there.
+/// One batch may exceed the limit.
 const BATCH_BYTES: usize = 16 * 1024;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_written_in_bulk_leaves_the_memory() {
-    // A disk that is fast: the writer must outrun the thread that makes files.
+async fn layers_stay_within_their_limits_under_heavy_writes() {
+    // A fast disk: the writer must outrun the checkpointer.
     let fast = Path::new("/dev/shm");
     let folder = if fast.is_dir() { tempfile::tempdir_in(fast) } else { tempfile::tempdir() };
     let folder = folder.unwrap();

@@ -55,9 +55,9 @@ async fn newer_early_and_damaged_folders_are_left_alone() {
 }
 
 #[tokio::test]
-async fn a_store_that_was_never_finished_is_made_anew() {
+async fn an_unfinished_store_is_recreated() {
     let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
-    // What a crash in the middle of the first opening leaves.
+    // The files that a crash in the middle of the first opening leaves.
     for unfinished in ["NEW", "index.new", "log-00000000000000000001", "stranger"] {
         fs::write(folder.path().join(unfinished), "half").unwrap();
     }
@@ -69,16 +69,16 @@ async fn a_store_that_was_never_finished_is_made_anew() {
 }
 
 #[test]
-fn what_the_system_says_is_sorted_by_remedy() {
-    let said = |kind: io::ErrorKind| from_io(Path::new("d"), kind.into());
-    assert!(matches!(said(io::ErrorKind::PermissionDenied), OpenError::ReadOnly { .. }));
-    assert!(matches!(said(io::ErrorKind::ReadOnlyFilesystem), OpenError::ReadOnly { .. }));
-    assert!(matches!(said(io::ErrorKind::StorageFull), OpenError::Full { .. }));
-    assert!(matches!(said(io::ErrorKind::NotADirectory), OpenError::Io { .. }));
+fn io_errors_are_classified_by_remedy() {
+    let classify = |kind: io::ErrorKind| from_io(Path::new("d"), kind.into());
+    assert!(matches!(classify(io::ErrorKind::PermissionDenied), OpenError::ReadOnly { .. }));
+    assert!(matches!(classify(io::ErrorKind::ReadOnlyFilesystem), OpenError::ReadOnly { .. }));
+    assert!(matches!(classify(io::ErrorKind::StorageFull), OpenError::Full { .. }));
+    assert!(matches!(classify(io::ErrorKind::NotADirectory), OpenError::Io { .. }));
 }
 
 #[test]
-fn a_file_in_the_way_is_told() {
+fn a_file_in_place_of_the_folder_is_an_io_error() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("file");
     fs::write(&file, "x").unwrap();
@@ -94,7 +94,7 @@ async fn a_full_disk_takes_deletes_only_and_recovers() {
     write(&engine, vec![put("a", "1"), put("b", "1")]).await.unwrap();
     engine.close().await;
 
-    // A reserve that no disk has stands for a disk without room.
+    // A reserve larger than any disk simulates a full disk.
     let full = Options { reserve_bytes: Some(u64::MAX / 2), ..Options::default() };
     let engine = Local::open(folder.path(), clock.clone(), full).unwrap();
     let refusal = write(&engine, vec![put("c", "1")]).await;
@@ -115,7 +115,7 @@ async fn a_full_store_can_be_drained() {
     let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
     let system = nix::sys::statvfs::statvfs(folder.path()).unwrap();
     let free = system.blocks_available() * system.fragment_size();
-    // (the reserve, whether what makes room is taken)
+    // (the reserve, whether a commit that makes room is accepted)
     for (reserve_bytes, taken) in [(free / 2 * 3, true), (free * 4, false)] {
         let full = Options { reserve_bytes: Some(reserve_bytes), ..Options::default() };
         let engine = Local::open(folder.path(), clock.clone(), full).unwrap();

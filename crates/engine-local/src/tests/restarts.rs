@@ -1,11 +1,11 @@
-//! What is there after closing and opening again.
+//! The store's content after closing and reopening.
 
 use super::{clock, get, now, open, put, put_until, text, write};
 use outrigger_keyspace::{Direction, KeyRange, KeySpace, Level, ReadError, Write};
 use std::time::Duration;
 
 #[tokio::test]
-async fn everything_is_there_again_and_revisions_go_on() {
+async fn data_survives_a_restart_and_revisions_continue() {
     let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
     let mut last = 0;
     for round in 0..4 {
@@ -31,7 +31,7 @@ async fn everything_is_there_again_and_revisions_go_on() {
 }
 
 #[tokio::test]
-async fn the_index_by_expiry_is_there_again() {
+async fn expiries_survive_a_restart() {
     let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
     let soon = now(&clock).plus(Duration::from_secs(1));
     let later = now(&clock).plus(Duration::from_secs(2));
@@ -52,7 +52,7 @@ async fn the_index_by_expiry_is_there_again() {
     let engine = open(folder.path(), &clock);
     assert_eq!(get(&engine, "b").await, None);
     assert_eq!(text(&engine, "c").await.as_deref(), Some("stays"));
-    // What became absent is absent from the index too, or it would grow for ever.
+    // Expired keys are removed from the index too, or it would grow forever.
     engine.close().await;
     let engine = open(folder.path(), &clock);
     let due = engine.snapshot(Level::Linearizable).await.unwrap().revision();
@@ -60,13 +60,13 @@ async fn the_index_by_expiry_is_there_again() {
 }
 
 #[tokio::test]
-async fn a_revision_that_was_seen_never_comes_again() {
+async fn a_visible_revision_is_never_reused() {
     let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
     let engine = open(folder.path(), &clock);
     let soon = now(&clock).plus(Duration::from_millis(5));
     write(&engine, vec![put_until("a", soon)]).await.unwrap();
     clock.advance_ms(5);
-    // The step that made it absent was seen, but need not be on disk.
+    // The time step that removed the key was visible, but need not be on disk.
     let seen = engine.snapshot(Level::Linearizable).await.unwrap().revision();
     engine.close().await;
     let engine = open(folder.path(), &clock);
@@ -76,7 +76,7 @@ async fn a_revision_that_was_seen_never_comes_again() {
 }
 
 #[tokio::test]
-async fn a_closed_engine_refuses_politely() {
+async fn a_closed_engine_returns_unavailable() {
     let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
     let engine = open(folder.path(), &clock);
     let snapshot = engine.snapshot(Level::Local).await.unwrap();
@@ -89,13 +89,13 @@ async fn a_closed_engine_refuses_politely() {
     for level in [Level::Linearizable, Level::Local, Level::AtLeast(99)] {
         assert!(matches!(engine.snapshot(level).await, Err(ReadError::Unavailable(_))));
     }
-    // Readers keep the folder; then it is free.
+    // Readers keep the folder locked until they are dropped.
     assert_eq!(snapshot.get(b"a").await, Ok(None));
     drop(snapshot);
     open(folder.path(), &clock).close().await;
 }
 
-/// A bound may be longer than any key; what is written down of it may not.
+/// A range bound may be longer than any key; its stored form may not.
 #[tokio::test]
 async fn bounds_longer_than_any_key_do_no_harm() {
     let (folder, clock) = (tempfile::tempdir().unwrap(), clock());

@@ -1,8 +1,8 @@
-//! The engine step by step, on a disk that the test owns: what is in which batch, what is on disk when it is answered, and
-//! what happens when something fails in between.
+//! The engine step by step, on a simulated disk: which commits share a batch, whether they are on disk when they
+//! return, and the effects of failures in between.
 
 use super::{clock, key, put, put_until};
-use crate::{Driver, Local, Options, batch::Answer};
+use crate::{Driver, Local, Options, batch::CommitResult};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use outrigger_kernel::{BoxFuture, World, disk::Disk};
@@ -29,7 +29,7 @@ struct Bench {
     driver: Driver,
 }
 
-/// Small segments, since every one is filled when it is made.
+/// Small segments, since each is filled with zeros when it is created.
 fn options() -> Options {
     Options { log_first_bytes: 64 * 1024, ..Options::default() }
 }
@@ -52,32 +52,37 @@ impl Bench {
         Self::on(disk.kill(), clock, options())
     }
 
-    /// What a power cut leaves of it, if the disk loses all that it may.
+    /// The store after a power cut in which the disk loses all unsynced data.
     fn cut(&self) -> Self {
         Self::on(self.disk.crash(Survivors::Nothing), self.clock.clone(), options())
     }
 
-    fn ask(&self, transaction: Transaction) -> BoxFuture<'static, Answer> {
+    fn submit(&self, transaction: Transaction) -> BoxFuture<'static, CommitResult> {
         let engine = self.engine.clone();
-        // Unconstrained: a test that polls itself never yields, and would look pending to itself after a while.
-        let asked = tokio::task::unconstrained(async move { engine.commit(transaction).await });
-        let mut asked: BoxFuture<'_, _> = Box::pin(asked);
-        assert_eq!((&mut asked).now_or_never(), None);
-        asked
+        // Unconstrained: a test that polls by itself never yields, so tokio's task budget would make the future
+        // pending.
+        let pending = tokio::task::unconstrained(async move { engine.commit(transaction).await });
+        let mut pending: BoxFuture<'_, _> = Box::pin(pending);
+        assert_eq!((&mut pending).now_or_never(), None);
+        pending
     }
 
-    fn ask_writes(&self, writes: Vec<Write>) -> BoxFuture<'static, Answer> {
-        self.ask(Transaction { writes, ..Transaction::default() })
+    fn submit_writes(&self, writes: Vec<Write>) -> BoxFuture<'static, CommitResult> {
+        self.submit(Transaction { writes, ..Transaction::default() })
     }
 
-    fn relaxed(&self, writes: Vec<Write>) -> BoxFuture<'static, Answer> {
-        self.ask(Transaction { writes, durability: Durability::Relaxed, ..Transaction::default() })
+    fn relaxed(&self, writes: Vec<Write>) -> BoxFuture<'static, CommitResult> {
+        self.submit(Transaction {
+            writes,
+            durability: Durability::Relaxed,
+            ..Transaction::default()
+        })
     }
 
     fn commit(&mut self, writes: Vec<Write>) -> u64 {
-        let asked = self.ask_writes(writes);
+        let pending = self.submit_writes(writes);
         assert!(self.driver.turn());
-        asked.now_or_never().unwrap().unwrap().revision
+        pending.now_or_never().unwrap().unwrap().revision
     }
 
     fn snapshot(&self) -> Arc<dyn Snapshot> {
@@ -95,8 +100,8 @@ impl Bench {
     }
 }
 
-fn answered(asked: &mut BoxFuture<'static, Answer>) -> Option<Answer> {
-    asked.now_or_never()
+fn poll_result(pending: &mut BoxFuture<'static, CommitResult>) -> Option<CommitResult> {
+    pending.now_or_never()
 }
 
 fn bulk(at: &str, kib: usize) -> Vec<Write> {
@@ -106,38 +111,39 @@ fn bulk(at: &str, kib: usize) -> Vec<Write> {
 #[tokio::test]
 async fn a_small_commit_is_not_behind_bulk() {
     let mut bench = Bench::new();
-    let mut bulk: Vec<_> = (0..20).map(|i| bench.ask_writes(bulk(&format!("b{i}"), 200))).collect();
-    let mut small = bench.ask_writes(vec![put("a", "1")]);
+    let mut bulk: Vec<_> =
+        (0..20).map(|i| bench.submit_writes(bulk(&format!("b{i}"), 200))).collect();
+    let mut small = bench.submit_writes(vec![put("a", "1")]);
     assert!(bench.driver.turn());
-    assert!(matches!(answered(&mut small), Some(Ok(_))));
+    assert!(matches!(poll_result(&mut small), Some(Ok(_))));
     let done = |bulk: &mut Vec<_>| {
-        bulk.retain_mut(|asked| answered(asked).is_none());
+        bulk.retain_mut(|pending| poll_result(pending).is_none());
         20 - bulk.len()
     };
     assert_eq!(done(&mut bulk), 1);
-    // A batch of bulk is on its way: the next small one is in the batch right after it.
+    // A batch of bulk is in progress: the next small commit is in the batch right after it.
     let mut first = bench.driver.sequence().unwrap();
-    let mut small = bench.ask_writes(vec![put("a", "2")]);
+    let mut small = bench.submit_writes(vec![put("a", "2")]);
     let mut second = bench.driver.sequence().unwrap();
     first.write();
     first.publish();
-    assert_eq!(answered(&mut small), None);
+    assert_eq!(poll_result(&mut small), None);
     second.write();
     second.publish();
-    assert!(matches!(answered(&mut small), Some(Ok(_))));
+    assert!(matches!(poll_result(&mut small), Some(Ok(_))));
     while bench.driver.turn() {}
     assert_eq!(done(&mut bulk), 20);
 }
 
 #[tokio::test]
-async fn a_batch_rests_on_those_under_way_and_is_seen_after_them() {
+async fn a_batch_builds_on_earlier_batches_and_is_visible_after_them() {
     let mut bench = Bench::new();
     let add = |delta| vec![Write::Add { key: key("n"), delta }];
     let read = bench.commit(add(1));
-    let mut one = bench.ask_writes(add(2));
+    let mut one = bench.submit_writes(add(2));
     let mut first = bench.driver.sequence().unwrap();
-    let mut two = bench.ask_writes(add(4));
-    let mut stale = bench.ask(Transaction {
+    let mut two = bench.submit_writes(add(4));
+    let mut stale = bench.submit(Transaction {
         read_revision: read,
         read_keys: vec![key("n")],
         writes: add(8),
@@ -149,16 +155,16 @@ async fn a_batch_rests_on_those_under_way_and_is_seen_after_them() {
     assert_eq!(bench.get("n").unwrap()[..], 1_i64.to_le_bytes());
     first.publish();
     assert_eq!(bench.get("n").unwrap()[..], 3_i64.to_le_bytes());
-    assert!(matches!((answered(&mut one), answered(&mut two)), (Some(Ok(_)), None)));
+    assert!(matches!((poll_result(&mut one), poll_result(&mut two)), (Some(Ok(_)), None)));
     second.write();
     second.publish();
     assert_eq!(bench.get("n").unwrap()[..], 7_i64.to_le_bytes());
-    assert!(matches!(answered(&mut two), Some(Ok(_))));
-    assert_eq!(answered(&mut stale), Some(Err(CommitError::Conflict)));
+    assert!(matches!(poll_result(&mut two), Some(Ok(_))));
+    assert_eq!(poll_result(&mut stale), Some(Err(CommitError::Conflict)));
 }
 
 #[tokio::test]
-async fn what_is_answered_is_on_the_disk() {
+async fn an_acknowledged_commit_is_on_disk() {
     let mut bench = Bench::new();
     for i in 0..5 {
         let before = bench.syncs();
@@ -175,19 +181,19 @@ async fn a_relaxed_commit_is_answered_before_it_is_on_the_disk() {
     let before = bench.syncs();
     let mut relaxed = bench.relaxed(vec![put("r", "1")]);
     assert!(bench.driver.turn());
-    let promised = answered(&mut relaxed).unwrap().unwrap();
+    let promised = poll_result(&mut relaxed).unwrap().unwrap();
     assert_eq!(bench.syncs(), before);
     assert_eq!(bench.get("r").as_deref(), Some(&b"1"[..]));
     let mut cut = bench.cut();
     assert_eq!(cut.get("r"), None, "a power cut takes it");
     assert!(cut.commit(vec![put("s", "1")]) > promised.revision, "but its revision is gone");
-    // The next flush takes it along.
+    // The next flush makes the relaxed commit durable too.
     bench.commit(vec![put("f", "1")]);
     assert_eq!((bench.syncs(), bench.cut().get("r").is_some()), (before + 1, true));
-    // And so does a moment without commits.
+    // So does a short idle time.
     let mut relaxed = bench.relaxed(vec![put("q", "1")]);
     assert!(bench.driver.turn());
-    assert!(matches!(answered(&mut relaxed), Some(Ok(_))));
+    assert!(matches!(poll_result(&mut relaxed), Some(Ok(_))));
     bench.driver.rest();
     assert!(bench.driver.turn());
     assert!(bench.cut().get("q").is_some());
@@ -203,7 +209,7 @@ async fn relaxed_commits_are_flushed_while_others_keep_coming() {
         let mut relaxed = bench.relaxed(vec![put(&format!("{i:02}"), "1")]);
         bench.clock.advance_ms(10);
         assert!(bench.driver.turn());
-        assert!(matches!(answered(&mut relaxed), Some(Ok(_))));
+        assert!(matches!(poll_result(&mut relaxed), Some(Ok(_))));
         let kept = (0..=i).take_while(|i| bench.cut().get(&format!("{i:02}")).is_some()).count();
         lost_at_most = lost_at_most.max(i + 1 - kept);
     }
@@ -211,7 +217,7 @@ async fn relaxed_commits_are_flushed_while_others_keep_coming() {
 }
 
 #[tokio::test]
-async fn a_commit_that_is_sent_again_is_answered_as_before() {
+async fn a_resent_commit_gets_its_original_result() {
     let mut bench = Bench::new();
     let named = |name: u8, durability| Transaction {
         writes: vec![Write::Add { key: key("n"), delta: 1 }],
@@ -219,38 +225,39 @@ async fn a_commit_that_is_sent_again_is_answered_as_before() {
         durability,
         ..Transaction::default()
     };
-    let ask = |bench: &mut Bench, name, durability| {
-        let mut asked = bench.ask(named(name, durability));
+    let submit = |bench: &mut Bench, name, durability| {
+        let mut pending = bench.submit(named(name, durability));
         assert!(bench.driver.turn());
-        answered(&mut asked).unwrap().unwrap()
+        poll_result(&mut pending).unwrap().unwrap()
     };
-    let first = ask(&mut bench, 1, Durability::Flush);
-    assert_eq!(ask(&mut bench, 1, Durability::Flush), first);
-    // A caller that asks for more than the first time gets more.
-    let second = ask(&mut bench, 2, Durability::Relaxed);
-    assert_eq!(ask(&mut bench, 2, Durability::Relaxed), second);
+    let first = submit(&mut bench, 1, Durability::Flush);
+    assert_eq!(submit(&mut bench, 1, Durability::Flush), first);
+    // A resent commit that asks for more durability than the first time gets it.
+    let second = submit(&mut bench, 2, Durability::Relaxed);
+    assert_eq!(submit(&mut bench, 2, Durability::Relaxed), second);
     assert!(bench.cut().get("n").unwrap()[..] == 1_i64.to_le_bytes());
-    assert_eq!(ask(&mut bench, 2, Durability::Flush), second);
+    assert_eq!(submit(&mut bench, 2, Durability::Flush), second);
     assert!(bench.cut().get("n").unwrap()[..] == 2_i64.to_le_bytes());
-    // Out of the log, and out of the index.
+    // Ids are recovered from the log, and then from the index.
     let mut bench = bench.killed();
-    assert_eq!(ask(&mut bench, 1, Durability::Flush), first);
+    assert_eq!(submit(&mut bench, 1, Durability::Flush), first);
     bench.driver.seal();
     assert!(bench.driver.turn() && bench.driver.checkpoint() && bench.driver.turn());
     let mut bench = bench.killed();
-    assert_eq!(ask(&mut bench, 2, Durability::Flush), second);
+    assert_eq!(submit(&mut bench, 2, Durability::Flush), second);
     assert_eq!(bench.get("n").unwrap()[..], 2_i64.to_le_bytes());
 }
 
 #[tokio::test]
-async fn a_failed_flush_ends_the_engine_and_everything_under_way() {
+async fn a_failed_flush_stops_the_engine_and_fails_pending_commits() {
     for fault in [IoFault::Fails, IoFault::FailsAndForgets, IoFault::FailsAndReverts] {
         let mut bench = Bench::new();
         bench.commit(vec![put("a", "1")]);
-        let (mut one, mut first) = (bench.ask_writes(vec![put("b", "1")]), bench.driver.sequence());
+        let (mut one, mut first) =
+            (bench.submit_writes(vec![put("b", "1")]), bench.driver.sequence());
         let (mut two, mut second) =
-            (bench.ask_writes(vec![put("c", "1")]), bench.driver.sequence());
-        let mut three = bench.ask_writes(vec![put("d", "1")]);
+            (bench.submit_writes(vec![put("c", "1")]), bench.driver.sequence());
+        let mut three = bench.submit_writes(vec![put("d", "1")]);
         bench.disk.plan(Kind::Sync, 0, fault);
         for batch in [&mut first, &mut second] {
             batch.as_mut().unwrap().write();
@@ -260,10 +267,13 @@ async fn a_failed_flush_ends_the_engine_and_everything_under_way() {
         second.unwrap().publish();
         assert!(bench.driver.turn());
         assert_eq!(bench.syncs(), syncs, "it is not tried again");
-        for asked in [&mut one, &mut two] {
-            assert!(matches!(answered(asked), Some(Err(CommitError::Unknown(_)))), "{fault:?}");
+        for pending in [&mut one, &mut two] {
+            assert!(
+                matches!(poll_result(pending), Some(Err(CommitError::Unknown(_)))),
+                "{fault:?}"
+            );
         }
-        let refused = answered(&mut three);
+        let refused = poll_result(&mut three);
         let restart = |why: &String| why.contains("restart");
         assert!(matches!(&refused, Some(Err(CommitError::Unavailable(why))) if restart(why)));
         assert!(bench.engine.failed().is_some());
@@ -277,7 +287,7 @@ async fn a_failed_flush_ends_the_engine_and_everything_under_way() {
 }
 
 #[tokio::test]
-async fn commits_go_on_while_a_layer_is_on_its_way_into_the_index() {
+async fn commits_continue_during_a_checkpoint() {
     for killed_at in 0..6 {
         let mut bench = Bench::new();
         bench.commit(vec![put("a", "1"), put("b", "1"), put("c", "1")]);
@@ -317,29 +327,29 @@ async fn commits_wait_when_there_is_too_much_in_memory() {
     let mut bench = Bench::on(SimDisk::new(1), clock(), few);
     let mut waiting = std::collections::VecDeque::new();
     for i in 0..20 {
-        waiting.push_back(bench.ask_writes(vec![put(&format!("{i:02}"), &"x".repeat(2_000))]));
+        waiting.push_back(bench.submit_writes(vec![put(&format!("{i:02}"), &"x".repeat(2_000))]));
         bench.driver.turn();
-        waiting.retain_mut(|asked| answered(asked).is_none());
+        waiting.retain_mut(|pending| poll_result(pending).is_none());
     }
     assert!(waiting.len() > 5, "{} wait", waiting.len());
     assert!(bench.engine.figures().layer_bytes < 20 * 1024);
-    // Time goes on.
+    // The waiting commits proceed after a checkpoint.
     let before = waiting.len();
     assert!(!bench.driver.turn());
     assert!(bench.driver.checkpoint());
     while bench.driver.turn() {}
-    waiting.retain_mut(|asked| answered(asked).is_none());
+    waiting.retain_mut(|pending| poll_result(pending).is_none());
     assert!(waiting.len() < before, "those that were held go first");
     while bench.driver.checkpoint() {
         while bench.driver.turn() {}
     }
-    waiting.retain_mut(|asked| answered(asked).is_none());
+    waiting.retain_mut(|pending| poll_result(pending).is_none());
     assert!(waiting.is_empty());
     assert!(bench.get("19").is_some());
 }
 
 #[tokio::test]
-async fn what_is_overwritten_again_and_again_does_not_keep_the_log() {
+async fn repeated_overwrites_do_not_grow_the_log() {
     let few = Options {
         layer_bytes_max: 64 * 1024,
         log_max_bytes: 128 * 1024,
@@ -356,33 +366,33 @@ async fn what_is_overwritten_again_and_again_does_not_keep_the_log() {
     }
     assert!(most < 1024 * 1024, "{most} bytes of log for 2.4 MB");
     assert_eq!(bench.get("hot").map(|value| value.len()), Some(8_000));
-    // And while the index is slow, what is written waits.
+    // While the index lags behind, new commits wait.
     let mut waiting: Vec<_> = (0..100)
         .map(|_| {
-            let asked = bench.ask_writes(vec![put("hot", &"x".repeat(8_000))]);
+            let pending = bench.submit_writes(vec![put("hot", &"x".repeat(8_000))]);
             bench.driver.turn();
-            asked
+            pending
         })
         .collect();
-    waiting.retain_mut(|asked| answered(asked).is_none());
+    waiting.retain_mut(|pending| poll_result(pending).is_none());
     assert!(!waiting.is_empty());
     bench.driver.close();
-    assert!(waiting.iter_mut().all(|asked| matches!(answered(asked), Some(Ok(_)))));
+    assert!(waiting.iter_mut().all(|pending| matches!(poll_result(pending), Some(Ok(_)))));
 }
 
 #[tokio::test]
 async fn commits_that_are_held_are_served_before_the_store_is_closed() {
     let few = Options { layer_bytes_max: 8 * 1024, layer_bytes_bound: 16 * 1024, ..options() };
     let mut bench = Bench::on(SimDisk::new(1), clock(), few);
-    let mut asked: Vec<_> = (0..30)
+    let mut pending: Vec<_> = (0..30)
         .map(|i| {
-            let asked = bench.ask_writes(vec![put(&format!("{i:02}"), &"x".repeat(2_000))]);
+            let pending = bench.submit_writes(vec![put(&format!("{i:02}"), &"x".repeat(2_000))]);
             bench.driver.turn();
-            asked
+            pending
         })
         .collect();
     bench.driver.close();
-    let answers: Vec<_> = asked.iter_mut().map(|asked| answered(asked).unwrap()).collect();
+    let answers: Vec<_> = pending.iter_mut().map(|pending| poll_result(pending).unwrap()).collect();
     assert!(answers.iter().all(Result::is_ok), "{answers:?}");
 }
 
@@ -390,18 +400,18 @@ async fn commits_that_are_held_are_served_before_the_store_is_closed() {
 async fn an_index_that_cannot_be_written_ends_the_engine() {
     let few = Options { layer_bytes_max: 8 * 1024, layer_bytes_bound: 16 * 1024, ..options() };
     let mut bench = Bench::on(SimDisk::new(1), clock(), few);
-    let mut asked: Vec<_> = (0..20)
+    let mut pending: Vec<_> = (0..20)
         .map(|i| {
-            let asked = bench.ask_writes(vec![put(&format!("{i:02}"), &"x".repeat(2_000))]);
+            let pending = bench.submit_writes(vec![put(&format!("{i:02}"), &"x".repeat(2_000))]);
             bench.driver.turn();
-            asked
+            pending
         })
         .collect();
     bench.disk.plan_from(Kind::Sync, 0, IoFault::Fails);
     assert!(bench.driver.checkpoint());
     assert!(bench.engine.failed().is_some_and(|why| why.contains("writing the index failed")));
     while bench.driver.turn() {}
-    let answers: Vec<_> = asked.iter_mut().map(|asked| answered(asked).unwrap()).collect();
+    let answers: Vec<_> = pending.iter_mut().map(|pending| poll_result(pending).unwrap()).collect();
     assert!(answers.iter().any(Result::is_ok));
     assert!(matches!(answers.last(), Some(Err(CommitError::Unavailable(_)))));
     bench.driver.close();
@@ -435,7 +445,7 @@ async fn time_moves_without_a_write_and_is_remembered() {
 }
 
 #[tokio::test]
-async fn what_falls_due_in_great_numbers_takes_several_batches_but_one_instant() {
+async fn a_mass_expiry_takes_several_batches_but_one_instant() {
     let small = Options { batch_bytes_max: 16 * 1024, ..options() };
     let mut bench = Bench::on(SimDisk::new(1), clock(), small);
     let due = bench.clock.wall().plus(Duration::from_millis(10));
@@ -444,18 +454,18 @@ async fn what_falls_due_in_great_numbers_takes_several_batches_but_one_instant()
         bench.commit(writes.collect());
     }
     bench.clock.advance_ms(10);
-    let mut asked = bench.ask_writes(vec![Write::Add { key: key("9/999"), delta: 1 }]);
-    let mut free = bench.ask_writes(vec![Write::Add { key: key("n"), delta: 1 }]);
+    let mut pending = bench.submit_writes(vec![Write::Add { key: key("9/999"), delta: 1 }]);
+    let mut free = bench.submit_writes(vec![Write::Add { key: key("n"), delta: 1 }]);
     assert!(bench.driver.turn());
-    assert_eq!(answered(&mut asked), None, "it adds to what is due");
-    let committed = answered(&mut free).unwrap().unwrap();
+    assert_eq!(poll_result(&mut pending), None, "it adds to what is due");
+    let committed = poll_result(&mut free).unwrap().unwrap();
     assert!(committed.time < due, "what is not due waits for nothing");
     let mut turns = 1;
     while bench.driver.turn() {
         turns += 1;
     }
     assert!(turns > 1, "{turns} turns");
-    let committed = answered(&mut asked).unwrap().unwrap();
+    let committed = poll_result(&mut pending).unwrap().unwrap();
     assert!(committed.time >= due);
     let rest = bench.snapshot();
     let range = KeyRange::all();
@@ -465,16 +475,16 @@ async fn what_falls_due_in_great_numbers_takes_several_batches_but_one_instant()
 }
 
 #[tokio::test]
-async fn a_closed_store_goes_on_where_it_ended() {
+async fn a_cleanly_closed_store_skips_no_revisions() {
     let mut bench = Bench::new();
     let mut last = 0;
     for round in 0..4 {
         let revision = bench.commit(vec![put("k", &round.to_string())]);
         assert!(round == 0 || revision == last + 1, "nothing was skipped");
         last = revision;
-        let mut late = bench.ask_writes(vec![put("late", &round.to_string())]);
+        let mut late = bench.submit_writes(vec![put("late", &round.to_string())]);
         bench.driver.close();
-        assert!(matches!(answered(&mut late), Some(Ok(_))), "what was queued is served");
+        assert!(matches!(poll_result(&mut late), Some(Ok(_))), "what was queued is served");
         last += 1;
         let refused = bench.engine.commit(Transaction::default()).now_or_never();
         assert!(matches!(refused, Some(Err(CommitError::Unavailable(_)))));
@@ -488,13 +498,13 @@ async fn a_closed_store_goes_on_where_it_ended() {
     assert!(bench.disk.room().is_ok());
 }
 
-/// A woken task may run where it is woken, and look at the store at once.
-struct Looks {
+/// A waker that accesses the store at once, as a woken task may.
+struct InspectingWaker {
     engine: Arc<Local>,
     woken: AtomicBool,
 }
 
-impl Wake for Looks {
+impl Wake for InspectingWaker {
     fn wake(self: Arc<Self>) {
         let _seen = self.engine.figures();
         self.woken.store(true, Ordering::SeqCst);
@@ -502,25 +512,26 @@ impl Wake for Looks {
 }
 
 #[tokio::test]
-async fn who_waits_for_room_is_woken_by_a_close_that_holds_nothing() {
+async fn close_wakes_queue_waiters_without_holding_a_lock() {
     let options = Options { small_queue_bytes_max: 1, ..options() };
     let mut bench = Bench::on(SimDisk::new(1), clock(), options);
-    let first = bench.ask_writes(vec![put("a", "1")]);
-    let looks = Arc::new(Looks { engine: bench.engine.clone(), woken: AtomicBool::new(false) });
-    let waker = Waker::from(looks.clone());
-    let mut second = bench.ask_writes(vec![put("b", "1")]);
+    let first = bench.submit_writes(vec![put("a", "1")]);
+    let inspector =
+        Arc::new(InspectingWaker { engine: bench.engine.clone(), woken: AtomicBool::new(false) });
+    let waker = Waker::from(inspector.clone());
+    let mut second = bench.submit_writes(vec![put("b", "1")]);
     assert!(second.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-    let (told, closed) = mpsc::channel();
+    let (closed_sender, closed) = mpsc::channel();
     let close = move || {
         bench.driver.close();
-        told.send(()).unwrap();
+        closed_sender.send(()).unwrap();
     };
-    // A thread of its own, so that one that waits for itself is found out.
+    // A separate thread, so that a deadlock is detected.
     let closing = thread::Builder::new().spawn(close).unwrap();
     let in_time = closed.recv_timeout(Duration::from_secs(10));
     assert!(in_time.is_ok(), "the close waits for itself");
     closing.join().unwrap();
-    assert!(looks.woken.load(Ordering::SeqCst));
+    assert!(inspector.woken.load(Ordering::SeqCst));
     assert!(matches!(first.now_or_never(), Some(Ok(_))));
     assert!(matches!(second.now_or_never(), Some(Err(CommitError::Unavailable(_)))));
 }

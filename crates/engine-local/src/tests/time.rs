@@ -1,4 +1,4 @@
-//! Time that goes back, and time that goes on while the disk is away.
+//! A clock that goes back, and time that advances while the disk is stalled.
 
 use super::{clock, key, now, open, put, put_until, text, write};
 use crate::{Driver, Local, Options};
@@ -26,7 +26,7 @@ async fn a_lifetime_counts_from_the_time_of_the_store() {
     let engine = Local::open(folder.path(), world.clone(), Options::default()).unwrap();
     let ahead = write(&engine, vec![put("x", "1")]).await.unwrap().time;
     engine.close().await;
-    // The clock is put right, and the machine starts again.
+    // The clock is corrected, and the machine starts again.
     world.jump_wall(-3_600_000);
     let engine = Local::open(folder.path(), world.clone(), Options::default()).unwrap();
     let space = Space::new(engine.clone(), world.clone());
@@ -38,12 +38,13 @@ async fn a_lifetime_counts_from_the_time_of_the_store() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn more_keys_expire_than_memory_knows_of() {
+async fn more_keys_expire_than_fit_the_expiry_index() {
     const KEYS: u64 = 3 * crate::expiry_lookup::EXPIRIES_MAX as u64;
     let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
     let mut engine = open(folder.path(), &clock);
     let first = now(&clock).0 + 10_000;
-    // In no order of time; every tenth is put to stay later on, and every eleventh lives longer.
+    // Expiries in scattered order; every tenth key is later put without an expiry, and every eleventh with a later
+    // expiry.
     for piece in 0..KEYS / 100 {
         let numbers = (piece * 100..piece * 100 + 100).map(|n| (n, n * 7_919 % KEYS));
         let puts = numbers.map(|(n, at)| put_until(&format!("k/{n:05}"), Wall(first + at)));
@@ -65,7 +66,7 @@ async fn more_keys_expire_than_memory_knows_of() {
         clock.advance_ms(KEYS / 5);
         let time = now(&clock).0;
         let alive = |n: &u64| lives_until(*n).is_none_or(|until| until > time);
-        // It waits until what is not in memory was looked up.
+        // The read waits until the expiries that are not in memory have been looked up.
         let snapshot = engine.snapshot(Level::Linearizable).await.unwrap();
         let mut found = 0;
         for n in 0..KEYS {
@@ -83,8 +84,8 @@ async fn more_keys_expire_than_memory_knows_of() {
     engine.close().await;
 }
 
-/// A store without threads that has come to what it does not know of, and a reader that waits for that.
-struct Held {
+/// A store without threads whose time has reached the horizon, and a reader that waits for the expiry lookup.
+struct AtHorizon {
     clock: Arc<Clock>,
     disk: SimDisk,
     engine: Arc<Local>,
@@ -92,7 +93,7 @@ struct Held {
     reading: BoxFuture<'static, Result<Arc<dyn Snapshot>, ReadError>>,
 }
 
-impl Held {
+impl AtHorizon {
     const KEYS: u64 = 2 * crate::expiry_lookup::EXPIRIES_MAX as u64;
 
     /// The keys are in the index if they are `stored`, otherwise in a layer.
@@ -116,13 +117,13 @@ impl Held {
         }
         clock.advance_ms(10_000 + Self::KEYS);
         let reader = engine.clone();
-        // Polled by the test it would look pending to itself after a while.
+        // Unconstrained: polled by the test, the future would run out of tokio's task budget.
         let reading = async move { reader.snapshot(Level::Linearizable).await };
         let reading = Box::pin(tokio::task::unconstrained(reading));
-        let mut held = Self { clock, disk, engine, driver, reading };
-        assert!(!held.has_read());
-        while held.driver.turn() {}
-        held
+        let mut store = Self { clock, disk, engine, driver, reading };
+        assert!(!store.has_read());
+        while store.driver.turn() {}
+        store
     }
 
     fn has_read(&mut self) -> bool {
@@ -132,8 +133,8 @@ impl Held {
         }
     }
 
-    /// Lets the reader have its way; nothing is left that should be gone.
-    fn ends(mut self) {
+    /// Drives the engine until the reader finishes, and checks that all expired keys are removed.
+    fn finish(mut self) {
         let mut rounds = 0;
         while !self.has_read() {
             while self.driver.turn() || self.driver.tidy() {}
@@ -149,52 +150,52 @@ impl Held {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_a_look_up_asks_for_nothing_meanwhile() {
-    let mut held = Held::new(false);
+async fn a_reader_waiting_for_a_lookup_requests_no_time_steps() {
+    let mut store = AtHorizon::new(false);
     for _ in 0..5 {
-        assert!(!held.has_read());
-        assert!(!held.driver.turn(), "there is nothing to do but to look up");
+        assert!(!store.has_read());
+        assert!(!store.driver.turn(), "there is nothing to do but to look up");
     }
-    let now = now(&held.clock);
-    assert_eq!(held.engine.now(), now, "a lifetime counts from now all the same");
-    held.ends();
+    let now = now(&store.clock);
+    assert_eq!(store.engine.now(), now, "a lifetime counts from now all the same");
+    store.finish();
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_a_look_up_is_told_when_the_store_is_closed() {
-    let mut held = Held::new(false);
-    assert!(!held.has_read());
-    held.driver.close();
-    assert!(matches!((&mut held.reading).now_or_never(), Some(Err(ReadError::Unavailable(_)))));
+async fn a_reader_waiting_for_a_lookup_fails_when_the_store_is_closed() {
+    let mut store = AtHorizon::new(false);
+    assert!(!store.has_read());
+    store.driver.close();
+    assert!(matches!((&mut store.reading).now_or_never(), Some(Err(ReadError::Unavailable(_)))));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_layer_is_written_while_expiries_are_looked_up() {
-    let mut held = Held::new(false);
-    held.driver.seal();
-    while held.driver.turn() {}
-    let before = held.engine.figures().checkpoints;
-    // It looks up first, as a checkpointer does that has begun to when the layer comes.
-    assert!(held.driver.tidy());
-    assert_eq!(held.engine.figures().checkpoints, before + 1);
-    held.ends();
+    let mut store = AtHorizon::new(false);
+    store.driver.seal();
+    while store.driver.turn() {}
+    let before = store.engine.figures().checkpoints;
+    // The lookup runs first, as when the checkpointer has started it before the layer arrives.
+    assert!(store.driver.tidy());
+    assert_eq!(store.engine.figures().checkpoints, before + 1);
+    store.finish();
 }
 
 #[tokio::test(start_paused = true)]
-async fn expiries_that_cannot_be_read_are_asked_for_again() {
-    let mut held = Held::new(true);
-    assert!(!held.has_read());
-    held.disk.plan_from(Kind::Read, 0, IoFault::Fails);
-    let before = held.disk.seen(Kind::Read);
-    assert!(held.driver.tidy());
-    assert!(held.disk.seen(Kind::Read) > before, "it was tried");
-    while held.driver.turn() {}
-    assert!(!held.has_read(), "it is not known what should be gone");
-    held.disk.clear_faults();
-    held.ends();
+async fn a_failed_expiry_lookup_is_retried() {
+    let mut store = AtHorizon::new(true);
+    assert!(!store.has_read());
+    store.disk.plan_from(Kind::Read, 0, IoFault::Fails);
+    let before = store.disk.seen(Kind::Read);
+    assert!(store.driver.tidy());
+    assert!(store.disk.seen(Kind::Read) > before, "it was tried");
+    while store.driver.turn() {}
+    assert!(!store.has_read(), "it is not known what should be gone");
+    store.disk.clear_faults();
+    store.finish();
 }
 
-/// A clock that keeps the committer waiting while the gate is shut: a disk that does not answer.
+/// A clock that blocks the committer while `shut` is set, to simulate a stalled disk.
 struct BlockingClock {
     clock: Arc<Clock>,
     shut: Mutex<bool>,
@@ -229,15 +230,15 @@ impl World for BlockingClock {
     }
 }
 
-/// A disk that answers the thread of the test only when that thread's relief was asked for.
-struct Kept {
+/// Simulates a stalled disk that blocks the test's thread until `World::relieve` is called.
+struct BlockedCaller {
     clock: Arc<Clock>,
     thread: thread::ThreadId,
     shut: Mutex<bool>,
     opened: Condvar,
 }
 
-impl World for Kept {
+impl World for BlockedCaller {
     fn wall(&self) -> Wall {
         if thread::current().id() == self.thread {
             let (shut, timeout) = (self.shut.lock().unwrap(), Duration::from_secs(30));
@@ -265,16 +266,16 @@ impl World for Kept {
 }
 
 #[tokio::test]
-async fn relief_is_asked_for_a_caller_whose_own_commit_takes_long() {
+async fn a_slow_inline_commit_triggers_relieve() {
     let folder = tempfile::tempdir().unwrap();
-    let world = Arc::new(Kept {
+    let world = Arc::new(BlockedCaller {
         clock: clock(),
         thread: thread::current().id(),
         shut: Mutex::new(false),
         opened: Condvar::new(),
     });
     let engine = Local::open(folder.path(), world.clone(), Options::default()).unwrap();
-    // Commits that come one after the other are carried by their callers before long, if not each of them.
+    // Commits that arrive one at a time soon run inline on their caller's thread, though not each of them.
     let mut relieved = 0;
     for _ in 0..10_000 {
         *world.shut.lock().unwrap() = true;
@@ -289,7 +290,7 @@ async fn relief_is_asked_for_a_caller_whose_own_commit_takes_long() {
 }
 
 #[tokio::test]
-async fn a_reader_does_not_wait_for_a_disk_that_is_away() {
+async fn a_reader_does_not_wait_for_a_stalled_disk() {
     let folder = tempfile::tempdir().unwrap();
     let (shut, opened) = (Mutex::new(false), Condvar::new());
     let world = Arc::new(BlockingClock { clock: clock(), shut, opened });
@@ -308,7 +309,7 @@ async fn a_reader_does_not_wait_for_a_disk_that_is_away() {
         assert_eq!(text(&engine, "due").await, None);
         assert_eq!(text(&engine, "stays").await.as_deref(), Some("1"));
     }
-    // A reader that saw it gone sees it gone, whatever the clock and the level.
+    // A reader that saw the key expired never sees it again, whatever the clock and the level.
     world.clock.jump_wall_ms(-10);
     for level in [Level::Linearizable, Level::AtLeast(first.revision), Level::Local] {
         let snapshot = engine.snapshot(level).await.unwrap();

@@ -1,8 +1,8 @@
-//! Checks the disk image that a crash left against what was acknowledged.
+//! Checks the disk image that a crash left against the acknowledged commits.
 
 use crate::{
     history::{Clocks, History, State, entries, state_at},
-    run::{Look, Store},
+    run::{Observation, Store},
     script,
 };
 use outrigger_engine_local::Local;
@@ -17,7 +17,7 @@ pub(crate) struct Case<'a> {
     pub(crate) states: &'a [State],
     pub(crate) step: usize,
     pub(crate) kill: bool,
-    /// How thoroughly to look.
+    /// How thoroughly to check.
     pub(crate) depth: Depth,
 }
 
@@ -25,13 +25,13 @@ pub(crate) struct Case<'a> {
 pub(crate) enum Depth {
     /// Open and compare.
     Compare,
-    /// Also commit, ask again for old commits, and cut the power once more.
-    GoOn,
+    /// Also commit, resend old commits, and cut the power once more.
+    Continue,
     /// Also cut the power at every step of the recovery.
     Recoveries,
 }
 
-/// What was tried.
+/// The number of crashes that were checked.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Count {
     pub(crate) images: usize,
@@ -39,22 +39,22 @@ pub(crate) struct Count {
 }
 
 impl Case<'_> {
-    /// Whether `image` opens as a state that the store had, with everything acknowledged in it.
-    pub(crate) fn judge(&self, image: &SimDisk, count: &mut Count) -> Result<(), String> {
+    /// Checks that `image` opens as a state that the store had, with all acknowledged commits in it.
+    pub(crate) fn check(&self, image: &SimDisk, count: &mut Count) -> Result<(), String> {
         count.images += 1;
         let clocks = self.history.clocks_at(self.step);
         let promised = self.history.promised(self.step, self.kill);
         let (mut store, state) = self.open(image, clocks, promised)?;
         let opening = image.recording();
-        // What it lets go of or keeps for others must be sound too, not only what a start looks at.
+        // The released and the retained log must be valid too, not only the part that recovery reads.
         Local::verify_by_hand(Arc::new(image.kill()))
             .map_err(|error| format!("verify: {error}"))?;
-        if self.depth >= Depth::GoOn {
-            // What was shown once must not be lost to a power cut right after it.
+        if self.depth >= Depth::Continue {
+            // A state that was visible once must not be lost to a power cut right after.
             let shown = self.states[*state.start()].revision.max(promised);
             self.open(&image.crash(Survivors::Nothing), clocks, shown)
                 .map_err(|error| format!("after a power cut once it was open: {error}"))?;
-            self.go_on(&mut store, image, &state, clocks)?;
+            self.check_usable(&mut store, image, &state, clocks)?;
         }
         if self.depth >= Depth::Recoveries {
             let promised = self.history.promised(self.step, false);
@@ -84,8 +84,9 @@ impl Case<'_> {
         Ok((store, state))
     }
 
-    /// The store is of use again: it numbers on, remembers commits by their id, and keeps all this through a power cut.
-    fn go_on(
+    /// Checks that the store is usable again: revisions continue, commit ids are remembered, and all this survives a
+    /// power cut.
+    fn check_usable(
         &self,
         store: &mut Store,
         image: &SimDisk,
@@ -94,10 +95,10 @@ impl Case<'_> {
     ) -> Result<(), String> {
         let found = &self.states[*state.start()];
         let mut model = found.model.clone();
-        let told = self.history.told(self.step).max(found.revision);
-        let mut newest = told;
+        let acknowledged = self.history.acknowledged(self.step).max(found.revision);
+        let mut newest = acknowledged;
         let surely_lost = self.states[*state.end()].revision + 1;
-        for accepted in self.asked_again(found.revision, surely_lost) {
+        for accepted in self.commits_to_resend(found.revision, surely_lost) {
             let answer = store.commit(accepted.transaction.clone())?;
             let answer = answer.map_err(|error| format!("asking again: {error}"))?;
             let known = accepted.committed.revision <= found.revision;
@@ -105,7 +106,7 @@ impl Case<'_> {
                 return Err(format!("asked again, {:?} became {answer:?}", accepted.committed));
             }
             if !known {
-                self.fresh(answer.revision, newest)?;
+                self.check_new_revision(answer.revision, newest)?;
                 newest = answer.revision;
                 model.advance(answer.time);
                 model.time = answer.time;
@@ -114,7 +115,7 @@ impl Case<'_> {
                     .map_err(|e| e.to_string())?;
             }
         }
-        // Large enough that the log may have to go on in another segment.
+        // Large enough that the log may have to switch to another segment.
         let large = Write::Put {
             key: script::key(1).into(),
             value: vec![1; 5_000].into(),
@@ -123,7 +124,7 @@ impl Case<'_> {
         let writes = vec![Write::Add { key: script::counter(0).into(), delta: 1 }, large];
         let transaction = Transaction { writes: writes.clone(), ..Transaction::default() };
         let answer = store.commit(transaction)?.map_err(|error| format!("no commit: {error}"))?;
-        self.fresh(answer.revision, newest)?;
+        self.check_new_revision(answer.revision, newest)?;
         if answer.time < found.model.time {
             return Err(format!("time went back from {:?} to {:?}", found.model.time, answer.time));
         }
@@ -144,15 +145,15 @@ impl Case<'_> {
             .map_err(|error| format!("after going on and another power cut: {error}"))
     }
 
-    fn fresh(&self, revision: u64, newest: u64) -> Result<(), String> {
+    fn check_new_revision(&self, revision: u64, newest: u64) -> Result<(), String> {
         if revision > newest {
             return Ok(());
         }
         Err(format!("revision {revision} was given out again after {newest}"))
     }
 
-    /// Commits with an id: the last one that is there, and one that is not.
-    fn asked_again(&self, known: u64, lost: u64) -> Vec<&crate::history::Accepted> {
+    /// The commits with an id to resend: the last that survived, and one that was lost.
+    fn commits_to_resend(&self, known: u64, lost: u64) -> Vec<&crate::history::Accepted> {
         let named = |a: &&crate::history::Accepted| {
             a.transaction.id.is_some()
                 && a.transaction.read_keys.is_empty()
@@ -165,10 +166,10 @@ impl Case<'_> {
     }
 }
 
-/// Which states the store may be in (two may look alike); it must be one it had, and not before `promised`.
+/// The states that the store may be in (two may look alike); it must be a state that it had, and not before `promised`.
 pub(crate) fn find(
     states: &[State],
-    look: &Look,
+    look: &Observation,
     promised: u64,
 ) -> Result<RangeInclusive<usize>, String> {
     let from = states.partition_point(|state| state.revision < promised);
@@ -188,7 +189,7 @@ pub(crate) fn find(
 }
 
 /// Whether a reader sees exactly this state.
-pub(crate) fn compare(state: &State, look: &Look) -> Result<(), String> {
+pub(crate) fn compare(state: &State, look: &Observation) -> Result<(), String> {
     let expected = entries(&state.model, look.now);
     if expected == look.entries {
         return Ok(());

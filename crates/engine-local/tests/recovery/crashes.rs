@@ -33,8 +33,8 @@ fn ways(moment: &Moment, seed: u64) -> Vec<Survivors> {
     ways
 }
 
-/// Plays `acts`, then crashes at every moment that `wanted` picks; the first broken promise is the answer.
-pub(crate) fn everywhere(
+/// Plays `acts`, then crashes at every moment that `wanted` picks; fails with the first broken guarantee.
+pub(crate) fn crash_everywhere(
     acts: &[Action],
     seed: u64,
     wanted: impl Fn(usize) -> bool,
@@ -64,10 +64,10 @@ pub(crate) fn on(
         };
         let case = |kill| Case { history, states: &states, step, kill, depth: depth(step) };
         for way in ways(&moment, seed + step as u64) {
-            let judged = case(false).judge(&moment.crash(way), &mut count);
+            let judged = case(false).check(&moment.crash(way), &mut count);
             judged.map_err(|error| describe(&way, error))?;
         }
-        let killed = case(true).judge(&moment.kill(), &mut count);
+        let killed = case(true).check(&moment.kill(), &mut count);
         killed.map_err(|error| describe(&"killed", error))?;
     }
     Ok(count)
@@ -77,13 +77,13 @@ pub(crate) fn on(
 fn the_recorded_script_survives_a_crash_at_every_step() {
     let depth = |step| match step % 10 {
         0 => Depth::Recoveries,
-        1..=4 => Depth::GoOn,
+        1..=4 => Depth::Continue,
         _ => Depth::Compare,
     };
     let wanted = |step| step % crate::stride(3) == 0;
     // Two seeds, for two sets of sizes.
     let [mut count, other] =
-        [1, 6].map(|seed| everywhere(&script::recorded(), seed, wanted, depth).unwrap());
+        [1, 6].map(|seed| crash_everywhere(&script::recorded(), seed, wanted, depth).unwrap());
     count.images += other.images;
     count.second_crashes += other.second_crashes;
     assert!(count.images > 3_000 / crate::stride(5), "{count:?}");

@@ -1,10 +1,10 @@
-//! Each operation of the disk fails in turn, syncs lie, the disk is full: never a wrong answer, and nothing
-//! acknowledged is lost but by a disk that lied.
+//! Each operation of the disk fails in turn, syncs lie, the disk is full: never a wrong result, and no acknowledged
+//! commit is lost unless the disk lied.
 
 use crate::{
     checker::{compare, find},
     history::{Clocks, History, State},
-    run::{Look, Run, Store},
+    run::{Observation, Run, Store},
     script,
 };
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use outrigger_engine_local::OpenError;
 use outrigger_keyspace::{KeySpace, Transaction, Write};
 use outrigger_sim::disk::{IoFault, Kind, SimDisk, Survivors};
 
-/// How a run among troubles ended.
+/// The outcome of a run with injected faults.
 struct Ended {
     disk: SimDisk,
     history: History,
@@ -23,18 +23,18 @@ struct Ended {
     full: usize,
 }
 
-/// Plays the script on a disk that `fault` has prepared; what the engine shows on the way must be true.
+/// Plays the script on a disk that `fault` has prepared; all reads on the way must be correct.
 fn play(acts: &[script::Action], fault: impl FnOnce(&SimDisk)) -> Result<Option<Ended>, String> {
     let disk = SimDisk::new(3);
     fault(&disk);
     let Ok(mut run) = Run::start(disk.clone(), 3) else { return Ok(None) };
-    run.troubled = true;
+    run.has_faults = true;
     let mut failed = false;
     for act in acts {
         let opens = matches!(act, script::Action::Reopen | script::Action::Kill);
         if opens && (run.store.engine.status().failed.is_some() || !run.history.unknown.is_empty())
         {
-            // What is found then is judged once, at the end.
+            // The state after that is checked once, at the end.
             break;
         }
         match run.act(act) {
@@ -50,7 +50,7 @@ fn play(acts: &[script::Action], fault: impl FnOnce(&SimDisk)) -> Result<Option<
     run.gather()?;
     let (clocks, full) = (run.clocks(), run.full);
     if !failed {
-        seen_is_true(&mut run)?;
+        check_reader(&mut run)?;
     }
     disk.clear_faults();
     disk.set_capacity(u64::MAX);
@@ -58,8 +58,8 @@ fn play(acts: &[script::Action], fault: impl FnOnce(&SimDisk)) -> Result<Option<
     Ok(Some(Ended { disk, history, clocks, failed, full }))
 }
 
-/// A reader is shown a state with everything acknowledged in it, or an error.
-fn seen_is_true(run: &mut Run) -> Result<(), String> {
+/// Checks that a reader sees a state with all acknowledged commits in it, or gets an error.
+fn check_reader(run: &mut Run) -> Result<(), String> {
     let Ok(look) = run.store.look() else { return Ok(()) };
     let states = run.history.states()?;
     let promised = run.history.promised(usize::MAX, true);
@@ -67,21 +67,23 @@ fn seen_is_true(run: &mut Run) -> Result<(), String> {
         .map_err(|error| format!("a reader saw what never was: {error}"))
 }
 
-/// Finds the state that was looked at among the known ones, or as the last known one with some of the commits that
-/// were never answered on top of it: in any order, since they were under way together and a small one passes a large one.
+/// Finds the observed state among the known states, or as the last known state plus some of the commits without a
+/// result: in any order, since they were in progress together and a small commit overtakes a large one.
 fn match_with_unknown(
     states: &[State],
     unknown: &[Transaction],
-    look: &Look,
+    look: &Observation,
     promised: u64,
 ) -> Result<(), String> {
     let Err(error) = find(states, look, promised) else { return Ok(()) };
     let last = states.last().unwrap();
-    // No client was told their revisions, so these are tried: what values say, and what comes right after the last known.
-    let told = look.entries.iter().map(|entry| entry.value.revision).filter(|r| *r > last.revision);
-    let tried = (last.revision + 1..).take(20).chain(told);
+    // No client learned their revisions, so try those of the stored values, and those right after the last known
+    // revision.
+    let acknowledged =
+        look.entries.iter().map(|entry| entry.value.revision).filter(|r| *r > last.revision);
+    let tried = (last.revision + 1..).take(20).chain(acknowledged);
     for first in tried.flat_map(|revision| revision.saturating_sub(4).max(1)..=revision) {
-        for order in input(unknown) {
+        for order in orders(unknown) {
             let mut model = last.model.clone();
             for (offset, offered) in (0..).zip(order) {
                 model.advance(look.now);
@@ -98,27 +100,27 @@ fn match_with_unknown(
     Err(format!("{error}; {} commits without an answer do not explain it", unknown.len()))
 }
 
-/// Every order of a few transactions; of many only the one they were sent in.
-fn input(unknown: &[Transaction]) -> Vec<Vec<&Transaction>> {
+/// Every order of a few transactions; of many, only the order they were sent in.
+fn orders(unknown: &[Transaction]) -> Vec<Vec<&Transaction>> {
     if unknown.len() > 4 {
         return vec![unknown.iter().collect()];
     }
-    let mut input: Vec<Vec<&Transaction>> = vec![Vec::new()];
+    let mut orders: Vec<Vec<&Transaction>> = vec![Vec::new()];
     for offered in unknown {
         let mut longer = Vec::new();
-        for order in input {
+        for order in orders {
             for place in 0..=order.len() {
                 longer.push([&order[..place], &[offered], &order[place..]].concat());
             }
         }
-        input = longer;
+        orders = longer;
     }
-    input
+    orders
 }
 
 impl Ended {
-    /// What the next start finds, after a power cut and after the end of the process.
-    fn judge(&self, lied: bool) -> Result<usize, String> {
+    /// Checks the store at the next start, after a power cut and after the end of the process.
+    fn check(&self, lied: bool) -> Result<usize, String> {
         let states = self.history.states()?;
         let images = [
             ("killed", self.disk.kill(), true),
@@ -141,9 +143,9 @@ impl Ended {
                     match_with_unknown(&states, &self.history.unknown, &look, promised)
                         .map_err(|error| format!("{how}: {error}"))?;
                     if !lied {
-                        self.goes_on(store, &image, &look)
+                        self.check_usable(store, &image, &look)
                             .map_err(|error| format!("{how}, then gone on from: {error}"))?;
-                        self.start_fails(how, &look)?;
+                        self.check_failing_start(how, &look)?;
                     }
                 }
                 Err(OpenError::Damaged { .. }) if lied => refused += 1,
@@ -155,9 +157,14 @@ impl Ended {
 }
 
 impl Ended {
-    /// What was shown once the store was open again, and what is committed then, is there after a power cut: also when the
-    /// process was started anew on a system that shows what a failed sync has not written.
-    fn goes_on(&self, mut store: Store, image: &SimDisk, shown: &Look) -> Result<(), String> {
+    /// Checks that the state after reopening, and a commit made then, survive a power cut: also when the process was
+    /// restarted on a system that still serves the pages that a failed sync has not written.
+    fn check_usable(
+        &self,
+        mut store: Store,
+        image: &SimDisk,
+        shown: &Observation,
+    ) -> Result<(), String> {
         let cut = image.crash(Survivors::Nothing);
         let mut again = Store::open(&cut, self.clocks, 78).map_err(|error| error.to_string())?;
         same(&again.look()?, shown).map_err(|error| format!("shown, then lost: {error}"))?;
@@ -165,10 +172,10 @@ impl Ended {
         let write = Write::Put { key: script::key(0).into(), value, expires_at: None };
         let transaction = Transaction { writes: vec![write], ..Transaction::default() };
         let committed = store.commit(transaction)?.map_err(|error| error.to_string())?;
-        let told = self.history.told(usize::MAX);
-        if committed.revision <= told {
+        let acknowledged = self.history.acknowledged(usize::MAX);
+        if committed.revision <= acknowledged {
             return Err(format!(
-                "revision {} was given out again after {told}",
+                "revision {} was given out again after {acknowledged}",
                 committed.revision
             ));
         }
@@ -178,8 +185,8 @@ impl Ended {
         same(&again.look()?, &look).map_err(|error| format!("committed, then lost: {error}"))
     }
 
-    /// Each sync of the next start fails too; the start after that finds the same.
-    fn start_fails(&self, how: &str, shown: &Look) -> Result<(), String> {
+    /// Fails each sync of the next start in turn; the start after that must find the same state.
+    fn check_failing_start(&self, how: &str, shown: &Observation) -> Result<(), String> {
         for nth in 0.. {
             let image = match how {
                 "killed" => self.disk.kill(),
@@ -189,7 +196,7 @@ impl Ended {
             image.set_seed(nth);
             let before = image.seen(Kind::Sync);
             image.plan(Kind::Sync, nth, IoFault::FailsAndForgets);
-            // It may open: when it was only a segment ahead of need that could not be made.
+            // Opening may succeed, if only the preallocation of a segment failed.
             drop(Store::open(&image, self.clocks, 80));
             if image.seen(Kind::Sync) - before <= nth {
                 break;
@@ -202,22 +209,22 @@ impl Ended {
             let store = Store::open(&image, self.clocks, 82);
             let mut store = store.map_err(|error| again(error.to_string()))?;
             let look = store.look()?;
-            self.goes_on(store, &image, &look).map_err(again)?;
+            self.check_usable(store, &image, &look).map_err(again)?;
         }
         Ok(())
     }
 }
 
 /// Whether two readers saw the same.
-fn same(one: &Look, other: &Look) -> Result<(), String> {
+fn same(one: &Observation, other: &Observation) -> Result<(), String> {
     if one.entries == other.entries {
         return Ok(());
     }
     Err(format!("{:?} and {:?}", one.entries, other.entries))
 }
 
-/// Every `stride`-th operation of `kind` suffers each of `fault_plan`; how many runs that were, and how many stopped the
-/// engine.
+/// Injects each fault of `fault_plan` into every `stride`-th operation of `kind`. Returns the number of runs, and how
+/// many of them stopped the engine.
 pub(crate) fn each(
     kind: Kind,
     fault_plan: &[IoFault],
@@ -232,7 +239,7 @@ pub(crate) fn each(
             let ended = play(&acts, |disk| disk.plan(kind, nth, *fault))
                 .and_then(|ended| {
                     let Some(ended) = ended else { return Ok(true) };
-                    ended.judge(false)?;
+                    ended.check(false)?;
                     Ok(ended.failed)
                 })
                 .map_err(|error| format!("{kind:?} number {nth} {fault:?}: {error}"))?;
@@ -244,7 +251,7 @@ pub(crate) fn each(
 }
 
 #[test]
-fn a_failed_sync_is_never_believed() {
+fn a_failed_sync_is_never_trusted() {
     let fault_plan = [IoFault::FailsAndForgets, IoFault::FailsAndReverts];
     let (runs, stopped) = each(Kind::Sync, &fault_plan, crate::stride(3)).unwrap();
     assert!(stopped > 3 && runs >= stopped, "{runs} runs, {stopped} stopped");
@@ -270,18 +277,18 @@ fn a_failed_or_wrong_read_is_an_error_and_nothing_else() {
 }
 
 #[test]
-fn a_disk_that_lies_is_found_out_or_loses_only_the_newest() {
+fn a_lying_disk_is_detected_or_loses_only_the_newest_commits() {
     let acts = script::recorded();
     let mut refused = 0;
     for prefix in ["log", "index", ""] {
         let ended = play(&acts, |disk| disk.let_syncs_lie(prefix)).unwrap().unwrap();
-        refused += ended.judge(true).unwrap();
+        refused += ended.check(true).unwrap();
     }
     let whole = Run::whole(&acts, 3).unwrap();
     for nth in (0..whole.disk.seen(Kind::Sync)).step_by(crate::stride(3)) {
         let lie = |disk: &SimDisk| disk.plan(Kind::Sync, nth, IoFault::Lies);
         let ended = play(&acts, lie).unwrap().unwrap();
-        refused += ended.judge(true).unwrap_or_else(|error| panic!("lie {nth}: {error}"));
+        refused += ended.check(true).unwrap_or_else(|error| panic!("lie {nth}: {error}"));
     }
     assert!(refused > 0, "an index ahead of its log is refused");
 }
@@ -299,7 +306,7 @@ fn a_full_disk_loses_nothing_acknowledged() {
         refused += ended.full;
         // Writes are refused before the log meets the end of the disk.
         assert!(!ended.failed, "capacity {capacity}: the engine stopped");
-        ended.judge(false).unwrap_or_else(|error| panic!("capacity {capacity}: {error}"));
+        ended.check(false).unwrap_or_else(|error| panic!("capacity {capacity}: {error}"));
     }
     assert!(refused > 10, "{refused}");
 }

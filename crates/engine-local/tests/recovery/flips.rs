@@ -1,5 +1,5 @@
-//! One bit of one byte is turned over: the store refuses, or a read fails, or nothing is different. Tried for every byte
-//! of every file of a small store. Then sectors that are lost or mixed up, and files that are gone or too short.
+//! One bit of one byte is flipped: opening fails, or a read fails, or nothing is different. Tried for every byte of
+//! every file of a small store. Then sectors that are lost or mixed up, and files that are missing or too short.
 
 use crate::{
     checker::compare,
@@ -11,7 +11,7 @@ use crate::{
 use outrigger_kernel::disk::Disk;
 use outrigger_sim::disk::{SECTOR_BYTES, SimDisk};
 
-/// What became of the flips.
+/// The outcomes of the flips.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) refused: usize,
@@ -20,7 +20,7 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Opens what was damaged: it must be refused, or a read must fail, or nothing is different.
+    /// Opens a damaged image: opening must fail, or a read must fail, or nothing is different.
     fn take(&mut self, image: &SimDisk, state: &State, clocks: Clocks) -> Result<(), String> {
         let Ok(mut store) = Store::open(image, clocks, 5) else {
             self.refused += 1;
@@ -37,12 +37,12 @@ impl Tally {
 }
 
 #[expect(clippy::print_stdout, reason = "the figures are part of the proof")]
-fn say(what: &str, tally: &Tally) {
+fn report(what: &str, tally: &Tally) {
     println!("flips: every byte of the {what}: {tally:?}");
 }
 
-/// A store at rest: log with something the index does not have, index with something the log has no more.
-fn at_rest() -> Result<(SimDisk, State, Clocks), String> {
+/// An idle store whose log has commits that the index lacks, and whose index has commits that the log no longer has.
+fn idle_store() -> Result<(SimDisk, State, Clocks), String> {
     let mut acts: Vec<Action> = script::recorded().into_iter().take(8).collect();
     acts.extend([Action::Turn, Action::Seal, Action::Turn, Action::Checkpoint, Action::Turn]);
     acts.extend(script::recorded().into_iter().skip(8).take(8));
@@ -56,7 +56,7 @@ fn at_rest() -> Result<(SimDisk, State, Clocks), String> {
 
 /// Flips one bit of every `stride`-th byte of the files whose names begin with `prefix`.
 pub(crate) fn each(prefix: &str, stride: usize) -> Result<Tally, String> {
-    let (disk, state, clocks) = at_rest()?;
+    let (disk, state, clocks) = idle_store()?;
     let mut tally = Tally::default();
     let mut rng = Rng(1);
     let names = disk.list().map_err(|error| error.to_string())?;
@@ -78,15 +78,15 @@ pub(crate) fn each(prefix: &str, stride: usize) -> Result<Tally, String> {
 fn every_byte_of_the_log_matters_or_is_noticed() {
     let tally = each("log", crate::stride(11)).unwrap();
     assert!(tally.refused > 1_000 / crate::stride(11), "{tally:?}");
-    say("log", &tally);
+    report("log", &tally);
 }
 
 #[test]
 fn every_byte_of_the_index_matters_or_is_noticed() {
     let tables = each("run-", crate::stride(5)).unwrap();
     assert!(tables.refused + tables.unreadable > 500 / crate::stride(5), "{tables:?}");
-    say("index", &tables);
-    // It is there twice.
+    report("index", &tables);
+    // The manifest is stored twice.
     let manifest = each("index", crate::stride(5)).unwrap();
     assert_eq!(manifest.refused + manifest.unreadable, 0, "{manifest:?}");
 }
@@ -99,14 +99,15 @@ fn every_byte_of_the_other_files_matters_or_is_noticed() {
 
 #[test]
 fn lost_and_mixed_up_sectors_are_noticed() {
-    let (disk, state, clocks) = at_rest().unwrap();
+    let (disk, state, clocks) = idle_store().unwrap();
     let names: Vec<String> = disk.list().unwrap();
     let mut tally = Tally::default();
     for name in &names {
         let bytes = disk.bytes(name).unwrap();
         let sectors: Vec<&[u8]> = bytes.chunks(SECTOR_BYTES).collect();
-        // The sector in which a log ends holds its last frame and the mark behind it. Whatever takes both leaves a log that
-        // ends earlier, which no log can tell from one that did: a disk that lost what it had confirmed.
+        // The last sector of a log holds its last frame and the mark after it. Losing both leaves a log that ends
+        // earlier, which cannot be distinguished from a log that really did: the disk has lost data that it had
+        // confirmed.
         let written = |sector: &&[u8]| sector.iter().any(|byte| *byte != 0);
         let last = sectors.iter().rposition(written);
         let last = last.filter(|_| name.starts_with("log-"));
@@ -126,7 +127,7 @@ fn lost_and_mixed_up_sectors_are_noticed() {
 
 #[test]
 fn lost_and_shortened_files_are_noticed() {
-    let (disk, state, clocks) = at_rest().unwrap();
+    let (disk, state, clocks) = idle_store().unwrap();
     let mut tally = Tally::default();
     for name in disk.list().unwrap() {
         let length = disk.bytes(&name).unwrap().len() as u64;

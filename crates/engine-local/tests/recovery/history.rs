@@ -1,6 +1,6 @@
-//! What a store answered, and what it must therefore hold.
+//! The results that a store returned, and the states that it must therefore have had.
 
-use crate::{checker::find, run::Look};
+use crate::{checker::find, run::Observation};
 use bytes::Bytes;
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{
@@ -8,25 +8,25 @@ use outrigger_keyspace::{
 };
 use std::collections::BTreeMap;
 
-/// Everything that was said while a script was played.
+/// All results and observations while a script was played.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     /// The accepted commits by revision.
     pub(crate) accepted: BTreeMap<u64, Accepted>,
-    /// Sent, and the answer was that it is unknown, or there was no answer; in the order they were sent.
+    /// The commits with an unknown outcome or without a result, in the order they were sent.
     pub(crate) unknown: Vec<Transaction>,
-    /// What readers saw on the way, and after which disk step.
-    seen: Vec<(usize, Look)>,
-    /// What both clocks said, from which disk step on.
+    /// The observations of readers, each with its disk step.
+    seen: Vec<(usize, Observation)>,
+    /// The readings of both clocks, each from its disk step on.
     clocks: Vec<(usize, Clocks)>,
 }
 
-/// A commit that was answered with yes.
+/// An accepted commit.
 #[derive(Debug)]
 pub(crate) struct Accepted {
     pub(crate) committed: Committed,
     pub(crate) transaction: Transaction,
-    /// How many disk steps there had been when it was answered.
+    /// The number of disk steps when the commit returned.
     pub(crate) step: usize,
 }
 
@@ -52,7 +52,7 @@ impl History {
         self.seen.len()
     }
 
-    pub(crate) fn saw(&mut self, step: usize, look: Look) {
+    pub(crate) fn saw(&mut self, step: usize, look: Observation) {
         self.seen.push((step, look));
     }
 
@@ -61,7 +61,7 @@ impl History {
         later.checked_sub(1).map_or(Clocks::default(), |last| self.clocks[last].1)
     }
 
-    /// Takes down a yes. The same commit may be answered twice when it was sent twice; never two with one revision.
+    /// Records an accepted commit. A commit that was sent twice may return twice; two commits never share a revision.
     pub(crate) fn accept(
         &mut self,
         committed: Committed,
@@ -92,8 +92,8 @@ impl History {
         Ok(())
     }
 
-    /// The newest revision that a power cut after `step` steps must leave (`kill`: that the end of the process must): what
-    /// was answered, and what a reader was shown.
+    /// The newest revision that must survive a power cut after `step` steps (with `kill`, the end of the process):
+    /// every acknowledged commit, and every commit that a reader saw.
     pub(crate) fn promised(&self, step: usize, kill: bool) -> u64 {
         let lasting =
             |accepted: &&Accepted| kill || accepted.transaction.durability == Durability::Flush;
@@ -105,10 +105,10 @@ impl History {
         answered.max(shown)
     }
 
-    /// The newest revision that a client had been told of after `step` steps.
-    pub(crate) fn told(&self, step: usize) -> u64 {
-        let told = self.accepted.values().filter(|accepted| accepted.step <= step);
-        told.map(|accepted| accepted.committed.revision).max().unwrap_or(0)
+    /// The newest revision that was acknowledged to a client after `step` steps.
+    pub(crate) fn acknowledged(&self, step: usize) -> u64 {
+        let acknowledged = self.accepted.values().filter(|accepted| accepted.step <= step);
+        acknowledged.map(|accepted| accepted.committed.revision).max().unwrap_or(0)
     }
 
     /// The states the store had, oldest first; the first one is empty.
@@ -127,7 +127,7 @@ impl History {
                 .map_err(|error| format!("revision {revision} should be refused: {error}"))?;
             states.push(State { revision: *revision, model: model.clone() });
         }
-        // A reader never sees what was not a state of the store, nor one that is older than what was answered by then.
+        // A reader sees only states that the store had, and none older than the commits acknowledged by then.
         for (step, look) in &self.seen {
             let answered = self.accepted.values().filter(|accepted| accepted.step < *step);
             let answered = answered.map(|accepted| accepted.committed.revision).max().unwrap_or(0);
@@ -137,13 +137,13 @@ impl History {
         Ok(states)
     }
 
-    /// What an accepted commit had read was still so when it happened.
+    /// Checks that the reads of an accepted commit were still valid at its revision.
     fn check_reads(&self, states: &[State], accepted: &Accepted) -> Result<(), String> {
         let transaction = &accepted.transaction;
         let read = state_at(states, transaction.read_revision);
         let before = state_at(states, accepted.committed.revision - 1);
         for key in &transaction.read_keys {
-            // A key that fell due in between is a change too, but one the model tells only by the clock.
+            // A key that expired in between is a change too, but the model knows that only from the clock.
             let then = read.model.map.get(key).map(|value| value.revision);
             let now = before.model.map.get(key).map(|value| value.revision);
             if then != now && now.is_some() {
@@ -168,7 +168,7 @@ pub(crate) fn state_at(states: &[State], revision: u64) -> &State {
     &states[later.saturating_sub(1)]
 }
 
-/// What `model` holds for a reader at `now`.
+/// The entries of `model` that a reader sees at `now`.
 pub(crate) fn entries(model: &Model, now: Wall) -> Vec<Entry> {
     let mut model = model.clone();
     model.advance(now);

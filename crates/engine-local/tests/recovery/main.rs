@@ -1,26 +1,27 @@
 //! # Crash recovery tests: the real engine on a simulated disk
 //!
 //! ```text
-//!   script   what clients do, by a seed or written down: commits of every kind, time, checkpoints, restarts
-//!   run      plays a script on an engine without threads and writes down what it answered, and after which disk step
-//!   history  what was answered: the states of the store, commit by commit, as the reference model has them
+//!   script   the clients' actions, random or fixed: commits of every kind, time, checkpoints, restarts
+//!   run      plays a script on an engine without threads and records each result with its disk step
+//!   history  the results: the states of the store, commit by commit, as the reference model has them
 //!   checker  opens an image that a crash left and checks it against the history
 //! ```
 //!
 //! | test | what happens to the disk |
 //! |---|---|
-//! | `crashes` | the power is cut, or the process killed, after every single step of a recorded script, in many ways each |
+//! | `crashes` | the power is cut, or the process killed, after every single step of a recorded script, in many ways
+//! each |
 //! | `seeds` | the same at some steps of many random scripts |
 //! | `threads` | the same under an engine with its threads and many clients at once, whatever order they came to |
 //! | `faults` | each write, sync, read and name operation fails in turn; syncs lie; the disk is full |
-//! | `flips` | one bit of one byte is turned over, for every byte of a small store |
+//! | `flips` | one bit of one byte is flipped, for every byte of a small store |
 //! | `planted` | nothing; the engine has a bug on purpose, and the tests above must find it |
 //!
 //! An unoptimised build tries a part of it, so that it can run with every change; `cargo xtask test` runs all of it
 //! optimised.
 //!
-//! The claim: what comes back is a state that the store really had, with every acknowledged commit in it, or the store
-//! refuses to open and says why; it never comes back as something that it never was.
+//! The claim: the recovered store is in a state that it really had, with every acknowledged commit in it, or it refuses
+//! to open and says why.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 mod checker;
@@ -36,7 +37,7 @@ mod script;
 mod seeds;
 mod threads;
 
-/// How many of many things are left out between two that are tried: none in an optimised build.
+/// The step between two tested cases: 1, which skips none, in an optimised build.
 const fn stride(unoptimised: usize) -> usize {
     if cfg!(debug_assertions) { unoptimised } else { 1 }
 }

@@ -12,7 +12,8 @@ type Finder = (&'static str, fn() -> Result<(), String>);
 const PROOFS: [Finder; 6] = [
     ("crashes", || {
         [6, 1].into_iter().try_for_each(|seed| {
-            crashes::everywhere(&script::recorded(), seed, |_| true, |_| Depth::GoOn).map(drop)
+            crashes::crash_everywhere(&script::recorded(), seed, |_| true, |_| Depth::Continue)
+                .map(drop)
         })
     }),
     ("faults", || {
@@ -23,25 +24,25 @@ const PROOFS: [Finder; 6] = [
     ("flips", || flips::each("", 5).map(drop)),
     ("plain", || Run::whole(&script::by_seed(3, 300), 3).map(drop)),
     ("circles", || {
-        crashes::everywhere(&script::in_circles(), 2, |_| true, |_| Depth::Compare).map(drop)
+        crashes::crash_everywhere(&script::in_circles(), 2, |_| true, |_| Depth::Compare).map(drop)
     }),
     ("seeds", || (0..150).try_for_each(|seed| seeds::one(seed).map(drop))),
 ];
 
-/// The test that finds `bug`, and what it says.
+/// The test that finds `bug`, and its message.
 fn found(bug: Bug) -> Option<(&'static str, String)> {
     PROOFS.iter().find_map(|(name, proof)| {
         let outcome = planted::with(bug, || catch_unwind(AssertUnwindSafe(proof)));
-        let said = match outcome {
+        let message = match outcome {
             Ok(Ok(())) => return None,
-            Ok(Err(said)) => said,
+            Ok(Err(message)) => message,
             Err(panic) => {
                 let text = panic.downcast_ref::<String>().cloned();
                 let text = text.or(panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
                 format!("a panic: {}", text.unwrap_or_default())
             }
         };
-        Some((*name, said))
+        Some((*name, message))
     })
 }
 
@@ -49,8 +50,8 @@ fn found(bug: Bug) -> Option<(&'static str, String)> {
 fn must_be_found(bug: Bug) {
     let found = found(bug);
     assert!(planted::was_reached(), "{bug:?} is planted where the tests never come");
-    let (proof, said) = found.unwrap_or_else(|| panic!("{bug:?} is found by no proof"));
-    println!("{bug:?} | {proof} | {said}");
+    let (proof, message) = found.unwrap_or_else(|| panic!("{bug:?} is found by no proof"));
+    println!("{bug:?} | {proof} | {message}");
     let list = include_str!("../../../../docs/reference/planted-bugs.md");
     assert!(list.contains(&format!("| `{bug:?}` |")), "{bug:?} is not in the list of planted bugs");
 }
@@ -92,7 +93,7 @@ each_is_found! {
     a_tail_that_is_trusted_because_it_is_shown: TrustWhatIsShown,
 }
 
-/// Else they would find any bug.
+/// Otherwise the tests would seem to find any bug.
 #[test]
 fn nothing_is_found_where_nothing_is_planted() {
     for (name, proof) in PROOFS {

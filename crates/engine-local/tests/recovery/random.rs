@@ -28,7 +28,7 @@ impl Rng {
     }
 }
 
-/// What an engine without threads needs of a world: random numbers. Time is a `Clock`'s on top of it.
+/// A world for an engine without threads, which needs only random numbers. A `Clock` on top of it provides the time.
 #[derive(Debug)]
 pub(crate) struct StillWorld(AtomicU64);
 

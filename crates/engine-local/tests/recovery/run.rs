@@ -43,7 +43,7 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Opens what is on `disk` (or makes a store there) with clocks that have gone on by so much.
+    /// Opens the store on `disk`, or creates one, with the clocks advanced by `clocks`.
     pub(crate) fn open(disk: &SimDisk, clocks: Clocks, seed: u64) -> Result<Self, OpenError> {
         let clock = Clock::over(Arc::new(StillWorld::new(seed)));
         // A monotonic clock begins anew with the machine; the wall clock does not.
@@ -55,7 +55,7 @@ impl Store {
         Ok(Self { engine, driver, clock })
     }
 
-    /// Takes turns until `future` is ready.
+    /// Runs batches until `future` is ready.
     pub(crate) fn drive<T>(&mut self, future: impl Future<Output = T>) -> Result<T, String> {
         let mut future = pin!(future);
         for _ in 0..1_000 {
@@ -77,13 +77,13 @@ impl Store {
         self.drive(async move { engine.commit(transaction).await })
     }
 
-    /// Everything there is to see, asked in two ways.
-    pub(crate) fn look(&mut self) -> Result<Look, String> {
+    /// Reads the whole store, by scan and by key.
+    pub(crate) fn look(&mut self) -> Result<Observation, String> {
         self.drive(look(self.engine.clone()))?
     }
 
-    /// The same, if it is answered at once.
-    pub(crate) fn peek(&self) -> Option<Result<Look, String>> {
+    /// Like `look`, but only if the read completes without a batch.
+    pub(crate) fn peek(&self) -> Option<Result<Observation, String>> {
         let looking = pin!(look(self.engine.clone()));
         match looking.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(look) => Some(look),
@@ -92,13 +92,13 @@ impl Store {
     }
 }
 
-async fn look(engine: Arc<Local>) -> Result<Look, String> {
-    let snapshot = engine.snapshot(Level::Linearizable).await.map_err(words)?;
+async fn look(engine: Arc<Local>) -> Result<Observation, String> {
+    let snapshot = engine.snapshot(Level::Linearizable).await.map_err(to_message)?;
     let now = engine.now();
     let mut entries: Vec<Entry> = Vec::new();
     let mut range = KeyRange::all();
     loop {
-        let page = snapshot.scan(&range, 50, Direction::Forward).await.map_err(words)?;
+        let page = snapshot.scan(&range, 50, Direction::Forward).await.map_err(to_message)?;
         entries.extend(page.entries);
         match entries.last() {
             Some(last) if page.more => range = range.after(&last.key),
@@ -108,25 +108,25 @@ async fn look(engine: Arc<Local>) -> Result<Look, String> {
     let names = (0..script::KEYS).map(script::key);
     let names: Vec<Bytes> =
         names.chain((0..script::COUNTERS).map(script::counter)).map(Bytes::from).collect();
-    let found = snapshot.get_many(&names).await.map_err(words)?;
+    let found = snapshot.get_many(&names).await.map_err(to_message)?;
     for (name, found) in names.iter().zip(found) {
         let scanned = entries.iter().find(|entry| entry.key == name);
         if scanned.map(|entry| &entry.value) != found.as_ref() {
             return Err(format!("get and scan differ at {name:?}: {found:?}"));
         }
     }
-    Ok(Look { revision: snapshot.revision(), now, entries })
+    Ok(Observation { revision: snapshot.revision(), now, entries })
 }
 
-/// What a reader sees.
+/// A reader's observation of the whole store.
 #[derive(Debug)]
-pub(crate) struct Look {
+pub(crate) struct Observation {
     pub(crate) revision: u64,
     pub(crate) now: Wall,
     pub(crate) entries: Vec<Entry>,
 }
 
-fn words(error: impl ToString) -> String {
+fn to_message(error: impl ToString) -> String {
     error.to_string()
 }
 
@@ -137,13 +137,13 @@ pub(crate) struct Run {
     pub(crate) disk: SimDisk,
     pub(crate) store: Store,
     pub(crate) history: History,
-    flying: Vec<(Transaction, Answer)>,
+    in_flight: Vec<(Transaction, Answer)>,
     clocks: Clocks,
     sent: u64,
     last_named: Option<Transaction>,
     seed: u64,
-    /// Whether a commit may be answered with something else than yes or a conflict.
-    pub(crate) troubled: bool,
+    /// Whether faults are injected, so that a commit may fail with an error other than a conflict.
+    pub(crate) has_faults: bool,
     /// How many commits found the disk full.
     pub(crate) full: usize,
 }
@@ -156,17 +156,17 @@ impl Run {
             disk,
             store,
             history: History::default(),
-            flying: Vec::new(),
+            in_flight: Vec::new(),
             clocks: Clocks::default(),
             sent: 0,
             last_named: None,
             seed,
-            troubled: false,
+            has_faults: false,
             full: 0,
         })
     }
 
-    /// Plays `acts` to their end, or to the first broken promise.
+    /// Plays `acts` to their end, or to the first broken guarantee.
     pub(crate) fn play(&mut self, acts: &[Action]) -> Result<(), String> {
         for act in acts {
             self.act(act)?;
@@ -179,7 +179,7 @@ impl Run {
 
     /// Plays `acts` on a fresh disk where nothing goes wrong.
     pub(crate) fn whole(acts: &[Action], seed: u64) -> Result<Self, String> {
-        let mut run = Self::start(SimDisk::new(seed), seed).map_err(words)?;
+        let mut run = Self::start(SimDisk::new(seed), seed).map_err(to_message)?;
         run.play(acts)?;
         Ok(run)
     }
@@ -196,7 +196,7 @@ impl Run {
                 self.store.driver.turn();
             }
             Action::Overlap => self.overlap()?,
-            Action::Look => self.look()?,
+            Action::Observe => self.look()?,
             Action::Wait(ms) => {
                 self.clocks.mono_ms += ms;
                 self.store.clock.advance_ms(*ms);
@@ -205,7 +205,7 @@ impl Run {
                 self.clocks.back_ms += ms;
                 self.store.clock.jump_wall_ms(-i64::try_from(*ms).unwrap());
             }
-            // CommitterInput are carried out with the next batch, whatever else is in it.
+            // Idle tasks are carried out with the next batch, whatever else is in it.
             Action::Seal => self.store.driver.seal(),
             Action::Checkpoint => {
                 self.store.driver.checkpoint();
@@ -217,15 +217,15 @@ impl Run {
             Action::Reopen => {
                 self.store.driver.close();
                 self.gather()?;
-                self.again()?;
+                self.reopen()?;
             }
-            Action::Kill => self.again()?,
+            Action::Kill => self.reopen()?,
         }
         self.history.tick(self.disk.steps(), self.clocks);
         self.gather()
     }
 
-    /// Two batches under way at once: the second is decided before the first is on the disk.
+    /// Two batches in progress at once: the second is sequenced before the first is on the disk.
     fn overlap(&mut self) -> Result<(), String> {
         let first = self.store.driver.sequence();
         let second = self.store.driver.sequence();
@@ -238,23 +238,23 @@ impl Run {
         Ok(())
     }
 
-    /// Takes down what a reader sees now, if it is answered without another step.
+    /// Records a reader's observation, if the read completes without another step.
     fn look(&mut self) -> Result<(), String> {
         let step = self.disk.steps();
         match self.store.peek() {
             Some(Ok(look)) => self.history.saw(step, look),
-            Some(Err(error)) if !self.troubled => return Err(error),
+            Some(Err(error)) if !self.has_faults => return Err(error),
             _ => {}
         }
         Ok(())
     }
 
-    /// Opens the store again. What was not even sequenced never happened.
-    fn again(&mut self) -> Result<(), String> {
+    /// Reopens the store. Commits that were not even sequenced never happened.
+    fn reopen(&mut self) -> Result<(), String> {
         self.gather()?;
-        self.flying.clear();
+        self.in_flight.clear();
         self.seed += 1;
-        let gone = Store::open(&SimDisk::new(0), Clocks::default(), 0).map_err(words)?;
+        let gone = Store::open(&SimDisk::new(0), Clocks::default(), 0).map_err(to_message)?;
         drop(std::mem::replace(&mut self.store, gone));
         let opened = Store::open(&self.disk, self.clocks, self.seed);
         self.store = opened.map_err(|error| format!("cannot open again: {error}"))?;
@@ -274,7 +274,7 @@ impl Run {
                 self.store.drive(async move { engine.snapshot(Level::Linearizable).await })?;
             transaction.read_revision = match snapshot {
                 Ok(snapshot) => snapshot.revision(),
-                Err(_) if self.troubled => return Ok(()),
+                Err(_) if self.has_faults => return Ok(()),
                 Err(error) => return Err(error.to_string()),
             };
             transaction.read_keys = vec![script::key(read).into()];
@@ -293,38 +293,38 @@ impl Run {
         let engine = self.store.engine.clone();
         let offered = transaction.clone();
         let answer = Box::pin(async move { engine.commit(offered).await });
-        self.flying.push((transaction, answer));
+        self.in_flight.push((transaction, answer));
     }
 
-    /// Asks every commit under way whether it has its answer.
+    /// Polls every pending commit, and records the results.
     pub(crate) fn gather(&mut self) -> Result<(), String> {
         let step = self.disk.steps();
-        let mut flying = Vec::new();
-        for (offered, mut answer) in std::mem::take(&mut self.flying) {
+        let mut in_flight = Vec::new();
+        for (offered, mut answer) in std::mem::take(&mut self.in_flight) {
             match answer.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-                Poll::Pending => flying.push((offered, answer)),
+                Poll::Pending => in_flight.push((offered, answer)),
                 Poll::Ready(Ok(committed)) => {
                     self.history.accept(committed, offered, step)?;
                 }
-                // An engine that was opened since does not know what has changed since the read.
+                // A reopened engine does not know the changes since the read.
                 Poll::Ready(Err(CommitError::Conflict | CommitError::TooOld { .. })) => {}
-                Poll::Ready(Err(CommitError::Unknown(_))) if self.troubled => {
+                Poll::Ready(Err(CommitError::Unknown(_))) if self.has_faults => {
                     self.history.unknown.push(offered);
                 }
-                Poll::Ready(Err(CommitError::Unavailable(_))) if self.troubled => {}
-                Poll::Ready(Err(CommitError::Full(_))) if self.troubled => self.full += 1,
+                Poll::Ready(Err(CommitError::Unavailable(_))) if self.has_faults => {}
+                Poll::Ready(Err(CommitError::Full(_))) if self.has_faults => self.full += 1,
                 Poll::Ready(Err(error)) => {
                     return Err(format!("a commit was refused for no reason: {error}"));
                 }
             }
         }
-        self.flying = flying;
+        self.in_flight = in_flight;
         Ok(())
     }
 
-    /// The process ends here: what has no answer never gets one.
+    /// Ends the process: pending commits never get a result.
     pub(crate) fn end(mut self) -> (SimDisk, History) {
-        let lost = std::mem::take(&mut self.flying).into_iter().map(|(offered, _)| offered);
+        let lost = std::mem::take(&mut self.in_flight).into_iter().map(|(offered, _)| offered);
         self.history.unknown.extend(lost);
         (self.disk, self.history)
     }
@@ -334,7 +334,7 @@ impl Run {
     }
 }
 
-/// What a change is in a commit of `now`.
+/// The write for `change` in a commit at `now`.
 pub(crate) fn write(change: &Change, now: Wall) -> Write {
     let until = |ttl_ms: &Option<u64>| ttl_ms.map(|ms| now.plus(Duration::from_millis(ms)));
     match change {

@@ -1,21 +1,21 @@
-//! What clients do to a store: acts in an order, written down or drawn by a seed.
+//! Scripts: sequences of client and engine actions, fixed or drawn from a seed.
 
 use crate::random::Rng;
 
-/// One thing that happens.
+/// One action of a script.
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
-    /// A client sends a commit and waits for its answer in the background.
+    /// A client sends a commit and waits for its result in the background.
     Send(CommitSpec),
-    /// A client sends the same commit as the last one with an id again, as after a lost answer.
+    /// A client resends the last commit that had an id, as after a lost response.
     SendAgain,
     /// The engine does one batch: sequence, write, sync, publish, answer.
     Turn,
     /// The engine sequences two batches before it writes the first.
     Overlap,
-    /// A reader looks at everything.
-    Look,
-    /// Time goes on.
+    /// A reader reads the whole store.
+    Observe,
+    /// Time advances.
     Wait(u64),
     /// The wall clock goes back.
     Back(u64),
@@ -23,20 +23,20 @@ pub(crate) enum Action {
     Seal,
     /// A sealed layer is written into the index.
     Checkpoint,
-    /// The index merges what it has.
+    /// One step of compaction.
     Tidy,
-    /// Nothing happens for so long that the engine tidies up.
+    /// The engine is idle long enough to flush and mark the log.
     Rest,
     /// The store is closed and opened again.
     Reopen,
-    /// The process is killed and the store opened again; what is under way is lost or not.
+    /// The process is killed and the store opened again; commits in progress may be lost.
     Kill,
 }
 
-/// What a client wants committed.
+/// The description of a commit.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CommitSpec {
-    /// Reads this key first, and rests the commit on what it finds.
+    /// The key that the commit reads first and depends on.
     pub(crate) reads: Option<usize>,
     pub(crate) changes: Vec<Change>,
     pub(crate) relaxed: bool,
@@ -59,7 +59,7 @@ pub(crate) const COUNTERS: usize = 3;
 
 /// The name of a plain key.
 pub(crate) fn key(number: usize) -> String {
-    // Some are prefixes of others and some hold bytes that trip up byte input.
+    // Some keys are prefixes of others, and some hold bytes that trip up byte order.
     const SHAPES: [&str; 4] = ["k", "k\0", "ka", "\u{7f}\u{7f}"];
     format!("{}{:02}", SHAPES[number % SHAPES.len()], number / SHAPES.len())
 }
@@ -69,7 +69,7 @@ pub(crate) fn counter(number: usize) -> String {
     format!("n{number}")
 }
 
-/// Many acts by a seed. What is frequent differs from seed to seed, so that rare mixtures come up too.
+/// Random actions from a seed. Their frequencies differ from seed to seed, so that rare mixtures come up too.
 pub(crate) fn by_seed(seed: u64, acts: usize) -> Vec<Action> {
     let mut rng = Rng(seed);
     let weights: Vec<usize> = [30, 3, 20, 4, 8, 1, 4, 6, 4, 3, 1, 2, 4]
@@ -101,7 +101,7 @@ fn act(rng: &mut Rng, weights: &[usize], large: usize) -> Action {
         9 => Action::Rest,
         10 => Action::Reopen,
         11 => Action::Kill,
-        _ => Action::Look,
+        _ => Action::Observe,
     }
 }
 
@@ -167,7 +167,7 @@ pub(crate) fn recorded() -> Vec<Action> {
     acts
 }
 
-/// Commits of one size and a checkpoint, again and again: segments of the log are used again and again.
+/// Repeated commits of one size and checkpoints, so that segments of the log are recycled many times.
 #[cfg(feature = "planted")]
 pub(crate) fn in_circles() -> Vec<Action> {
     let mut acts = Vec::new();

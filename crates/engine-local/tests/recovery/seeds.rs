@@ -1,12 +1,12 @@
 //! Random scripts by seed, each with crashes at a few of its steps. A failing seed is named with the command that
 //! plays it again.
 
-use crate::{checker::Depth, crashes::everywhere, random::Rng, script};
+use crate::{checker::Depth, crashes::crash_everywhere, random::Rng, script};
 
 /// How many seeds each of the two tests tries.
 const SEEDS: u64 = 150 / crate::stride(10) as u64;
 
-/// One seed: its script, its crash points and how closely each is looked at follow from the number alone.
+/// Runs one seed: its script, its crash points and the depth of the checks follow from the number alone.
 pub(crate) fn one(seed: u64) -> Result<usize, String> {
     let mut rng = Rng(seed ^ 0x5eed);
     let acts = script::by_seed(seed, 20 + rng.below(100));
@@ -15,9 +15,9 @@ pub(crate) fn one(seed: u64) -> Result<usize, String> {
     }
     let every = 5 + rng.below(40);
     let offset = rng.below(every);
-    let depth = if rng.chance(30) { Depth::Recoveries } else { Depth::GoOn };
+    let depth = if rng.chance(30) { Depth::Recoveries } else { Depth::Continue };
     let wanted = |step: usize| step % every == offset;
-    let count = everywhere(&acts, seed, wanted, |_| depth)
+    let count = crash_everywhere(&acts, seed, wanted, |_| depth)
         .map_err(|error| format!("{error}\nto play it again: cargo xtask torture --seed {seed}"))?;
     Ok(count.images + count.second_crashes)
 }

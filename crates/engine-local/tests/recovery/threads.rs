@@ -1,8 +1,8 @@
-//! The engine with all its threads and several clients, and a crash at many steps of whatever order came of it.
+//! The engine with all its threads and several clients, and a crash at many steps of the resulting interleaving.
 //!
-//! The disk writes down every step, and every answer is noted with how many steps there had been, so a crash can be put
-//! anywhere afterwards although the run itself cannot be repeated: a failure shows the step and the survivors, and the
-//! recording that it is about is gone. What the recovery makes of an image is repeatable.
+//! The disk records every step, and every result is recorded with the number of steps so far, so a crash can be placed
+//! anywhere afterwards although the run itself cannot be repeated: a failure shows the step and the survivors, but its
+//! recording is gone. The recovery of an image is repeatable.
 
 use crate::{
     checker::{Count, Depth},
@@ -45,7 +45,7 @@ fn wait_for<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-/// Many clients at once; what they were told, and everything that happened to the disk.
+/// Runs many clients at once; returns the disk's recording and the clients' results.
 fn play(seed: u64) -> Result<(Recording, History), String> {
     let disk = SimDisk::new(seed);
     let clock = Clock::over(Arc::new(StillWorld::new(seed)));
@@ -76,7 +76,7 @@ fn play(seed: u64) -> Result<(Recording, History), String> {
         let clients: Vec<_> = (0..CLIENTS).map(|n| scope.spawn(move || client(n))).collect();
         clients.into_iter().try_for_each(|client| client.join().unwrap())
     })?;
-    // The process ends here, with threads still at work: the recording ends somewhere.
+    // The process ends here, with threads still at work, so the recording ends at an arbitrary point.
     let recording = disk.recording();
     wait_for(engine.close());
     Ok((recording, history.into_inner().unwrap()))
@@ -89,7 +89,8 @@ fn clients_and_threads_in_any_order_survive_crashes() {
         let (recording, history) = play(seed).unwrap();
         let every = 29;
         let wanted = |step: usize| step % every == usize::try_from(seed).unwrap() % every;
-        let depth = |step: usize| if step.is_multiple_of(2) { Depth::GoOn } else { Depth::Compare };
+        let depth =
+            |step: usize| if step.is_multiple_of(2) { Depth::Continue } else { Depth::Compare };
         let tried = crashes::on(&recording, &history, seed, wanted, depth).unwrap();
         count.images += tried.images;
     }

@@ -1,5 +1,5 @@
-//! Every crash of a recorded workload: what is opened afterwards is the state of one checkpoint, and none that was
-//! acknowledged is missing.
+//! Every crash of a recorded workload: the index opens in the state of one checkpoint, and no acknowledged checkpoint
+//! is missing.
 
 use super::*;
 use outrigger_sim::disk::Survivors;
@@ -15,7 +15,7 @@ fn workload(disk: &SimDisk) -> Vec<(usize, Checkpoint, Map)> {
             _ => Vec::new(),
         };
         let changes = (0..12).map(|n| put((round * 31 + n * 7) % 60, round, 60));
-        // Two of a few large values are put again each time, so that their files are gathered from.
+        // Two of a few large values are overwritten each round, so that their files are garbage-collected.
         let large = [60, 61].map(|n| put(n + round % 3, round, 2_400));
         let changes = changes.chain(large).chain([delete(round * 4 % 60)]);
         let plan = plan(round, clears, changes.collect());
@@ -40,7 +40,7 @@ fn check_crash(crashed: &SimDisk, after: usize, states: &[(usize, Checkpoint, Ma
     check(&view, &states[found.unwrap()].2, 64);
     view.verify().unwrap();
     drop(view);
-    // And it goes on from there, with nothing left of what was begun.
+    // The index remains usable, and no file of the interrupted change is left.
     apply(&index, &[plan(99, Vec::new(), vec![put(1, 99, 10)])], 99).unwrap();
     maintain(&index);
     let named = figures(&index).files;

@@ -1,4 +1,5 @@
-//! Flipped bytes, cut files, missing files, newer formats, failing disks: an error or no difference, never a wrong answer.
+//! Flipped bytes, truncated or missing files, newer formats, failing disks: an error or no difference, never a wrong
+//! result.
 
 use super::*;
 use crate::index::{manifest::FORMAT, verify};
@@ -26,7 +27,7 @@ fn sample() -> (SimDisk, Map) {
     (disk, map)
 }
 
-/// Whether everything could be read; panics when something that could be read is wrong.
+/// Reads everything and returns any error; panics if a successful read is wrong.
 fn read_all(disk: &SimDisk, map: &Map) -> Result<(), IndexError> {
     let index = open(disk)?;
     let view = index.view();
@@ -72,7 +73,7 @@ fn every_flipped_byte_is_an_error_or_no_difference() {
             }
         }
     }
-    // The manifest is there twice: either half may be damaged.
+    // The manifest is stored twice: either half may be damaged.
     assert_eq!(unread, disk.bytes("index").unwrap().len());
     assert!(found > 10_000, "{found}");
 }
@@ -86,7 +87,7 @@ fn a_manifest_damaged_twice_is_refused() {
 }
 
 #[test]
-fn cut_files_are_refused() {
+fn truncated_files_are_refused() {
     let (disk, map) = sample();
     for name in on(&disk).list().unwrap() {
         let length = disk.bytes(&name).unwrap().len() as u64;
@@ -103,7 +104,7 @@ fn cut_files_are_refused() {
 }
 
 #[test]
-fn missing_files_are_told_apart() {
+fn a_missing_manifest_and_a_missing_table_give_distinct_errors() {
     let (disk, map) = sample();
     for name in on(&disk).list().unwrap() {
         let without = disk.kill();
@@ -151,7 +152,7 @@ fn after_a_failure_nothing_is_changed_any_more() {
         assert!(matches!(failed, IndexError::Failed(_)), "{kind:?}: {failed}");
         assert_eq!(apply(&index, std::slice::from_ref(&next), 4).unwrap_err(), failed);
         assert_eq!(index.maintain(&mut |_| {}).unwrap_err(), failed);
-        // What was there is still read, and opening again goes on from it.
+        // The existing data can still be read, and a reopened index continues from it.
         check(&index.view(), &map, 45);
         drop(index);
         disk.clear_faults();
@@ -197,13 +198,13 @@ fn damage_anywhere_is_found_offline() {
 }
 
 #[test]
-fn a_full_disk_stops_nothing_for_good() {
+fn a_full_disk_is_not_a_permanent_failure() {
     let (disk, mut map) = sample();
     let index = open(&disk).unwrap();
     let used = disk.used_bytes();
     let next = plan(4, Vec::new(), (100..140).map(|n| put(n, 4, 500)).collect());
     let names = on(&disk).list().unwrap();
-    // Full at every point of writing a layer: nothing is left of it, and what is there is read.
+    // The disk is full at each point of writing a layer: no file of it is left, and the existing data can be read.
     for room in (0..40).map(|pages| pages * 4_096) {
         disk.set_capacity(used + room);
         match apply(&index, std::slice::from_ref(&next), 4) {
@@ -225,7 +226,7 @@ fn a_full_disk_stops_nothing_for_good() {
 }
 
 #[test]
-fn merging_waits_for_room_and_gives_some_back() {
+fn compaction_waits_for_space_and_then_frees_some() {
     let disk = SimDisk::new(1);
     let index = create(&disk);
     let mut map = Map::new();
@@ -238,7 +239,7 @@ fn merging_waits_for_room_and_gives_some_back() {
     let steps = disk.steps();
     assert_eq!(index.maintain(&mut |_| {}), Ok(false));
     assert_eq!(disk.steps(), steps, "nothing is begun without room");
-    // Once much of it is gone, a merge needs little and gives back much.
+    // Once most rows are deleted, a merge needs little space and frees much.
     let cleared = plan(9, vec![KeyRange::new(key(5), key(150))], Vec::new());
     apply_to(&mut map, &cleared);
     disk.set_capacity(disk.used_bytes() + 64 * 1_024);

@@ -1,7 +1,7 @@
-//! What the index costs, on a real disk: bytes written and processor time for a byte of payload. To run it:
+//! The cost of the index on a real disk: bytes written and CPU time per byte of payload. To run it:
 //!
 //! ```text
-//! cargo test --release -p outrigger-engine-local --lib -- --ignored --nocapture what_the_index_costs
+//! cargo test --release -p outrigger-engine-local --lib -- --ignored --nocapture measure_index_cost
 //! ```
 #![expect(clippy::print_stdout, clippy::disallowed_methods, reason = "it measures")]
 
@@ -10,7 +10,7 @@ use crate::disk::FolderDisk;
 use std::{sync::atomic::Ordering, time::Instant};
 
 /// Processor time of this thread, in nanoseconds.
-fn processor() -> u64 {
+fn cpu_time_ns() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     text.split_whitespace().next().unwrap().parse().unwrap()
 }
@@ -59,18 +59,18 @@ impl Cost {
         for change in changes {
             layer.apply(&plan(self.revision, Vec::new(), vec![change]));
         }
-        let began = processor();
+        let began = cpu_time_ns();
         self.index.apply(layer.iter(), checkpoint(self.revision), &mut |_| {}).unwrap();
-        self.apply_ns += processor() - began;
-        let began = processor();
+        self.apply_ns += cpu_time_ns() - began;
+        let began = cpu_time_ns();
         maintain(&self.index);
-        self.tidy_ns += processor() - began;
-        let began = processor();
+        self.tidy_ns += cpu_time_ns() - began;
+        let began = cpu_time_ns();
         drop(layer);
-        self.drop_ns += processor() - began;
+        self.drop_ns += cpu_time_ns() - began;
     }
 
-    fn say(&mut self, what: &str) {
+    fn report(&mut self, what: &str) {
         let written = self.index.bytes_written.swap(0, Ordering::Relaxed);
         let figures = figures(&self.index);
         let cells = self.cells.max(1);
@@ -111,7 +111,7 @@ const LAYER_ROWS: u64 = 57_000;
 
 #[test]
 #[ignore = "measures, for minutes"]
-fn what_the_index_costs() {
+fn measure_index_cost() {
     let layers: u64 = std::env::var("LAYERS").map_or(39, |text| text.parse().unwrap());
     let dir = tempfile::tempdir().unwrap();
     let mut cost = Cost::new(dir.path());
@@ -123,7 +123,7 @@ fn what_the_index_costs() {
         let put = |n| Change { key: key_of(n), value: Some(value(256)) };
         cost.layer(rows.map(put).collect());
     }
-    cost.say("random keys");
+    cost.report("random keys");
     let keys = layers * LAYER_ROWS;
     cost.read(keys, key_of);
     for layer in 0..layers / 2 {
@@ -131,14 +131,14 @@ fn what_the_index_costs() {
         let put = |_| Change { key: key_of(random.next() % keys), value: Some(value(256)) };
         cost.layer((0..LAYER_ROWS).map(put).collect());
     }
-    cost.say("half of it anew");
+    cost.report("half of it anew");
     cost.read(keys, key_of);
     for layer in 0..layers / 3 {
         let rows = layer * 3 * LAYER_ROWS..(layer + 1) * 3 * LAYER_ROWS;
         let delete = |n| Change { key: key_of(n), value: None };
         cost.layer(rows.filter(|n| n % 10 != 0).map(delete).collect());
     }
-    cost.say("nine tenths deleted");
+    cost.report("nine tenths deleted");
     let dir = tempfile::tempdir().unwrap();
     let mut large = Cost::new(dir.path());
     for layer in 0..20 {
@@ -148,5 +148,5 @@ fn what_the_index_costs() {
         };
         large.layer((0..400).map(put).collect());
     }
-    large.say("large values, put again");
+    large.report("large values, put again");
 }

@@ -9,7 +9,7 @@ const KEYS: u64 = 120;
 enum Step {
     /// Commits that become one layer, which becomes a run.
     Apply(Vec<Plan>),
-    /// So many steps of merging.
+    /// This many steps of compaction.
     Maintain(usize),
     Reopen,
 }
@@ -39,8 +39,8 @@ fn one_plan() -> impl Strategy<Value = Plan> {
         .prop_map(|(clears, changes)| plan(1, clears, changes))
 }
 
-/// What is taken from the head of a queue, one by one.
-fn taken() -> impl Strategy<Value = Plan> {
+/// Consecutive single deletes, as at the head of a queue.
+fn queue_deletes() -> impl Strategy<Value = Plan> {
     (0..KEYS, 1..50_u64)
         .prop_map(|(n, count)| plan(1, Vec::new(), (n..n + count).map(delete).collect()))
 }
@@ -53,7 +53,7 @@ fn filled() -> impl Strategy<Value = Plan> {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let plans = prop_oneof![3 => one_plan(), 1 => taken(), 1 => filled()];
+    let plans = prop_oneof![3 => one_plan(), 1 => queue_deletes(), 1 => filled()];
     prop_oneof![
         6 => proptest::collection::vec(plans, 1..4).prop_map(Step::Apply),
         3 => (1..4_usize).prop_map(Step::Maintain),
@@ -97,7 +97,7 @@ proptest! {
         maintain(&index);
         check(&index.view(), &map, KEYS + 60);
         index.view().verify().unwrap();
-        // Views are what they were, whatever was merged since.
+        // Old views are unchanged, whatever was merged since.
         for (view, map) in &held {
             check(view, map, KEYS + 60);
         }

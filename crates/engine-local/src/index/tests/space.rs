@@ -1,4 +1,4 @@
-//! How much is on the disk, what is read of it, and what is asked of the caller.
+//! The index's use of disk space, reads and memory, and its calls of the pace callback.
 
 use super::*;
 use outrigger_sim::disk::Kind;
@@ -31,7 +31,7 @@ fn overwriting_everything_keeps_the_disk_within_twice_the_live_rows() {
 }
 
 #[test]
-fn a_cleared_range_gives_its_room_back() {
+fn a_cleared_range_frees_its_space() {
     let disk = SimDisk::new(1);
     let index = create(&disk);
     let plans = [plan(1, Vec::new(), (0..2_000).map(|n| put(n, 1, 100)).collect())];
@@ -46,14 +46,14 @@ fn a_cleared_range_gives_its_room_back() {
 }
 
 #[test]
-fn what_is_taken_from_a_queue_becomes_one_extent() {
+fn deletes_at_the_head_of_a_queue_become_one_extent() {
     let disk = SimDisk::new(1);
     let index = Index::create(on(&disk), OPTIONS, checkpoint(0)).unwrap();
     let plans = [plan(1, Vec::new(), (0..3_000).map(|n| put(n, 1, 100)).collect())];
     apply(&index, &plans, 1).unwrap();
     let taken = [plan(2, Vec::new(), (0..2_500).map(delete).collect())];
     let view = apply(&index, &taken, 2).unwrap();
-    // One among the rows, one among the expiries.
+    // One extent among the rows, one among the expiries.
     assert_eq!(view.verify().unwrap().extents, 2);
 
     let before = disk.seen(Kind::Read);
@@ -69,7 +69,7 @@ fn rows_that_come_in_order_are_written_once() {
     let index = create(&disk);
     let mut written = 0;
     for round in 1..100_u64 {
-        // No expiries: those come first in a file.
+        // Use no keys that expire: expiry entries sort before all rows.
         let numbers = (round * 300..round * 300 + 300).filter(|n| n % 3 != 0);
         let plans = [plan(round, Vec::new(), numbers.map(|n| put(n, round, 40)).collect())];
         apply(&index, &plans, round).unwrap();
@@ -81,7 +81,7 @@ fn rows_that_come_in_order_are_written_once() {
 }
 
 #[test]
-fn small_memory_is_enough_and_is_kept_to() {
+fn a_small_cache_works_and_stays_within_its_limit() {
     let disk = SimDisk::new(1);
     let options = IndexOptions { cache_bytes: 4_000, ..OPTIONS };
     let mut index = Index::create(on(&disk), options, checkpoint(0)).unwrap();
@@ -127,7 +127,7 @@ fn work_is_paced() {
 }
 
 #[test]
-fn what_has_long_been_due_is_dropped() {
+fn compaction_drops_long_expired_rows() {
     let disk = SimDisk::new(1);
     let mut index = create(&disk);
     index.sizes.slack_bytes = 0;
@@ -177,7 +177,7 @@ fn ranges_whose_ends_are_longer_than_any_key_are_cut() {
 }
 
 #[test]
-fn small_deletions_here_and_there_give_their_room_back() {
+fn scattered_small_deletions_free_their_space() {
     for (how, single) in [("keys", true), ("ranges", false)] {
         let disk = SimDisk::new(1);
         let mut index = create(&disk);
@@ -186,7 +186,7 @@ fn small_deletions_here_and_there_give_their_room_back() {
         apply(&index, &[plan(1, Vec::new(), rows)], 1).unwrap();
         maintain(&index);
         let full = figures(&index).disk_bytes;
-        // Three of each four rows, in an order that never lets two deletions of a layer lie side by side.
+        // Delete three of each four rows, in an order in which no two deletions of a layer are adjacent.
         for round in 0..6 {
             let blocks = (0..300).filter(|n| n % 6 == round);
             let gone = match single {

@@ -1,12 +1,12 @@
-//! Separated values: merges leave them where they are, and what is gone gives its room back.
+//! Separated values: merges do not copy them, and deleted values free their space.
 
 use super::*;
 use std::sync::atomic::Ordering;
 
 const LARGE: usize = 5_000;
 
-/// An empty index whose files of values hold several.
-fn create_roomy(disk: &SimDisk) -> Index {
+/// An empty index whose value files hold several values.
+fn create_with_large_files(disk: &SimDisk) -> Index {
     let mut index = create(disk);
     index.sizes.table_bytes = 60_000;
     index
@@ -18,7 +18,7 @@ fn values_bytes(index: &Index) -> u64 {
 }
 
 #[test]
-fn merges_do_not_copy_them() {
+fn merges_do_not_copy_separated_values() {
     let disk = SimDisk::new(1);
     let mut index = create(&disk);
     index.sizes = SMALL;
@@ -28,7 +28,7 @@ fn merges_do_not_copy_them() {
         let plans = [plan(round, Vec::new(), changes.collect())];
         apply_to(&mut map, &plans[0]);
         apply(&index, &plans, round).unwrap();
-        // What is put again is not what this is about.
+        // Tolerate any dead data: overwrites are not the subject here.
         index.sizes.slack_bytes = 1 << 30;
         maintain(&index);
     }
@@ -41,9 +41,9 @@ fn merges_do_not_copy_them() {
 }
 
 #[test]
-fn what_is_put_again_and_again_keeps_the_disk_within_twice_the_live_values() {
+fn repeated_overwrites_keep_the_disk_within_twice_the_live_values() {
     let disk = SimDisk::new(1);
-    let index = create_roomy(&disk);
+    let index = create_with_large_files(&disk);
     let (mut map, mut number, mut worst) = (Map::new(), 17_u64, 0.0);
     for round in 1..150 {
         let mut changes = Vec::new();
@@ -66,16 +66,16 @@ fn what_is_put_again_and_again_keeps_the_disk_within_twice_the_live_values() {
 }
 
 #[test]
-fn deleting_most_gives_room_back_once_nothing_is_written() {
+fn deleting_most_values_frees_space_once_the_store_is_idle() {
     let disk = SimDisk::new(1);
-    let index = create_roomy(&disk);
+    let index = create_with_large_files(&disk);
     let rows = (0..100).map(|n| put(n, 1, LARGE)).collect();
     apply(&index, &[plan(1, Vec::new(), rows)], 1).unwrap();
     maintain(&index);
     let old = index.view();
     let gone = (0..100).filter(|n| n % 10 != 0).map(delete).collect();
     apply(&index, &[plan(2, Vec::new(), gone)], 2).unwrap();
-    index.set_rest(Some(0));
+    index.set_idle(Some(0));
     maintain(&index);
     let live = 10 * LARGE as u64;
     assert!(figures(&index).disk_bytes < live * 3 / 2, "{:?}", figures(&index));
@@ -95,7 +95,7 @@ fn deleting_most_gives_room_back_once_nothing_is_written() {
 #[test]
 fn a_few_large_values_stay_with_their_rows() {
     let disk = SimDisk::new(1);
-    let mut index = create_roomy(&disk);
+    let mut index = create_with_large_files(&disk);
     index.sizes.inline_bytes = 3 * LARGE;
     let rows = (0..3).map(|n| put(n, 1, LARGE)).collect();
     apply(&index, &[plan(1, Vec::new(), rows)], 1).unwrap();
@@ -109,7 +109,7 @@ fn a_few_large_values_stay_with_their_rows() {
 #[test]
 fn damage_in_a_value_is_an_error_and_does_not_end_merging() {
     let disk = SimDisk::new(1);
-    let index = create_roomy(&disk);
+    let index = create_with_large_files(&disk);
     let rows = (0..6).map(|n| put(n, 1, LARGE)).collect();
     apply(&index, &[plan(1, Vec::new(), rows)], 1).unwrap();
     let names = on(&disk).list().unwrap();
@@ -118,10 +118,10 @@ fn damage_in_a_value_is_an_error_and_does_not_end_merging() {
     assert!(matches!(index.view().get(&key(2)), Err(ReadError::Damaged(_))));
     assert!(matches!(index.view().verify(), Err(IndexError::Damaged(_))));
     assert_eq!(index.view().get(&key(3)).unwrap(), Some(value(3, 1, LARGE)));
-    // What is left of the file cannot be moved; everything else goes on.
+    // The live values of the file cannot be moved; everything else still works.
     let gone = [0, 1, 4, 5].map(delete).to_vec();
     apply(&index, &[plan(2, Vec::new(), gone)], 2).unwrap();
-    index.set_rest(Some(0));
+    index.set_idle(Some(0));
     let mut outcome = Ok(true);
     while outcome == Ok(true) {
         outcome = index.maintain(&mut |_| {});
@@ -133,10 +133,10 @@ fn damage_in_a_value_is_an_error_and_does_not_end_merging() {
 }
 
 #[test]
-fn every_byte_is_read_to_verify_them() {
+fn verification_reads_every_byte_of_value_files() {
     let disk = SimDisk::new(1);
-    let mut index = create_roomy(&disk);
-    // What nothing refers to stays where it is.
+    let mut index = create_with_large_files(&disk);
+    // Unreferenced values stay in their files.
     index.sizes.slack_bytes = 1 << 30;
     for round in 1..20_u64 {
         let changes = (0..10).map(|n| put((round * 7 + n * 13) % 40, round, LARGE));

@@ -1,23 +1,23 @@
-//! Power cuts and kills at every step of a workload, with every kind of survivors: what was acknowledged is there, what is
-//! there is a beginning of what was written, and what was once cut never comes back.
+//! Power cuts and kills at every step of a workload, with every kind of survivors: acknowledged frames are recovered,
+//! the recovered frames are a prefix of the written frames, and a frame that was cut never comes back.
 
 use super::{STORE, append, open, open_from, plan, shared, small};
 use crate::log::{
-    Frame, Log, LogError, Options, Position, frame::HEADER_BYTES, segment::FRAMES_START,
+    Frame, Log, LogError, LogOptions, Position, frame::HEADER_BYTES, segment::FRAMES_START,
 };
 use outrigger_sim::disk::{Moment, SECTOR_BYTES, SimDisk, Survivors};
 
-/// What was known when.
+/// The progress of the workload, by disk step.
 #[derive(Default)]
-struct Known {
-    /// After which step of the disk which revision was synced.
+struct Progress {
+    /// Pairs of a disk step and the revision that was synced by then.
     synced: Vec<(usize, u64)>,
     written: Vec<(usize, u64)>,
-    /// Where the log ended, with the revision before.
+    /// The log's end after each append, with the appended revision.
     ends: Vec<(Position, u64)>,
 }
 
-impl Known {
+impl Progress {
     fn append(&mut self, disk: &SimDisk, log: &mut Log, revision: u64, length: usize) {
         self.written.push((disk.steps(), revision));
         self.ends.push((append(log, &plan(revision, length)), revision));
@@ -31,11 +31,11 @@ impl Known {
 
     /// The last revision that must be there after `steps`, and the last that may.
     fn bounds(&self, steps: usize) -> (u64, u64) {
-        let last = |known: &[(usize, u64)], slack| {
-            let before = known.iter().rev().find(|(step, _)| *step + slack <= steps);
+        let last = |progress: &[(usize, u64)], slack| {
+            let before = progress.iter().rev().find(|(step, _)| *step + slack <= steps);
             before.map_or(0, |(_, revision)| *revision)
         };
-        // A write that was begun after this step is not in it.
+        // A write that began after this step is not in the image.
         (last(&self.synced, 0), last(&self.written, 1))
     }
 }
@@ -55,17 +55,17 @@ fn survivors(moment: &Moment, seeds: u64) -> Vec<Survivors> {
     all
 }
 
-/// Groups of one to three frames per sync, marks between, over several segments, some of them used again.
-fn workload(disk: &SimDisk, options: &Options, known: &mut Known) {
+/// Groups of one to three frames per sync, with marks between, over several segments, some of them recycled.
+fn workload(disk: &SimDisk, options: &LogOptions, progress: &mut Progress) {
     let mut log = Log::create(shared(disk), STORE, options.clone()).unwrap();
     let mut revision = 0;
     for round in 0..14_usize {
         for _ in 0..=round % 3 {
             revision += 1;
             let length = [10, 700, 3_000, 5_000][(revision % 4) as usize];
-            known.append(disk, &mut log, revision, length);
+            progress.append(disk, &mut log, revision, length);
         }
-        known.sync(disk, &mut log);
+        progress.sync(disk, &mut log);
         if round % 4 == 3 {
             log.mark().unwrap();
         }
@@ -77,7 +77,7 @@ fn workload(disk: &SimDisk, options: &Options, known: &mut Known) {
 }
 
 /// The oldest position known at `steps` that a checkpoint could still name: nothing after it was released.
-fn from(known: &Known, disk: &SimDisk) -> Position {
+fn from(progress: &Progress, disk: &SimDisk) -> Position {
     use outrigger_kernel::disk::Disk;
     let numbers: Vec<u64> = disk
         .list()
@@ -89,20 +89,20 @@ fn from(known: &Known, disk: &SimDisk) -> Position {
     let after = |end: &&(Position, u64)| end.0.segment >= first;
     match first {
         0 | 1 => Position::START,
-        _ => known.ends.iter().find(after).expect("it ends somewhere").0,
+        _ => progress.ends.iter().find(after).expect("it ends somewhere").0,
     }
 }
 
 #[test]
-fn every_crash_leaves_a_beginning_that_holds_all_that_was_synced() {
+fn every_crash_leaves_a_prefix_with_all_synced_frames() {
     let options = small(16_384, 16_384);
     let disk = SimDisk::new(1);
-    let mut known = Known::default();
-    workload(&disk, &options, &mut known);
+    let mut progress = Progress::default();
+    workload(&disk, &options, &mut progress);
     let created = 3;
     let (mut cuts, mut torn) = (0, 0);
     for (steps, moment) in disk.recording().moments().enumerate().skip(created) {
-        let (least, most) = known.bounds(steps);
+        let (least, most) = progress.bounds(steps);
         let mut images: Vec<SimDisk> =
             survivors(&moment, 3).into_iter().map(|survivors| moment.crash(survivors)).collect();
         images.push(moment.kill());
@@ -116,9 +116,9 @@ fn every_crash_leaves_a_beginning_that_holds_all_that_was_synced() {
             {
                 continue;
             }
-            let from = from(&known, &image);
+            let from = from(&progress, &image);
             let taken =
-                known.ends.iter().find(|(end, _)| *end == from).map_or(0, |(_, taken)| *taken);
+                progress.ends.iter().find(|(end, _)| *end == from).map_or(0, |(_, taken)| *taken);
             let (log, opened, revisions) = open_from(&image, from, options.clone())
                 .unwrap_or_else(|error| panic!("after step {steps}: {error}"));
             let last = revisions.last().copied().unwrap_or(taken);
@@ -129,11 +129,11 @@ fn every_crash_leaves_a_beginning_that_holds_all_that_was_synced() {
             );
             cuts += 1;
             torn += u64::from(opened.torn_bytes > 0);
-            // What was shown is on disk, ..
+            // The replayed frames are on disk.
             let shown = image.crash(Survivors::Nothing);
             let (_, _, same) = open_from(&shown, from, options.clone()).unwrap();
             assert_eq!(same, revisions, "after step {steps}: what was shown once stays");
-            // .. and the log can be gone on with.
+            // And the log accepts further frames.
             let mut log = log;
             let count = 1 + cuts % 4;
             for more in 1..=count {
@@ -150,9 +150,9 @@ fn every_crash_leaves_a_beginning_that_holds_all_that_was_synced() {
     assert!(cuts > 500 && torn > 50, "{cuts} crashes, {torn} of them tore something");
 }
 
-/// A crash, a cut, the same writes again, a crash: what was cut is not what comes back.
+/// A crash, a cut, the same writes again, a crash: the frames that were cut do not come back.
 #[test]
-fn what_was_cut_never_comes_back() {
+fn a_cut_frame_never_comes_back() {
     for used_before in [false, true] {
         let disk = SimDisk::new(1);
         let options = small(16_384, 16_384);
@@ -181,7 +181,7 @@ fn what_was_cut_never_comes_back() {
         images.extend((0..40).map(|seed| moment.crash(Survivors::Random { seed })));
         for image in images {
             let (mut log, _, first) = open_from(&image, from, options.clone()).unwrap();
-            // The same plans again, the first of them only, and the power goes before or amid a sync.
+            // Write only the first of the same plans again, and cut the power before or during a sync.
             let last = first.last().copied().unwrap_or(revision);
             append(&mut log, &plan(last + 1, 1_500));
             for seed in 0..6 {
@@ -194,9 +194,9 @@ fn what_was_cut_never_comes_back() {
     }
 }
 
-/// In a file that was used before, what says that it stands where it does loses its header, sound or not.
+/// In a recycled file, everything with a matching `place` field loses its header, valid or not.
 #[test]
-fn what_is_cut_in_a_used_segment_is_no_frame_any_more() {
+fn cut_frames_in_a_recycled_segment_lose_their_headers() {
     let options = small(32_768, 32_768);
     let disk = SimDisk::new(1);
     let mut log = Log::create(shared(&disk), STORE, options.clone()).unwrap();
@@ -218,7 +218,7 @@ fn what_is_cut_in_a_used_segment_is_no_frame_any_more() {
         .collect();
     drop(log);
     let file = crate::log::segment::name(from.segment);
-    // The first is torn, and so is the third.
+    // The first frame is torn, and so is the third.
     disk.overwrite(&file, starts[0] + 1_000, &[0; 100]);
     disk.overwrite(&file, starts[2] + 1_000, &[0; 100]);
     let (_, opened, revisions) = open_from(&disk, from, options).unwrap();
@@ -231,9 +231,10 @@ fn what_is_cut_in_a_used_segment_is_no_frame_any_more() {
     }
 }
 
-/// A sector from before the crash appears late, behind the very frame it once stood behind: another life, another chain.
+/// A sector from before the crash appears late, after the same frame as before. Each opening of the log has its own
+/// chain.
 #[test]
-fn no_two_lives_share_a_chain() {
+fn no_two_openings_share_a_chain() {
     let options = small(65_536, 65_536);
     let disk = SimDisk::new(1);
     let mut log = Log::create(shared(&disk), STORE, options.clone()).unwrap();
@@ -296,7 +297,7 @@ fn a_frame_torn_at_any_sector_is_cut() {
     }
 }
 
-/// The file cut short by a copy that stopped, at every length: refused, for a segment has the size it says.
+/// A file truncated by an interrupted copy, at every length, is rejected: a segment must have the size in its header.
 #[test]
 fn a_file_of_another_length_is_refused() {
     let options = small(8_192, 8_192);
@@ -312,7 +313,8 @@ fn a_file_of_another_length_is_refused() {
     }
 }
 
-/// Every truncation of what was written, with zeros behind it as in a preallocated file: the whole frames come back.
+/// Every truncation of the written bytes, followed by zeros as in a preallocated file: the complete frames are
+/// recovered.
 #[test]
 fn every_truncation_leaves_the_whole_frames_before_it() {
     let options = small(16_384, 16_384);
@@ -341,10 +343,10 @@ fn every_truncation_leaves_the_whole_frames_before_it() {
     }
 }
 
-/// The process is killed while the next segment gets its name: the name may not last, unless it is made to before anything is
-/// written there.
+/// The process is killed while the next segment gets its name. The name may not be durable, so it must be synced before
+/// anything is written to the segment.
 #[test]
-fn a_name_that_was_not_synced_is_not_built_on() {
+fn an_unsynced_segment_name_is_synced_before_use() {
     let options = small(65_536, 65_536);
     let disk = SimDisk::new(1);
     let mut log = Log::create(shared(&disk), STORE, options.clone()).unwrap();

@@ -1,8 +1,8 @@
-//! Bytes that are not what was written, wherever they are, are found; and files that are not there.
+//! Corrupt bytes are detected wherever they are, and so are missing files.
 
 use super::{STORE, append, append_synced, open, open_from, plan, shared, small};
 use crate::log::{
-    Frame, Log, LogError, Options, Position, Preparation,
+    Frame, Log, LogError, LogOptions, Position, Preparation,
     frame::{self, HEADER_BYTES},
     segment::{FRAMES_START, name},
 };
@@ -10,16 +10,16 @@ use outrigger_kernel::disk::Disk;
 use outrigger_sim::disk::{IoFault, Kind, SimDisk};
 use proptest::prelude::*;
 
-/// How a log that was tampered with opened.
+/// The result of opening a damaged log.
 #[derive(Debug, PartialEq)]
 enum Outcome {
     Refused,
-    /// Opened with everything, but not as one that was closed.
+    /// Opened with all plans, but not as cleanly closed.
     Noticed,
     Unnoticed,
 }
 
-fn outcome(image: &SimDisk, options: &Options, all: &[u64]) -> Outcome {
+fn outcome(image: &SimDisk, options: &LogOptions, all: &[u64]) -> Outcome {
     match open(image, options.clone()) {
         Err(LogError::Damaged { .. } | LogError::Newer { .. }) => Outcome::Refused,
         Err(other) => panic!("refused for another reason: {other}"),
@@ -30,7 +30,7 @@ fn outcome(image: &SimDisk, options: &Options, all: &[u64]) -> Outcome {
     }
 }
 
-/// A closed log over two segments, with a third one ready: each byte of it, one bit turned over.
+/// A closed log of two segments, with a third preallocated: one bit of each byte is flipped in turn.
 #[test]
 fn every_flipped_byte_of_a_closed_log_is_found() {
     let disk = SimDisk::new(1);
@@ -39,7 +39,7 @@ fn every_flipped_byte_of_a_closed_log_is_found() {
     for revision in 1..=7 {
         append_synced(&mut log, &plan(revision, 600));
     }
-    // Closing is what makes the last one last.
+    // Only closing makes the last frame durable.
     append(&mut log, &plan(8, 600));
     assert_eq!(log.end().segment, 2);
     let end = log.end();
@@ -65,9 +65,9 @@ fn every_flipped_byte_of_a_closed_log_is_found() {
     assert_eq!(noticed.len() as u64, 8_192 - end.offset);
 }
 
-/// The same for a log of which a segment was used before: there, what an earlier life has left may change.
+/// The same for a log with a recycled segment, in which the leftovers of the earlier use may change harmlessly.
 #[test]
-fn every_flipped_byte_of_a_log_in_used_segments_is_found_or_harmless() {
+fn every_flipped_byte_in_recycled_segments_is_found_or_harmless() {
     let disk = SimDisk::new(1);
     let options = small(8_192, 8_192);
     let mut log = Log::create(shared(&disk), STORE, options.clone()).unwrap();
@@ -116,10 +116,10 @@ fn every_flipped_byte_of_a_log_in_used_segments_is_found_or_harmless() {
     assert!(harmless > 1_000, "{harmless}");
 }
 
-/// A log that was not closed: whatever was synced and told in a later frame is found damaged, only the last frame may pass for
-/// torn, and with a mark behind it not even that.
+/// A log that was not closed: damage is detected in every frame that a later frame records as synced. Only the last
+/// frame may pass for torn, and not even that frame if a mark follows it.
 #[test]
-fn only_what_no_later_frame_tells_of_may_pass_for_torn() {
+fn only_frames_not_recorded_as_synced_may_pass_for_torn() {
     for marked in [false, true] {
         let disk = SimDisk::new(1);
         let options = small(65_536, 65_536);
@@ -150,7 +150,7 @@ fn only_what_no_later_frame_tells_of_may_pass_for_torn() {
     }
 }
 
-/// Frames that no sync had confirmed are cut behind a hole; what a later frame tells of is not.
+/// Unsynced frames after a hole are cut; frames that a later frame records as synced are not.
 #[test]
 fn a_hole_among_unsynced_frames_is_cut_and_one_before_synced_ones_is_not() {
     let disk = SimDisk::new(1);
@@ -175,9 +175,10 @@ fn a_hole_among_unsynced_frames_is_cut_and_one_before_synced_ones_is_not() {
     assert!(matches!(refused, LogError::Damaged { offset, .. } if offset == hole), "{refused}");
 }
 
-/// Two lives of the same store that went apart: a frame of the one is sound in the other, yet does not go on there.
+/// Two diverged copies of one store: a frame of one copy has a valid checksum in the other, but does not continue its
+/// chain.
 #[test]
-fn a_sound_frame_that_chains_on_another_is_none() {
+fn a_valid_frame_of_another_chain_is_cut() {
     let options = small(65_536, 65_536);
     let life = |length| {
         let disk = SimDisk::new(1);
@@ -200,7 +201,7 @@ fn a_sound_frame_that_chains_on_another_is_none() {
     assert_eq!(opened.torn_bytes, other.len() as u64);
 }
 
-/// Damage on both sides of a turn: the frame that turns, and the place of the first frame after it.
+/// Damage on both sides of a segment switch: the turn frame, and the `place` field of the first frame after it.
 #[test]
 fn a_turn_cannot_be_lost_with_what_follows_it() {
     for used_before in [false, true] {
@@ -230,9 +231,9 @@ fn a_turn_cannot_be_lost_with_what_follows_it() {
     }
 }
 
-/// What cannot be cut is not gone on from.
+/// Opening fails if the torn tail cannot be cut.
 #[test]
-fn a_cut_that_fails_is_told() {
+fn a_failed_cut_is_an_error() {
     let disk = SimDisk::new(1);
     let options = small(65_536, 65_536);
     let mut log = Log::create(shared(&disk), STORE, options.clone()).unwrap();
@@ -267,7 +268,7 @@ fn a_refusal_changes_nothing() {
 }
 
 #[test]
-fn a_lost_file_is_missed() {
+fn a_lost_segment_is_detected() {
     let disk = SimDisk::new(1);
     let options = small(8_192, 8_192);
     let mut log = Log::create(shared(&disk), STORE, options.clone()).unwrap();
@@ -286,7 +287,7 @@ fn a_lost_file_is_missed() {
         image.remove(&name(number)).unwrap();
         for from in [Position::START, middle] {
             let result = open_from(&image, from, options.clone());
-            // History may begin anywhere; what is needed may not.
+            // The retained history may begin anywhere; segments needed for recovery must exist.
             if number == 1 && from.segment > 1 {
                 result.unwrap();
             } else {
@@ -314,12 +315,12 @@ fn a_file_under_another_number_is_refused() {
         let bytes = image.bytes(&name(from)).unwrap();
         image.overwrite(&name(to), 0, &bytes);
         let refused = open(&image, options.clone()).unwrap_err();
-        let told = refused.to_string();
-        assert!(told.contains(&format!("it says it is segment {from}")), "{told}");
+        let message = refused.to_string();
+        assert!(message.contains(&format!("it says it is segment {from}")), "{message}");
     }
 }
 
-/// The index is ahead of the log: the disk has kept the one and not the other.
+/// The index is ahead of the log: the disk has kept the index's writes but not the log's.
 #[test]
 fn a_log_that_ends_before_the_checkpoint_is_refused() {
     let options = small(16_384, 16_384);
@@ -380,7 +381,7 @@ fn a_newer_format_and_another_store_are_refused() {
     assert!(refused.to_string().contains("belongs to another store"), "{refused}");
 }
 
-/// A user stores the log itself, frame by frame and byte by byte, as values: none of it is taken for frames.
+/// A user stores the log's own bytes as a value: none of them is mistaken for a frame.
 #[test]
 fn a_value_that_holds_a_frame_is_not_one() {
     let options = small(65_536, 65_536);
@@ -401,7 +402,7 @@ fn a_value_that_holds_a_frame_is_not_one() {
 }
 
 #[test]
-fn a_read_that_fails_or_flips_never_loses_what_was_synced() {
+fn a_failed_or_corrupted_read_never_loses_synced_frames() {
     let options = small(8_192, 8_192);
     let disk = SimDisk::new(1);
     let mut log = Log::create(shared(&disk), STORE, options.clone()).unwrap();
@@ -425,7 +426,7 @@ fn a_read_that_fails_or_flips_never_loses_what_was_synced() {
 fn frames() -> (Vec<u8>, u64) {
     let disk = SimDisk::new(1);
     let options =
-        Options { first_bytes: 8_192, max_bytes: 8_192, preparation: Preparation::Inline };
+        LogOptions { first_bytes: 8_192, max_bytes: 8_192, preparation: Preparation::Inline };
     let mut log = Log::create(shared(&disk), STORE, options).unwrap();
     let mut frame = Frame::default();
     for revision in 1..=6 {
@@ -440,8 +441,8 @@ fn frames() -> (Vec<u8>, u64) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
-    /// Any bytes where the frames should be, and pieces of a true log moved about: reading ends, with a beginning of the truth
-    /// or an error.
+    /// Arbitrary bytes in place of frames, and pieces of a valid log moved about: reading ends with a prefix of the
+    /// written plans or an error.
     #[test]
     fn any_bytes_are_survived(
         edits in proptest::collection::vec(
@@ -468,7 +469,7 @@ proptest! {
         }
     }
 
-    /// A header of any bytes claims nothing beyond its bounds.
+    /// A header of arbitrary bytes claims no length beyond the limit.
     #[test]
     fn any_header_is_survived(bytes in proptest::collection::vec(any::<u8>(), HEADER_BYTES..200), salt in any::<u64>()) {
         let header = bytes.first_chunk::<HEADER_BYTES>().unwrap();

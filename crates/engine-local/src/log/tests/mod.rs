@@ -1,5 +1,5 @@
-//! The log on a disk that a test owns. Everything here ends in one of two ways: what was written comes back, or an error says
-//! where it does not.
+//! The log on a simulated disk. Every test ends in one of two ways: the written data is recovered, or an error locates
+//! the damage.
 
 mod crashing;
 mod damage;
@@ -7,7 +7,7 @@ mod format;
 mod retaining;
 mod writing;
 
-use super::{Frame, Log, LogError, Opened, Options, Position, Preparation};
+use super::{Frame, Log, LogError, LogOptions, Opened, Position, Preparation};
 use bytes::Bytes;
 use outrigger_kernel::{Wall, disk::Disk};
 use outrigger_keyspace::{
@@ -19,16 +19,16 @@ use std::sync::Arc;
 
 const STORE: [u8; 16] = *b"sixteen bytes id";
 
-/// Small segments, made in the call.
-fn small(first_bytes: u64, max_bytes: u64) -> Options {
-    Options { first_bytes, max_bytes, preparation: Preparation::Inline }
+/// Small segments, preallocated inline.
+fn small(first_bytes: u64, max_bytes: u64) -> LogOptions {
+    LogOptions { first_bytes, max_bytes, preparation: Preparation::Inline }
 }
 
 fn shared(disk: &SimDisk) -> Arc<dyn Disk> {
     Arc::new(disk.clone())
 }
 
-/// A plan that is known by its revision, and whose value takes `length` bytes.
+/// A plan that is determined by its revision, with a value of `length` bytes.
 fn plan(revision: u64, length: usize) -> Plan {
     let value =
         Value { bytes: Bytes::from(vec![revision as u8; length]), revision, expires_at: None };
@@ -52,11 +52,11 @@ fn append_synced(log: &mut Log, plan: &Plan) -> Position {
     end
 }
 
-/// Opens the log and answers the revisions in it.
+/// Opens the log and returns the revisions in it.
 fn open_from(
     disk: &SimDisk,
     from: Position,
-    options: Options,
+    options: LogOptions,
 ) -> Result<(Log, Opened, Vec<u64>), LogError> {
     let mut revisions = Vec::new();
     let nonce = 0x6e6f_6e63_6500 + disk.steps() as u64;
@@ -70,7 +70,7 @@ fn open_from(
     opened.map(|(log, opened)| (log, opened, revisions))
 }
 
-fn open(disk: &SimDisk, options: Options) -> Result<(Log, Opened, Vec<u64>), LogError> {
+fn open(disk: &SimDisk, options: LogOptions) -> Result<(Log, Opened, Vec<u64>), LogError> {
     open_from(disk, Position::START, options)
 }
 

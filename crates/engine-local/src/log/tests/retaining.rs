@@ -1,8 +1,8 @@
-//! What is kept of the log, what is used again, and how others read it meanwhile.
+//! Retention and recycling of segments, and concurrent readers of the log.
 
 use super::{STORE, append, append_synced, files, open_from, plan, shared, small};
 use crate::log::{
-    History, Log, LogError, Options, Position, Preparation,
+    History, Log, LogError, LogOptions, Position, Preparation,
     segment::{FRAMES_START, SegmentReader, name},
     verify,
 };
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 const SIZE: u64 = 16_384;
 
-fn filled(disk: &SimDisk, options: &Options, revisions: u64) -> (Log, Vec<Position>) {
+fn filled(disk: &SimDisk, options: &LogOptions, revisions: u64) -> (Log, Vec<Position>) {
     let mut log = Log::create(shared(disk), STORE, options.clone()).unwrap();
     let mut ends = vec![log.end()];
     for revision in 1..=revisions {
@@ -36,7 +36,7 @@ fn read_all(history: &History, from: Position, to: Position) -> Result<Vec<u64>,
 }
 
 #[test]
-fn released_segments_are_used_again_and_the_disk_does_not_grow() {
+fn released_segments_are_recycled_and_the_disk_does_not_grow() {
     let disk = SimDisk::new(1);
     let options = small(SIZE, SIZE);
     let (mut log, _) = filled(&disk, &options, 20);
@@ -62,7 +62,7 @@ fn released_segments_are_used_again_and_the_disk_does_not_grow() {
 }
 
 #[test]
-fn what_fits_is_kept_and_nothing_from_the_checkpoint_on_goes() {
+fn release_keeps_the_retained_bytes_and_all_from_the_checkpoint_on() {
     let disk = SimDisk::new(1);
     let (log, ends) = filled(&disk, &small(SIZE, SIZE), 24);
     let history = log.history();
@@ -106,7 +106,7 @@ fn plans_are_read_between_any_two_positions() {
 }
 
 #[test]
-fn what_is_being_read_stays_until_it_is_read() {
+fn segments_stay_while_a_reader_needs_them() {
     let disk = SimDisk::new(1);
     let (mut log, ends) = filled(&disk, &small(SIZE, SIZE), 16);
     let history = log.history();
@@ -161,7 +161,7 @@ fn history_outlives_the_process() {
     assert_eq!(read_all(&history, ends[0], log.end()).unwrap(), (1..=16).collect::<Vec<_>>());
 }
 
-/// Every byte of what is kept is looked at, from before the checkpoint too, and nothing is changed.
+/// Every byte of the retained log is verified, from before the checkpoint too, and nothing is changed.
 #[test]
 fn verifying_reads_everything_and_changes_nothing() {
     let disk = SimDisk::new(1);
@@ -181,7 +181,7 @@ fn verifying_reads_everything_and_changes_nothing() {
         let image = disk.kill();
         image.flip(&name(end.segment), end.offset - 50, 1);
         let verified = verify(&shared(&image), STORE, checkpoint);
-        // Of the last one it cannot be told.
+        // Damage to the last frame cannot be distinguished from a torn write.
         assert!(verified.is_err() || *end == ends[24], "{end:?}");
     }
     let beyond = Position { offset: ends[24].offset + 64, ..ends[24] };
@@ -193,9 +193,9 @@ fn verifying_reads_everything_and_changes_nothing() {
     assert!(log.history().start().is_err(), "what the store does not need is damaged");
 }
 
-/// A segment that cannot be made ahead of need is made when it is needed; one whose sync failed ends the log.
+/// A segment that cannot be preallocated is created when it is needed; a failed sync of a segment poisons the log.
 #[test]
-fn failures_of_preparation() {
+fn only_a_failed_sync_makes_a_preallocation_failure_fatal() {
     for (kind, fault, survives) in [
         (Kind::Write, IoFault::Fails, true),
         (Kind::Write, IoFault::Stops(4096), true),
@@ -208,7 +208,7 @@ fn failures_of_preparation() {
         let mut log = Log::create(shared(&disk), STORE, options.clone()).unwrap();
         append_synced(&mut log, &plan(1, 9_000));
         assert_eq!(files(&disk).len(), 1);
-        // The next append makes it time: its own write comes first.
+        // The next append triggers preallocation; its own write comes first.
         disk.plan(kind, if kind == Kind::Write { 1 } else { 0 }, fault);
         append(&mut log, &plan(2, 9_000));
         log.sync().unwrap();
@@ -234,7 +234,7 @@ fn failures_of_preparation() {
     }
 }
 
-/// What is half made when the disk is full gives its room back.
+/// A segment that is half filled when the disk runs full is removed.
 #[test]
 fn a_full_disk_is_not_filled_with_a_half_made_segment() {
     let disk = SimDisk::new(1);
@@ -249,7 +249,7 @@ fn a_full_disk_is_not_filled_with_a_half_made_segment() {
     assert_eq!(log.end().segment, 2);
 }
 
-/// Nothing is left to do for a history whose log is gone: another process has the folder.
+/// A history whose log is closed does nothing: another process may have the folder.
 #[test]
 fn a_history_without_its_log_touches_nothing() {
     let disk = SimDisk::new(1);
@@ -261,11 +261,11 @@ fn a_history_without_its_log_touches_nothing() {
     assert_eq!(disk.fingerprint(), before);
 }
 
-/// The thread makes segments ahead of need, stops in the middle when it must, and leaves nothing behind.
+/// The thread preallocates segments, stops in the middle when it must, and leaves nothing behind.
 #[test]
-fn the_thread_prepares_uses_again_and_ends() {
+fn the_thread_preallocates_recycles_and_ends() {
     let disk = SimDisk::new(1);
-    let options = Options { preparation: Preparation::Thread, ..small(SIZE, 65_536) };
+    let options = LogOptions { preparation: Preparation::Thread, ..small(SIZE, 65_536) };
     let (mut log, ends) = filled(&disk, &options, 60);
     let history = log.history();
     for revision in 61..=200 {
@@ -284,7 +284,7 @@ fn the_thread_prepares_uses_again_and_ends() {
     assert_eq!(revisions.last(), Some(&200));
 }
 
-/// What a crash left half made is removed when the log is opened.
+/// Segments that a crash left half filled are removed when the log is opened.
 #[test]
 fn half_made_segments_are_removed() {
     let disk = SimDisk::new(1);
@@ -293,10 +293,10 @@ fn half_made_segments_are_removed() {
     log.close().unwrap();
     let half = name(7) + ".new";
     disk.create(&half).unwrap().write_at(&[1; 5_000], 0).unwrap();
-    disk.create("somebody else's").unwrap();
+    disk.create("unrelated file").unwrap();
     let (log, _, revisions) = open_from(&disk, Position::START, options).unwrap();
     assert_eq!(revisions, [1, 2, 3]);
     assert!(!files(&disk).contains(&half));
-    assert!(files(&disk).contains(&"somebody else's".to_owned()));
+    assert!(files(&disk).contains(&"unrelated file".to_owned()));
     assert!(log.end().offset > FRAMES_START);
 }

@@ -1,8 +1,8 @@
-//! What is written comes back: across segments, at their very ends, after closing and after none.
+//! Written frames are recovered: across segments, at their very ends, with and without closing.
 
 use super::{STORE, append, append_synced, files, open, open_from, plan, shared, small};
 use crate::log::{
-    Frame, Log, Options, Position, RESERVED_BYTES,
+    Frame, Log, LogOptions, Position, RESERVED_BYTES,
     frame::{HEADER_BYTES, Kind as FrameKind, frame_bytes},
     segment::FRAMES_START,
 };
@@ -36,7 +36,7 @@ fn one_group_is_one_write_and_one_sync() {
     let mut log = Log::create(
         shared(&disk),
         STORE,
-        Options { preparation: crate::log::Preparation::Inline, ..Options::default() },
+        LogOptions { preparation: crate::log::Preparation::Inline, ..LogOptions::default() },
     )
     .unwrap();
     let (writes, syncs) = (disk.seen(Kind::Write), disk.seen(Kind::Sync));
@@ -62,7 +62,7 @@ fn one_group_is_one_write_and_one_sync() {
     let payload = 1000 * (100 + 8);
     assert!(written * 100 < payload * 112, "{written} bytes for {payload}");
     drop(log);
-    let (_, opened, revisions) = open(&disk, Options::default()).unwrap();
+    let (_, opened, revisions) = open(&disk, LogOptions::default()).unwrap();
     assert_eq!(revisions, (1..=1000).collect::<Vec<_>>());
     assert_eq!((opened.plans, opened.bytes), (1000, written));
     assert_eq!(opened.last, Some(plan(1000, 0).committed));
@@ -103,9 +103,9 @@ fn frames_at_the_very_end_of_a_segment() {
     }
 }
 
-/// Closing never needs a new segment, and opening what is full to the last byte goes on in the next one.
+/// Closing never needs a new segment, and opening a log whose segment is completely full continues in the next segment.
 #[test]
-fn a_full_segment_can_be_closed_and_gone_on_from() {
+fn a_full_segment_can_be_closed_and_reopened() {
     let disk = SimDisk::new(1);
     let size = 16_384;
     let mut log = Log::create(shared(&disk), STORE, small(size, size)).unwrap();
@@ -138,7 +138,7 @@ fn segments_double_and_a_large_frame_gets_one_that_fits() {
     }
     let sizes: Vec<u64> = log.history().segments().iter().map(|segment| segment.bytes).collect();
     assert_eq!(sizes, [16_384, 32_768, 65_536, 65_536, 65_536, 65_536]);
-    // The next one is ready by now, and too small.
+    // The next segment is ready by now, and too small.
     append_synced(&mut log, &plan(61, 50_000));
     append_synced(&mut log, &plan(62, 1_000_000));
     append_synced(&mut log, &plan(63, 1_000));
@@ -150,7 +150,7 @@ fn segments_double_and_a_large_frame_gets_one_that_fits() {
 }
 
 #[test]
-fn reading_begins_where_the_index_says() {
+fn replay_begins_at_the_checkpoint() {
     let disk = SimDisk::new(1);
     let mut log = Log::create(shared(&disk), STORE, small(16_384, 16_384)).unwrap();
     let mut ends = vec![Position::START];
@@ -166,7 +166,7 @@ fn reading_begins_where_the_index_says() {
 }
 
 #[test]
-fn what_the_visitor_refuses_comes_back_and_nothing_is_changed() {
+fn a_visitor_error_is_returned_and_nothing_is_changed() {
     #[derive(Debug, PartialEq)]
     struct Refused(u64);
     impl From<crate::log::LogError> for Refused {
@@ -195,7 +195,7 @@ fn what_the_visitor_refuses_comes_back_and_nothing_is_changed() {
     assert_eq!(disk.fingerprint(), before);
 }
 
-/// After a write or a sync that fails nothing is taken, and nothing is tried again.
+/// After a failed write or sync the log accepts nothing, and retries nothing.
 #[test]
 fn an_error_poisons_the_log_for_good() {
     for (kind, fault) in [
@@ -248,9 +248,9 @@ fn revisions_only_go_up() {
     log.append(&mut frame).unwrap();
 }
 
-/// What this log would not write is not believed either.
+/// Recovery rejects a frame that this log would not have written.
 #[test]
-fn a_sound_frame_with_falling_revisions_is_refused() {
+fn a_valid_frame_with_falling_revisions_is_refused() {
     let disk = SimDisk::new(1);
     let mut log = Log::create(shared(&disk), STORE, small(65_536, 65_536)).unwrap();
     append_synced(&mut log, &plan(7, 100));
@@ -262,7 +262,7 @@ fn a_sound_frame_with_falling_revisions_is_refused() {
     assert!(refused.to_string().contains("revision 7 comes after a later one"), "{refused}");
 }
 
-/// A plan without changes, as one that only moves the revision.
+/// A plan without changes, such as one that only skips revisions.
 #[test]
 fn an_empty_plan_comes_back() {
     let disk = SimDisk::new(1);
@@ -286,7 +286,7 @@ fn an_empty_plan_comes_back() {
 
 /// A mark costs one write and no sync, and is written once.
 #[test]
-fn a_mark_is_written_when_it_says_something() {
+fn a_mark_is_written_only_after_a_new_sync() {
     let disk = SimDisk::new(1);
     let mut log = Log::create(shared(&disk), STORE, small(65_536, 65_536)).unwrap();
     assert!(!log.mark().unwrap(), "there is nothing to tell");
@@ -305,7 +305,7 @@ fn a_mark_is_written_when_it_says_something() {
     assert_eq!(files(&disk).len(), 1);
 }
 
-/// A step of time may remove thousands of the longest keys: more than any transaction may.
+/// A time step may remove thousands of the longest keys: more than any transaction may.
 #[test]
 fn a_frame_may_be_larger_than_any_transaction() {
     let disk = SimDisk::new(1);
