@@ -176,7 +176,7 @@ fn read_api_rule(report: &mut Report, mut fields: Fields<'_>) -> Vec<ApiRule> {
         let origin = report.origin(fields.position_of("name"));
         let message = format!("there is no part of the API called \"{name}\"");
         let issue = Issue::new(Severity::Warning, codes::BAD_VALUE, origin, message);
-        report.push(issue.selected(nearest(&name, API_NAMES)));
+        report.push(issue.did_you_mean(nearest(&name, API_NAMES)));
     }
     let version = read_api_version(report, &mut fields);
     let protocols = [("http", ApiProtocol::Http), ("grpc", ApiProtocol::Grpc)];
