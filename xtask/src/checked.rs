@@ -1,8 +1,8 @@
 //! Compiles the tests and doc tests so that every crate is built only once.
 //!
-//! Crates of others are compiled exactly as for the release, so that tests and release share them. Ours are compiled
-//! unoptimised, with assertions and overflow checks, by clippy's driver, which compiles as `rustc` does and lints on the way.
-//! `rustdoc` is this program: it runs the examples of the documentation and then looks at its links.
+//! Dependencies are compiled as for the release, so tests and release share them. Workspace crates are compiled
+//! unoptimised, with assertions and overflow checks, by clippy's driver, which also lints them. This program stands in
+//! for `rustdoc`: it runs the doc tests and then checks the doc links.
 
 use crate::shell;
 use anyhow::{Context, Result, ensure};
@@ -16,13 +16,13 @@ use std::{
 
 /// Set for the `rustdoc` that cargo starts: the folder that the documentation is written to.
 const AS_RUSTDOC: &str = "XTASK_AS_RUSTDOC";
-/// The packages that are tested: those outside need crates that nothing else does.
+/// The tested packages. The excluded ones have dependencies that nothing else needs.
 const TESTED: [&str; 5] =
     ["--workspace", "--exclude", "policy-benches", "--exclude", "rust-sdk-app"];
-/// What runs simulated clusters for hundreds of seeds, and recovers from thousands of crashes.
+/// Crates that are optimised in tests too, because they simulate hundreds of seeds and thousands of crashes.
 const OPTIMISED: [&str; 4] =
     ["outrigger-kernel", "outrigger-keyspace", "outrigger-engine-local", "outrigger-sim"];
-/// What of a test's arguments has a value that follows it.
+/// The `rustdoc` test options that take a value.
 const TEST_VALUES: [&str; 4] =
     ["--test-run-directory", "--test-args", "--test-runtool", "--test-runtool-arg"];
 
@@ -69,7 +69,7 @@ fn packages() -> Result<Vec<String>> {
     Ok(packages.iter().filter_map(|package| Some(package["name"].as_str()?.to_owned())).collect())
 }
 
-/// Does what `rustdoc` is asked for where cargo has started this program in its place.
+/// Acts as `rustdoc` if cargo started this program in its place; otherwise returns `None`.
 pub(crate) fn as_rustdoc() -> Option<ExitCode> {
     let folder = env::var_os(AS_RUSTDOC)?;
     let arguments: Vec<OsString> = env::args_os().skip(1).collect();
@@ -89,7 +89,7 @@ fn rustdoc(arguments: &[OsString]) -> Result<()> {
     Ok(())
 }
 
-/// The arguments that write the documentation whose examples `tested` would run.
+/// Turns the `rustdoc` arguments of a doc test run into arguments that write the documentation to `folder`.
 fn links(tested: &[OsString], folder: OsString) -> Vec<OsString> {
     let mut arguments = Vec::new();
     let mut rest = tested.iter();

@@ -18,7 +18,7 @@ const HOME: &str = "docs/reference";
 
 type Render = fn() -> Result<String>;
 
-/// File name, title, what it is, and what fills it.
+/// File name, title, introduction and generator of each page.
 const PAGES: [(&str, &str, &str, Render); 5] = [
     (
         "cli.md",
@@ -97,7 +97,7 @@ fn cli() -> Result<String> {
     Ok(page)
 }
 
-/// The help of a command and of those below it. What `run` and others take of settings has a page of its own.
+/// The help of a command and its subcommands. Settings flags are left out: they have their own page.
 fn describe(page: &mut String, command: &[&str], settings: &[String]) -> Result<()> {
     let help = ask(&[command, &["-h"]].concat())?;
     let takes_settings = help.contains("--hot-reload");
@@ -132,7 +132,7 @@ fn section(page: &mut String, command: &[&str], help: &str) {
     page.push_str(&format!("{gap}{level} `{title}`\n\n```text\n{}\n```\n", lines.join("\n")));
 }
 
-/// The long name of the option that begins on this line of a help text. What stands further to the right says more of it.
+/// The long name of the option that starts on this help line. Deeper-indented lines are descriptions.
 fn option(line: &str) -> Option<&str> {
     let text = line.trim_start();
     let begun = (1..8).contains(&(line.len() - text.len())) && text.starts_with('-');
@@ -158,7 +158,7 @@ fn without(help: &str, drop: impl Fn(&str) -> bool) -> String {
     text.strip_suffix("Options:").unwrap_or(text).trim_end().to_owned()
 }
 
-/// What a help text says of an option, without its default and other names.
+/// An option's description in a help text, without its default and aliases.
 fn meaning(help: &str, name: &str) -> Option<String> {
     let mut lines = help.lines().skip_while(|line| option(line) != Some(name));
     let (_, beside) = lines.next()?.trim_start().split_once("  ").unwrap_or_default();
@@ -196,7 +196,7 @@ fn settings() -> Result<String> {
     Ok(page)
 }
 
-/// The page as it is, with the tables below its marks made anew.
+/// The existing page with its settings tables regenerated.
 fn resiliency() -> Result<String> {
     let rows = ask(&["policy", "settings", "-o", "json"])?;
     let rows: Vec<Value> = serde_json::from_str(&rows).context("policy settings prints no list")?;
@@ -273,7 +273,7 @@ fn binary(arguments: &[&str]) -> Result<std::process::Command> {
     Ok(shell::command(&path.to_string_lossy(), arguments))
 }
 
-/// Where the families are declared, one line each; a family shows on the port only once it has counted something.
+/// The file that declares the metric families, one per line. The port serves a family only after its first sample.
 const FAMILIES: &str = "crates/api/src/telemetry/metrics/families.rs";
 
 fn metrics() -> Result<String> {
@@ -319,13 +319,13 @@ fn family(line: &str, page: &str) -> Option<String> {
     Some(format!("| `{name}` | {kind} | | {} |", help.trim().trim_end_matches('.')))
 }
 
-/// What a runtime serves before anything has happened.
+/// The metrics that a freshly started runtime serves.
 fn scrape(flags: &[&str]) -> Result<String> {
     let port = TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port();
     let port_flag = port.to_string();
     let arguments = ["sidecar", "--metrics-port", &port_flag, "--log-level", "error"];
     let mut command = binary(&arguments)?;
-    // With a folder of its own, because some metrics are about it.
+    // With a data folder, because some metrics describe it.
     let data = shell::target()?.join(format!("reference-data-{}", std::process::id()));
     command.arg("--data-dir").arg(&data).args(flags);
     // 0 takes any free port.

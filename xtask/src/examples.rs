@@ -1,8 +1,8 @@
-//! Runs the examples and compares what they say with what their README promises.
+//! Runs the examples and compares their output with their READMEs.
 //!
-//! Every folder `examples/NN-name` has a README with one `console` block: a `$ command` line and the output it promises.
-//! The promised lines must appear on standard output, in that order, each within a line; standard error must tell of no
-//! error. A command that ends by itself must end well; one that serves for ever is interrupted once it has said everything.
+//! Every folder `examples/NN-name` has a README with one `console` block: a `$ command` line and its expected output.
+//! The expected lines must appear on standard output in order, each within a line; standard error must show no error. A
+//! command that exits must succeed; a server is interrupted once it has printed every expected line.
 
 use crate::shell;
 use anyhow::{Context, Result, bail, ensure};
@@ -40,7 +40,7 @@ fn check(folder: &Path) -> Result<()> {
     let readme = fs::read_to_string(folder.join("README.md"))?;
     let (line, promise) = session(&readme).context("the README has no `console` block")?;
     if folder.join("go.mod").is_file() {
-        // Before the clock runs: the first build of all takes half a minute.
+        // Build before the timeout starts: the first build takes half a minute.
         let mut go = shell::command("go", &["build", "-o", "component", "."]);
         shell::run(go.current_dir(folder)).context("the example needs Go 1.26 or later")?;
     }
@@ -68,7 +68,7 @@ fn check(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Whether a line is an error of the runtime, or a program of the example failed. Warnings may belong to what is shown.
+/// Whether standard error shows a runtime error or a Python traceback. Warnings are allowed.
 fn tells_error(errors: &str) -> bool {
     let begins = |line: &str| line.starts_with("error") || line.starts_with("Traceback");
     errors.lines().any(|line| begins(line.rsplit(" | ").next().unwrap_or(line).trim_start()))
@@ -78,14 +78,14 @@ fn tells_error(errors: &str) -> bool {
 struct Program(Child);
 
 impl Program {
-    /// Waits until it has ended or has said everything, at most a minute.
+    /// Waits up to a minute until the program exits or has printed every expected line.
     fn watch(&mut self, log: &Path, promise: &str) -> Result<Option<ExitStatus>> {
         for _ in 0..SECONDS_MAX * 10 {
             if let Some(status) = self.0.try_wait()? {
                 return Ok(Some(status));
             }
             if compare(promise, &fs::read_to_string(log)?).is_ok() {
-                // It may be about to end by itself; only one that stays is interrupted.
+                // Give the program time to exit before it is interrupted.
                 return self.wait(20);
             }
             std::thread::sleep(TICK);
@@ -121,7 +121,7 @@ impl Drop for Program {
     }
 }
 
-/// The command and the promised output of the first `console` block.
+/// The command and the expected output of the first `console` block.
 fn session(text: &str) -> Option<(String, String)> {
     let opening = "```console\n$ ";
     let start = text.find(opening)? + opening.len();
@@ -130,7 +130,7 @@ fn session(text: &str) -> Option<(String, String)> {
     Some((command.to_owned(), promise.to_owned()))
 }
 
-/// Whether the promised lines appear in order, each within a line.
+/// Checks that the expected lines appear in order, each within a line.
 fn compare(promise: &str, said: &str) -> Result<()> {
     let mut lines = said.lines();
     for wanted in promise.lines().map(str::trim_end) {

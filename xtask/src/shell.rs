@@ -12,7 +12,7 @@ use std::{
     time::Instant,
 };
 
-/// What a test run counted.
+/// The result counts of a test run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
     pub(crate) passed: usize,
@@ -40,7 +40,7 @@ impl Tally {
     }
 }
 
-/// Writes a line for the person who waits.
+/// Prints a progress line.
 #[expect(clippy::print_stdout, reason = "this is the one place where tasks speak")]
 pub(crate) fn say(line: &str) {
     println!("{line}");
@@ -76,11 +76,11 @@ pub(crate) fn command<S: AsRef<OsStr>>(program: &str, arguments: &[S]) -> Comman
     command
 }
 
-/// Cargo, as the one who runs us is called.
+/// A command for the same cargo that runs this program.
 pub(crate) fn cargo<S: AsRef<OsStr>>(arguments: &[S]) -> Command {
     let program = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
     let mut command = command(&program, arguments);
-    // Set by `cargo run` for us. Build scripts watch them, so with them cargo would compile again what a plain `cargo build` has.
+    // `cargo run` sets these variables and build scripts watch them, so passing them on would cause rebuilds.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -98,7 +98,7 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Runs `command` quietly and answers what it wrote to its standard output.
+/// Runs `command` quietly and returns its standard output.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("cannot run {}", shown(command)))?;
     if !output.status.success() {
@@ -108,7 +108,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     String::from_utf8(output.stdout).context("the output is not UTF-8")
 }
 
-/// Runs `command`, shows its standard output as it comes, and answers its lines.
+/// Runs `command`, streams its standard output, and returns the lines.
 pub(crate) fn lines(command: &mut Command) -> Result<Vec<String>> {
     say(&format!("    $ {}", shown(command)));
     let mut child = command.stdout(Stdio::piped()).spawn()?;

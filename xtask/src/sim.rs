@@ -7,7 +7,7 @@
 //! | `--seed S` | that seed alone, written out step by step | |
 //! | `--only NAME` | the invariant of that file in `crates/sim/tests/invariants`, or `events`: the histories of messages in `crates/events`, or `cluster`: the Raft engine | all |
 //!
-//! The normal test run has a few of each; these are more, optimised.
+//! The normal test run has a few seeds of each; this command runs more, optimised.
 
 use crate::shell;
 use anyhow::{Context, Result, bail};

@@ -7,8 +7,8 @@
 //! | cluster | a node of three is killed, stopped or cut off under load | `--cluster N` (1,000) |
 //! | power cuts | instant copies of the disk under the real binary; needs root, loop devices and XFS | `--cuts N` (300) |
 //!
-//! A part with 0 is left out. `--seed S` plays one seed of the simulation, shows its acts, and nothing else. Every part prints one line
-//! that begins with `torture:` and says what was tried and what was lost; anything lost fails the task.
+//! A count of 0 skips the part. `--seed S` only replays one seed of the simulation and prints its steps. Every part
+//! prints one `torture:` line with its attempts and losses; any loss fails the task.
 
 use crate::shell::{self, step};
 use anyhow::{Context, Result, bail};

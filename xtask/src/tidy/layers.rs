@@ -1,7 +1,7 @@
 //! Checks the crate table of `ARCHITECTURE.md` against the dependencies in the manifests.
 //!
-//! The table is the design; `cargo metadata` is the fact. A crate in only one of them, an arrow that does not point
-//! down, or an engine known to anyone but the binary is a finding.
+//! Findings: a crate that is only in the table or only in `cargo metadata`, a dependency that does not point to a lower
+//! layer, and a dependency on an engine from any crate but the binary.
 
 use super::Source;
 use crate::shell;
@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 
 const PREFIX: &str = "outrigger-";
 
-/// Members that check the house from outside; they may see everything and nothing may see them.
+/// Workspace members outside the layers: they may depend on any crate, and no crate may depend on them.
 const OUTSIDE: [&str; 4] = ["tests", "fuzz", "benches", "xtask"];
 
-/// What may be used only by tests of the lower crates.
+/// The layer whose crates may only be dev-dependencies of other layers.
 const DEVELOPMENT_LAYER: &str = "dev";
 
 struct Edge {
@@ -64,7 +64,7 @@ fn unquoted(cell: &str) -> Option<&str> {
     cell.strip_prefix('`')?.strip_suffix('`')
 }
 
-/// The crates of the house and the arrows between them.
+/// The layered crates and their dependencies on each other.
 fn workspace() -> Result<(Vec<String>, Vec<Edge>)> {
     let arguments = ["metadata", "--no-deps", "--locked", "--format-version", "1"];
     let text = shell::output(&mut shell::cargo(&arguments))?;
@@ -86,14 +86,14 @@ fn workspace() -> Result<(Vec<String>, Vec<Edge>)> {
     Ok((names.into_iter().filter(inside).collect(), edges))
 }
 
-/// `outrigger-state` is called `state` in the house; `outrigger` itself keeps its name.
+/// A package's name in the table: `outrigger-state` is `state`; `outrigger` keeps its name.
 fn house_name(name: &Value) -> Option<String> {
     let name = name.as_str()?;
     let ours = name.starts_with("outrigger") || name == "xtask";
     ours.then(|| name.strip_prefix(PREFIX).unwrap_or(name).to_owned())
 }
 
-/// What is wrong with one arrow, if anything.
+/// The rule that one dependency violates, if any.
 fn judge(edge: &Edge, table: &BTreeMap<String, String>) -> Option<String> {
     let Edge { from, to, development } = edge;
     if OUTSIDE.contains(&from.as_str()) {
@@ -109,7 +109,7 @@ fn judge(edge: &Edge, table: &BTreeMap<String, String>) -> Option<String> {
     }
     let tests_engines = from.starts_with("engine-") || from_layer == DEVELOPMENT_LAYER;
     if *development && tests_engines && to.starts_with("engine-") {
-        // An engine in front of others is tested with one behind it, and the simulator runs whole nodes.
+        // An engine that wraps others is tested with a real one, and the simulator runs whole nodes.
         return None;
     }
     if to.starts_with("engine-") && from != "outrigger" {

@@ -17,7 +17,7 @@ pub(super) fn broken(sources: &[Source]) -> Vec<String> {
     findings
 }
 
-/// What `[text](target)` points at inside the tree, without the fragment.
+/// The local targets of `[text](target)` links, without fragments.
 fn targets(text: &str) -> impl Iterator<Item = &str> {
     let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
     links

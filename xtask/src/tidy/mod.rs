@@ -1,7 +1,7 @@
 //! `cargo xtask tidy`: checks of the project's rules that need no compiler and take seconds.
 //!
-//! Each rule is a function from what it looks at to findings; a finding names the file, the line where it can, and what
-//! to do. All rules run before the verdict, so that one run shows everything.
+//! Each rule is a function that returns findings; a finding names the file, the line if known, and the remedy. All
+//! rules run before the task fails, so one run shows every finding.
 
 mod layers;
 mod links;
@@ -59,7 +59,7 @@ fn listed() -> Result<Vec<PathBuf>> {
     Ok(text.lines().map(PathBuf::from).filter(|path| path.is_file()).collect())
 }
 
-/// The text of a file, or nothing when it is not text.
+/// The text of a file, or `None` for a binary file.
 fn read(path: PathBuf) -> Option<Source> {
     let text = std::fs::read_to_string(Path::new(&path)).ok()?;
     Some(Source { path, text })

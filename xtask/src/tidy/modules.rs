@@ -12,7 +12,7 @@ pub(super) fn forgotten(sources: &[Source]) -> Vec<String> {
             continue;
         }
         let (name, above, parents) = declared_by(&source.path);
-        // Every file cargo starts from may have modules beside it.
+        // Every crate root may have modules beside it.
         let is_parent = |candidate: &Path| {
             parents.iter().any(|parent| parent == candidate)
                 || candidate.parent() == Some(&above) && is_root(candidate, &manifests)
@@ -31,7 +31,7 @@ pub(super) fn forgotten(sources: &[Source]) -> Vec<String> {
     findings
 }
 
-/// Files that cargo itself starts from.
+/// Whether the file is a crate root.
 fn is_root(path: &Path, manifests: &[&Source]) -> bool {
     let name = path.file_name().unwrap_or_default();
     if name == "lib.rs" || name == "main.rs" || name == "build.rs" {
@@ -50,8 +50,7 @@ fn is_root(path: &Path, manifests: &[&Source]) -> bool {
     })
 }
 
-/// The module's name, the folder it is declared in, and the files one of which must declare it, unless cargo starts from
-/// another one there.
+/// The module's name, the folder it is declared in, and the files that may declare it (besides a crate root there).
 fn declared_by(path: &Path) -> (String, PathBuf, Vec<PathBuf>) {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     let folder = path.parent().unwrap_or(Path::new("")).to_path_buf();

@@ -7,10 +7,10 @@ const BLOB_BYTES_MAX: u64 = 256 * 1024;
 const LINES_AIM: usize = 400;
 const LINES_MAX: usize = 800;
 
-/// Vague names: a name that fits everything says nothing, and everything ends up in it.
+/// Forbidden file and folder names: they say nothing about their content.
 const VAGUE_NAMES: [&str; 6] = ["util", "utils", "common", "helpers", "misc", "types"];
 
-/// Where the foreign API's name may stand: the crates at the wire, and what speaks to people or to clients.
+/// Paths that may name the foreign API: the wire-level crates, documentation, tests and examples.
 const FOREIGN_WORD_HOMES: [&str; 17] = [
     "crates/api/",
     "crates/connectors/",
@@ -39,7 +39,7 @@ const FOREIGN_WORD: &str = concat!("da", "pr");
 const UNFINISHED: &str = concat!("TO", "DO");
 const STATEMENT_FORM: &str = concat!("matches", "!(");
 
-/// Files too large to review, with the one kind that cannot be small.
+/// Finds files too large to review. `Cargo.lock` is exempt.
 pub(super) fn blobs(paths: &[PathBuf]) -> Vec<String> {
     let too_large = |path: &&PathBuf| {
         path.as_os_str() != "Cargo.lock"
@@ -101,7 +101,7 @@ fn rust_file(source: &Source, find: &mut impl FnMut(String)) {
     }
 }
 
-/// A path component that is a vague name, or a twin that should have got a real name.
+/// The first path component that is a vague name or has the suffix `v2`.
 fn vague_name(path: &Path) -> Option<String> {
     path.components().find_map(|part| {
         let name = part.as_os_str().to_str()?;
@@ -131,8 +131,8 @@ fn is_dated(rest: &str) -> bool {
     date.len() == 10 && digits && !who.trim().is_empty()
 }
 
-/// Whether the expression that begins on line `number` is a statement of its own: what comes before ends a statement
-/// or opens a block, and it is itself closed by `;`.
+/// Whether the expression that starts on line `number` is a statement: the previous line ends a statement or opens a
+/// block, and the expression ends with `;`.
 fn is_statement(lines: &[&str], number: usize) -> bool {
     let before = lines[..number].iter().rev().map(|line| line.trim());
     let previous = before.into_iter().find(|line| !line.is_empty() && !line.starts_with("//"));
