@@ -10,7 +10,7 @@
 //! when either side ends it, or the server stops.
 
 use super::{
-    deliver::{ResponseStream as Incoming, StreamOpening, StreamRefused, Verdicts},
+    deliver::{Events as Incoming, StreamOpening, StreamRefused, Verdicts},
     operation::{Topic, find, metadata_of},
 };
 use crate::{
