@@ -6,8 +6,8 @@
 //! cargo run --release -p outrigger-engine-local --example large_store -- <folder> expire [million keys] [seconds]
 //! ```
 //!
-//! `fill` puts 256 bytes under each key, a hundred per commit and eight commits at a time, and exits as if by `kill
-//! -9`, so `read` opens a crashed store. `read` prints how long opening took, and the latency of random reads while a
+//! `fill` puts 256 bytes under each key, a hundred per commit and eight commits at a time, and exits as if by
+//! `kill -9`, so `read` opens a crashed store. `read` prints how long opening took, and the latency of random reads while a
 //! writer commits as fast as it can. `expire` puts keys that expire evenly within the given seconds (all at one instant
 //! with 0) and prints their memory use; run again, it prints the commit latency while they expire, and how long their
 //! removal takes.
