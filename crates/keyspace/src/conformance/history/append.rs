@@ -420,10 +420,10 @@ mod tests {
             let reads = index.reads();
             let (mut with, mut without) = (Vec::new(), Vec::new());
             let sound = index.sound_orders(&reads);
-            check_eq!(sound.len(), usize::from(invalid.is_empty()));
+            assert_eq!(sound.len(), usize::from(invalid.is_empty()));
             index.check_reads(&reads, &sound, &mut with);
             index.check_reads(&reads, &Orders::new(), &mut without);
-            check_eq!(with, without);
+            assert_eq!(with, without);
             found += with.len();
         }
         assert!(found >= 7, "{found}");

@@ -62,7 +62,7 @@ fn good_histories_have_no_anomalies() {
         vec![at(0, 10, "r1:"), at(20, 30, "a1:1")],
     ];
     for history in histories {
-        check_eq!(append::check(&history), [], "{history:?}");
+        assert_eq!(append::check(&history), [], "{history:?}");
     }
 }
 
@@ -153,7 +153,7 @@ async fn one_changed_read_is_always_found() {
     for seed in 0..400 {
         let world = SimWorld::new(seed ^ 0x5eed);
         let (good, _) = serial(seed, 40);
-        check_eq!(append::check(&good), []);
+        assert_eq!(append::check(&good), []);
         let victim = usize::try_from(world.random() % 40).unwrap();
         let mut bad = good;
         let Op::Read { list, .. } = &mut bad[victim].ops[0] else { continue };
@@ -178,7 +178,7 @@ async fn one_changed_read_is_always_found() {
         }
     }
     assert!(tried > 300, "{tried} tried");
-    check_eq!(found, tried);
+    assert_eq!(found, tried);
 }
 
 #[tokio::test]
@@ -186,7 +186,7 @@ async fn one_changed_record_is_always_found_by_replay() {
     for seed in 0..400 {
         let world = SimWorld::new(seed ^ 0x5eed);
         let (_, good) = serial(seed, 40);
-        check_eq!(replay::check(&good), []);
+        assert_eq!(replay::check(&good), []);
         let victim = usize::try_from(1 + world.random() % 39).unwrap();
         let mut bad = good;
         let at = &mut bad[victim];
@@ -254,8 +254,8 @@ fn an_unknown_outcome_counts_if_a_read_saw_it() {
         outcome: Outcome::Refused,
         ..writer.clone()
     };
-    check_eq!(replay::check(&[writer.clone(), reader(1, Some(value.clone()))]), []);
-    check_eq!(replay::check(&[writer.clone(), reader(1, None)]), []);
+    assert_eq!(replay::check(&[writer.clone(), reader(1, Some(value.clone()))]), []);
+    assert_eq!(replay::check(&[writer.clone(), reader(1, None)]), []);
     let lost = [writer.clone(), reader(1, Some(value)), reader(1, None)];
     assert_ne!(replay::check(&lost), []);
 }

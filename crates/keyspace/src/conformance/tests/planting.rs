@@ -87,8 +87,8 @@ fn run_finder(finder: &'static str) {
         let ended = within(&*world, deadline, async {
             match finder {
                 PROPERTY => suite(6).property(256).await,
-                REPLAY => check_eq!(found(7, |by| by.0).await, 0),
-                CYCLES => check_eq!(found(8, |by| by.1).await, 0),
+                REPLAY => assert_eq!(found(7, |by| by.0).await, 0),
+                CYCLES => assert_eq!(found(8, |by| by.1).await, 0),
                 REGISTRY => watch::tests::random_watching(9, 300),
                 exercise => suite(5).exercise(exercise).await,
             }
