@@ -14,7 +14,7 @@
 //!
 //! It needs root, loop devices, and XFS in the kernel. A machine without them cannot do it, and the short form says so.
 
-use super::{Summary, count_from_env, load::Round, sidecar, toss};
+use super::{Summary, count_from_env, load::Round, random_below, sidecar};
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
     Folder, tools,
@@ -120,11 +120,11 @@ fn cut_repeatedly(cuts: usize) -> Result<Summary> {
         // New lists for every cut, and no load during the check: the amount read grows with the square of the time.
         let current = Round::new(&[node.ports.http], summary.kills)?;
         let (cut, moment) = current.under_load(|| {
-            std::thread::sleep(Duration::from_millis(50 + toss(300)));
+            std::thread::sleep(Duration::from_millis(50 + random_below(300)));
             let begun = current.tick();
             let cut = island.cut()?;
             let moment = begun..current.tick();
-            std::thread::sleep(Duration::from_millis(toss(50)));
+            std::thread::sleep(Duration::from_millis(random_below(50)));
             Ok((cut, moment))
         })?;
         one(&mut island, &cut, moment, (&current, before.as_ref()), &mut summary)
@@ -132,7 +132,7 @@ fn cut_repeatedly(cuts: usize) -> Result<Summary> {
         summary.figures.add(current.verify()?);
         before = Some(current);
         if summary.kills.is_multiple_of(100) && summary.kills < cuts {
-            summary.say("power cuts so far");
+            summary.print("power cuts so far");
         }
     }
     node.assert_no_panic();
@@ -173,7 +173,7 @@ fn ten_power_cuts_lose_nothing() -> Result<()> {
     }
     let mut summary = cut_repeatedly(10)?;
     ensure!(summary.figures.committed > 100, "too little was under way: {summary:?}");
-    summary.say("power cuts");
+    summary.print("power cuts");
     Ok(())
 }
 
@@ -183,6 +183,6 @@ fn many_power_cuts_lose_nothing() -> Result<()> {
     let obstacle = obstacle();
     ensure!(obstacle.is_none(), "this machine cannot: {}", obstacle.unwrap_or_default());
     let mut summary = cut_repeatedly(count_from_env("OUTRIGGER_CUTS", 200))?;
-    summary.say("power cuts");
+    summary.print("power cuts");
     Ok(())
 }
