@@ -113,7 +113,7 @@ impl OutboxPublisher {
         let braced = sibling_key.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
         let tag = braced.map(|(tag, _)| tag).filter(|tag| !tag.is_empty()).unwrap_or(sibling_key);
         let (time, random) = (self.world.wall().0, self.world.random());
-        let key = format!("{}{time:016x}{random:016x}{{{word}}}", self.prefix);
+        let key = format!("{}{time:016x}{random:016x}{{{tag}}}", self.prefix);
         let set =
             Set { content_type: Some("application/json".to_owned()), ..Set::new(&key, value) };
         (Change::Set(set), OutboxRecord { key, events })
