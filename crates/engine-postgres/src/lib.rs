@@ -12,8 +12,8 @@
 //!
 //! - a row of the table `outrigger_head` says who holds the database, by a number that grows with each holder. A transaction of
 //!   an earlier holder changes nothing, however late it comes;
-//! - what was answered is committed as durably as the server promises. After a lost connection, the revision in the database
-//!   says whether the last transaction happened;
+//! - an acknowledged commit is as durable as the server promises. After a lost connection, the revision in the database
+//!   shows whether the last transaction was committed;
 //! - a holder is replaced when it has left, or has not renewed its claim for five seconds of the database's clock.
 //!
 //! What it is not: a way to use one database from several runtimes at once. Those of one machine share the holder's engine

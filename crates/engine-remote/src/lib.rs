@@ -13,8 +13,8 @@
 //!
 //! - the engine's lock decides who holds; nothing is agreed on by timing. A holder that is merely slow, or stopped, keeps
 //!   everything, and the others wait;
-//! - what was answered stays: that is the engine's promise. What was not answered when a connection ended is sent again: a
-//!   read as it is, a commit under the same id, by which the next holder knows whether it has it already;
+//! - an acknowledged commit stays: that is the engine's promise. A request without a response when its connection ended
+//!   is resent: a read unchanged, a commit under the same id, by which the next holder recognises a duplicate;
 //! - a snapshot is pinned by its first read and ends with its holder; a watch outlives it and is woken at least once for
 //!   what it may have missed;
 //! - only processes of the same user are served, whatever the permissions of the folder;
