@@ -3,7 +3,7 @@
 //! The statement stands in the metadata `sql`, its values as a JSON array in `params`. Values are sent as text, so the server
 //! reads each as the type that it needs there.
 
-use super::{client::Client, fault::PostgresFault};
+use super::{client::PostgresClient, fault::PostgresFault};
 use crate::ConnectorContext;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::{BufMut, BytesMut};
@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 /// The output binding that runs an app's SQL statements.
 #[derive(Debug)]
-pub struct SqlBinding(Client);
+pub struct SqlBinding(PostgresClient);
 
 impl SqlBinding {
     /// Reads the settings without connecting.
@@ -29,7 +29,7 @@ impl SqlBinding {
     /// # Errors
     /// If a setting is missing or invalid.
     pub fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
-        Client::open(settings, context).map(Self)
+        PostgresClient::open(settings, context).map(Self)
     }
 
     /// Executes a statement and returns the number of affected rows.
