@@ -25,7 +25,7 @@ pub(super) struct StateArgs {
 #[derive(Clone, Debug, clap::Subcommand)]
 enum StateCommand {
     #[command(flatten)]
-    KeyCommand(KeyCommand),
+    Key(KeyCommand),
     Copy(Box<copy::CopyArgs>),
 }
 
@@ -74,7 +74,7 @@ struct KeyArgs {
 pub(super) async fn run(args: StateArgs, context: Context) -> Outcome {
     let subcommand = match args.subcommand {
         StateCommand::Copy(args) => return copy::run(*args, context).await,
-        StateCommand::KeyCommand(subcommand) => subcommand,
+        StateCommand::Key(subcommand) => subcommand,
     };
     let (KeyCommand::Get { at, .. } | KeyCommand::Set { at, .. } | KeyCommand::Delete { at, .. }) =
         &subcommand;
