@@ -401,7 +401,7 @@ impl Stream for WorkStream {
             let work = Some(Work::Ping(pb::HealthPing {}));
             return Poll::Ready(Some(WorkItem { work, completion_token: String::new() }));
         }
-        Poll::PendingTimer
+        Poll::Pending
     }
 }
 
