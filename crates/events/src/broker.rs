@@ -84,7 +84,7 @@ pub struct KeepHandled {
     /// They are deleted earlier while they take more bytes than this.
     pub bytes: Option<u64>,
     /// Compacted topics: the newest message of each key stays beyond these limits, until a tombstone
-    /// [removes](NewMessage::removes) it.
+    /// [removes](crate::NewMessage::removes) it.
     pub newest_of: BTreeSet<String>,
 }
 

@@ -366,7 +366,7 @@ fn content_types_are_compared_without_parameters_and_case() {
     assert!(!is_content_type("", "application/json"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn fresh_ids_are_uuids() {
     let world = outrigger_sim::SimWorld::new(3);
     let (one, two) = (fresh_id(&*world), fresh_id(&*world));
