@@ -342,6 +342,11 @@ impl Host {
                 self.metrics.component_ready(&component.type_name);
             }
         }
+        for key @ (type_name, _) in components.left_out.keys() {
+            if !before.left_out.contains_key(key) {
+                self.metrics.component_failed(type_name);
+            }
+        }
         for name in &components.resiliencies {
             if !before.resiliencies.contains(name) {
                 self.metrics.policy_loaded(name);

@@ -6,8 +6,8 @@
 //!                                     access list, headers, path
 //! ```
 //!
-//! Everything that leaves for an app goes through its [`AppChannel`]: invocations, deliveries of events, health probes.
-//! Bodies stream both ways and are never held whole; the slower side sets the pace. Every call has limits in time
+//! Every request to an app goes through its [`AppChannel`]: invocations, deliveries of events, health probes. Bodies
+//! stream both ways and are never buffered whole; the slower side sets the pace. Calls are limited in time
 //! ([`Timeouts`]) and number.
 //!
 //! | | what |
@@ -17,19 +17,19 @@
 //! | `peers/` | apps that another process or another host runs |
 //! | `discovery/` | [`discovery`]: the endpoints behind a name, from lists, DNS and the directory |
 //! | `http_client/` | connections |
-//! | `polling.rs` | [`DeferredWaker`], [`LazyTimer`]: what drives a connection without needless wake-ups and timers |
+//! | `polling.rs` | [`DeferredWaker`], [`LazyTimer`]: poll a connection without needless wake-ups and timers |
 //! | `outbound.rs`, `external.rs` | external services, and the instances they have |
-//! | `service_url.rs` | [`ServiceUrl`]: what the runtime itself asks outside |
+//! | `service_url.rs` | [`ServiceUrl`]: a client for external services that the runtime itself uses |
 //! | `response_cache.rs` | HTTP response cache (RFC 9111) with single flight |
-//! | `fallback.rs` | what a call is answered with when all its attempts have failed |
+//! | `fallback.rs` | the response for a call whose attempts have all failed |
 //! | `fault_injection.rs` | injected faults |
 //! | `caller_limits.rs` | rate limits and bulkheads for each caller, route or header value |
 //! | `app_health.rs` | health checks |
 //!
-//! The invariant: the path that the access list judged is the path that is sent, and a request that may have reached
-//! the callee is never sent a second time unless a policy says so or the method is safe to repeat.
+//! The invariant: the path that the access list checked is the path that is sent, and a request that may have reached
+//! the callee is never sent a second time unless a policy says so or the method is idempotent.
 //!
-//! It is not: a gateway with routes. It knows no header names but those of HTTP and gRPC; callers bring the others along as
+//! This is not a gateway with routes. It knows no header names but those of HTTP and gRPC; callers supply the others as
 //! values.
 #![forbid(unsafe_code)]
 
@@ -59,7 +59,8 @@ pub use body::{Body, BoxError};
 pub use caller_limits::{CallerBulkhead, CallerLimits, CallerRateLimit, LimitKey};
 pub use directory::{
     AppChannel, AppProtocol, AppTarget, Base, ChannelSettings, Directory, HttpEndpoint, Instances,
-    Lookup, LookupSettings, PeerInstance, Registration, Target, UnknownProtocol, split_invocation,
+    Lookup, LookupSettings, PeerInstance, Registration, RequestFilter, ResponseHook, Target,
+    UnknownProtocol, split_invocation,
 };
 pub use error::{CallError, Phase};
 pub use external::{External, ServiceLocation};
@@ -71,8 +72,8 @@ pub use http_client::BodyError;
 pub use invoke::{
     AccessList, BadPath, CallOptions, CallPolicy, Caller, CanonicalPath, FAILURES, Forwarding,
     HeaderEdits, IDLE_DEFAULT, Inbound, Invocation, Invoker, Over, PATH_BYTES_MAX,
-    REPLAY_BYTES_MAX, RETRY, Refusal, RequestFilter, ResponseHook, STREAM_IDLE_DEFAULT, StickyBy,
-    Timeouts, access, grpc, strip_hop_by_hop,
+    REPLAY_BYTES_MAX, RETRY, Refusal, STREAM_IDLE_DEFAULT, StickyBy, Timeouts, access, grpc,
+    strip_hop_by_hop,
 };
 pub use opaque::Opaque;
 pub use outbound::{

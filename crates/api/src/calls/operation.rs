@@ -188,20 +188,19 @@ pub(super) fn invocation<'a>(
 
 /// The edits to the caller's headers. Runtime headers are not sent to external services.
 fn edits<'a>(host: &'a Host, callee: &Callee, trace: &Trace) -> HeaderEdits<'a> {
-    let mut set = HeaderMap::new();
-    trace.write(&mut set, host.telemetry.exports());
+    let mut set = Vec::with_capacity(6);
+    set.extend(trace.headers(host.telemetry.exports()));
     if callee.is_grpc_app() {
-        add_binary(&mut set);
+        let mut headers = HeaderMap::from_iter(set.iter().cloned());
+        add_binary(&mut headers);
+        set = headers.into_iter().filter_map(|(name, value)| Some((name?, value))).collect();
     }
     if let Target::App(instances) = &callee.target {
-        let [app_id, namespace] = &host.caller.headers;
-        set.insert(CALLER_APP_ID.clone(), app_id.clone());
-        set.insert(CALLER_NAMESPACE.clone(), namespace.clone());
-        if let Ok(callee) = HeaderValue::from_str(instances.app_id()) {
-            set.insert(CALLEE_APP_ID.clone(), callee);
-        }
+        let [app_id, namespace] = host.caller.headers.clone();
+        set.extend([(CALLER_APP_ID.clone(), app_id), (CALLER_NAMESPACE.clone(), namespace)]);
+        let callee = HeaderValue::from_str(instances.app_id());
+        set.extend(callee.map(|callee| (CALLEE_APP_ID.clone(), callee)));
     }
-    let set = set.into_iter().filter_map(|(name, value)| Some((name?, value))).collect();
     HeaderEdits { remove: &RUNTIME_HEADERS, set, forwarding: host.caller.forwarding.as_ref() }
 }
 

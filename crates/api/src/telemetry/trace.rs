@@ -5,7 +5,7 @@
 //! exports from. Nothing here waits or does I/O: a span that is not sampled costs three numbers.
 
 use crate::names;
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use outrigger_kernel::{Mono, TraceContext, Wall, World};
 use std::{
     borrow::Cow,
@@ -16,18 +16,22 @@ use std::{
     time::Duration,
 };
 
+const TRACEPARENT: HeaderName = HeaderName::from_static(names::TRACEPARENT);
+const TRACESTATE: HeaderName = HeaderName::from_static(names::TRACESTATE);
+const BAGGAGE: HeaderName = HeaderName::from_static(names::BAGGAGE);
+
 /// Receives spans as they end. Must not block: it is called on the request's own task.
 pub trait TelemetrySink: Send + Sync + 'static {
     /// Takes a finished, sampled span.
     fn span(&self, span: FinishedSpan);
 
-    /// Whether spans are kept at all.
+    /// Whether the sink exports spans, rather than discarding them.
     fn exports(&self) -> bool {
         true
     }
 }
 
-/// A sink that keeps nothing.
+/// A sink that discards all spans.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoTelemetry;
 
@@ -39,32 +43,32 @@ impl TelemetrySink for NoTelemetry {
     }
 }
 
-/// A unit of work that is over.
+/// A span that has ended.
 #[derive(Clone, Debug)]
 pub struct FinishedSpan {
-    /// What was done: `GetState`, `pubsub/orders`, ...
+    /// The span's name, such as `GetState` or `pubsub/orders`.
     pub name: Cow<'static, str>,
-    /// Which side of a call it is.
+    /// The span's role in a call.
     pub kind: SpanKind,
-    /// The app whose work it is; what exporters call the service.
+    /// The app that the span belongs to; exporters call it the service.
     pub app_id: std::sync::Arc<str>,
     /// Trace and span id.
     pub context: TraceContext,
-    /// The span that caused it.
+    /// The id of the parent span.
     pub parent: Option<u64>,
-    /// When it began.
+    /// The start time.
     pub start: Wall,
-    /// How long it took.
+    /// The duration.
     pub duration: Duration,
-    /// What is known about it, under the names of the OpenTelemetry conventions.
+    /// The attributes, named by the OpenTelemetry conventions.
     pub attributes: Vec<(&'static str, AttributeValue)>,
-    /// How it ended.
+    /// Whether the operation failed.
     pub status: SpanStatus,
-    /// Other spans that caused it, for work on several messages at once.
+    /// Links to other spans that caused this one, for batches of messages.
     pub links: Vec<TraceContext>,
 }
 
-/// Which side of a call a span is.
+/// The role of a span in a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpanKind {
     /// Serves a request.
@@ -82,7 +86,7 @@ pub enum SpanKind {
 pub enum SpanStatus {
     /// Nothing to report.
     Unset,
-    /// It failed, and why.
+    /// The operation failed, with this message.
     Error(String),
 }
 
@@ -108,9 +112,9 @@ pub struct Trace {
     pub context: TraceContext,
     /// The caller's span.
     pub parent: Option<u64>,
-    /// `tracestate`, as it came.
+    /// `tracestate`, as received.
     pub state: Option<HeaderValue>,
-    /// `baggage`, as it came.
+    /// `baggage`, as received.
     pub baggage: Option<HeaderValue>,
 }
 
@@ -130,14 +134,14 @@ impl From<f64> for Sampling {
 }
 
 impl Sampling {
-    /// Whether a trace belongs to the share. Its id decides, in the way of OpenTelemetry's samplers, so that all who go by the
-    /// same share decide alike.
+    /// Whether a trace is sampled. The decision depends only on its id, as in OpenTelemetry's samplers, so that all
+    /// services with the same rate agree.
     fn records(self, trace_id: u128) -> bool {
         let drawn = (trace_id as u64) >> 1;
         self.rate >= 1.0 || (drawn as f64) < self.rate * (1_u64 << 63) as f64
     }
 
-    /// A caller's trace, going on here.
+    /// The context of an incoming trace, with the sampling decision that applies here.
     fn continued(self, context: TraceContext) -> TraceContext {
         let sampled =
             if self.overrules_callers { self.records(context.trace_id) } else { context.sampled };
@@ -145,12 +149,12 @@ impl Sampling {
     }
 }
 
-/// The [`Sampling`] in force. All clones see it change.
+/// The current [`Sampling`], shared by all clones.
 #[derive(Clone, Debug, Default)]
 pub struct SamplingRate(Arc<(AtomicU64, AtomicBool)>);
 
 impl SamplingRate {
-    /// This one.
+    /// Starts with `sampling`.
     #[must_use]
     pub fn new(sampling: impl Into<Sampling>) -> Self {
         let new = Self::default();
@@ -158,7 +162,7 @@ impl SamplingRate {
         new
     }
 
-    /// What it is now.
+    /// The current value.
     #[must_use]
     pub fn get(&self) -> Sampling {
         let (rate, overrules_callers) = &*self.0;
@@ -168,7 +172,7 @@ impl SamplingRate {
         }
     }
 
-    /// Makes it another.
+    /// Replaces the value.
     pub fn set(&self, sampling: impl Into<Sampling>) {
         let Sampling { rate, overrules_callers } = sampling.into();
         self.0.0.store(rate.to_bits(), Ordering::Relaxed);
@@ -231,17 +235,22 @@ impl Trace {
         }
     }
 
-    /// The headers by which the next hop continues this trace; `exports` as for [`Self::passed_on`].
+    /// Writes the headers with which the next hop continues this trace; `exports` as for [`Self::passed_on`].
     pub fn write(&self, headers: &mut HeaderMap, exports: bool) {
-        if let Ok(value) = HeaderValue::try_from(self.passed_on(exports).to_string()) {
-            headers.insert(names::TRACEPARENT, value);
+        for (name, value) in self.headers(exports) {
+            headers.insert(name, value);
         }
-        if let Some(state) = &self.state {
-            headers.insert(names::TRACESTATE, state.clone());
-        }
-        if let Some(baggage) = &self.baggage {
-            headers.insert(names::BAGGAGE, baggage.clone());
-        }
+    }
+
+    /// The headers that [`Self::write`] writes.
+    pub(crate) fn headers(&self, exports: bool) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+        let parent = HeaderValue::try_from(self.passed_on(exports).to_string()).ok();
+        let headers = [
+            (TRACEPARENT, parent),
+            (TRACESTATE, self.state.clone()),
+            (BAGGAGE, self.baggage.clone()),
+        ];
+        headers.into_iter().filter_map(|(name, value)| Some((name, value?)))
     }
 
     /// Adds the trace id to the response, if the caller traces or the request is sampled. A header that the app has set
@@ -256,8 +265,8 @@ impl Trace {
         }
     }
 
-    /// What calls and events of this request have as their parent: its span, or where that is kept nowhere the caller's, so that
-    /// their trace has no gap.
+    /// The parent context for this request's calls and events: its own span, or the caller's if its own is not
+    /// exported, so that the trace has no gap.
     #[must_use]
     pub fn passed_on(&self, exports: bool) -> TraceContext {
         match self.parent {
@@ -275,7 +284,7 @@ impl Trace {
     }
 }
 
-/// The lines of a header as one.
+/// The values of a repeated header, joined with commas.
 fn joined(headers: &HeaderMap, name: &str) -> Option<HeaderValue> {
     let mut lines = headers.get_all(name).iter();
     let first = lines.next()?;
@@ -287,7 +296,7 @@ fn joined(headers: &HeaderMap, name: &str) -> Option<HeaderValue> {
     HeaderValue::from_bytes(&all.join(&b","[..])).ok()
 }
 
-/// When a piece of work began, on both clocks.
+/// The start time of an operation, on the wall clock and the monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Started {
     wall: Wall,
@@ -295,26 +304,26 @@ pub struct Started {
 }
 
 impl Started {
-    /// Now.
+    /// The current time.
     #[must_use]
     pub fn now(world: &dyn World) -> Self {
         Self { wall: world.wall(), mono: world.mono() }
     }
 
-    /// How long ago that was.
+    /// The time since the start.
     #[must_use]
     pub fn elapsed(self, world: &dyn World) -> Duration {
         world.mono().since(self.mono)
     }
 
-    /// The wall clock then.
+    /// The start on the wall clock.
     #[must_use]
     pub fn wall(self) -> Wall {
         self.wall
     }
 }
 
-/// Adds the trace context of `headers` in binary form too: some gRPC clients know no other.
+/// Adds the trace context of `headers` in binary form too, the only form that some gRPC clients know.
 pub(crate) fn add_binary(headers: &mut HeaderMap) {
     use base64::{Engine, engine::general_purpose};
     let parent = headers.get(names::TRACEPARENT).and_then(|value| value.to_str().ok());
@@ -364,8 +373,8 @@ mod tests {
         pairs.iter().map(|(n, v)| (n.parse().unwrap(), HeaderValue::from_str(v).unwrap())).collect()
     }
 
-    #[tokio::test]
-    async fn continues_what_it_is_given() {
+    #[tokio::test(start_paused = true)]
+    async fn continues_an_incoming_trace() {
         let world = SimWorld::new(1);
         let given = headers(&[("traceparent", PARENT), ("tracestate", "a=1"), ("baggage", "b=2")]);
         let trace = Trace::from_headers(&*world, &given, 0.0);
@@ -382,8 +391,8 @@ mod tests {
         );
     }
 
-    #[tokio::test]
-    async fn a_sampler_of_its_own_does_not_ask_the_caller() {
+    #[tokio::test(start_paused = true)]
+    async fn an_overruling_sampler_ignores_the_callers_flag() {
         let world = SimWorld::new(1);
         let unsampled = PARENT.replace("-01", "-00");
         for (parent, rate, sampled) in [(unsampled.as_str(), 1.0, true), (PARENT, 0.0, false)] {
@@ -396,8 +405,8 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn lines_are_joined_and_events_keep_a_parent_that_is_known() {
+    #[tokio::test(start_paused = true)]
+    async fn repeated_headers_are_joined_and_unexported_spans_are_skipped() {
         let world = SimWorld::new(1);
         let mut given = headers(&[("traceparent", PARENT), ("tracestate", "a=1")]);
         given.append("tracestate", HeaderValue::from_static("b=2"));
@@ -409,7 +418,7 @@ mod tests {
         assert_eq!(root.passed_on(false), root.context);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn reads_the_binary_form() {
         let world = SimWorld::new(1);
         let mut bytes = vec![0, 0];
@@ -434,8 +443,8 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn begins_where_nothing_usable_is_given() {
+    #[tokio::test(start_paused = true)]
+    async fn starts_a_new_trace_without_a_valid_parent() {
         let world = SimWorld::new(1);
         let broken =
             headers(&[("traceparent", "00-zz"), ("tracestate", "a=1"), ("baggage", "b=2")]);

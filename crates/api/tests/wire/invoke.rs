@@ -272,6 +272,7 @@ async fn policy_activations_are_counted() {
     let mut components = Components::clone(&node.host.components.load());
     components.resiliencies = vec!["rules".to_owned()];
     components.calls = CallPolicies::new(BTreeMap::new(), Some(CallPolicy::new(policy, 100)));
+    components.left_out.insert(("bindings.wasm".into(), "tick".into()), "it is unknown".into());
     node.host.use_components(Arc::new(components));
     let response =
         call_api(node.http, "GET", "/v1.0/invoke/compat/method/teapot", vec![], "").await;
@@ -283,6 +284,8 @@ async fn policy_activations_are_counted() {
         format!("dapr_resiliency_count{{{labels}}} 1\n"),
         format!("dapr_resiliency_activations_total{{{labels}}} 2\n"),
         "dapr_runtime_component_init_total{app_id=\"compat\",component=\"state.in-memory\"} 1\n"
+            .to_owned(),
+        "init_fail_total{app_id=\"compat\",component=\"bindings.wasm\",reason=\"init\"} 1\n"
             .to_owned(),
     ] {
         assert!(text.contains(&line), "{line}{text}");

@@ -2,16 +2,16 @@
 
 use super::Requirements;
 use crate::{
-    AccessList, Body, CallError, Caller, ClientTls, Inbound, Phase, RequestFilter, ResponseHook,
-    Timeouts, body,
-    http_client::{Address, Host, Pool, PoolSettings, Protocol, Security},
-    invoke::{Admission, NoRetryTraces, Outgoing, strip_hop_by_hop},
+    AccessList, Body, CallError, Caller, ClientTls, Inbound, Phase, Timeouts, body,
+    http_client::{Address, Admission, Host, Pool, PoolSettings, Protocol, Security},
+    invoke::{NoRetryTraces, Outgoing, grpc::GRPC_STATUS, strip_hop_by_hop},
     opaque::Opaque,
     peers::{self, AppDescription, CallInfo, PeerAddress, PeerApp, PeerCredentials, RemoteApp},
 };
 use arc_swap::{ArcSwap, ArcSwapOption};
-use http::{HeaderName, HeaderValue, Request, Response};
-use outrigger_kernel::{Deadline, World};
+use http::{HeaderName, HeaderValue, Request, Response, request::Parts};
+use outrigger_kernel::{BoxFuture, Deadline, World};
+use outrigger_resilience::header;
 use std::{
     collections::BTreeSet,
     fmt,
@@ -142,6 +142,28 @@ impl Default for ChannelSettings {
     }
 }
 
+/// Sees the head of every invocation before the app does, and may change or answer it.
+pub trait RequestFilter: Send + Sync {
+    /// Returns `None` to forward the request, changed or not, or a response to send instead of calling the app.
+    fn pass<'a>(&'a self, head: &'a mut Parts) -> BoxFuture<'a, Option<Response<Body>>>;
+}
+
+/// Sees every response of an app that has a certain header, before the caller does.
+pub struct ResponseHook {
+    /// The header.
+    pub header: HeaderName,
+    /// May change the response.
+    pub run: ResponseEdit,
+}
+
+type ResponseEdit = Box<dyn Fn(&mut Response<Body>) + Send + Sync>;
+
+impl fmt::Debug for ResponseHook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ResponseHook({})", self.header)
+    }
+}
+
 /// The channel to one app instance.
 pub struct AppChannel {
     route: ArcSwap<Route>,
@@ -155,10 +177,10 @@ pub struct AppChannel {
     unready: ArcSwapOption<BTreeSet<String>>,
     access: ArcSwapOption<AccessList>,
     /// The filter that invocations pass first.
-    pub(crate) request_filter: ArcSwapOption<Arc<dyn RequestFilter>>,
+    request_filter: ArcSwapOption<Arc<dyn RequestFilter>>,
     /// The app's inbound limits.
-    pub(crate) inbound: ArcSwapOption<Opaque<Arc<Inbound>>>,
-    pub(crate) response_hook: OnceLock<ResponseHook>,
+    inbound: ArcSwapOption<Opaque<Arc<Inbound>>>,
+    response_hook: OnceLock<ResponseHook>,
     pub(crate) no_retry: NoRetryTraces,
     /// Set for an app of another process.
     peer: Option<PeerApp>,
@@ -393,6 +415,70 @@ impl AppChannel {
         let mut request = Outgoing::new(request).await;
         self.add_headers(&mut request);
         self.pool().exchange(&mut request, Timeouts::until(deadline), None).await
+    }
+
+    /// Sets the hook for the app's responses. Only the first call has an effect.
+    pub fn on_response(&self, hook: ResponseHook) {
+        drop(self.response_hook.set(hook));
+    }
+
+    /// Replaces the filter that invocations pass before the app's inbound limits.
+    pub fn set_request_filter(&self, request_filter: Option<Arc<dyn RequestFilter>>) {
+        self.request_filter.store(request_filter.map(Arc::new));
+    }
+
+    /// Replaces the app's inbound limits.
+    pub fn set_inbound(&self, inbound: Option<Arc<Inbound>>) {
+        self.inbound.store(inbound.map(|inbound| Arc::new(Opaque::new(inbound))));
+    }
+
+    /// The app's inbound limits.
+    #[must_use]
+    pub fn inbound(&self) -> Option<Arc<Inbound>> {
+        self.inbound.load().as_ref().map(|inbound| Arc::clone(&***inbound))
+    }
+
+    /// Sends an invocation through the request filter and the app's inbound limits.
+    pub(crate) async fn send_invocation(
+        &self,
+        request: &mut Outgoing,
+        timeouts: Timeouts,
+    ) -> Result<Response<Body>, CallError> {
+        if timeouts.due().is_some_and(|due| due.expired(self.world.mono())) {
+            let AppTarget { host, port, .. } = self.target();
+            let target = format!("{host}:{port}");
+            return Err(CallError::Timeout { target, waiting_for: Phase::Start });
+        }
+        let request_filter = self.request_filter.load().as_deref().map(Arc::clone);
+        if let Some(request_filter) = request_filter
+            && let Some(response) = request_filter.pass(&mut request.head).await
+        {
+            return Ok(response);
+        }
+        match self.inbound() {
+            None => self.send_to_app(request, timeouts).await,
+            // Boxed, to keep the future small for apps without inbound limits, which are most.
+            Some(inbound) => Box::pin(self.send_with_limits(&inbound, request, timeouts)).await,
+        }
+    }
+
+    /// Sends an invocation that has passed the limits, and applies the response hook and retry advice.
+    pub(crate) async fn send_to_app(
+        &self,
+        request: &mut Outgoing,
+        timeouts: Timeouts,
+    ) -> Result<Response<Body>, CallError> {
+        let trace = request.head.headers.get(header::TRACE).cloned();
+        let mut response = self.exchange(request, timeouts).await?;
+        if let Some(hook) = self.response_hook.get()
+            && response.headers().contains_key(&hook.header)
+        {
+            (hook.run)(&mut response);
+        }
+        if response.status().is_server_error() || response.headers().contains_key(GRPC_STATUS) {
+            self.no_retry.mark(trace.as_ref(), &mut response, &*self.world);
+        }
+        Ok(response)
     }
 
     pub(crate) async fn exchange(

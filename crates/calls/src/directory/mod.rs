@@ -9,30 +9,32 @@
 
 mod channel;
 mod lookup;
+mod resolve;
 mod table;
 mod target;
 
-pub use channel::{AppChannel, AppProtocol, AppTarget, ChannelSettings, UnknownProtocol};
+pub use channel::{
+    AppChannel, AppProtocol, AppTarget, ChannelSettings, RequestFilter, ResponseHook,
+    UnknownProtocol,
+};
 pub use lookup::{Lookup, LookupSettings};
+pub(crate) use resolve::key;
+pub use resolve::split_invocation;
 #[cfg(test)]
 pub(crate) use target::REQUIREMENTS;
-pub use target::{Base, HttpEndpoint, Instances, Target, split_invocation};
+pub use target::{Base, HttpEndpoint, Instances, Target};
 pub(crate) use target::{Member, Requirements};
 
 use crate::{CallError, PeerConnector, discovery::Endpoint};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use lookup::{ConnectedSource, ResolvedApp};
-use outrigger_kernel::Deadline;
+use resolve::not_found;
 use std::{
     collections::HashMap,
     fmt,
     sync::{Arc, Mutex, PoisonError, Weak},
 };
 use table::Table;
-use target::ParsedAddress;
-
-/// The namespace of apps that name none.
-const DEFAULT: &str = "default";
 
 /// The apps and external services that can be called.
 #[derive(Default)]
@@ -265,95 +267,6 @@ impl Directory {
         });
     }
 
-    /// Resolves `address` (an app id, `id.namespace`, an endpoint's name, or a URL, percent-encoded or not) for a
-    /// caller in `namespace`.
-    ///
-    /// # Errors
-    /// [`CallError::NotFound`] and [`CallError::BadTarget`].
-    pub fn resolve(&self, address: &str, namespace: &str) -> Result<Target, CallError> {
-        let name = match ParsedAddress::parse(address)? {
-            ParsedAddress::Url(base) => return Ok(Target::Url(base)),
-            ParsedAddress::Name(name) => name,
-        };
-        let table = self.table.load();
-        if let Some(endpoint) = table.endpoints.get(&*name) {
-            return Ok(Target::Endpoint(Arc::clone(endpoint)));
-        }
-        let (app, namespace) = name.split_once('.').unwrap_or((&name, namespace));
-        if namespace.contains('.') {
-            let reason = "an app id has at most one '.', in front of its namespace";
-            return Err(CallError::BadTarget { target: address.to_owned(), reason });
-        }
-        let found = table.app(&key(app, namespace));
-        found.map(|app| Target::App(Arc::clone(app))).ok_or_else(|| not_found(app, namespace))
-    }
-
-    /// The current instances of the app of `before`. A restarted app is a new instance, perhaps of another process.
-    pub(crate) fn again(&self, before: &Arc<Instances>) -> Arc<Instances> {
-        let key = key(before.app_id(), before.namespace());
-        let now = self.table.load().app(&key).map_or_else(|| Arc::clone(before), Arc::clone);
-        if now.channels().is_empty()
-            && let Some(lookup) = &*self.lookup.load()
-        {
-            lookup.refresh_soon(&key);
-        }
-        now
-    }
-
-    /// Like [`Directory::resolve`], but also looks the app up on other hosts with the resolver of
-    /// [`Directory::set_lookup`]. The first call waits for the first lookup, until `deadline`, unless the app also has
-    /// an instance on this machine. As a last resort, an id without a namespace matches an app of this machine in any
-    /// namespace.
-    ///
-    /// # Errors
-    /// As `resolve`, and [`CallError::Unresolved`] or [`CallError::NoRouteToPeer`] when the lookup fails.
-    pub async fn find(
-        self: &Arc<Self>,
-        address: &str,
-        namespace: &str,
-        deadline: Deadline,
-    ) -> Result<Target, CallError> {
-        let found = self.resolve_with_lookup(address, namespace, deadline).await;
-        let is_unknown = matches!(
-            found,
-            Err(CallError::NotFound { .. }
-                | CallError::Unresolved { .. }
-                | CallError::NoRouteToPeer { .. })
-        );
-        // An address with a dot names its namespace and matches nothing here, since no app id has a dot.
-        let elsewhere = is_unknown.then(|| self.table.load().of_any_namespace(address).cloned());
-        elsewhere.flatten().map_or(found, |app| Ok(Target::App(app)))
-    }
-
-    async fn resolve_with_lookup(
-        self: &Arc<Self>,
-        address: &str,
-        namespace: &str,
-        deadline: Deadline,
-    ) -> Result<Target, CallError> {
-        let known = self.resolve(address, namespace);
-        let (app, own_namespace) = match &known {
-            Ok(Target::App(app)) if app.lookup.is_some() => {
-                app.lookup.iter().for_each(|app| app.used());
-                return known;
-            }
-            Ok(Target::App(app)) => (app.app_id(), app.namespace()),
-            Err(CallError::NotFound { app, namespace }) => (&**app, &**namespace),
-            _ => return known,
-        };
-        let Some(lookup) = self.lookup.load_full() else { return known };
-        let (key, own_namespace) = (key(app, own_namespace), named(own_namespace));
-        let Some(resolved) = lookup.resolve(self, &key, app, own_namespace) else { return known };
-        if matches!(&known, Ok(Target::App(app)) if !app.channels().is_empty()) {
-            return known;
-        }
-        let settled = Box::pin(resolved.settled(deadline)).await;
-        match (self.resolve(address, namespace), settled) {
-            (Err(CallError::NotFound { .. }), Err(unknown)) => Err(unknown),
-            (found, _) => found,
-        }
-    }
-
     /// Every app known, as (id, namespace, number of instances with a port), in order.
     #[must_use]
     pub fn apps(&self) -> Vec<(String, String, usize)> {
@@ -375,20 +288,6 @@ impl Directory {
     }
 }
 
-fn not_found(app: &str, namespace: &str) -> CallError {
-    CallError::NotFound { app: app.to_owned(), namespace: named(namespace).to_owned() }
-}
-
-/// The key `id.namespace`. An app without a namespace is in `default`, and can be called by that full name.
-pub(crate) fn key(app_id: &str, namespace: &str) -> String {
-    [app_id, ".", named(namespace)].concat()
-}
-
-/// The namespace, or `default` if it is empty.
-pub(crate) fn named(namespace: &str) -> &str {
-    if namespace.is_empty() { DEFAULT } else { namespace }
-}
-
 impl Drop for Registration {
     fn drop(&mut self) {
         self.directory.change(|known| known.apps.retain(|entry| entry.number != self.number));
@@ -404,22 +303,5 @@ impl fmt::Debug for Directory {
 impl fmt::Debug for Registration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Registration({})", self.number)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Directory;
-
-    #[test]
-    fn an_app_without_a_namespace_is_in_the_default_one() {
-        let directory = Directory::new();
-        let _here = directory.register_without_port("shop", "");
-        for (address, from) in
-            [("shop", ""), ("shop.default", ""), ("shop", "default"), ("shop.default", "prod")]
-        {
-            assert!(directory.resolve(address, from).is_ok(), "{address} from {from:?}");
-        }
-        assert!(directory.resolve("shop", "prod").is_err());
     }
 }

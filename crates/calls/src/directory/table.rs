@@ -1,8 +1,6 @@
 //! An immutable snapshot of the directory: the instances of each app, and the apps that lost their last one recently.
 
-use super::{
-    DEFAULT, Directory, Entry, HttpEndpoint, Instances, Member, Registered, Resolved, key,
-};
+use super::{Directory, Entry, HttpEndpoint, Instances, Member, Registered, Resolved, key};
 use crate::discovery::{Endpoint, EndpointAddress};
 use outrigger_resilience::WEIGHT_MAX;
 use std::{
@@ -22,7 +20,7 @@ pub(super) struct Table {
     /// The same, for the apps of this process only.
     pub(super) hosted: Apps,
     /// Apps that have lost their last instance; they may only be restarting.
-    absent: Apps,
+    pub(super) absent: Apps,
     /// Apps of this process that accept no new calls.
     pub(super) leaving: HashSet<String>,
     pub(super) endpoints: HashMap<String, Arc<HttpEndpoint>>,
@@ -57,24 +55,6 @@ impl Table {
         let before = self.absent.iter().filter(|(key, app)| is_absent(key) && app.may_return());
         let before = before.map(|(key, app)| (key.clone(), Arc::clone(app)));
         left.chain(before).take(ABSENT_APPS_MAX).collect()
-    }
-
-    /// An app by `id.namespace`. One that recently lost its last instance is still found, without instances.
-    pub(super) fn app(&self, key: &str) -> Option<&Arc<Instances>> {
-        let known = self.apps.get(key);
-        if known.is_some_and(|app| !app.channels().is_empty()) {
-            return known;
-        }
-        self.absent.get(key).filter(|app| app.may_return()).or(known)
-    }
-
-    /// An app of this machine in any namespace: the default namespace first, then alphabetically.
-    pub(super) fn of_any_namespace(&self, app_id: &str) -> Option<&Arc<Instances>> {
-        let is_here = |app: &&Arc<Instances>| app.app_id() == app_id && app.is_of_this_machine();
-        let order = |app: &&Arc<Instances>| {
-            (app.channels().is_empty(), !app.is_of(DEFAULT), app.namespace().to_owned())
-        };
-        self.apps.values().chain(self.absent.values()).filter(is_here).min_by_key(order)
     }
 }
 

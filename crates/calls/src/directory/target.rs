@@ -1,13 +1,12 @@
-//! Invocation targets: parses an address into an app with its instances, a named HTTP endpoint, or a URL.
+//! Invocation targets: an app with its instances, a named HTTP endpoint, or a URL.
 
-use super::{Directory, lookup::ResolvedApp};
+use super::{Directory, lookup::ResolvedApp, resolve::named};
 use crate::{
     AppChannel, AppProtocol, BadPath, CallError, ClientTls, External, invoke::Outgoing,
     opaque::Opaque,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use outrigger_kernel::Mono;
-use percent_encoding::percent_decode_str;
 use std::{
     borrow::Cow,
     collections::BTreeSet,
@@ -246,7 +245,7 @@ impl Instances {
     /// Whether the app is in this namespace. An app that names none is in `default`.
     #[must_use]
     pub fn is_of(&self, namespace: &str) -> bool {
-        super::named(&self.namespace) == super::named(namespace)
+        named(&self.namespace) == named(namespace)
     }
 
     /// One channel per instance, healthy or not; those of this process first.
@@ -468,93 +467,9 @@ impl Base {
     }
 }
 
-/// A parsed address; the target need not exist.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ParsedAddress<'a> {
-    Url(Base),
-    /// The name of an endpoint or the id of an app.
-    Name(Cow<'a, str>),
-}
-
-impl<'a> ParsedAddress<'a> {
-    /// Parses an address from a path or header. It may be percent-encoded, and path normalisation may have merged the
-    /// slashes of a URL.
-    pub(crate) fn parse(text: &'a str) -> Result<Self, CallError> {
-        let bad = |reason| CallError::BadTarget { target: text.to_owned(), reason };
-        let decoded =
-            percent_decode_str(text).decode_utf8().map_err(|_| bad("it is not valid UTF-8"))?;
-        for scheme in ["http:/", "https:/"] {
-            if let Some(rest) = strip_prefix_ignoring_case(&decoded, scheme) {
-                let rest = rest.trim_start_matches('/');
-                return Base::parse(&format!("{scheme}/{rest}")).map(Self::Url);
-            }
-        }
-        if decoded.is_empty() {
-            return Err(bad("it is empty"));
-        }
-        let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-        if !decoded.bytes().all(plain) {
-            return Err(bad("a name has letters, digits, '-', '_' and at most one '.'"));
-        }
-        Ok(Self::Name(decoded))
-    }
-}
-
-fn strip_prefix_ignoring_case<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
-    let head = text.get(..prefix.len())?;
-    head.eq_ignore_ascii_case(prefix).then(|| &text[prefix.len()..])
-}
-
-/// Splits what follows `/invoke/` in a path into the address and the method path behind `/method/`. The address may be
-/// a URL with slashes of its own. The method path keeps its percent-encoding and has no leading slash.
-#[must_use]
-pub fn split_invocation(rest: &str) -> Option<(&str, &str)> {
-    let (target, method) = match rest.split_once("/method/") {
-        Some(parts) => parts,
-        None => (rest.strip_suffix("/method")?, ""),
-    };
-    (!target.is_empty()).then_some((target, method))
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Base, ParsedAddress, split_invocation};
-
-    #[test]
-    fn addresses() {
-        for (text, expected) in [
-            ("orders", "name orders"),
-            ("orders.prod", "name orders.prod"),
-            ("my%2Dapp", "name my-app"),
-            ("https%3A%2F%2Fapi.example.com", "url https://api.example.com"),
-            ("http://localhost:8080/base/", "url http://localhost:8080/base"),
-            ("HTTPS:/Api.Example.com:444", "url https://api.example.com:444"),
-            ("http://[::1]:80", "url http://[::1]:80"),
-        ] {
-            let read = match ParsedAddress::parse(text) {
-                Ok(ParsedAddress::Url(base)) => format!("url {}", base.as_str()),
-                Ok(ParsedAddress::Name(name)) => format!("name {name}"),
-                Err(error) => panic!("{text}: {error}"),
-            };
-            assert_eq!(read, expected, "{text}");
-        }
-        for bad in [
-            "",
-            "a/b",
-            "a b",
-            "%FF",
-            "http://",
-            "https://user:pw@host",
-            "http://h/a?b",
-            "http://h/a%252fb",
-            "http://h:99999/",
-            "http://h:/",
-            "ftp://h/",
-            "..%2f",
-        ] {
-            assert!(ParsedAddress::parse(bad).is_err(), "{bad}");
-        }
-    }
+    use super::Base;
 
     #[test]
     fn parts_of_a_base() {
@@ -562,17 +477,6 @@ mod tests {
         assert_eq!((base.host(), base.port(), base.path()), ("::1", 443, "/a/b"));
         assert_eq!(base.root(), "https://[::1]");
         assert_eq!(base.authority(), "[::1]");
-    }
-
-    #[test]
-    fn splitting() {
-        assert_eq!(split_invocation("orders/method/a/b"), Some(("orders", "a/b")));
-        assert_eq!(split_invocation("orders/method/"), Some(("orders", "")));
-        assert_eq!(split_invocation("orders/method"), Some(("orders", "")));
-        let url = split_invocation("https://h:1/x/method/a/method/b");
-        assert_eq!(url, Some(("https://h:1/x", "a/method/b")));
-        assert_eq!(split_invocation("/method/x"), None);
-        assert_eq!(split_invocation("orders"), None);
     }
 
     #[test]

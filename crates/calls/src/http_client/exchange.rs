@@ -12,6 +12,7 @@
 //! All of it only if the body is still there, and only once.
 
 use super::{
+    admission::Permit,
     http1::{ExchangeError, Http1Body, Http1Connection, RequestBody, ResponseBody},
     http2::{self, Http2Connection},
     idle_timeout::{IdleTimeout, with_idle_timeout},
@@ -19,7 +20,7 @@ use super::{
 };
 use crate::{
     Body, BoxError, CallError, Phase, Timeouts, body,
-    invoke::{Outgoing, Permit, Upload, correct_length},
+    invoke::{Outgoing, Upload, correct_length},
 };
 use http::{
     HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,

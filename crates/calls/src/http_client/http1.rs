@@ -1,16 +1,14 @@
 //! One HTTP/1.1 connection: one exchange at a time, driven by the call that makes it.
 
 use super::{
+    admission::Permit,
     body_error::BodyError,
     http2::Lifetime,
     idle_timeout::{IdleTimeout, with_idle_timeout},
     pool::Pool,
     stream::{CountedStream, Traffic},
 };
-use crate::{
-    BoxError, DeferredWaker, Timeouts,
-    invoke::{Permit, Upload},
-};
+use crate::{BoxError, DeferredWaker, Timeouts, invoke::Upload};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::{Body as _, Frame, SizeHint};

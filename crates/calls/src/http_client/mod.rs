@@ -12,6 +12,7 @@
 //! single hand-over between threads, which is most of what a proxy's latency is made of.
 
 mod address_order;
+mod admission;
 mod body_error;
 mod connector;
 mod exchange;
@@ -25,6 +26,7 @@ mod pool;
 mod stream;
 mod tls;
 
+pub(crate) use admission::Admission;
 pub use body_error::BodyError;
 pub(crate) use body_error::grpc_code;
 pub(crate) use connector::{Address, Protocol};

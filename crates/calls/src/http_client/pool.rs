@@ -2,6 +2,7 @@
 
 use super::{
     address_order::LAST_FOR,
+    admission::{Admission, Permit},
     connector::{Address, Connected, Connector, Protocol},
     host::Host,
     http1::Http1Connection,
@@ -9,10 +10,7 @@ use super::{
     keep_alive::KeepAlive,
     tls::Security,
 };
-use crate::{
-    CallError, Phase, Timeouts,
-    invoke::{Admission, Permit},
-};
+use crate::{CallError, Phase, Timeouts};
 use http::HeaderValue;
 use outrigger_kernel::{Deadline, Mono, World, within};
 use std::{
@@ -422,11 +420,10 @@ impl Pool {
     fn sweep(&self) -> bool {
         let now = self.world.mono();
         let stale = |used: Mono| now.since(used) >= self.settings.idle_for;
-        let mut connections = lock(&self.idle_http1);
-        connections.retain(|connection| !stale(connection.used));
-        let mut connections = lock(&self.http2);
-        connections.retain(|s| !s.is_gone() && (s.streams() > 0 || !stale(s.used())));
-        let empty = connections.is_empty() && connections.is_empty();
+        let (mut http1, mut http2) = (lock(&self.idle_http1), lock(&self.http2));
+        http1.retain(|connection| !stale(connection.used));
+        http2.retain(|s| !s.is_gone() && (s.streams() > 0 || !stale(s.used())));
+        let empty = http1.is_empty() && http2.is_empty();
         if empty {
             self.sweeping.store(false, Ordering::Release);
         }

@@ -34,7 +34,9 @@ use crate::{
 };
 use http::Response;
 use outrigger_kernel::{Deadline, Kind, Mono};
-use outrigger_resilience::{BudgetSettings, CallContext, Class, FaultPlan, Policy, Retry, Stack};
+use outrigger_resilience::{
+    Attempt, BudgetSettings, CallContext, Class, FaultPlan, Policy, Retry, Stack,
+};
 use std::{sync::Arc, time::Duration};
 
 /// The budget for reconnects to an unreachable app: one for each call that found it unreachable, plus 100 per second.
@@ -98,7 +100,11 @@ impl Invoker {
             // Boxed, to keep the future small for calls without a policy, which are most.
             return Box::pin(self.send_with_policy(policy, request, terms, &instances)).await;
         }
-        policy::write_deadline(&mut request, &terms, self.world());
+        if let Some(deadline) = terms.header_deadline {
+            let attempt = Attempt { deadline, ..Attempt::default() };
+            let context = CallContext::until(deadline);
+            policy::write_context(&mut request, terms.target, &attempt, &context, self.world());
+        }
         self.attempt(&mut request, &terms, &instances, None).await
     }
 

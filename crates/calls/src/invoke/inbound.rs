@@ -14,13 +14,13 @@ use super::{
     outcome::{grpc_class, http_class},
     response::busy_until_end,
 };
-use crate::{AppChannel, AppTarget, Body, CallError, Phase, Target, opaque::Opaque};
-use http::{HeaderName, HeaderValue, Response, request::Parts};
-use outrigger_kernel::{BoxFuture, Deadline, Mono, World};
+use crate::{AppChannel, Body, CallError, Target};
+use http::{HeaderName, HeaderValue, Response};
+use outrigger_kernel::{Deadline, Mono, World};
 use outrigger_resilience::{
     Bulkhead, CallContext, Class, Incoming, PolicyState, Report, Stack, header,
 };
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 /// The limits of one app.
 #[derive(Debug)]
@@ -49,76 +49,9 @@ impl Inbound {
     }
 }
 
-/// Sees the head of every invocation before the app does, and may change or answer it.
-pub trait RequestFilter: Send + Sync {
-    /// Returns `None` to forward the request, changed or not, or a response to send instead of calling the app.
-    fn pass<'a>(&'a self, head: &'a mut Parts) -> BoxFuture<'a, Option<Response<Body>>>;
-}
-
-/// Sees every response of an app to an invocation, before its caller does.
-pub type ResponseHook = Box<dyn Fn(&mut Response<Body>) + Send + Sync>;
-
 impl AppChannel {
-    /// Sets the hook for the app's responses. Only the first call has an effect.
-    pub fn on_response(&self, hook: ResponseHook) {
-        drop(self.response_hook.set(hook));
-    }
-
-    /// Replaces the filter that invocations pass before the app's inbound limits.
-    pub fn set_request_filter(&self, request_filter: Option<Arc<dyn RequestFilter>>) {
-        self.request_filter.store(request_filter.map(Arc::new));
-    }
-
-    /// Replaces the app's inbound limits.
-    pub fn set_inbound(&self, inbound: Option<Arc<Inbound>>) {
-        self.inbound.store(inbound.map(|inbound| Arc::new(Opaque::new(inbound))));
-    }
-
-    /// The app's inbound limits.
-    #[must_use]
-    pub fn inbound(&self) -> Option<Arc<Inbound>> {
-        self.inbound.load().as_ref().map(|inbound| Arc::clone(&***inbound))
-    }
-
-    /// Sends an invocation through the request filter and the app's inbound limits.
-    pub(super) async fn send_invocation(
-        &self,
-        request: &mut Outgoing,
-        timeouts: Timeouts,
-    ) -> Result<Response<Body>, CallError> {
-        if timeouts.due().is_some_and(|due| due.expired(self.world.mono())) {
-            let AppTarget { host, port, .. } = self.target();
-            let target = format!("{host}:{port}");
-            return Err(CallError::Timeout { target, waiting_for: Phase::Start });
-        }
-        let request_filter = self.request_filter.load().as_deref().map(Arc::clone);
-        if let Some(request_filter) = request_filter
-            && let Some(response) = request_filter.pass(&mut request.head).await
-        {
-            return Ok(response);
-        }
-        match self.inbound() {
-            None => self.send_to_app(request, timeouts).await,
-            // Boxed, to keep the future small for apps without inbound limits, which are most.
-            Some(inbound) => Box::pin(self.send_with_limits(&inbound, request, timeouts)).await,
-        }
-    }
-
-    async fn send_to_app(
-        &self,
-        request: &mut Outgoing,
-        timeouts: Timeouts,
-    ) -> Result<Response<Body>, CallError> {
-        let trace = request.head.headers.get(header::TRACE).cloned();
-        let mut response = self.exchange(request, timeouts).await?;
-        if let Some(hook) = self.response_hook.get() {
-            hook(&mut response);
-        }
-        self.no_retry.mark(trace.as_ref(), &mut response, &*self.world);
-        Ok(response)
-    }
-
-    async fn send_with_limits(
+    /// Sends an invocation under the app's inbound limits.
+    pub(crate) async fn send_with_limits(
         &self,
         Inbound { app_id, policy }: &Inbound,
         request: &mut Outgoing,

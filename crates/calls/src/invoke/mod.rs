@@ -9,7 +9,6 @@
 //! is decided in `attempts.rs`.
 
 pub mod access;
-mod admission;
 mod attempts;
 mod balancing;
 pub mod grpc;
@@ -24,20 +23,19 @@ mod target_breaker;
 mod timeouts;
 
 pub use access::{AccessList, Caller, Over, Refusal};
-pub(crate) use admission::{Admission, Permit};
 pub(crate) use attempts::{Terms, any_instance};
 pub use balancing::StickyBy;
-pub use inbound::{Inbound, RequestFilter, ResponseHook};
+pub use inbound::Inbound;
 pub(crate) use no_retry::NoRetryTraces;
 pub use outcome::FAILURES;
 pub(crate) use outcome::{Classify, grpc_class};
 pub use path::{BadPath, CanonicalPath, PATH_BYTES_MAX};
 pub use policy::{CallOptions, CallPolicy, RETRY};
-pub(crate) use policy::{NEVER, named_deadline, rewrite_timeout_headers};
 pub use request::{Forwarding, HeaderEdits, REPLAY_BYTES_MAX, strip_hop_by_hop};
 pub(crate) use request::{Outgoing, Upload, correct_length, is_grpc};
 pub(crate) use response::{PolledFrame, observed};
 pub use timeouts::{IDLE_DEFAULT, STREAM_IDLE_DEFAULT, Timeouts};
+pub(crate) use timeouts::{NEVER, named_deadline, rewrite_timeout_headers};
 
 use crate::{Alternates, Body, CallError, Instances, OutboundClient, Target, peers::CallInfo};
 use http::{
@@ -115,8 +113,11 @@ impl Invoker {
     ///
     /// # Errors
     /// [`CallError`] when there is no response.
-    pub async fn invoke(&self, call: Invocation<'_>) -> Result<Response<Body>, CallError> {
-        self.call(CallKind::Http, call).await
+    pub fn invoke(
+        &self,
+        call: Invocation<'_>,
+    ) -> impl Future<Output = Result<Response<Body>, CallError>> {
+        self.call(CallKind::Http, call)
     }
 
     async fn call(
@@ -154,7 +155,9 @@ impl Invoker {
         if !is_http {
             grpc::check_protocol(call.target)?;
         }
-        let mut request = prepare(call).await?;
+        let info = needs_call_info(&call).then(|| CallInfo::from_access_query(&terms.access));
+        let mut request = Outgoing::new(prepare(call)?).await;
+        request.info = info;
         if !is_http {
             request.budget = terms.timeouts.end_by;
         }
@@ -235,20 +238,25 @@ impl<'a> AccessQuery<'a> {
     }
 }
 
+/// Whether a peer or a per-caller limit can need to know the caller and the operation.
+fn needs_call_info(call: &Invocation<'_>) -> bool {
+    matches!(call.target, Target::App(instances) if instances.needs_call_info())
+        || call.policy.is_some_and(|policy| policy.options().limits.need_call_info())
+}
+
 /// Builds the outgoing request.
-async fn prepare(call: Invocation<'_>) -> Result<Outgoing, CallError> {
+fn prepare(call: Invocation<'_>) -> Result<http::Request<Body>, CallError> {
     let bad = |reason| CallError::BadTarget { target: call.target.id().to_owned(), reason };
     if call.method == Method::CONNECT {
         return Err(bad("CONNECT asks for a tunnel, which an invocation is not"));
     }
-    let info = CallInfo::of(&call);
     let mut request = http::Request::new(call.body);
     *request.method_mut() = call.method;
     *request.uri_mut() =
         uri(call.path, call.query).ok_or_else(|| bad("the path and query do not make a URI"))?;
     *request.headers_mut() = call.headers;
     call.edits.apply(request.headers_mut());
-    Ok(Outgoing { info, ..Outgoing::new(request).await })
+    Ok(request)
 }
 
 fn uri(path: &CanonicalPath, query: Option<&str>) -> Option<Uri> {

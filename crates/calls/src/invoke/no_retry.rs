@@ -99,7 +99,7 @@ impl AppChannel {
 impl NoRetryTraces {
     /// Adds `outrigger-retry: no` to a failure response of the app in a remembered trace, unless the app set the header
     /// itself.
-    pub(super) fn mark(
+    pub(crate) fn mark(
         &self,
         trace: Option<&HeaderValue>,
         response: &mut Response<Body>,

@@ -10,7 +10,7 @@
 //! the context of each attempt; `outcome.rs` classifies responses. External services get none of these headers.
 
 use super::{
-    Invocation, Outgoing, Terms, Timeouts,
+    Invocation, NEVER, Outgoing, Timeouts,
     balancing::{Balancing, InstanceBalancer, StickyBy},
     grpc::GRPC_TIMEOUT,
     target_breaker::TargetBreaker,
@@ -23,8 +23,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use outrigger_kernel::{Deadline, Mono, World};
 use outrigger_resilience::{
     Attempt, BalanceSettings, Breaker, Breakers, CallContext, FaultPlan, Forced, Headers,
-    Idempotency, Incoming, Policy, PolicyState, Watch, header, parse_grpc_timeout,
-    parse_request_timeout, parse_timeout_ms,
+    Idempotency, Incoming, Policy, PolicyState, Watch, header,
 };
 use std::{
     sync::{Arc, OnceLock},
@@ -33,13 +32,6 @@ use std::{
 
 /// The header in which a callee says whether to retry, and this runtime tells its caller.
 pub const RETRY: HeaderName = HeaderName::from_static(header::RETRY);
-
-const TIMEOUT_MS: HeaderName = HeaderName::from_static(header::TIMEOUT_MS);
-const ENVOY_TIMEOUT_MS: HeaderName = HeaderName::from_static(header::ENVOY_TIMEOUT_MS);
-const REQUEST_TIMEOUT: HeaderName = HeaderName::from_static(header::REQUEST_TIMEOUT);
-
-/// A deadline that never expires.
-pub(crate) const NEVER: Deadline = Deadline(Mono(u64::MAX));
 
 /// The settings of a policy beyond those of `outrigger_resilience`.
 #[derive(Clone, Debug, Default)]
@@ -312,38 +304,6 @@ impl CallPolicy {
         let limit = if endless { Deadline::after(world, timeouts.stream_idle) } else { NEVER };
         timeouts.due().map_or(limit, |due| due.earliest(limit))
     }
-}
-
-/// The earliest deadline that the caller's timeout headers set, if any.
-pub(crate) fn named_deadline(headers: &HeaderMap, now: Mono) -> Option<Deadline> {
-    let read = |name: &HeaderName, parse: fn(&str) -> Option<Duration>| {
-        headers.get(name).and_then(|value| parse(value.to_str().ok()?))
-    };
-    let named = [
-        read(&GRPC_TIMEOUT, parse_grpc_timeout),
-        read(&TIMEOUT_MS, parse_timeout_ms),
-        read(&ENVOY_TIMEOUT_MS, parse_timeout_ms),
-        read(&REQUEST_TIMEOUT, parse_request_timeout),
-    ];
-    let left = named.into_iter().flatten().min()?;
-    Some(Deadline(now.plus(left)))
-}
-
-/// Replaces the timeout headers, if there are any, with the time left until `deadline`: for a new call made from one
-/// that has already used some of its time.
-pub(crate) fn rewrite_timeout_headers(headers: &mut HeaderMap, deadline: Deadline, now: Mono) {
-    let names = [&GRPC_TIMEOUT, &TIMEOUT_MS, &ENVOY_TIMEOUT_MS, &REQUEST_TIMEOUT];
-    if names.into_iter().filter(|name| headers.remove(*name).is_some()).count() > 0 {
-        let left = u64::try_from(deadline.remaining(now).as_millis()).unwrap_or(u64::MAX);
-        headers.insert(TIMEOUT_MS, HeaderValue::from(left));
-    }
-}
-
-/// Writes the time left into a request to an app, if the caller set a deadline.
-pub(crate) fn write_deadline(request: &mut Outgoing, terms: &Terms<'_>, world: &dyn World) {
-    let Some(due) = terms.header_deadline else { return };
-    let attempt = Attempt { deadline: due, ..Attempt::default() };
-    write_context(request, terms.target, &attempt, &CallContext::until(due), world);
 }
 
 /// Writes an attempt's context into a request to an app: time left, attempt number and criticality.

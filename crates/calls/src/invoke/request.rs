@@ -261,6 +261,8 @@ impl HeaderEdits<'_> {
         for name in self.remove {
             headers.remove(name);
         }
+        // Three more for `forwarding`, so that the map grows at most once.
+        headers.reserve(self.set.len() + 3);
         for (name, value) in self.set {
             headers.insert(name, value);
         }

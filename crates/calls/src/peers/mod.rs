@@ -172,15 +172,6 @@ impl CallInfo {
         Self { caller: Some(caller), operation: None, is_describe: true }
     }
 
-    /// The info for `call`; `None` if neither a peer nor a per-caller limit can need it.
-    pub(crate) fn of(call: &Invocation<'_>) -> Option<Arc<Self>> {
-        let by_target =
-            matches!(call.target, Target::App(instances) if instances.needs_call_info());
-        let by_policy =
-            || call.policy.is_some_and(|policy| policy.options().limits.need_call_info());
-        (by_target || by_policy()).then(|| Self::from_access_query(&AccessQuery::of(call)))
-    }
-
     /// The info with the caller and operation of `query`.
     pub(crate) fn from_access_query(query: &AccessQuery<'_>) -> Arc<Self> {
         let operation = query.operation.map(|path| path.as_str().to_owned());

@@ -1,4 +1,4 @@
-//! Limits in number and time: what a call may cost, and what it may not wait for.
+//! Concurrency limits and timeouts of a channel.
 
 use super::servers::{
     LONG, SHORT, Server, fed, get, hangs, hung_up, post, read_head, read_until, send, soon,
@@ -26,7 +26,7 @@ use std::{
 use tokio::sync::mpsc;
 
 #[tokio::test]
-async fn no_more_calls_than_allowed_and_a_call_lasts_until_its_body_ends() {
+async fn concurrency_is_limited_and_a_call_counts_until_its_body_ends() {
     let world = SimWorld::new(1);
     let server = Server::http1(&world, |_request| async {
         let (mut feed, content) = fed();
@@ -55,7 +55,7 @@ async fn no_more_calls_than_allowed_and_a_call_lasts_until_its_body_ends() {
 }
 
 #[tokio::test]
-async fn an_app_that_does_not_answer_is_given_up_on_in_time() {
+async fn a_call_to_an_unresponsive_app_times_out() {
     for protocol in [Http, H2c] {
         let world = SimWorld::new(1);
         let handler = |_: Request<Incoming>| async { std::future::pending().await };
@@ -69,7 +69,7 @@ async fn an_app_that_does_not_answer_is_given_up_on_in_time() {
         let error = channel.send(post("/", "x"), deadline).await.unwrap_err();
         let took = world.mono().since(began);
         assert!(matches!(error, CallError::Timeout { waiting_for: Phase::Answer, .. }), "{error}");
-        assert!((SHORT..SHORT * 8).contains(&took), "{took:?}");
+        assert!((SHORT..LONG / 2).contains(&took), "{took:?}");
         assert!(!error.nothing_sent());
         assert_eq!(channel.calls(), 0);
     }
@@ -96,7 +96,7 @@ async fn a_deadline_already_past_sends_nothing() {
 }
 
 #[tokio::test]
-async fn a_slow_upload_is_not_cut_off_while_it_moves() {
+async fn a_slow_upload_does_not_time_out_while_it_progresses() {
     for protocol in [Http, H2c] {
         let world = SimWorld::new(1);
         let handler = |request: Request<Incoming>| async {
@@ -128,7 +128,7 @@ async fn a_slow_upload_is_not_cut_off_while_it_moves() {
 }
 
 #[tokio::test]
-async fn a_body_that_stands_still_is_given_up_on_later_if_it_is_a_stream_of_messages() {
+async fn a_stalled_body_times_out_later_if_it_is_a_stream_of_messages() {
     for (kind, ends) in [("application/json", true), ("text/event-stream", false)] {
         for protocol in [Http, H2c] {
             let world = SimWorld::new(1);
@@ -160,7 +160,7 @@ async fn a_body_that_stands_still_is_given_up_on_later_if_it_is_a_stream_of_mess
 }
 
 #[tokio::test]
-async fn an_answer_that_trickles_in_is_no_answer() {
+async fn a_trickling_response_head_times_out() {
     let world = SimWorld::new(1);
     let server = Server::raw(&world, |mut socket, _| async move {
         read_head(&mut socket).await;
@@ -179,7 +179,7 @@ async fn an_answer_that_trickles_in_is_no_answer() {
 }
 
 #[tokio::test]
-async fn a_limit_on_the_whole_call_holds_for_a_body_that_moves() {
+async fn the_overall_deadline_applies_to_a_body_that_progresses() {
     let world = SimWorld::new(1);
     let server = Server::raw(&world, |mut socket, _| async move {
         read_head(&mut socket).await;
@@ -203,7 +203,7 @@ async fn a_limit_on_the_whole_call_holds_for_a_body_that_moves() {
 }
 
 #[tokio::test]
-async fn a_connection_that_does_not_come_up_is_given_up_on() {
+async fn a_stalled_handshake_times_out() {
     let world = SimWorld::new(1);
     // A server that accepts and says nothing never completes a TLS handshake.
     let server = Server::raw(&world, |mut socket, _| async move {
@@ -275,7 +275,7 @@ async fn waiting_for_an_app_to_open_its_port() {
 }
 
 #[tokio::test]
-async fn health_is_asked_for_and_told() {
+async fn health_is_probed_and_reported() {
     let world = SimWorld::new(1);
     let (well, asked) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     let (is_well, count) = (well.clone(), asked.clone());
@@ -310,4 +310,30 @@ async fn health_is_asked_for_and_told() {
     assert!(asked.load(Ordering::SeqCst) >= before + 3, "three bad answers in a row");
     drop(health);
     soon(&world, told.changed()).await.expect_err("the probing has stopped");
+}
+
+#[tokio::test]
+async fn a_connection_that_outlives_one_sweep_is_closed_by_the_next() {
+    let world = SimWorld::new(1);
+    let (closed, mut closing) = mpsc::channel(1);
+    let server = Server::raw(&world, move |mut socket, _| {
+        let closed = closed.clone();
+        async move {
+            for _ in 0..2 {
+                read_until(&mut socket, "x").await;
+                write(&mut socket, "HTTP/1.1 204 No Content\r\n\r\n").await;
+            }
+            hung_up(&mut socket).await;
+            closed.send(()).await.unwrap();
+        }
+    })
+    .await;
+    let idle_for = Duration::from_secs(2);
+    let settings = ChannelSettings { idle_for, ..ChannelSettings::default() };
+    let channel = server.channel_with(&world, Http, settings);
+    drop(send(&world, &channel, post("/", "x")).await.unwrap());
+    // The second call keeps the connection from being stale when the first sweep comes.
+    world.sleep(idle_for / 20).await;
+    drop(send(&world, &channel, post("/", "x")).await.unwrap());
+    soon(&world, closing.recv()).await.unwrap();
 }

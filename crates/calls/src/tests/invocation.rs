@@ -518,13 +518,15 @@ async fn an_unreachable_app_is_waited_for_and_receives_the_call_once() {
     assert!(bench.world.mono().since(began) >= SHORT);
     // There is no waiting without time for it, nor under a policy that has its own retry.
     let began = bench.world.mono();
-    let short = Timeouts::idle(LONG).answer_by(Deadline::after(&*bench.world, SHORT / 6));
-    let call = Call { reconnect, timeouts: Some(short), ..to("away") };
+    let slow = Retry { backoff: Backoff::Constant { delay: LONG }, ..reconnect.unwrap().clone() };
+    let short = Timeouts::idle(LONG).answer_by(Deadline::after(&*bench.world, LONG / 2));
+    let call = Call { reconnect: Some(&slow), timeouts: Some(short), ..to("away") };
     assert!(matches!(bench.call(call).await, Err(CallError::Connect { .. })));
     let own = policy(1, "500", None);
-    let call = Call { reconnect, policy: Some(&own), ..to("away") };
+    let timeouts = Some(Timeouts::idle(LONG));
+    let call = Call { reconnect: Some(&slow), policy: Some(&own), timeouts, ..to("away") };
     assert!(matches!(bench.call(call).await, Err(CallError::Connect { .. })));
-    assert!(bench.world.mono().since(began) < SHORT / 3);
+    assert!(bench.world.mono().since(began) < LONG / 2);
 
     // The app comes back; even a streamed body is still available.
     let (mut feed, content) = fed();

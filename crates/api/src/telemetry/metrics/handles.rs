@@ -8,10 +8,10 @@ use super::kinds::{AtomicCounter, AtomicHistogram};
 use arc_swap::ArcSwap;
 use std::{collections::HashMap, fmt, hash::Hash, sync::Arc};
 
-/// Most entries of a table. Beyond it, metrics are found the slow way.
+/// The maximum number of entries in a table. Further metrics are looked up in their family each time.
 const ENTRIES_MAX: usize = 1_000;
 
-/// Values by key.
+/// A copy-on-write map from keys to metric handles.
 pub(crate) struct Handles<K, V>(ArcSwap<HashMap<K, Arc<V>>>);
 
 impl<K, V> Default for Handles<K, V> {
@@ -21,20 +21,22 @@ impl<K, V> Default for Handles<K, V> {
 }
 
 impl<K: Clone + Eq + Hash, V> Handles<K, V> {
-    /// Does something with the value of `key`, which is made if it is not there yet.
+    /// Calls `act` with the value of `key`, which `make` creates if it is missing.
     pub(crate) fn with(&self, key: K, make: impl FnOnce() -> V, act: impl FnOnce(&V)) {
         let table = self.0.load();
         if let Some(value) = table.get(&key) {
             return act(value);
         }
+        let is_full = table.len() >= ENTRIES_MAX;
         drop(table);
         let value = Arc::new(make());
         act(&value);
+        if is_full {
+            return;
+        }
         self.0.rcu(|table| {
             let mut table = HashMap::clone(table);
-            if table.len() < ENTRIES_MAX {
-                table.insert(key.clone(), Arc::clone(&value));
-            }
+            table.insert(key.clone(), Arc::clone(&value));
             table
         });
     }
@@ -54,7 +56,7 @@ pub(crate) fn static_str_id(word: &'static str) -> StaticStrId {
     word.as_ptr().addr()
 }
 
-/// What an answered HTTP request is recorded in.
+/// The metrics that record a served HTTP request.
 #[derive(Debug)]
 pub(crate) struct HttpHandles {
     pub(crate) requests: AtomicCounter,
@@ -64,7 +66,7 @@ pub(crate) struct HttpHandles {
     pub(crate) response_bytes: AtomicHistogram,
 }
 
-/// What an operation on a component is recorded in.
+/// The metrics that record an operation on a component.
 #[derive(Debug)]
 pub(crate) struct OperationHandles {
     pub(crate) count: AtomicCounter,
@@ -73,11 +75,20 @@ pub(crate) struct OperationHandles {
     pub(crate) _name: Arc<str>,
 }
 
+/// The metrics of a call to another app: the caller's, and the callee's if it runs in this process.
+#[derive(Debug)]
+pub(crate) struct CallHandles {
+    pub(crate) counters: Vec<AtomicCounter>,
+    pub(crate) latencies: Vec<AtomicHistogram>,
+}
+
 /// The tables of one app.
 #[derive(Debug, Default)]
 pub(crate) struct HandleTables {
     /// By method, path and status.
     pub(crate) http: Handles<(StaticStrId, StaticStrId, u16), HttpHandles>,
+    /// By target, method, status and the number of apps started so far, since the target may be the next.
+    pub(crate) calls: Handles<(String, StaticStrId, u16, u32), CallHandles>,
     /// By component, operation and success.
     pub(crate) components: Handles<(usize, StaticStrId, bool), OperationHandles>,
 }

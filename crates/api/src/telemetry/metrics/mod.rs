@@ -62,12 +62,13 @@ impl Metrics {
         Arc::new(Self { registry, families, store, nodes, next_app, apps })
     }
 
-    /// Sets the source of the store's metrics, which is called at every scrape. The first source stays.
+    /// Sets the source of the store's metrics, which is called at every scrape. Only the first call has an effect.
     pub fn follow_store(&self, source: impl Fn() -> Option<StoreReport> + Send + Sync + 'static) {
         self.store.follow(Box::new(source));
     }
 
-    /// Sets the source of the metrics of other processes, which is called at every scrape. The first source stays.
+    /// Sets the source of the metrics of other processes, which is called at every scrape. Only the first call has an
+    /// effect.
     pub fn follow_nodes(&self, source: impl Fn() -> Option<NodesReport> + Send + Sync + 'static) {
         self.nodes.follow(Box::new(source));
     }
@@ -75,13 +76,13 @@ impl Metrics {
     /// The metrics of one app.
     #[must_use]
     pub fn for_app(self: &Arc<Self>, app_id: &str, namespace: &str) -> AppMetrics {
-        let id = self.next_app.fetch_add(1, Ordering::Relaxed);
-        let app = AppLabels::new(id, app_id, namespace);
+        // Counted under the lock, so that a reader that has seen the new count also finds the app.
         let mut apps = self.apps.write().unwrap_or_else(PoisonError::into_inner);
+        let app = AppLabels::new(self.next_app.fetch_add(1, Ordering::Release), app_id, namespace);
         apps.insert(app_id.to_owned(), app.clone());
         drop(apps);
-        let (tables, asked) = (Arc::default(), Arc::default());
-        AppMetrics { node: Arc::clone(self), app, tables, asked }
+        let (tables, config) = (Arc::default(), Arc::default());
+        AppMetrics { node: Arc::clone(self), app, tables, config }
     }
 
     /// Everything in the Prometheus text format, version 0.0.4.
@@ -123,7 +124,7 @@ pub struct AppMetrics {
     node: Arc<Metrics>,
     app: AppLabels,
     tables: Arc<HandleTables>,
-    asked: Arc<MetricsConfig>,
+    config: Arc<MetricsConfig>,
 }
 
 /// The metrics settings of the app's configuration.
@@ -133,7 +134,7 @@ struct MetricsConfig {
     no_error_codes: AtomicBool,
 }
 
-/// What became of a delivery, for [`AppMetrics::delivered`].
+/// The outcome of a delivery, for [`AppMetrics::delivered`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Success,
@@ -151,7 +152,7 @@ impl Outcome {
     }
 }
 
-/// The components whose operations are counted one by one.
+/// The kinds of component whose operations are counted individually.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ComponentKind {
     State,
@@ -161,7 +162,7 @@ pub(crate) enum ComponentKind {
     Crypto,
 }
 
-/// A request over HTTP that has been answered.
+/// A completed HTTP request.
 pub(crate) struct Served<'a> {
     pub(crate) method: &'a Method,
     pub(crate) path: &'static str,
@@ -184,21 +185,21 @@ impl AppMetrics {
     /// Describes the invalid settings, which are ignored.
     pub fn configure(&self, metrics: &outrigger_resources::Metrics) -> Result<(), String> {
         let silent = metrics.record_error_codes == Some(false);
-        self.asked.no_error_codes.store(silent, Ordering::Relaxed);
-        self.asked.http.store(HttpLabels::new(metrics)?.map(Arc::new));
+        self.config.no_error_codes.store(silent, Ordering::Relaxed);
+        self.config.http.store(HttpLabels::new(metrics)?.map(Arc::new));
         Ok(())
     }
 
-    /// Records a request; `asked` is its path as it came.
-    pub(crate) fn http_served(&self, served: &Served<'_>, asked: &str) {
+    /// Records a request. `raw_path` is its path as received.
+    pub(crate) fn http_served(&self, served: &Served<'_>, raw_path: &str) {
         let (method, status) = (verb(served.method), served.status.as_u16());
         let make = |method: LabelValue, path: LabelValue| {
             let (families, app) = (&self.node.families, &self.app);
-            let answer = || [method.clone(), path.clone(), status.into()];
+            let response = || [method.clone(), path.clone(), status.into()];
             handles::HttpHandles {
                 requests: families.http_requests.of(app, [method.clone(), path.clone()]),
-                responses: families.http_responses.of(app, answer()),
-                latency: families.http_latency.of(app, answer()),
+                responses: families.http_responses.of(app, response()),
+                latency: families.http_latency.of(app, response()),
                 request_bytes: families.http_request_bytes.of(app, []),
                 response_bytes: families.http_response_bytes.of(app, []),
             }
@@ -210,9 +211,9 @@ impl AppMetrics {
             metrics.request_bytes.observe_bytes(served.request_bytes);
             metrics.response_bytes.observe_bytes(served.response_bytes);
         };
-        if let Some(labels) = &*self.asked.http.load() {
+        if let Some(labels) = &*self.config.http.load() {
             let method = if labels.has_methods { method } else { "" };
-            return record(&make(method.into(), labels.path(served.path, asked)));
+            return record(&make(method.into(), labels.path(served.path, raw_path)));
         }
         let key = (static_str_id(method), static_str_id(served.path), status);
         self.tables.http.with(key, || make(method.into(), served.path.into()), record);
@@ -220,14 +221,14 @@ impl AppMetrics {
 
     pub(crate) fn app_called(&self, served: &Served<'_>) {
         let (families, app) = (&self.node.families, &self.app);
-        let answer =
+        let response =
             [verb(served.method).into(), served.path.into(), served.status.as_u16().into()];
-        self.timed(&families.client_completed, &families.client_latency, answer, served.took);
+        self.timed(&families.client_completed, &families.client_latency, response, served.took);
         families.client_sent_bytes.of(app, []).observe_bytes(served.request_bytes);
         families.client_received_bytes.of(app, []).observe_bytes(served.response_bytes);
     }
 
-    /// Counts something that took a while.
+    /// Counts an operation and records its latency.
     fn timed<const N: usize>(
         &self,
         count: &Counters<N>,
@@ -267,9 +268,9 @@ impl AppMetrics {
         work: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         let started = world.mono();
-        let answer = work.await;
-        self.component_operation(component, operation, answer.is_ok(), world.mono().since(started));
-        answer
+        let result = work.await;
+        self.component_operation(component, operation, result.is_ok(), world.mono().since(started));
+        result
     }
 
     /// Records an operation on a component.
@@ -379,9 +380,9 @@ impl AppMetrics {
         took: Duration,
     ) {
         let families = &self.node.families;
-        let all_well = outcomes.iter().all(|outcome| *outcome == Outcome::Success);
+        let all_succeeded = outcomes.iter().all(|outcome| *outcome == Outcome::Success);
         let labels = |outcome: Outcome| [component.into(), outcome.word().into(), topic.into()];
-        let all = labels(if all_well { Outcome::Success } else { Outcome::Retry });
+        let all = labels(if all_succeeded { Outcome::Success } else { Outcome::Retry });
         self.timed(&families.bulk_ingress, &families.bulk_ingress_latency, all, took);
         for outcome in outcomes {
             families.bulk_ingress_events.of(&self.app, labels(*outcome)).add(1);
@@ -394,9 +395,9 @@ impl AppMetrics {
         self.node.families.component_init.of(&self.app, [LabelValue::shared(component)]).add(1);
     }
 
-    /// Records that a component could not be initialised. `reason` is a fixed word.
-    pub fn component_failed(&self, component: &str, reason: &'static str) {
-        let labels = [LabelValue::shared(component), reason.into()];
+    /// Records that a component of this type could not be initialised and is left out.
+    pub(crate) fn component_failed(&self, component: &str) {
+        let labels = [LabelValue::shared(component), "init".into()];
         self.node.families.component_init_failed.of(&self.app, labels).add(1);
     }
 
@@ -408,32 +409,46 @@ impl AppMetrics {
         status: StatusCode,
         took: Duration,
     ) {
-        let families = &self.node.families;
-        let (name, status): (Arc<str>, _) = (target.into(), status.as_u16());
-        families.invoke_sent.of(&self.app, [(&name).into(), "unary".into()]).add(1);
-        let answer = [(&name).into(), status.into(), "unary".into()];
-        families.invoke_answer_received.of(&self.app, answer).add(1);
-        families.invoke_latency.of(&self.app, [(&name).into(), status.into()]).observe(took);
-        let apps = self.node.apps.read().unwrap_or_else(PoisonError::into_inner);
-        if let Some(callee) = apps.get(target) {
-            let caller = self.app.name();
-            families.invoke_received.of(callee, [caller.into(), "unary".into()]).add(1);
-            families.invoke_answered.of(callee, [caller.into(), status.into()]).add(1);
-            let answer = || [verb(method).into(), "invoke".into(), status.into()];
-            families.client_completed.of(callee, answer()).add(1);
-            families.client_latency.of(callee, answer()).observe(took);
-        }
+        let (method, status) = (verb(method), status.as_u16());
+        let make = || {
+            let (families, app, name) =
+                (&self.node.families, &self.app, LabelValue::shared(target));
+            let mut counters = vec![
+                families.invoke_sent.of(app, [name.clone(), "unary".into()]),
+                families
+                    .invoke_answer_received
+                    .of(app, [name.clone(), status.into(), "unary".into()]),
+            ];
+            let mut latencies = vec![families.invoke_latency.of(app, [name, status.into()])];
+            let apps = self.node.apps.read().unwrap_or_else(PoisonError::into_inner);
+            if let Some(callee) = apps.get(target) {
+                let labels = || [method.into(), "invoke".into(), status.into()];
+                counters.extend([
+                    families.invoke_received.of(callee, [app.name().into(), "unary".into()]),
+                    families.invoke_answered.of(callee, [app.name().into(), status.into()]),
+                    families.client_completed.of(callee, labels()),
+                ]);
+                latencies.push(families.client_latency.of(callee, labels()));
+            }
+            handles::CallHandles { counters, latencies }
+        };
+        let apps = self.node.next_app.load(Ordering::Acquire);
+        let key = (target.to_owned(), static_str_id(method), status, apps);
+        self.tables.calls.with(key, make, |metrics| {
+            metrics.counters.iter().for_each(|counter| counter.add(1));
+            metrics.latencies.iter().for_each(|latency| latency.observe(took));
+        });
     }
 
     pub(crate) fn failed(&self, category: &'static str, code: &'static str) {
-        if self.asked.no_error_codes.load(Ordering::Relaxed) {
+        if self.config.no_error_codes.load(Ordering::Relaxed) {
             return;
         }
         self.node.families.errors.of(&self.app, [category.into(), code.into()]).add(1);
     }
 }
 
-/// Methods are a closed set in labels: a client may send any word as a method.
+/// The label for a method. The set is closed, because a client may send any word as a method.
 fn verb(method: &Method) -> &'static str {
     match method.as_str() {
         "GET" => "GET",

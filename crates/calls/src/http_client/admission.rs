@@ -1,7 +1,6 @@
 //! Admission control: bounds the calls in flight and the calls waiting; the rest are refused at once.
 
-use super::{NEVER, Timeouts};
-use crate::{CallError, Phase};
+use crate::{CallError, Phase, Timeouts, invoke::NEVER};
 use outrigger_kernel::{World, within};
 use std::sync::{
     Arc,

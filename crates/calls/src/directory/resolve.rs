@@ -1,0 +1,247 @@
+//! Resolves the address of a call (app id, endpoint name or URL) to its target.
+
+use super::{Base, Directory, Instances, Target, table::Table};
+use crate::CallError;
+use outrigger_kernel::Deadline;
+use percent_encoding::percent_decode_str;
+use std::{borrow::Cow, sync::Arc};
+
+/// The namespace of apps that name none.
+const DEFAULT: &str = "default";
+
+impl Directory {
+    /// Resolves `address` (an app id, `id.namespace`, an endpoint's name, or a URL, percent-encoded or not) for a
+    /// caller in `namespace`.
+    ///
+    /// # Errors
+    /// [`CallError::NotFound`] and [`CallError::BadTarget`].
+    pub fn resolve(&self, address: &str, namespace: &str) -> Result<Target, CallError> {
+        let name = match ParsedAddress::parse(address)? {
+            ParsedAddress::Url(base) => return Ok(Target::Url(base)),
+            ParsedAddress::Name(name) => name,
+        };
+        let table = self.table.load();
+        if let Some(endpoint) = table.endpoints.get(&*name) {
+            return Ok(Target::Endpoint(Arc::clone(endpoint)));
+        }
+        let (app, namespace) = name.split_once('.').unwrap_or((&name, namespace));
+        if namespace.contains('.') {
+            let reason = "an app id has at most one '.', in front of its namespace";
+            return Err(CallError::BadTarget { target: address.to_owned(), reason });
+        }
+        let found = table.app(&key(app, namespace));
+        found.map(|app| Target::App(Arc::clone(app))).ok_or_else(|| not_found(app, namespace))
+    }
+
+    /// Like [`Directory::resolve`], but also looks the app up on other hosts with the resolver of
+    /// [`Directory::set_lookup`]. The first call waits for the first lookup, until `deadline`, unless the app also has
+    /// an instance on this machine. As a last resort, an id without a namespace matches an app of this machine in any
+    /// namespace.
+    ///
+    /// # Errors
+    /// As `resolve`, and [`CallError::Unresolved`] or [`CallError::NoRouteToPeer`] when the lookup fails.
+    pub async fn find(
+        self: &Arc<Self>,
+        address: &str,
+        namespace: &str,
+        deadline: Deadline,
+    ) -> Result<Target, CallError> {
+        let found = self.resolve_with_lookup(address, namespace, deadline).await;
+        let is_unknown = matches!(
+            found,
+            Err(CallError::NotFound { .. }
+                | CallError::Unresolved { .. }
+                | CallError::NoRouteToPeer { .. })
+        );
+        // An address with a dot names its namespace and matches nothing here, since no app id has a dot.
+        let elsewhere = is_unknown.then(|| self.table.load().of_any_namespace(address).cloned());
+        elsewhere.flatten().map_or(found, |app| Ok(Target::App(app)))
+    }
+
+    async fn resolve_with_lookup(
+        self: &Arc<Self>,
+        address: &str,
+        namespace: &str,
+        deadline: Deadline,
+    ) -> Result<Target, CallError> {
+        let known = self.resolve(address, namespace);
+        let (app, own_namespace) = match &known {
+            Ok(Target::App(app)) if app.lookup.is_some() => {
+                app.lookup.iter().for_each(|app| app.used());
+                return known;
+            }
+            Ok(Target::App(app)) => (app.app_id(), app.namespace()),
+            Err(CallError::NotFound { app, namespace }) => (&**app, &**namespace),
+            _ => return known,
+        };
+        let Some(lookup) = self.lookup.load_full() else { return known };
+        let (key, own_namespace) = (key(app, own_namespace), named(own_namespace));
+        let Some(resolved) = lookup.resolve(self, &key, app, own_namespace) else { return known };
+        if matches!(&known, Ok(Target::App(app)) if !app.channels().is_empty()) {
+            return known;
+        }
+        let settled = Box::pin(resolved.settled(deadline)).await;
+        match (self.resolve(address, namespace), settled) {
+            (Err(CallError::NotFound { .. }), Err(unknown)) => Err(unknown),
+            (found, _) => found,
+        }
+    }
+
+    /// The current instances of the app of `before`. A restarted app is a new instance, perhaps of another process.
+    pub(crate) fn again(&self, before: &Arc<Instances>) -> Arc<Instances> {
+        let key = key(before.app_id(), before.namespace());
+        let now = self.table.load().app(&key).map_or_else(|| Arc::clone(before), Arc::clone);
+        if now.channels().is_empty()
+            && let Some(lookup) = &*self.lookup.load()
+        {
+            lookup.refresh_soon(&key);
+        }
+        now
+    }
+}
+
+impl Table {
+    /// An app by `id.namespace`. One that recently lost its last instance is still found, without instances.
+    fn app(&self, key: &str) -> Option<&Arc<Instances>> {
+        let known = self.apps.get(key);
+        if known.is_some_and(|app| !app.channels().is_empty()) {
+            return known;
+        }
+        self.absent.get(key).filter(|app| app.may_return()).or(known)
+    }
+
+    /// An app of this machine in any namespace: the default namespace first, then alphabetically.
+    fn of_any_namespace(&self, app_id: &str) -> Option<&Arc<Instances>> {
+        let is_here = |app: &&Arc<Instances>| app.app_id() == app_id && app.is_of_this_machine();
+        let order = |app: &&Arc<Instances>| {
+            (app.channels().is_empty(), !app.is_of(DEFAULT), app.namespace().to_owned())
+        };
+        self.apps.values().chain(self.absent.values()).filter(is_here).min_by_key(order)
+    }
+}
+
+pub(super) fn not_found(app: &str, namespace: &str) -> CallError {
+    CallError::NotFound { app: app.to_owned(), namespace: named(namespace).to_owned() }
+}
+
+/// The key `id.namespace`. An app without a namespace is in `default`, and can be called by that full name.
+pub(crate) fn key(app_id: &str, namespace: &str) -> String {
+    [app_id, ".", named(namespace)].concat()
+}
+
+/// The namespace, or `default` if it is empty.
+pub(super) fn named(namespace: &str) -> &str {
+    if namespace.is_empty() { DEFAULT } else { namespace }
+}
+
+/// A parsed address; the target need not exist.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum ParsedAddress<'a> {
+    Url(Base),
+    /// The name of an endpoint or the id of an app.
+    Name(Cow<'a, str>),
+}
+
+impl<'a> ParsedAddress<'a> {
+    /// Parses an address from a path or header. It may be percent-encoded, and path normalisation may have merged the
+    /// slashes of a URL.
+    fn parse(text: &'a str) -> Result<Self, CallError> {
+        let bad = |reason| CallError::BadTarget { target: text.to_owned(), reason };
+        let decoded =
+            percent_decode_str(text).decode_utf8().map_err(|_| bad("it is not valid UTF-8"))?;
+        for scheme in ["http:/", "https:/"] {
+            if let Some(rest) = strip_prefix_ignoring_case(&decoded, scheme) {
+                let rest = rest.trim_start_matches('/');
+                return Base::parse(&format!("{scheme}/{rest}")).map(Self::Url);
+            }
+        }
+        if decoded.is_empty() {
+            return Err(bad("it is empty"));
+        }
+        let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        if !decoded.bytes().all(plain) {
+            return Err(bad("a name has letters, digits, '-', '_' and at most one '.'"));
+        }
+        Ok(Self::Name(decoded))
+    }
+}
+
+fn strip_prefix_ignoring_case<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
+    let head = text.get(..prefix.len())?;
+    head.eq_ignore_ascii_case(prefix).then(|| &text[prefix.len()..])
+}
+
+/// Splits what follows `/invoke/` in a path into the address and the method path behind `/method/`. The address may be
+/// a URL with slashes of its own. The method path keeps its percent-encoding and has no leading slash.
+#[must_use]
+pub fn split_invocation(rest: &str) -> Option<(&str, &str)> {
+    let (target, method) = match rest.split_once("/method/") {
+        Some(parts) => parts,
+        None => (rest.strip_suffix("/method")?, ""),
+    };
+    (!target.is_empty()).then_some((target, method))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Directory, ParsedAddress, split_invocation};
+
+    #[test]
+    fn addresses() {
+        for (text, expected) in [
+            ("orders", "name orders"),
+            ("orders.prod", "name orders.prod"),
+            ("my%2Dapp", "name my-app"),
+            ("https%3A%2F%2Fapi.example.com", "url https://api.example.com"),
+            ("http://localhost:8080/base/", "url http://localhost:8080/base"),
+            ("HTTPS:/Api.Example.com:444", "url https://api.example.com:444"),
+            ("http://[::1]:80", "url http://[::1]:80"),
+        ] {
+            let read = match ParsedAddress::parse(text) {
+                Ok(ParsedAddress::Url(base)) => format!("url {}", base.as_str()),
+                Ok(ParsedAddress::Name(name)) => format!("name {name}"),
+                Err(error) => panic!("{text}: {error}"),
+            };
+            assert_eq!(read, expected, "{text}");
+        }
+        for bad in [
+            "",
+            "a/b",
+            "a b",
+            "%FF",
+            "http://",
+            "https://user:pw@host",
+            "http://h/a?b",
+            "http://h/a%252fb",
+            "http://h:99999/",
+            "http://h:/",
+            "ftp://h/",
+            "..%2f",
+        ] {
+            assert!(ParsedAddress::parse(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn splitting() {
+        assert_eq!(split_invocation("orders/method/a/b"), Some(("orders", "a/b")));
+        assert_eq!(split_invocation("orders/method/"), Some(("orders", "")));
+        assert_eq!(split_invocation("orders/method"), Some(("orders", "")));
+        let url = split_invocation("https://h:1/x/method/a/method/b");
+        assert_eq!(url, Some(("https://h:1/x", "a/method/b")));
+        assert_eq!(split_invocation("/method/x"), None);
+        assert_eq!(split_invocation("orders"), None);
+    }
+
+    #[test]
+    fn an_app_without_a_namespace_is_in_the_default_one() {
+        let directory = Directory::new();
+        let _here = directory.register_without_port("shop", "");
+        for (address, from) in
+            [("shop", ""), ("shop.default", ""), ("shop", "default"), ("shop.default", "prod")]
+        {
+            assert!(directory.resolve(address, from).is_ok(), "{address} from {from:?}");
+        }
+        assert!(directory.resolve("shop", "prod").is_err());
+    }
+}
