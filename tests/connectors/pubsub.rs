@@ -5,8 +5,8 @@ use crate::component::{component, due, world};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::{BoxFuture, join_all};
 use outrigger_events::{
-    AnyBroker, Broker, BrokerSettings, Consumer, Delivery, External, DeadLetterAction, Filter, NewMessage,
-    Once, SubscribeOptions, SubscriptionHandle, Verdict, dead_letter,
+    AnyBroker, Broker, BrokerSettings, Consumer, DeadLetterAction, Delivery, External, Filter,
+    NewMessage, Once, SubscribeOptions, SubscriptionHandle, Verdict, dead_letter,
 };
 use outrigger_kernel::{Deadline, Wall, World, within};
 use outrigger_keyspace::{Space, memory::Memory};
@@ -381,7 +381,8 @@ async fn redrive(fixture: &Fixture) -> Result<()> {
     let _other = fixture.subscribe(fixture.options("other", 1), &other).await?;
     // With an id, for which JetStream would treat the redrive as a duplicate.
     fixture.publish([r#"{"id":"1"}"#.to_owned()]).await?;
-    let again = DeadLetterAction::Redrive { delay: Duration::ZERO, pause: Duration::ZERO, data: None };
+    let again =
+        DeadLetterAction::Redrive { delay: Duration::ZERO, pause: Duration::ZERO, data: None };
     for action in [again, DeadLetterAction::Discard] {
         let (all, action, dead) = (&Filter::default(), &action, &dead);
         until("a dead letter", || async move {

@@ -34,7 +34,7 @@ fn formatted(versions: BTreeMap<String, Version>) -> Vec<String> {
     versions.into_iter().map(show).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn versions_keep_growing_across_a_deletion() {
     let store = fresh();
     apply(&store, &[Change::set("a", "1"), Change::set("b", "x")]).await.unwrap();
@@ -57,7 +57,7 @@ async fn versions_keep_growing_across_a_deletion() {
     assert_eq!(store.history("a", 2).await.unwrap(), versions[..2]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_condition_that_fails_changes_nothing() {
     let store = fresh();
     apply(&store, &[Change::set("a", "1").if_version(0)]).await.unwrap();
@@ -72,7 +72,7 @@ async fn one_condition_that_fails_changes_nothing() {
     assert_eq!(current(&store, &[]).await, ["a=2@3"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn restore_and_forget() {
     let store = fresh();
     for value in ["1", "2"] {
@@ -91,7 +91,7 @@ async fn restore_and_forget() {
     assert_eq!(formatted(apply(&store, &[Change::set("a", "new")]).await.unwrap()), ["a=new@1"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn history_is_bounded() {
     let store = fresh();
     for n in 0..limits::HISTORY_MAX + 5 {
@@ -102,7 +102,7 @@ async fn history_is_bounded() {
     assert_eq!(versions.last().unwrap().number, 6);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn bounds_are_errors_that_change_nothing() {
     let store = fresh();
     let long = "x".repeat(limits::KEY_BYTES_MAX + 1);
@@ -139,7 +139,7 @@ async fn bounds_are_errors_that_change_nothing() {
     assert_eq!(seen, 82);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn stores_of_one_space_do_not_see_each_other() {
     let store = fresh();
     let other = Store::new(store.space().clone(), "other");
@@ -150,7 +150,7 @@ async fn stores_of_one_space_do_not_see_each_other() {
     assert_eq!(formatted(follower.changed().await), ["b=1@1"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn followers_see_whole_commits_and_latest_values() {
     let store = fresh();
     apply(&store, &[Change::set("a", "1"), Change::set("b", "1")]).await.unwrap();
@@ -171,7 +171,7 @@ async fn followers_see_whole_commits_and_latest_values() {
     assert_eq!(formatted(all.changed().await), ["b=4@1"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn follower_reads_only_the_changed_keys() {
     let store = fresh();
     let keys: Vec<Change> = (0..90).map(|key| Change::set(format!("k{key:02}"), "1")).collect();
@@ -190,7 +190,7 @@ async fn follower_reads_only_the_changed_keys() {
     assert!(store.changed_after(next).await.unwrap().is_none());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn key_set_again_after_forget_is_reported_despite_equal_version() {
     let store = fresh();
     apply(&store, &[Change::set("a", "old")]).await.unwrap();
@@ -200,7 +200,7 @@ async fn key_set_again_after_forget_is_reported_despite_equal_version() {
     assert_eq!(formatted(follower.changed().await), ["a=new@1"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn versions_are_stamped_and_advance_the_readers_clock() {
     let space = Memory::new(SimWorld::new(1));
     let at = |world: &Arc<SimWorld>| {
@@ -220,7 +220,7 @@ async fn versions_are_stamped_and_advance_the_readers_clock() {
     assert_eq!(Version::from(old).stamp, HybridStamp::default());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_of_several_racing_writers_wins() {
     let store = fresh();
     apply(&store, &[Change::set("a", "0")]).await.unwrap();

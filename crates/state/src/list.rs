@@ -1,8 +1,7 @@
-//! Listing keys by prefix, a page at a time, and deleting by prefix.
+//! Listing keys by prefix, a page at a time.
 
-use crate::{ApplyError, GetError, IllegalKey, Item, Store};
-use outrigger_kernel::Deadline;
-use outrigger_keyspace::{Committed, Direction, Level, Write, limits};
+use crate::{GetError, Item, Store};
+use outrigger_keyspace::{Direction, Level, limits};
 
 /// A page of entries in key order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,22 +56,5 @@ impl Store {
             }
         }
         Ok(Listing { entries, next })
-    }
-
-    /// Removes every key that begins with `prefix`, in one commit however many there are.
-    ///
-    /// # Errors
-    /// See [`ApplyError`]; an empty prefix is refused, since it would empty the store.
-    pub async fn delete_with_prefix(
-        &self,
-        prefix: &str,
-        deadline: Deadline,
-    ) -> Result<Committed, ApplyError> {
-        if prefix.is_empty() {
-            return Err(IllegalKey::Empty.into());
-        }
-        self.check_deadline(deadline)?;
-        let range = self.region().range(prefix);
-        self.commit_blind(vec![Write::DeleteRange { range }], deadline).await
     }
 }

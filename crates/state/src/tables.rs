@@ -5,7 +5,7 @@
 //! | `0x0100` | region (string), key (raw bytes to the end) | [`Entry`] |
 //!
 //! The key comes last and without a terminator, so every string prefix of a key is a byte prefix of its stored form:
-//! listing and deleting by prefix is one range.
+//! listing by prefix reads one range.
 //!
 //! Records are protocol buffers, so that later releases can add fields; the number of a removed field is never reused.
 //! Etag and expiry are not in the record: the key space keeps a revision and an expiry with every value.

@@ -21,7 +21,7 @@ fn app(id: &str, protocol: Option<&str>) -> App {
     App { id: id.to_owned(), namespace: "default".to_owned(), protocol, profile }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn announcement_is_listed_and_replaced_whole() {
     let registry = registry();
     let (one, two) = (instance("a", 1), instance("b", 2));
@@ -42,7 +42,7 @@ async fn announcement_is_listed_and_replaced_whole() {
     assert_eq!(left[0].instance, two);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unchanged_announcement_writes_nothing() {
     let registry = registry();
     let apps = [app("orders", Some("http"))];
@@ -52,7 +52,7 @@ async fn unchanged_announcement_writes_nothing() {
     assert_eq!(registry.processes().await.unwrap(), before);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_an_unchanged_dead_process_is_removed() {
     let registry = registry();
     registry.announce(&instance("a", 1), &[app("orders", Some("http"))]).await.unwrap();
@@ -88,7 +88,7 @@ async fn watch_fires_on_every_change() {
     assert!(quiet.await.is_err(), "nothing is told while nothing changes");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn incarnations_grow_with_every_start() {
     let registry = registry();
     for (id, expected) in [("a", 1), ("b", 2), ("a", 1), ("c", 3)] {
@@ -103,7 +103,7 @@ async fn incarnations_grow_with_every_start() {
     assert_eq!(registry.processes().await.unwrap()[0].incarnation, 4);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn profile_round_trips() {
     let registry = registry();
     let mut orders = app("orders", Some("http"));

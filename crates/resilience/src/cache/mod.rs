@@ -3,7 +3,7 @@
 //! | part | file | what |
 //! |---|---|---|
 //! | [`Lifetime`], [`Early`] | `lifetime.rs` | the freshness of an entry: fresh, to be refreshed early, stale but usable, gone |
-//! | [`Store`] | `store.rs` | the storage: bounded in entries and bytes, S3-FIFO |
+//! | [`Store`] | `store.rs` | the storage: bounded in entries and bytes, Clock-PRO |
 //! | [`ReadThrough`] | `read_through.rs` | store and single flight around any load |
 //! | [`ResponseCache`] | `response.rs`, `rules.rs`, `directives.rs` | HTTP responses by the rules of RFC 9111 and RFC 5861 |
 //!

@@ -98,23 +98,6 @@ async fn a_get_is_one_snapshot_and_a_plain_set_is_one_commit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deleting_a_prefix_is_one_commit_for_any_size() {
-    let (engine, store) = store_with(Behaviour::Healthy);
-    // More keys than one commit could delete one by one.
-    let key = |n: usize| format!("app||{n:04}{}", "k".repeat(3_900));
-    for first in (0..3_000).step_by(500) {
-        let changes = (first..first + 500).map(|n| Change::Set(Set::new(key(n), "")));
-        store.apply(changes.collect(), soon(&store)).await.unwrap();
-    }
-    set(&store, Set::new("app|", "stays")).await.unwrap();
-    engine.commits.store(0, Ordering::SeqCst);
-    store.delete_with_prefix("app||", soon(&store)).await.unwrap();
-    assert_eq!(engine.commits.load(Ordering::SeqCst), 1);
-    let left = store.list("", None, 10).await.unwrap().entries;
-    assert_eq!(left.len(), 1);
-}
-
-#[tokio::test(start_paused = true)]
 async fn commit_errors_keep_their_meaning() {
     let cases = [
         (CommitError::Full("disk".to_owned()), StoreFault::Full("disk".to_owned()).into()),
@@ -156,7 +139,6 @@ async fn a_passed_deadline_asks_the_engine_for_nothing() {
     let passed = Deadline(store.space().world().mono());
     let changes = vec![Change::Set(Set::new("k", "v"))];
     assert_eq!(store.apply(changes, passed).await, Err(ApplyError::TooLate));
-    assert_eq!(store.delete_with_prefix("k", passed).await, Err(ApplyError::TooLate));
     assert_eq!(engine.commits.load(Ordering::SeqCst), 0);
 }
 

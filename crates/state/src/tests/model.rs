@@ -30,7 +30,6 @@ struct Planned {
 #[derive(Clone, Debug)]
 enum Step {
     Apply(Vec<Planned>),
-    DeletePrefix(usize),
     Wait { ms: u64 },
 }
 
@@ -51,7 +50,6 @@ fn planned() -> impl Strategy<Value = Planned> {
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         8 => proptest::collection::vec(planned(), 0..4).prop_map(Step::Apply),
-        1 => (0..KEYS.len()).prop_map(Step::DeletePrefix),
         3 => (0..150_u64).prop_map(|ms| Step::Wait { ms }),
     ]
 }
@@ -171,10 +169,6 @@ async fn play(steps: Vec<Step>) -> Result<(), TestCaseError> {
         let deadline = Deadline::after(&*world, Duration::from_secs(5));
         match step {
             Step::Wait { ms } => world.sleep(Duration::from_millis(ms)).await,
-            Step::DeletePrefix(prefix) => {
-                store.delete_with_prefix(KEYS[prefix], deadline).await.unwrap();
-                model.items.retain(|key, _| !key.starts_with(KEYS[prefix]));
-            }
             Step::Apply(planned) => {
                 let changes: Vec<Change> = planned.into_iter().map(|p| model.change(p)).collect();
                 let result = store.apply(changes.clone(), deadline).await;

@@ -1,7 +1,7 @@
-//! Reading, listing, deleting by prefix, and the isolation of regions.
+//! Reading, listing, and the isolation of regions.
 
 use super::{apply, fresh, set, soon, text};
-use crate::{ApplyError, Change, IllegalKey, Set, Store};
+use crate::{Change, Delete, Set, Store};
 use outrigger_keyspace::Level;
 
 async fn fill(store: &Store, keys: &[&'static str]) {
@@ -50,7 +50,7 @@ async fn regions_never_see_each_other() {
     for (number, store) in stores.iter().enumerate() {
         set(store, Set::new("k", number.to_string())).await.unwrap();
     }
-    stores[0].delete_with_prefix("k", soon(&store)).await.unwrap();
+    stores[0].apply(vec![Change::Delete(Delete::new("k"))], soon(&store)).await.unwrap();
     assert_eq!(text(&stores[0], "k").await, None);
     for (number, store) in stores.iter().enumerate().skip(1) {
         assert_eq!(text(store, "k").await, Some(number.to_string()));
@@ -85,16 +85,4 @@ async fn after_never_leads_out_of_the_prefix() {
     assert_eq!(listed(&store, "b", Some("b1"), 10).await, ["b2"]);
     assert_eq!(listed(&store, "b", Some("c"), 10).await, [""; 0]);
     assert_eq!(listed(&store, "b", None, 0).await, ["b1"], "a page holds at least one");
-}
-
-#[tokio::test(start_paused = true)]
-async fn deleting_a_prefix_leaves_other_keys() {
-    let (_world, store) = fresh();
-    fill(&store, &["app||a", "app||b", "app", "b"]).await;
-    let before = store.space().snapshot(Level::Linearizable).await.unwrap().revision();
-    let committed = store.delete_with_prefix("app||", soon(&store)).await.unwrap();
-    assert!(committed.revision > before);
-    assert_eq!(listed(&store, "", None, 10).await, ["app", "b"]);
-    let refused = store.delete_with_prefix("", soon(&store)).await;
-    assert_eq!(refused, Err(ApplyError::Key(IllegalKey::Empty)));
 }

@@ -68,8 +68,6 @@ struct App {
     programmatic: Option<Vec<Arc<Subscription>>>,
     /// The running discovery.
     asking: Option<BoxFuture<'static, Option<Vec<Subscription>>>>,
-    /// The [`Desired::asking`] that was last acted upon.
-    asked_for: u64,
 }
 
 /// One subscription that is served.
@@ -142,7 +140,7 @@ impl Reconciler {
             self.list(&merge(&desired.declared, &[]), "");
             return true;
         };
-        self.ask_when_ready(&channel, healthy, desired.asking);
+        self.ask_when_ready(&channel, healthy);
         let Some(programmatic) = &self.app.programmatic else {
             self.list(
                 &merge(&desired.declared, &[]),
@@ -162,9 +160,8 @@ impl Reconciler {
         !failed && (held_back || self.app.asking.is_none())
     }
 
-    /// Starts discovery once the app listens and is healthy, and again when it has recovered or a new discovery was
-    /// requested.
-    fn ask_when_ready(&mut self, channel: &Arc<AppChannel>, healthy: bool, number: u64) {
+    /// Starts discovery once the app listens and is healthy, and again when it has recovered.
+    fn ask_when_ready(&mut self, channel: &Arc<AppChannel>, healthy: bool) {
         let recovered = healthy && !self.app.was_healthy;
         if !self.app.listens {
             self.app.waiting.get_or_insert_with(|| {
@@ -174,10 +171,9 @@ impl Reconciler {
             return;
         }
         self.app.was_healthy = healthy;
-        if !(recovered || healthy && number > self.app.asked_for) {
+        if !recovered {
             return;
         }
-        self.app.asked_for = number;
         let (channel, world) = (Arc::clone(channel), Arc::clone(&self.shared.target.world));
         if self.shared.target.ask_for_subscriptions {
             self.app.asking =

@@ -40,8 +40,6 @@ pub(crate) struct Desired {
     pub(crate) health: Option<watch::Receiver<Health>>,
     /// Whether new deliveries are paused.
     pub(crate) paused: bool,
-    /// Incremented to request a new discovery.
-    pub(crate) asking: u64,
     pub(crate) stage: Stage,
 }
 
@@ -93,7 +91,6 @@ impl Subscriptions {
             components: Arc::default(),
             health: None,
             paused: false,
-            asking: 0,
             stage: Stage::Rest(Duration::ZERO),
         };
         Self {
@@ -150,11 +147,6 @@ impl Subscriptions {
             desired.components = components;
         })
         .await;
-    }
-
-    /// Asks the app for its subscriptions again, for example after its process restarted.
-    pub async fn ask_again(&self) {
-        self.apply(|desired| desired.asking += 1).await;
     }
 
     /// Stops new deliveries until [`Subscriptions::resume`]. Deliveries in flight continue, and so do streams, which
