@@ -29,7 +29,7 @@ fn trusts(fixture: &Fixture, own: &Credentials, shown: &Credentials) -> bool {
     judged[0].is_ok()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn there_is_one_authority_and_it_stays() {
     let fixture = Fixture::new("public").await;
     let before = fixture.authority.status().await.unwrap();
@@ -51,7 +51,7 @@ async fn there_is_one_authority_and_it_stays() {
     assert_eq!(workload.renew_at().since(fixture.world.wall()).as_secs(), 16 * 60 * 60 - 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_store_without_its_seal_signs_nothing() {
     let fixture = Fixture::new("public").await;
     let settings = AuthoritySettings::default();
@@ -73,7 +73,7 @@ async fn a_store_without_its_seal_signs_nothing() {
     assert!(!empty.maintain().await.unwrap());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn of_two_concurrent_uses_of_a_token_one_joins() {
     let fixture = Fixture::new("public").await;
     for _ in 0..10 {
@@ -87,7 +87,7 @@ async fn of_two_concurrent_uses_of_a_token_one_joins() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_answer_that_was_lost_is_given_again() {
     let fixture = Fixture::new("public").await;
     let token = fixture.authority.token("", "shop").await.unwrap();
@@ -110,7 +110,7 @@ async fn an_answer_that_was_lost_is_given_again() {
     assert_eq!(code(&ask(&own).await.unwrap_err()), "ERR_IDENTITY_TOKEN_EXPIRED");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_host_renews_with_the_certificate_it_has() {
     let fixture = Fixture::new("public").await;
     let token = fixture.authority.token("prod", "shop").await.unwrap();
@@ -138,7 +138,7 @@ async fn a_host_renews_with_the_certificate_it_has() {
     assert_eq!(own.replace(own.credentials()).unwrap_err().code(), "ERR_IDENTITY_EXPIRED");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn certificates_of_before_and_after_a_rotation_trust_each_other() {
     let fixture = Fixture::new("public").await;
     let mut all = vec![fixture.authority.issue("", "a").await.unwrap()];
@@ -164,7 +164,7 @@ async fn certificates_of_before_and_after_a_rotation_trust_each_other() {
     assert_eq!((chain.len(), bundle.len()), (1, 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_root_is_trusted_for_as_long_as_its_longest_leaf() {
     let fixture = Fixture::new("public").await;
     let long = fixture.authority.issue_for("", "a", DAY * 30).await.unwrap();
@@ -177,7 +177,7 @@ async fn a_root_is_trusted_for_as_long_as_its_longest_leaf() {
     assert_eq!(fixture.authority.status().await.unwrap().roots.len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_root_that_is_retired_is_trusted_no_more() {
     let fixture = Fixture::new("public").await;
     let before = fixture.authority.issue("", "a").await.unwrap();
@@ -193,7 +193,7 @@ async fn a_root_that_is_retired_is_trusted_no_more() {
     assert!(trusts(&fixture, &after, &after) && !trusts(&fixture, &after, &before));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_old_root_is_followed_by_itself() {
     let fixture = Fixture::new("public").await;
     assert!(!fixture.authority.maintain().await.unwrap());
@@ -208,7 +208,7 @@ async fn an_old_root_is_followed_by_itself() {
     assert!(!fixture.authority.maintain().await.unwrap());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn certificates_from_elsewhere_are_kept_sealed() {
     let fixture = Fixture::new("public").await;
     let kept = Enrolments::new(fixture.space.clone(), fixture.seal.clone());
@@ -223,7 +223,7 @@ async fn certificates_from_elsewhere_are_kept_sealed() {
     assert!(stranger.get("", "shop").await.unwrap().is_none());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn files_hold_what_was_given() {
     let fixture = Fixture::new("public").await;
     let given = fixture.authority.issue("", "shop").await.unwrap();

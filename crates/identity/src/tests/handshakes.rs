@@ -40,7 +40,7 @@ async fn shake(
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn both_ends_prove_themselves() {
     let fixture = Fixture::new("public").await;
     let (shop, bank) = (fixture.workload("shop").await, fixture.workload("bank").await);
@@ -50,7 +50,7 @@ async fn both_ends_prove_themselves() {
     assert_eq!(until, shop.expires());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_refuses_another_app_than_it_asked_for() {
     let fixture = Fixture::new("public").await;
     let (shop, bank) = (fixture.workload("shop").await, fixture.workload("bank").await);
@@ -60,7 +60,7 @@ async fn a_caller_refuses_another_app_than_it_asked_for() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn certificates_of_another_authority_are_refused_by_both_ends() {
     let (fixture, other) = (Fixture::new("public").await, Fixture::new("public").await);
     let (shop, bank) = (other.workload("shop").await, fixture.workload("bank").await);
@@ -73,7 +73,7 @@ async fn certificates_of_another_authority_are_refused_by_both_ends() {
     assert!(outcome.contains("ERR_IDENTITY_OTHER_ROOT"), "an app is no authority: {outcome}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_app_without_a_certificate_is_not_served() {
     let fixture = Fixture::new("public").await;
     let bank = fixture.workload("bank").await;
@@ -141,7 +141,7 @@ impl rustls::client::danger::ServerCertVerifier for TrustsAll {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_authority_is_known_by_the_root_in_the_token() {
     let (fixture, other) = (Fixture::new("public").await, Fixture::new("public").await);
     let token = fixture.authority.token("", "shop").await.unwrap();
@@ -164,7 +164,7 @@ async fn an_authority_is_known_by_the_root_in_the_token() {
     assert!(outcome.contains("ERR_IDENTITY_SOMEBODY_ELSE"), "an app is no authority: {outcome}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_certificate_is_used_from_the_next_connection_on() {
     let fixture = Fixture::new("public").await;
     let (shop, bank) = (fixture.workload("shop").await, fixture.workload("bank").await);

@@ -196,7 +196,7 @@ fn what_an_app_cannot_use_is_refused_before_it_is_used() {
     assert_eq!(read.code(), "ERR_IDENTITY_NO_CERTIFICATE");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn tokens_and_requests_that_get_nothing() {
     let fixture = Fixture::new("public").await;
     let token = async || fixture.authority.token("", "shop").await.unwrap();
