@@ -107,7 +107,8 @@ pub(crate) fn check() -> Result<()> {
     shell::run(&mut bench_command(&["--check".to_owned()])?)
 }
 
-fn build() -> Result<()> {
+/// Builds the binary and the benchmarks as they are released.
+pub(crate) fn build() -> Result<()> {
     let arguments = [
         "build",
         "--release",

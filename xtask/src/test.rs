@@ -16,18 +16,27 @@ use crate::{
     shell::{self, Tally, step},
     tidy, tools,
 };
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use std::thread;
 
 pub(crate) fn run(fast: bool) -> Result<()> {
     step("format", || shell::run(&mut shell::cargo(&["fmt", "--all", "--check"])))?;
     step("tidy", tidy::run)?;
     if !fast {
-        step("tools", tools::install)?;
+        step("system packages", tools::system_packages)?;
     }
-    let mut tally = step("lints and tests", lints_and_tests)?;
+    // Downloads mostly wait for the network, so they run beside the first compilation.
+    let mut tally = thread::scope(|scope| {
+        let downloads = (!fast).then(|| scope.spawn(tools::download));
+        let tested = step("lints and tests", lints_and_tests);
+        if let Some(downloads) = downloads {
+            step("tools", || downloads.join().map_err(|_| anyhow!("the downloads panicked"))?)?;
+        }
+        tested
+    })?;
     if !fast {
-        step("release build", release)?;
+        // With the benchmarks, which then compile while the binary's own crate keeps only one core busy.
+        step("release build", bench::build)?;
         step("generated pages", || docs::run(true))?;
         tally.add(step("crash recovery", recovery_tests)?);
         tally.add(step("end to end", end_to_end)?);
@@ -44,10 +53,6 @@ pub(crate) fn run(fast: bool) -> Result<()> {
 /// The end-to-end tests run against the release build, so they come later than the rest.
 fn lints_and_tests() -> Result<Tally> {
     shell::tally(&mut checked::test(&["--exclude", "outrigger-tests"])?)
-}
-
-fn release() -> Result<()> {
-    shell::run(&mut shell::cargo(&["build", "--release", "--locked", "--package", "outrigger"]))
 }
 
 /// Crashes at every step, every fault, every flipped byte; and every planted bug must be found by them. Optimised, because

@@ -31,8 +31,13 @@ const MICROMAMBA: &str =
 
 /// Installs everything the tests need.
 pub(crate) fn install() -> Result<()> {
+    system_packages()?;
+    download()
+}
+
+/// Fills `.tools/`, with the programs that [`system_packages`] installs.
+pub(crate) fn download() -> Result<()> {
     fs::create_dir_all(TOOLS)?;
-    packages()?;
     python()?;
     let node = node()?;
     javascript(&node, "node", NODE_PINS)?;
@@ -49,19 +54,19 @@ pub(crate) fn install() -> Result<()> {
 }
 
 /// Debian packages for the programs that are missing.
-fn packages() -> Result<()> {
-    let mut missing = Vec::new();
-    if !shell::exists("curl") {
-        missing.push("curl");
-    }
+pub(crate) fn system_packages() -> Result<()> {
+    let programs = [
+        ("curl", "curl"),
+        ("mkfs.xfs", "xfsprogs"),
+        ("redis-server", "redis-server"),
+        ("java", "default-jre-headless"),
+        ("mvn", "maven"),
+        ("openssl", "openssl"),
+    ];
+    let absent = programs.into_iter().filter(|(program, _)| !shell::exists(program));
+    let mut missing: Vec<&str> = absent.map(|(_, package)| package).collect();
     if !shell::exists("python3") || !has_venv() {
         missing.extend(["python3", "python3-venv"]);
-    }
-    if !shell::exists("mkfs.xfs") {
-        missing.push("xfsprogs");
-    }
-    if !shell::exists("redis-server") {
-        missing.push("redis-server");
     }
     if !Path::new("/usr/lib/postgresql").exists() {
         missing.push("postgresql");

@@ -1,6 +1,6 @@
 //! A Kafka broker for the tests: its jars, from Maven Central, and a Java that runs them.
 
-use super::{TOOLS, debian, installed, record};
+use super::{TOOLS, installed, record};
 use crate::shell;
 use anyhow::{Context, Result};
 use std::fs;
@@ -18,9 +18,6 @@ const PROJECT: &str = r#"<project xmlns="http://maven.apache.org/POM/4.0.0">
 
 /// Fills `.tools/kafka/lib`.
 pub(super) fn install() -> Result<()> {
-    let programs = [("java", "default-jre-headless"), ("mvn", "maven"), ("openssl", "openssl")];
-    let missing = programs.iter().filter(|(program, _)| !shell::exists(program));
-    debian(&missing.map(|(_, package)| *package).collect::<Vec<_>>())?;
     if installed("kafka", PROJECT) {
         return Ok(());
     }
