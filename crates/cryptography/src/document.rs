@@ -171,10 +171,11 @@ impl Head {
     /// [`CryptoError::Signature`].
     pub fn open(self, key: Option<&Key>) -> Result<Segments, CryptoError> {
         let data_key = key.and_then(|key| key.unwrap(self.wrapping, &self.wrapped_key).ok());
-        let data_key =
-            data_key.and_then(|data_key| data_key.try_into().ok()).unwrap_or([0; KEY_BYTES]);
-        hmac::verify(&head_key(&data_key)?, &self.signed, &self.signature)
-            .map_err(|_| CryptoError::Signature)?;
+        let data_key: Option<[u8; KEY_BYTES]> = data_key.and_then(|key| key.try_into().ok());
+        // Verified also without a data key, so that both failures take the same time.
+        let head_key = head_key(&data_key.unwrap_or_default())?;
+        let is_signed = hmac::verify(&head_key, &self.signed, &self.signature).is_ok();
+        let data_key = data_key.filter(|_| is_signed).ok_or(CryptoError::Signature)?;
         Segments::new(&data_key, self.prefix, self.cipher, true)
     }
 }
@@ -278,4 +279,24 @@ fn derived(data_key: &[u8], salt: &[u8], info: &[u8]) -> Result<[u8; KEY_BYTES],
 
 fn head_key(data_key: &[u8; KEY_BYTES]) -> Result<hmac::Key, CryptoError> {
     Ok(hmac::Key::new(hmac::HMAC_SHA256, &derived(data_key, &[], b"header")?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Cipher, CryptoError, Head, KEY_BYTES, PREFIX_BYTES, Wrapping, head_key, hmac};
+
+    #[test]
+    fn a_header_signed_with_a_data_key_of_zeros_needs_the_key_too() {
+        let signature = hmac::sign(&head_key(&[0; KEY_BYTES]).unwrap(), b"header");
+        let head = Head {
+            key_name: "unknown".to_owned(),
+            wrapping: Wrapping::Aes,
+            wrapped_key: vec![0; 40],
+            cipher: Cipher::AesGcm,
+            prefix: [0; PREFIX_BYTES],
+            signed: "header".into(),
+            signature: signature.as_ref().to_vec(),
+        };
+        assert!(matches!(head.open(None), Err(CryptoError::Signature)));
+    }
 }
