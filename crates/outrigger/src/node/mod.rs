@@ -465,8 +465,8 @@ impl Node {
     /// Requests the shutdown of the apps called `app_id`, as their shutdown API does. Returns whether there are any.
     pub(crate) fn end_apps(&self, app_id: &str) -> bool {
         let sidecars = self.sidecars().clone();
-        let named = sidecars.iter().enumerate().filter(|(_, one)| one.app_id() == app_id);
-        named.map(|(index, _)| (self.on_shutdown)(index, Shutdown::Graceful)).count() > 0
+        let named = sidecars.iter().filter(|one| one.app_id() == app_id);
+        named.map(|one| (self.on_shutdown)(one.index, Shutdown::Graceful)).count() > 0
     }
 
     /// Waits until the store has failed permanently, and returns the reason. Meanwhile logs changes of the data

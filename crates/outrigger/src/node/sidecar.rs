@@ -47,6 +47,8 @@ const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The sidecar of one app.
 pub(crate) struct Sidecar {
+    /// Its position among the apps as they were started, which stays when others stop.
+    pub(super) index: usize,
     settings: AppSettings,
     host: Arc<Host>,
     ports: Ports,
@@ -134,6 +136,7 @@ impl Sidecar {
             jobs: None,
         };
         let sidecar = Arc::new(Self {
+            index,
             settings,
             host,
             ports: listeners.ports.clone(),

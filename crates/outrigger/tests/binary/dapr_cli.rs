@@ -98,6 +98,25 @@ fn one_app_of_a_run_file_can_be_stopped() {
 }
 
 #[test]
+fn the_named_app_stops_after_an_earlier_one_has_stopped() {
+    let sandbox = Sandbox::new();
+    let app = |id| format!("- {{appID: {id}, appDirPath: ., command: [sleep, \"600\"]}}\n");
+    let file = format!("version: 1\napps:\n{}", ["a", "b", "c"].map(app).concat());
+    let mut run = command(&sandbox, &["run", "-f", "-", "--ephemeral"]);
+    let mut run =
+        run.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    run.stdin.take().unwrap().write_all(file.as_bytes()).unwrap();
+    let listed = || stdout(&output(&sandbox, &["list", "-o", "name"]));
+    eventually("all serve", || listed() == "a\nb\nc\n");
+    let left = ["a", "c", "b"].map(|id| {
+        output(&sandbox, &["stop", "--app-id", id]);
+        listed()
+    });
+    assert_eq!(left[..2], ["b\nc\n", "b\n"]);
+    assert_eq!(run.wait().unwrap().code(), Some(0));
+}
+
+#[test]
 fn a_run_file_is_stopped_by_its_folder() {
     let sandbox = Sandbox::new();
     let script = "echo variable $TOLD; exec sleep 600";
