@@ -252,7 +252,7 @@ impl Names {
 
     /// Adds missing attributes to a CloudEvent.
     fn complete(&self, origin: &Origin<'_>, event: &Bytes) -> Result<Bytes, EnvelopeError> {
-        let mut envelope = Envelope::parse(without_bom(event))?;
+        let mut envelope = Envelope::parse(event)?;
         if envelope.raw("id") == Some("\"\"") {
             return Err(EnvelopeError::NoId);
         }
@@ -316,14 +316,15 @@ pub enum EnvelopeError {
 }
 
 impl Envelope {
-    /// Parses an envelope. Any JSON object is accepted; the caller decides about missing attributes.
+    /// Parses an envelope. Any JSON object is accepted, also after a byte order mark;
+    /// the caller decides about missing attributes.
     ///
     /// # Errors
     /// When it is not a JSON object.
     pub fn parse(json: &[u8]) -> Result<Self, EnvelopeError> {
         let mut envelope =
             Self { text: String::with_capacity(json.len()), members: Vec::with_capacity(16) };
-        let mut reader = serde_json::Deserializer::from_slice(json);
+        let mut reader = serde_json::Deserializer::from_slice(without_bom(json));
         let read = reader.deserialize_map(&mut envelope).and_then(|()| reader.end());
         read.map(|()| envelope).map_err(|error| EnvelopeError::NotAnObject(error.to_string()))
     }

@@ -533,7 +533,7 @@ mod tests {
 
     #[test]
     fn keys_of_events() {
-        let event = Envelope::parse(br#"{"partitionkey": "inside"}"#).unwrap();
+        let event = Envelope::parse(b"\xEF\xBB\xBF{\"partitionkey\": \"inside\"}").unwrap();
         let in_metadata = metadata(&[("partitionkey", "beside")]);
         assert_eq!(key(&in_metadata, Some(&event)), "beside");
         assert_eq!(key(&metadata(&[]), Some(&event)), "inside");

@@ -235,7 +235,8 @@ fn numeric(raw: &[u8]) -> Option<Value> {
     let sign = match sign.cast_unsigned() {
         0 => "",
         0x4000 => "-",
-        // Not a number, and the infinities.
+        0xD000 => return Some(json!("Infinity")),
+        0xF000 => return Some(json!("-Infinity")),
         _ => return Some(json!("NaN")),
     };
     let (count, weight) = (i32::from(count), i32::from(weight));
@@ -279,6 +280,9 @@ mod tests {
                 text.parse::<f64>(),
                 "{text}"
             );
+        }
+        for (sign, text) in [(0xC000_u16, "NaN"), (0xD000, "Infinity"), (0xF000, "-Infinity")] {
+            assert_eq!(numeric(&raw(&[0, 0, sign.cast_signed(), 0])).unwrap(), text);
         }
         assert_eq!(numeric(&[0]), None);
     }

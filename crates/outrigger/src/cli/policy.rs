@@ -316,6 +316,8 @@ fn component_rows(
     let block = match block {
         "state" => ComponentBlock::Statestore,
         "pubsub" => ComponentBlock::Pubsub,
+        "bindings" => ComponentBlock::Binding,
+        "crypto" => ComponentBlock::Crypto,
         other => {
             let what =
                 format!("{target} is a component of the block {other}, which has no policies");

@@ -239,8 +239,11 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
         }
         WorkflowCommand::Rerun { id, from, input, client_args } => {
             let input = input.as_deref().map(data).transpose()?;
-            let input =
-                input.map(|input| serde_json::from_slice::<Value>(&input).unwrap_or_default());
+            // Input that is not JSON is sent as a string.
+            let input = input.map(|input| {
+                let text = |_| Value::from(String::from_utf8_lossy(&input));
+                serde_json::from_slice(&input).unwrap_or_else(text)
+            });
             let mut body = json!({ "event": from });
             if let Some(input) = input {
                 body["input"] = input;

@@ -30,8 +30,13 @@ fn policies(bodies: &[&Body], all: &[Resource]) -> Vec<String> {
         for name in targets.components.keys() {
             let block = components().find(|one| one.head.name == *name);
             let why = match block.map(|found| Block::of(&found.type_name)) {
-                Some(Some(Block::State | Block::Pubsub)) => continue,
-                Some(_) => "only state stores and brokers are called under policies".to_owned(),
+                Some(Some(Block::State | Block::Pubsub | Block::Bindings | Block::Crypto)) => {
+                    continue;
+                }
+                Some(_) => {
+                    "policies apply only to state stores, brokers, bindings and cryptography"
+                        .to_owned()
+                }
                 None => {
                     let near = nearest(name, components().map(|one| &*one.head.name));
                     let near = near.map(|near| format!(". Did you mean {near}?"));
