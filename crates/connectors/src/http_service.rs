@@ -226,8 +226,9 @@ fn address(url: &str) -> Result<(Base, Uri), CallError> {
     let base = Base::parse(&escaped[..end])?;
     let rest = &escaped[end..];
     let slash = if rest.starts_with('/') { "" } else { "/" };
-    let target =
-        format!("{slash}{rest}").parse().map_err(|_| bad("its path cannot be asked for"))?;
+    let target = format!("{slash}{rest}")
+        .parse()
+        .map_err(|_| bad("its path is not a valid request path"))?;
     Ok((base, target))
 }
 

@@ -53,12 +53,12 @@ impl JsonService {
         target: &str,
         (name, token): (HeaderName, &str),
     ) -> Result<(StatusCode, Bytes), String> {
-        let mut token =
-            HeaderValue::from_str(token).map_err(|_| "the token holds what no header can")?;
+        let mut token = HeaderValue::from_str(token)
+            .map_err(|_| "the token has characters that are not valid in a header")?;
         token.set_sensitive(true);
         let mut request = Request::new(body::empty());
         *request.uri_mut() =
-            target.parse::<Uri>().map_err(|_| format!("{target} cannot be asked for"))?;
+            target.parse::<Uri>().map_err(|_| format!("{target} is not a valid request path"))?;
         if !token.is_empty() {
             request.headers_mut().insert(name, token);
         }

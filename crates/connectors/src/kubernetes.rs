@@ -78,7 +78,7 @@ impl KubernetesSecrets {
             "no namespace is known: set defaultNamespace of the component, or the variable NAMESPACE",
         )?;
         let escaped = path(namespace).filter(|name| !name.contains('/'));
-        let escaped = escaped.ok_or_else(|| format!("{namespace:?} is no namespace"))?;
+        let escaped = escaped.ok_or_else(|| format!("{namespace:?} is not a valid namespace"))?;
         Ok(format!("/api/v1/namespaces/{escaped}/secrets"))
     }
 
@@ -92,7 +92,7 @@ impl KubernetesSecrets {
         let url = self.access.service.url();
         match status {
             StatusCode::OK => serde_json::from_slice(&content).map(Some).map_err(|error| {
-                format!("{url} answered what is no secret of Kubernetes: {error}")
+                format!("the response of {url} is not a Kubernetes secret: {error}")
             }),
             StatusCode::NOT_FOUND => Ok(None),
             status => {

@@ -82,9 +82,8 @@ impl Vault {
                     .malformed("vaultToken", "a token; or name its file in vaultTokenMountPath"));
             }
             (Some(_), Some(_)) => {
-                return Err(
-                    settings.malformed("vaultTokenMountPath", "to go where vaultToken is given")
-                );
+                return Err(settings
+                    .malformed("vaultTokenMountPath", "to be left out if vaultToken is given"));
             }
         };
         let unread = token.read().err();
@@ -146,7 +145,9 @@ impl Vault {
         }
         let response = serde_json::from_slice::<DataResponse<T>>(&content);
         let response = response.map_err(|error| {
-            format!("Vault at {url} answered what is no secret of a key-value engine: {error}")
+            format!(
+                "Vault at {url} sent a response that is not a secret of a key-value engine: {error}"
+            )
         });
         response.map(|response| Some(response.data))
     }
@@ -167,7 +168,9 @@ impl Vault {
         }
         let values = serde_json::from_str::<BTreeMap<String, Value>>(content.get());
         let values = values.map_err(|_| {
-            SecretError::Unreadable(format!("the secret {name} has no values by name"))
+            SecretError::Unreadable(format!(
+                "the secret {name} is not an object of keys and values"
+            ))
         })?;
         let text = |value| match value {
             Value::String(text) => text,

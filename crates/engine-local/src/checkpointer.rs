@@ -123,7 +123,7 @@ impl Checkpointer {
         let found = match expiry_lookup::find(&wanted, &mut || self.do_urgent_work(engine)) {
             Ok(found) => found,
             Err(ReadError::Unavailable(reason)) => {
-                tracing::warn!(reason, "when keys expire cannot be read now; it is tried again");
+                tracing::warn!(reason, "the expiry times of keys cannot be read now; retrying");
                 let pauses = |tasks: &mut Tasks| tasks.job.is_none() && !tasks.is_stopped;
                 drop(self.wakeup.wait_timeout_while(self.tasks(), LOOKUP_RETRY_DELAY, pauses));
                 Some(wanted.nothing())
@@ -131,7 +131,7 @@ impl Checkpointer {
             Err(error @ ReadError::Damaged(_)) => {
                 tracing::error!(
                     %error,
-                    "when keys expire cannot be read; they become invisible in time, but are not removed"
+                    "the expiry times of keys cannot be read; keys become invisible when they expire, but are not removed"
                 );
                 Some(FoundExpiries { expiries: Vec::new(), horizon: None })
             }
@@ -252,7 +252,7 @@ impl Checkpointer {
             Err(IndexError::Damaged(what)) => {
                 tracing::error!(
                     what,
-                    "the index cannot be merged: stored data is damaged; what is damaged cannot be read, everything else \
+                    "the index cannot be merged: stored data is damaged; the damaged data cannot be read, everything else \
                      goes on; restore the store from a backup"
                 );
             }

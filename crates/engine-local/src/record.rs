@@ -61,7 +61,7 @@ pub(crate) fn encode_plan(plan: &Plan, out: &mut Vec<u8>) {
 pub(crate) fn decode_plan(bytes: &[u8]) -> Result<Plan, Malformed> {
     let mut rest = bytes;
     let plan = decode_plan_after(&mut rest, &mut DeltaBase::default())?;
-    if rest.is_empty() { Ok(plan) } else { Err(Malformed("bytes follow a plan that stands alone")) }
+    if rest.is_empty() { Ok(plan) } else { Err(Malformed("unexpected bytes after a single plan")) }
 }
 
 /// Appends `plan` relative to `base`, and makes it the next base.
@@ -128,7 +128,7 @@ pub(crate) fn decode_plan_after(
         let key = take_copy(bytes, head >> 2)?;
         let kind = head & 3;
         if kind > CHANGE_EXPIRING {
-            return Err(Malformed("a change of no known kind"));
+            return Err(Malformed("a change of an unknown kind"));
         }
         let value = if kind == CHANGE_DELETED {
             None
@@ -149,7 +149,7 @@ pub(crate) fn decode_plan_after(
 fn take_clears(bytes: &mut &[u8]) -> Result<Vec<KeyRange>, Malformed> {
     let count = take_count(bytes, 2)?;
     if count == 0 {
-        return Err(Malformed("a list of no clears"));
+        return Err(Malformed("an empty list of cleared ranges"));
     }
     let mut clears = Vec::with_capacity(count.min(RESERVED_MAX));
     for _ in 0..count {
@@ -206,7 +206,7 @@ pub(crate) fn decode_stored(bytes: &[u8]) -> Result<(Value, Option<ValuePointer>
         checksum: u64::from_le_bytes(take_array(&mut rest)?),
     };
     if !rest.is_empty() {
-        return Err(Malformed("bytes follow a place"));
+        return Err(Malformed("unexpected bytes after a value pointer"));
     }
     Ok((Value { bytes: Bytes::new(), revision, expires_at }, Some(pointer)))
 }
@@ -332,7 +332,7 @@ fn take_number(bytes: &mut &[u8]) -> Result<u64, Malformed> {
 fn take_count(bytes: &mut &[u8], each: u64) -> Result<usize, Malformed> {
     let count = take_number(bytes)?;
     if count > bytes.len() as u64 / each {
-        return Err(Malformed("more parts than bytes"));
+        return Err(Malformed("a count is too large for the remaining bytes"));
     }
     Ok(count as usize)
 }

@@ -294,7 +294,7 @@ impl Committer {
             let left =
                 client.execute_typed(schema::RELEASE_CLAIM, &[(&self.epoch, Type::INT8)]).await;
             if let Err(error) = left {
-                tracing::debug!(%error, "the claim to the database ends by itself");
+                tracing::debug!(%error, "the claim to the database could not be released; it will expire");
             }
         }
     }

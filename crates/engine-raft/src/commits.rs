@@ -58,7 +58,7 @@ impl Cluster {
                 (Verdict::Refused { error }, _) => return Err(error),
                 (Verdict::Forgotten, Some(_)) => {
                     return Err(CommitError::Unknown(
-                        "the leader no longer remembers it".to_owned(),
+                        "the leader no longer remembers the commit".to_owned(),
                     ));
                 }
                 (Verdict::NoMajority, None) => return Err(CommitError::Unavailable(no_majority())),

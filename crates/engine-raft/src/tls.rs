@@ -107,7 +107,7 @@ pub async fn serve<F: Future<Output = Vec<u8>>>(
 async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let length = stream.read_u32_le().await? as usize;
     if length > MESSAGE_BYTES_MAX {
-        return Err(io::Error::other("a message is longer than any can be"));
+        return Err(io::Error::other("a message exceeds the size limit"));
     }
     let mut message = vec![0; length];
     stream.read_exact(&mut message).await?;
@@ -190,7 +190,7 @@ impl Client {
         self.connector.connect(name, stream).await.map(Box::new).map_err(|error| {
             match error.kind() {
                 io::ErrorKind::InvalidData => io::Error::other(format!(
-                    "it has another cluster secret, or is no node of a cluster ({error})"
+                    "it has another cluster secret, or is not a cluster node ({error})"
                 )),
                 _ => error,
             }

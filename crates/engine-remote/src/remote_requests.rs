@@ -26,11 +26,13 @@ impl RemoteRequests {
         while let Some(length) = self.inbox.get(end..).and_then(|rest| rest.first_chunk::<4>()) {
             let length = usize::try_from(u32::from_le_bytes(*length)).unwrap_or(usize::MAX);
             if length > FRAME_BYTES_MAX {
-                return Err(io::Error::other("a frame is longer than any can be"));
+                return Err(io::Error::other("a frame exceeds the size limit"));
             }
             let Some(frame) = self.inbox.get(end + 4..end + 4 + length) else { break };
             if wire::is_checkpoint(frame) {
-                return Err(io::Error::other("another host asks for a copy on this disk"));
+                return Err(io::Error::other(
+                    "another host may not request a backup to this host's disk",
+                ));
             }
             end += 4 + length;
         }

@@ -203,7 +203,7 @@ pub enum CommitError {
         count: usize,
     },
     /// The value at the key of an `Add` is not a counter.
-    #[error("the value at an added-to key is not a counter of 8 bytes")]
+    #[error("the value to add to is not a counter of 8 bytes")]
     NotACounter,
     /// The store is full. Deletes are still accepted, and so are commits with [`Transaction::makes_room`].
     #[error("the store is full: {0}")]

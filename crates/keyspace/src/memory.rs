@@ -148,7 +148,7 @@ impl State {
             && !transaction.writes.iter().all(frees)
             && transaction.id.is_none_or(|id| self.sequencer.answered(&id).is_none());
         let max = self.bytes_max;
-        is_full.then(|| format!("what is kept in memory takes more than {max} bytes; delete some"))
+        is_full.then(|| format!("the data in memory takes more than {max} bytes; delete some"))
     }
 }
 

@@ -44,7 +44,7 @@ impl<'a> Reader<'a> {
     pub fn list<T: Wire>(&mut self, max: usize) -> Result<Vec<T>, Malformed> {
         let count: usize = self.take()?;
         if count > max || count > self.0.len() {
-            return Err(Malformed("a list is longer than it can be"));
+            return Err(Malformed("a list is longer than its limit or its frame"));
         }
         let mut items = Vec::with_capacity(count);
         for _ in 0..count {
@@ -101,8 +101,8 @@ layout! { Committed { revision, time } }
 layout! { Change { key, value } }
 layout! { Plan { committed, id, clears, changes } }
 layout! { Transaction { id, read_revision, read_keys, read_ranges, writes, makes_room, durability } }
-layout! { Durability, "there is no such durability": 0 Flush {} 1 Relaxed {} }
-layout! { Write, "there is no such write":
+layout! { Durability, "unknown durability": 0 Flush {} 1 Relaxed {} }
+layout! { Write, "unknown kind of write":
     0 Put { key, value, expires_at }
     1 Delete { key }
     2 DeleteRange { range }
@@ -274,7 +274,7 @@ impl Wire for ReadError {
         match frame.take::<u8>()? {
             0 => frame.take().map(Self::Damaged),
             1 => frame.take().map(Self::Unavailable),
-            _ => Err(Malformed("there is no such reason")),
+            _ => Err(Malformed("unknown kind of error")),
         }
     }
 }
@@ -321,7 +321,7 @@ impl Wire for CommitError {
             5 => Self::TransactionTooLarge { bytes },
             6 => Self::TooManyStamped { count: bytes },
             7 => Self::NotACounter,
-            _ => return Err(Malformed("there is no such reason")),
+            _ => return Err(Malformed("unknown kind of error")),
         })
     }
 }

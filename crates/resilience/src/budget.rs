@@ -87,10 +87,10 @@ pub struct Budget {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Spent {
     /// There were too many extra attempts lately.
-    #[error("the budget for further attempts is used up")]
+    #[error("the budget for retries and hedges is used up")]
     Rate,
     /// Too many extra attempts are in flight.
-    #[error("too many further attempts are under way")]
+    #[error("too many retries and hedges are in flight")]
     Concurrency,
 }
 

@@ -24,6 +24,6 @@ kind: Component
 metadata: {name: survivor}
 spec: {type: state.redis}
 #= 22:1 Component survivor
-#= 9:38 error OUTR-0105 the document unfolds into more than 100000 values -> Split the document, or write out the aliases that multiply each other.
+#= 9:38 error OUTR-0105 the document expands to more than 100000 values -> Split the document, or write out the aliases that multiply each other.
 #= 15:54 error OUTR-0105 the document nests more than 48 levels deep -> Split the document, or write out the aliases that multiply each other.
 #= 20:63 error OUTR-0105 recursion limit exceeded -> Split the document, or write out the aliases that multiply each other.

@@ -65,11 +65,11 @@ spec: {type: state.redis}
 #= 8:1 warning OUTR-0108 a resource is a mapping, not a list -> Add `apiVersion: dapr.io/v1alpha1` and a `kind`, or move the file out of the resources folder.
 #= 10:1 warning OUTR-0108 the document has no apiVersion -> Add `apiVersion: dapr.io/v1alpha1` and a `kind`, or move the file out of the resources folder.
 #= 12:1 warning OUTR-0108 the document has no kind -> Add `apiVersion: dapr.io/v1alpha1` and a `kind`, or move the file out of the resources folder.
-#= 15:13 note OUTR-0111 Deployment of apps/v1 belongs to another API and is skipped -> Nothing, if it stands there on purpose.
+#= 15:13 note OUTR-0111 Deployment of apps/v1 belongs to another API and is skipped -> Nothing, if the document is there on purpose.
 #= 18:13 warning OUTR-0110 the kind Component does not exist in dapr.io/v1alpha2 -> Write apiVersion: dapr.io/v1alpha1.
 #= 22:7 warning OUTR-0109 there is no kind Componnet in dapr.io/v1alpha1 -> Did you mean Component?
 #= 24:13 warning OUTR-0110 there is no API dpar.io/v1alpha1 -> Did you mean dapr.io/v1alpha1?
-#= 28:7 note OUTR-0112 MCPServer tools is kept but not served -> Remove it, or expect it to have no effect.
+#= 28:7 note OUTR-0112 MCPServer tools is loaded but not supported -> Remove it, or expect it to have no effect.
 #= 36:12 error OUTR-0104 mapping values are not allowed in this context -> Fix the line shown; often it is the indentation, a tab, or a missing quote on the line before.
 #= 41:25 error OUTR-0106 the key "name" is given twice -> Remove one of the two.
 #= 47:23 warning OUTR-0138 the tag !include is ignored -> Remove the tag.

@@ -50,6 +50,6 @@ spec: {baseUrl: "http://a", records: mx, name: b}
 #= 33:7 error OUTR-0115 spec.baseUrl is missing -> Add the field.
 #= 33:28 warning OUTR-0123 spec.clientTLS.rootCA has none of value, secretKeyRef and envRef -> Give exactly one of the three.
 #= 33:47 error OUTR-0116 spec.clientTLS.renegotiation must be RenegotiateNever, RenegotiateOnceAsClient or RenegotiateFreelyAsClient, not "sometimes" -> Use one of the values that the message names.
-#= 38:54 error OUTR-0116 spec.addresses cannot stand beside records: srv: both locate the service -> Use one of the values that the message names.
+#= 38:54 error OUTR-0116 spec.addresses cannot be combined with records: srv: both locate the service -> Use one of the values that the message names.
 #= 43:38 error OUTR-0116 spec.records must be address or srv, not "mx" -> Use one of the values that the message names.
 #= 43:48 warning OUTR-0135 spec.name has no effect without records: srv -> Remove it.

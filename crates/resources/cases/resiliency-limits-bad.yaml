@@ -22,9 +22,9 @@ spec:
 #= 12:25 error OUTR-0115 spec.policies.rateLimits.b.by.caller, route or header is missing -> Add the field.
 #= 13:25 error OUTR-0115 spec.policies.rateLimits.c.by.caller, route or header is missing -> Add the field.
 #= 13:26 warning OUTR-0113 spec.policies.rateLimits.c.by.heeder is not known and has no effect -> Did you mean header?
-#= 14:26 error OUTR-0116 spec.policies.rateLimits.d.by cannot stand beside spec.policies.rateLimits.d.shared: what is shared is one limit for all -> Use one of the values that the message names.
-#= 14:58 error OUTR-0116 spec.policies.rateLimits.d.algorithm cannot stand beside spec.policies.rateLimits.d.shared: shares are counted as token buckets -> Use one of the values that the message names.
+#= 14:26 error OUTR-0116 spec.policies.rateLimits.d.by cannot be combined with spec.policies.rateLimits.d.shared: a shared limit is one limit for all calls -> Use one of the values that the message names.
+#= 14:58 error OUTR-0116 spec.policies.rateLimits.d.algorithm cannot be combined with spec.policies.rateLimits.d.shared: a shared limit always uses a token bucket -> Use one of the values that the message names.
 #= 14:80 note OUTR-0135 spec.policies.rateLimits.d.burst has no effect: a sliding window has no burst -> Remove it.
 #= 15:33 error OUTR-0116 spec.policies.rateLimits.e.algorithm must be gcra, tokenBucket or slidingWindow, not "gcar" -> Did you mean gcra?
-#= 15:48 note OUTR-0135 spec.policies.rateLimits.e.maxKeys has no effect: there is one limit for all without by -> Remove it.
+#= 15:48 note OUTR-0135 spec.policies.rateLimits.e.maxKeys has no effect: without `by`, all calls share one limit -> Remove it.
 #= 16:26 error OUTR-0114 spec.policies.rateLimits.f.by needs a mapping, not a list -> Write a value of the type that the message names.

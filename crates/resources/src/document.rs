@@ -70,7 +70,7 @@ pub(crate) fn read(report: &mut Report, root: &Node, base: &Configuration) -> Op
                 .map(|endpoint| Body::HttpEndpoint(Box::new(endpoint)))
         }
         _ => {
-            let message = format!("{kind} {} is kept but not served", head.name);
+            let message = format!("{kind} {} is loaded but not supported", head.name);
             report.note(codes::NOT_SERVED, fields.position_of("kind"), message);
             let document = root.to_json();
             let other = Other { kind: kind.to_owned(), head, document };

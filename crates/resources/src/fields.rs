@@ -205,7 +205,7 @@ impl<'n> Fields<'n> {
         name: &'static str,
         small_is_usual: bool,
     ) -> Option<f64> {
-        let (scalar, position) = self.scalar(report, name, "a share in percent")?;
+        let (scalar, position) = self.scalar(report, name, "a percentage")?;
         let path = self.path_of(name);
         let percent = spellings::percent(&scalar.text)
             .map_err(|bad| report.error(codes::WRONG_TYPE, position, format!("{path}: {bad}")))

@@ -136,7 +136,7 @@ fn read_records(report: &mut Report, spec: &mut Fields<'_>) -> EndpointRecords {
     }
     if spec.has("addresses") {
         let message = format!(
-            "{} cannot stand beside records: srv: both locate the service",
+            "{} cannot be combined with records: srv: both locate the service",
             spec.path_of("addresses")
         );
         report.error(codes::BAD_VALUE, spec.position_of("addresses"), message);

@@ -108,7 +108,8 @@ fn resolve_one(
         ValueSource::Literal(text) => Ok(text.clone()),
         ValueSource::Secret { name, key } => {
             let store = store.ok_or_else(|| {
-                let message = format!("{wanted} refers to the secret {name} of no store");
+                let message =
+                    format!("{wanted} refers to the secret {name}, but no secret store is named");
                 issue(codes::NO_SECRET_STORE, message)
             })?;
             secrets(store, name, key).map_err(|reason| {
@@ -162,7 +163,8 @@ impl Templates<'_> {
         for (name, value) in settings.iter_mut().filter(|(_, value)| value.contains('{')) {
             *value = self.filled(value).ok_or_else(|| {
                 let origin = component.entry(name).map_or(&component.origin, |e| &e.origin);
-                let message = format!("{name} contains {{podName}}, but this is no pod");
+                let message =
+                    format!("{name} contains {{podName}}, but the pod's name is not known");
                 Issue::error(codes::TEMPLATE, origin.clone(), message)
             })?;
         }

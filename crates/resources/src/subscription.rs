@@ -102,7 +102,9 @@ impl Subscription {
         let is_pattern = is_pattern(&subscription.topic);
         if is_pattern {
             let topic = &subscription.topic;
-            let message = format!("{topic} is a pattern, which no broker here has: it is left out");
+            let message = format!(
+                "{topic} is a pattern, which no broker here supports: the subscription is skipped"
+            );
             let origin = report.origin(spec.position_of("topic"));
             let issue = Issue::new(Severity::Warning, codes::BAD_VALUE, origin, message);
             report.push(issue.remedy("Subscribe to each topic by its name."));

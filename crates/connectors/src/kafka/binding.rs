@@ -153,11 +153,11 @@ impl Topics {
                 tracing::warn!(
                     component,
                     why,
-                    "the app did not handle a message, which is left behind"
+                    "the app did not handle a message, which is skipped"
                 );
                 return;
             };
-            tracing::debug!(component, why, "the app gets a message again");
+            tracing::debug!(component, why, "a message is redelivered to the app");
             self.cluster.context.world.sleep(*wait).await;
             *wait = (*wait * 2).min(RETRY_DELAY_MAX);
         }

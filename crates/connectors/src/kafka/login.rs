@@ -26,7 +26,7 @@ pub(super) fn read(settings: &Settings<'_>) -> Result<AuthConfig, Issue> {
             AuthConfig::ssl(tls(settings)?)
         }
         "mtls" if disable_tls => {
-            let wanted = "to be left out, or false: a client certificate is shown by TLS";
+            let wanted = "to be left out, or false: a client certificate needs TLS";
             return Err(settings.malformed("disableTls", wanted));
         }
         "mtls" => AuthConfig::ssl(tls(settings)?),
@@ -98,7 +98,7 @@ fn oidc(settings: &Settings<'_>) -> Result<OidcTokenProvider, Issue> {
     };
     if let Some(extensions) = settings.text("oidcExtensions") {
         let extensions: BTreeMap<String, String> = serde_json::from_str(extensions)
-            .map_err(|_| settings.malformed("oidcExtensions", "a JSON object of texts"))?;
+            .map_err(|_| settings.malformed("oidcExtensions", "a JSON object of strings"))?;
         for (name, value) in extensions {
             provider = provider.sasl_extension(name, value);
         }

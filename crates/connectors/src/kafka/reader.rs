@@ -463,6 +463,6 @@ impl Drop for KafkaReader {
 /// Leaves the group, so that its partitions are reassigned at once.
 async fn leave(consumer: &Consumer) {
     if let Err(error) = consumer.close_with(CloseOptions::new().timeout(LEAVE_TIMEOUT)).await {
-        tracing::debug!(%error, "Kafka finds out by itself that a reader has gone");
+        tracing::debug!(%error, "the reader could not leave its group; Kafka will remove it after a timeout");
     }
 }

@@ -59,7 +59,7 @@ impl Registry {
     ) -> Result<Option<Self>, Issue> {
         let Some(url) = settings.text("schemaRegistryURL") else { return Ok(None) };
         let service = JsonService::new(url, None, &context.world).map_err(|_| {
-            settings.unusable("schemaRegistryURL", "it is no URL such as http://localhost:8081")
+            settings.unusable("schemaRegistryURL", "it is not a URL such as http://localhost:8081")
         })?;
         let login =
             settings.text("schemaRegistryAPIKey").zip(settings.text("schemaRegistryAPISecret"));

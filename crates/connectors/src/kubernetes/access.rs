@@ -100,7 +100,7 @@ impl Access {
         }
         let usual = || Some(format!("{}/.kube/config", variable("HOME")?));
         let file = file.map(ToOwned::to_owned).or_else(|| variable("KUBECONFIG")).or_else(usual);
-        let file = file.ok_or("this is no pod, and there is no kubeconfig file")?;
+        let file = file.ok_or("this process is not in a pod, and there is no kubeconfig file")?;
         Self::of_file(Path::new(&file), world)
     }
 
@@ -125,7 +125,7 @@ impl Access {
 
     fn of_file(file: &Path, world: &Arc<dyn World>) -> Result<Self, String> {
         let shown = file.display();
-        let text = String::from_utf8(read(file)?).map_err(|_| format!("{shown} is no text"))?;
+        let text = String::from_utf8(read(file)?).map_err(|_| format!("{shown} is not text"))?;
         let read: Kubeconfig =
             serde_saphyr::from_str(&text).map_err(|error| format!("{shown}: {error}"))?;
         let named = |what: &str, name: &str| format!("{shown} has no {what} {name:?}");
@@ -180,7 +180,7 @@ impl Access {
             BearerToken::File(file) => {
                 let text = String::from_utf8(read(file)?);
                 text.map(|text| text.trim().to_owned())
-                    .map_err(|_| format!("{} is no text", file.display()))
+                    .map_err(|_| format!("{} is not text", file.display()))
             }
         }
     }

@@ -211,7 +211,7 @@ impl Reader for JetStreamReader {
                 receipts.extend(self.track(message).map(|message| message.receipt));
             }
             if let Err(error) = self.acknowledge(&receipts, AckKind::Nak(None), true).await {
-                tracing::debug!(error, "messages were not given back");
+                tracing::debug!(error, "buffered messages could not be returned to the server");
             }
         })
     }

@@ -53,7 +53,7 @@ impl NatsServer {
         let addresses: Result<Vec<ServerAddr>, _> =
             urls.filter(|url| !url.is_empty()).map(str::parse).collect();
         let addresses = addresses.ok().filter(|all| !all.is_empty()).ok_or_else(|| {
-            settings.unusable("natsURL", "it is no address such as nats://localhost:4222")
+            settings.unusable("natsURL", "it is not an address such as nats://localhost:4222")
         })?;
         let pair =
             |one: &'static str, two: &'static str| match (settings.text(one), settings.text(two)) {
@@ -82,8 +82,8 @@ impl NatsServer {
                 seed.trim()
             );
             let read = options.credentials(&credentials);
-            options =
-                read.map_err(|_| settings.unusable("seedKey", "it is no seed of a user's key"))?;
+            options = read
+                .map_err(|_| settings.unusable("seedKey", "it is not the seed of a user's key"))?;
         } else if let Some(token) = settings.text("token") {
             options = options.token(token.to_owned());
         }

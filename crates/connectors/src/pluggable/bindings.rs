@@ -72,7 +72,10 @@ impl Input for PluggableBinding {
                 let mut handled = false;
                 let why = self.read(&*handler, &mut handled).await;
                 backoff = if handled { BACKOFF_MIN } else { (backoff * 2).min(BACKOFF_MAX) };
-                tracing::warn!("no events of the binding {}: {why}", self.0.component());
+                tracing::warn!(
+                    "the events of the binding {} cannot be read: {why}",
+                    self.0.component()
+                );
                 self.0.world().sleep(backoff).await;
             }
         })
@@ -112,7 +115,7 @@ impl PluggableBinding {
                     Err(status) => return ended(status),
                 },
                 Some(answer) = in_flight.next() => if responses.send(answer).await.is_err() {
-                    return "the pluggable component takes no answers".to_owned();
+                    return "the pluggable component no longer accepts responses".to_owned();
                 },
             }
         }

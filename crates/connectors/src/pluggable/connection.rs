@@ -41,7 +41,7 @@ impl Channel {
         world: &Arc<dyn World>,
     ) -> Result<Self, String> {
         let stream = UnixStream::connect(socket).await;
-        let stream = stream.map_err(|error| format!("takes no connection: {error}"))?;
+        let stream = stream.map_err(|error| format!("does not accept connections: {error}"))?;
         let handshake =
             hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
         let (sender, connection) =
@@ -237,7 +237,7 @@ impl Link {
                 Ok(response) => features.extend(response.features),
                 Err(status) if status.code() == Code::Unimplemented => {}
                 Err(status) => {
-                    return Err(format!("does not say what it can do: {}", status.message()));
+                    return Err(format!("does not list its features: {}", status.message()));
                 }
             }
         }
@@ -254,7 +254,8 @@ impl Link {
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
-        let timeout_message = || format!("the pluggable component at {} is silent", self.socket());
+        let timeout_message =
+            || format!("the pluggable component at {} did not answer in time", self.socket());
         let channel = within(&*self.world, due, self.ready()).await;
         let channel =
             channel.unwrap_or_else(|_| Err(timeout_message())).map_err(CallFailure::Unreachable)?;

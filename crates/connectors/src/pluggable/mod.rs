@@ -139,7 +139,7 @@ impl Sockets {
         let query = async {
             let channel = Channel::open(&socket, "", &self.world).await?;
             let found = services(channel).await;
-            found.map_err(|status| format!("does not tell its services: {}", status.message()))
+            found.map_err(|status| format!("does not list its services: {}", status.message()))
         };
         let due = Deadline::after(&*self.world, CONNECT_WITHIN);
         let found = within(&*self.world, due, query).await;
@@ -216,6 +216,6 @@ async fn services_at(channel: Channel, path: &'static str) -> Result<Vec<String>
         Some(MessageResponse::ListServicesResponse(list)) => {
             Ok(list.service.into_iter().take(SERVICES_MAX).map(|service| service.name).collect())
         }
-        _ => Err(Status::internal("its answer is no list of services")),
+        _ => Err(Status::internal("its response is not a list of services")),
     }
 }

@@ -235,7 +235,7 @@ impl Reader for PluggableReader {
                 let Some(ack_message_id) = id else { continue };
                 let answer = pb::PullMessagesRequest { ack_message_id, ..Default::default() };
                 let sent = self.acks.send(answer).await;
-                sent.map_err(|_| "the pluggable component takes no answers")?;
+                sent.map_err(|_| "the pluggable component no longer accepts responses")?;
             }
             Ok(())
         })

@@ -79,7 +79,7 @@ impl SqlBinding {
         let params = request.entry("params").filter(|text| !text.trim().is_empty());
         let params = params.map_or(Ok(Vec::new()), serde_json::from_str::<Vec<Value>>);
         let values = params.map_err(|error| {
-            BindingError::Invalid(format!("params of the metadata is no JSON array: {error}"))
+            BindingError::Invalid(format!("params of the metadata is not a JSON array: {error}"))
         })?;
         let values: Vec<Text> = values.into_iter().map(Text::of).collect();
         let world = &self.0.context().world;

@@ -79,7 +79,7 @@ impl Outbox {
             };
             // Log each cause once.
             if why != logged {
-                tracing::warn!("the outbox {} of {component} waits: {why}", self.table);
+                tracing::warn!("the outbox {} of {component} is stalled: {why}", self.table);
                 logged = why;
             }
             world.sleep(backoff).await;

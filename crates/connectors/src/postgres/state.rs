@@ -142,7 +142,7 @@ async fn maintain(inner: Arc<StateStoreInner>, interval: Duration) {
             cleaned = world.mono();
             if let Err(fault) = inner.clean(interval).await {
                 tracing::warn!(
-                    "expired state of {} stays: {fault}",
+                    "expired state of {} could not be deleted: {fault}",
                     inner.client.context().component
                 );
             }

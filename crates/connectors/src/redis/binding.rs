@@ -24,7 +24,7 @@ impl RedisBinding {
             None => None,
             Some(text) => {
                 Some(text.trim().parse().ok().filter(|ttl: &u32| *ttl > 0).ok_or_else(|| {
-                    BindingError::Invalid("ttlInSeconds is no whole number above 0".to_owned())
+                    BindingError::Invalid("ttlInSeconds is not a whole number above 0".to_owned())
                 })?)
             }
         };

@@ -106,7 +106,7 @@ impl RedisConfiguration {
         if let Err(fault) = outcome {
             tracing::warn!(
                 %fault,
-                "changes of configuration are heard of only if notify-keyspace-events has {NOTIFICATIONS}"
+                "configuration changes are received only if notify-keyspace-events has {NOTIFICATIONS}"
             );
         }
     }

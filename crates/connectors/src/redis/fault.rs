@@ -141,7 +141,7 @@ fn describe(target: &RedisTarget, error: &RedisError, code: Option<&str>, text: 
                 error.detail().unwrap_or("no permission")
             );
         }
-        _ if has("cluster support disabled") => "is no cluster: remove redisType: cluster",
+        _ if has("cluster support disabled") => "is not a cluster: remove redisType: cluster",
         _ if code == Some("OOM") || has("OOM command") => {
             "has no memory left (see its maxmemory); deletes still work"
         }

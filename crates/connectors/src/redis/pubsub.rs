@@ -86,7 +86,8 @@ impl Streams {
             stream_ttl: Some(time("streamTTL", Duration::ZERO)?).filter(|ttl| !ttl.is_zero()),
         };
         if options.max_len.is_some() && options.stream_ttl.is_some() {
-            let wanted = "to be left out where maxLenApprox is set: a stream is cut by one of them";
+            let wanted =
+                "to be left out where maxLenApprox is set: only one of them can trim a stream";
             return Err(settings.malformed("streamTTL", wanted));
         }
         let client = RedisClient::open(settings, context)?;
@@ -344,7 +345,7 @@ impl Reader for StreamReader {
             let mut remove = remove.key(&self.topic);
             remove.arg(&self.group).arg(&self.name).arg(idle.as_millis().to_string());
             if let Err(error) = self.client.run::<Value>(&remove).await {
-                tracing::debug!(topic = self.topic, %error, "a consumer stays in its group");
+                tracing::debug!(topic = self.topic, %error, "a consumer could not be removed from its group");
             }
         })
     }

@@ -123,14 +123,14 @@ fn parse(text: &str) -> Result<BackupManifest, BackupError> {
     match version.parse::<u32>() {
         Ok(FORMAT) => {}
         Ok(found) if found > FORMAT => return Err(BackupError::Newer { found, known: FORMAT }),
-        _ => return Err(damaged("its version is not one that ever was")),
+        _ => return Err(damaged("its format version is not valid")),
     }
     let unreadable = || damaged("a line in it cannot be read");
     let store_id = u128::from_str_radix(store_id, 16).map_err(|_| unreadable())?;
     let end = text.rfind("end ").ok_or_else(|| damaged("its end is missing"))?;
     let sealed = format!("end {:016x}\n", xxh3_64(&text.as_bytes()[..end]));
     if text[end..] != sealed {
-        return Err(damaged("it has another checksum than it was written with"));
+        return Err(damaged("its checksum does not match"));
     }
     let parts = text[..end].lines().skip(1).map(|line| parse_part(line).ok_or_else(unreadable));
     Ok(BackupManifest { store_id, parts: parts.collect::<Result<_, _>>()? })

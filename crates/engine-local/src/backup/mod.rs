@@ -74,7 +74,9 @@ pub enum BackupError {
         reason: String,
     },
     /// The backup does not contain the requested revision or time.
-    #[error("{goal} is not in the backup, which holds {held}; choose what it holds")]
+    #[error(
+        "{goal} is not in the backup, which holds {held}; choose a revision or time in that range"
+    )]
     NotHeld {
         /// The requested revision or time.
         goal: String,

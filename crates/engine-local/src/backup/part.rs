@@ -115,7 +115,7 @@ impl PartReader {
         }
         let record = take_record(&self.chunk[self.at..]);
         let Some(length) = record.map(<[u8]>::len) else {
-            return Err(self.damaged("a record reaches over the end of its chunk"));
+            return Err(self.damaged("a record extends past the end of its chunk"));
         };
         let start = self.at + LENGTH_BYTES;
         self.at = start + length;
@@ -127,7 +127,7 @@ impl PartReader {
         if self.digest.bytes == self.expected.bytes {
             return match self.digest.checksum == self.expected.checksum {
                 true => Ok(false),
-                false => Err(self.damaged("it ends with another checksum than the manifest says")),
+                false => Err(self.damaged("its last checksum does not match the manifest")),
             };
         }
         let mut header = [0; HEADER_BYTES];
@@ -145,7 +145,7 @@ impl PartReader {
         self.fill(&mut chunk, self.digest.bytes + HEADER_BYTES as u64)?;
         let checksum = checksum(self.digest.checksum, length, &chunk);
         if checksum != u64::from_le_bytes(stored) {
-            return Err(self.damaged("a chunk has another checksum than it was written with"));
+            return Err(self.damaged("the checksum of a chunk does not match"));
         }
         self.digest = Digest { bytes: self.digest.bytes + (HEADER_BYTES + bytes) as u64, checksum };
         (self.chunk, self.at) = (chunk, 0);
@@ -154,7 +154,9 @@ impl PartReader {
 
     fn fill(&self, buffer: &mut [u8], at: u64) -> Result<(), BackupError> {
         self.file.read_at(buffer, at).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => self.damaged("a chunk reaches over its end"),
+            io::ErrorKind::UnexpectedEof => {
+                self.damaged("a chunk extends past the end of the file")
+            }
             _ => BackupError::io(&self.name, error),
         })
     }

@@ -169,7 +169,7 @@ fn not_held(parts: &[Part], goal: Goal) -> BackupError {
     let goal = match goal {
         Goal::Latest => "the latest commit".to_owned(),
         Goal::Revision(revision) => format!("revision {revision}"),
-        Goal::Time(time) => format!("what was there at {} ms", time.0),
+        Goal::Time(time) => format!("the state at {} ms", time.0),
     };
     BackupError::NotHeld { goal, held }
 }

@@ -84,7 +84,7 @@ fn verify_table(
             let entry = block.entry(at)?;
             verify_entry(table, values, &entry, reached)?;
             if !meta.may_hold(filter::hash(&entry.key)) {
-                return Err(malformed(table, "its filter does not know a key").into());
+                return Err(malformed(table, "a key is missing from its filter").into());
             }
             match &entry.item {
                 Item::Put(payload) => {

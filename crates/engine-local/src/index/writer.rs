@@ -96,7 +96,7 @@ impl TableWriter {
             Content::Deleted(end) => end.len(),
         };
         if key.len().max(end) > KEY_BYTES_MAX || bytes > ENTRY_BYTES_MAX {
-            let what = "a key or row is longer than a file of the index can say";
+            let what = "a key or row is longer than an index file can store";
             return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
         }
         if self.block.bytes() + bytes > self.block_bytes {

@@ -84,6 +84,6 @@ impl LogError {
     }
 
     pub(crate) fn malformed(file: impl Into<String>, offset: u64, malformed: Malformed) -> Self {
-        Self::damaged(file, offset, format!("its checksum holds, yet {malformed}"))
+        Self::damaged(file, offset, format!("its checksum matches, but {malformed}"))
     }
 }

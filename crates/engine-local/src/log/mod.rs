@@ -357,7 +357,7 @@ impl Log {
     fn guarded<T>(&mut self, act: impl FnOnce(&mut Self) -> io::Result<T>) -> io::Result<T> {
         if let Some(reason) = &self.poisoned {
             return Err(io::Error::other(format!(
-                "the log takes nothing after an error: {reason}"
+                "the log accepts no writes after an error: {reason}"
             )));
         }
         act(self).inspect_err(|error| self.poisoned = Some(error.to_string()))

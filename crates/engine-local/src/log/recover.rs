@@ -269,7 +269,7 @@ fn replay_plans<E: From<LogError>>(
         Stop::Bytes(malformed) => LogError::malformed(name, offset, malformed).into(),
         Stop::Order(Committed { revision, .. }) => {
             let what =
-                format!("its checksum holds, yet revision {revision} comes after a later one");
+                format!("its checksum matches, but revision {revision} comes after a later one");
             LogError::damaged(name, offset, what).into()
         }
         Stop::Visit(error) => error,
@@ -314,10 +314,8 @@ fn end(walker: &mut Walker, last: u64) -> Result<Option<Cut>, LogError> {
             search(&mut unused, FRAMES_START, &mut |_| written = true)?;
         }
         if written {
-            let what = format!(
-                "no frame goes on here, yet something was written to {}, which comes after it",
-                unused.name
-            );
+            let what =
+                format!("the frames end here, but the later segment {} has data", unused.name);
             return Err(LogError::damaged(&walker.segment.name, at.offset, what));
         }
     }
@@ -401,7 +399,7 @@ fn rewrite_frames(segment: &mut SegmentReader, unsynced: &UnsyncedTail) -> Resul
     while at < unsynced.to {
         // The frames are read a second time here, and are written only if they are still valid.
         let Some(header) = frame_at(segment, at)? else {
-            let what = "what is read here is not what was read a moment ago";
+            let what = "the data here changed between two reads";
             return Err(LogError::damaged(&segment.name, at, what));
         };
         let bytes = segment.bytes(at, header.frame_bytes())?;

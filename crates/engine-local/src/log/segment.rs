@@ -105,7 +105,7 @@ impl SegmentHeader {
             return Err(damaged(0, "it does not begin like a segment of a log"));
         }
         if number(56, 8) != xxh3_64(part(0, 56)) {
-            return Err(damaged(0, "the checksum of its header does not hold"));
+            return Err(damaged(0, "the checksum of its header does not match"));
         }
         // The checksum has the same position in every version, so a newer version can be distinguished from damage.
         let version = number(8, 4) as u32;

@@ -88,7 +88,7 @@ impl Walker {
     pub(crate) fn turn(&mut self) -> Result<(), LogError> {
         let next = self.segment_at(self.at.segment + 1)?;
         if remains(&mut self.segment, self.at.offset)?.is_some() {
-            let what = "the segment ends here, yet something follows";
+            let what = "the segment ends here, but more data follows";
             return Err(LogError::damaged(&self.segment.name, self.at.offset, what));
         }
         self.at = Position { segment: self.at.segment + 1, offset: FRAMES_START, ..self.at };

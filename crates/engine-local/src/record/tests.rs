@@ -147,9 +147,12 @@ fn a_put_costs_little() {
 #[test]
 fn a_count_reserves_no_more_than_its_input() {
     let many = [0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0];
-    assert_eq!(decode_plan(&many), Err(Malformed("more parts than bytes")));
+    assert_eq!(decode_plan(&many), Err(Malformed("a count is too large for the remaining bytes")));
     let clears = [0, 0, 2, 0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0];
-    assert_eq!(decode_plan(&clears), Err(Malformed("more parts than bytes")));
+    assert_eq!(
+        decode_plan(&clears),
+        Err(Malformed("a count is too large for the remaining bytes"))
+    );
 }
 
 #[test]

@@ -62,6 +62,6 @@ async fn first_frame(stream: &mut UnixStream) -> io::Result<Result<Heartbeat, St
     match Response::take(&frame).map_err(io::Error::other)? {
         Response::Heartbeat { heartbeat } => Ok(Ok(heartbeat)),
         Response::Refused { why } => Ok(Err(why)),
-        _ => Err(io::Error::other("the connection begins with an answer to nothing")),
+        _ => Err(io::Error::other("the connection begins with an unexpected response")),
     }
 }

@@ -30,7 +30,7 @@ use std::{
 use tokio::sync::watch::{Receiver, Sender, channel};
 
 const NO_RESPONSE: &str = "the process that holds the data folder does not answer";
-const UNEXPECTED_RESPONSE: &str = "the answer is one to another question";
+const UNEXPECTED_RESPONSE: &str = "the response does not match the request";
 
 /// The state that all calls of a follower share.
 pub(crate) struct Follower {

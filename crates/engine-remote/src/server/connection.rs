@@ -195,8 +195,7 @@ pub(crate) async fn commit(
         let latest = engine.snapshot(Level::Linearizable).await.map(|snapshot| snapshot.revision());
         let latest = latest.map_err(|error| CommitError::Unknown(error.to_string()))?;
         if latest.saturating_sub(known) > REMEMBERED_COMMITS {
-            let why =
-                "the connection broke while it was under way, and too much was committed since";
+            let why = "the connection broke during the commit, and too many commits have followed to look it up";
             return Err(CommitError::Unknown(why.to_owned()));
         }
     }

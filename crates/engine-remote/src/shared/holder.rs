@@ -44,14 +44,16 @@ impl Task {
                 grace.ok().and_then(|grace| *grace).unwrap_or(FAILED_GRACE)
             }
             why = failure => {
-                tracing::error!(reason = why, "the engine has failed; the data folder is let go");
+                tracing::error!(reason = why, "the engine has failed; the data folder is released");
                 self.follower.fail(why);
                 FAILED_GRACE
             }
             never = self.serve(&server, listener) => match never {},
         };
         if !server.drain(grace).await {
-            tracing::warn!("other processes are left without an answer; they ask the next holder");
+            tracing::warn!(
+                "requests of other processes are left unanswered; they retry with the next holder"
+            );
         }
         self.socket.remove();
         close().await;

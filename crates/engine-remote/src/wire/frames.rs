@@ -22,7 +22,7 @@ pub(crate) fn take_frame(inbox: &mut BytesMut) -> Result<Option<Bytes>, Malforme
     let Some(length) = inbox.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
     let length = usize::try_from(u32::from_le_bytes(*length)).unwrap_or(usize::MAX);
     if length > FRAME_BYTES_MAX {
-        return Err(Malformed("a frame is longer than any can be"));
+        return Err(Malformed("a frame exceeds the size limit"));
     }
     if inbox.len() < LENGTH_BYTES + length {
         return Ok(None);

@@ -53,7 +53,7 @@ pub(crate) fn is_checkpoint(frame: &[u8]) -> bool {
 fn take_whole<T: Wire>(frame: &[u8]) -> Result<T, Malformed> {
     let mut frame = Reader(frame);
     let message = frame.take()?;
-    if frame.0.is_empty() { Ok(message) } else { Err(Malformed("a frame goes on after its end")) }
+    if frame.0.is_empty() { Ok(message) } else { Err(Malformed("a frame has trailing bytes")) }
 }
 
 impl Response {

@@ -23,7 +23,7 @@ pub(crate) enum Request {
 /// The tag of [`Request::Checkpoint`].
 pub(super) const CHECKPOINT_TAG: u8 = 8;
 
-layout! { Request, "there is no such request":
+layout! { Request, "unknown kind of request":
     1 Read { id, snapshot, at, read }
     2 Commit { id, commit }
     3 Watch { watch, catch_up, range }
@@ -77,7 +77,7 @@ impl Wire for ReadAt {
             1 => Self::Fresh(Level::Linearizable),
             2 => Self::Fresh(Level::AtLeast(frame.take()?)),
             3 => Self::Fresh(Level::Local),
-            _ => return Err(Malformed("there is no such level")),
+            _ => return Err(Malformed("unknown consistency level")),
         })
     }
 }
@@ -108,7 +108,7 @@ impl Wire for Read {
             2 => return frame.list(MANY_KEYS_MAX).map(Self::Many),
             3 => Direction::Forward,
             4 => Direction::Backward,
-            _ => return Err(Malformed("there is no such read")),
+            _ => return Err(Malformed("unknown kind of read")),
         };
         let (range, limit) = (frame.take()?, frame.take::<usize>()?);
         // A scan returns at most one page, whatever the limit.
@@ -150,7 +150,7 @@ impl Wire for Commit {
     fn take(frame: &mut Reader<'_>) -> Result<Self, Malformed> {
         let flags: u8 = frame.take()?;
         if flags > MAKES_ROOM | RELAXED | HAS_ID | RESENT {
-            return Err(Malformed("there is no such flag"));
+            return Err(Malformed("unknown flag"));
         }
         let has = |flag: u8| flags & flag != 0;
         let id = if has(HAS_ID) { Some(CommitId(frame.take()?)) } else { None };

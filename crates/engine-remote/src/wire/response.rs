@@ -26,7 +26,7 @@ pub(crate) enum Response {
     Leaving {},
 }
 
-layout! { Response, "there is no such answer":
+layout! { Response, "unknown kind of response":
     1 Pinned { id, revision }
     2 Value { id, revision, value }
     3 Values { id, revision, values }

@@ -262,7 +262,7 @@ fn lists_and_frames_are_bounded() {
         bytes.resize(100_000, 0);
         Request::take(&bytes)
     };
-    let refused = Err(Malformed("a list is longer than it can be"));
+    let refused = Err(Malformed("a list is longer than its limit or its frame"));
     assert_eq!(read_many(&[0x91, 0x4e]), refused, "10,001 keys");
     assert_eq!(read_many(&[0xff, 0xff, 0xff, 0xff, 0x0f]), refused, "2^32 keys");
     let endless = [0xff; 11];

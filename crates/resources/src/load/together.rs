@@ -111,7 +111,8 @@ fn check_policies(resources: &[Resource], issues: &mut Vec<Issue>) {
                 continue;
             }
             let kind_name = kind.display_name();
-            let message = format!("{target} wants the {kind_name} {name}, which nothing defines");
+            let message =
+                format!("{target} refers to the {kind_name} {name}, which is not defined");
             let (code, origin) = (codes::UNDEFINED_POLICY, origin.clone());
             let issue = Issue::new(Severity::Warning, code, origin, message);
             issues.push(issue.did_you_mean(nearest(name, known)));

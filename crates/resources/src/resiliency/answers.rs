@@ -225,7 +225,7 @@ impl SettingsTable for FallbackPolicy {
             .filter(|key| given.has(key) && !has_safe_methods)
         {
             let message = format!(
-                "{} has no effect: nothing says which gRPC methods change nothing; name them in gRPCSafeMethods, or say \
+                "{} has no effect: no gRPC methods are marked as safe (read-only); name them in gRPCSafeMethods, or say \
                  methods: all",
                 given.path(key)
             );
@@ -237,7 +237,7 @@ impl SettingsTable for FallbackPolicy {
         }
         let Some(answer) = &mut self.grpc_answer else { return };
         if answer.status.is_some() && given.has("gRPCAnswer.data") {
-            let why = "cannot stand beside status: a call of gRPC that fails has no message";
+            let why = "cannot be combined with status: a failed gRPC call has no response message";
             given.refuse(report, "gRPCAnswer.data", why);
         }
         if answer.status.is_none() && given.has("gRPCAnswer.message") {

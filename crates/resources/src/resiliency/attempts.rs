@@ -281,7 +281,7 @@ impl SettingsTable for BreakerPolicy {
         }
         self.settings.trip = Trip::Rates(*rates);
         if given.has("trip") {
-            let why = "cannot stand beside window and its conditions: the breaker opens on one or the others";
+            let why = "cannot be combined with window and its conditions: the breaker opens on one or the others";
             given.refuse(report, "trip", why);
         }
     }

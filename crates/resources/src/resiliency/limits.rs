@@ -181,16 +181,21 @@ impl SettingsTable for RateLimitPolicy {
             given.no_effect(report, "burst", "a sliding window has no burst");
         }
         if self.by.is_none() {
-            given.no_effect(report, "maxKeys", "there is one limit for all without by");
+            given.no_effect(report, "maxKeys", "without `by`, all calls share one limit");
         }
         if !self.shared {
             return;
         }
         if self.by.is_some() {
-            given.exclusive(report, "by", "shared", "what is shared is one limit for all");
+            given.exclusive(report, "by", "shared", "a shared limit is one limit for all calls");
         }
         if is_sliding {
-            given.exclusive(report, "algorithm", "shared", "shares are counted as token buckets");
+            given.exclusive(
+                report,
+                "algorithm",
+                "shared",
+                "a shared limit always uses a token bucket",
+            );
         }
         // Shares are counted in thousandths of a call a second, so a lower rate could not be divided.
         if given.has("calls") && self.period > Duration::from_secs(self.calls.into()) {

@@ -81,7 +81,7 @@ pub(super) enum Slot<'a> {
 pub(super) struct Check(pub(super) fn(&str) -> bool, pub(super) &'static str);
 
 pub(super) const ANY: Check = Check(|_| true, "");
-pub(super) const NAME: Check = Check(is_header_name, "cannot be a name there");
+pub(super) const NAME: Check = Check(is_header_name, "is not a valid name");
 pub(super) const HEADER: Check = Check(is_header_name, "cannot be the name of a header");
 
 /// An integer field of any width.
@@ -339,7 +339,7 @@ impl Given<'_> {
     /// Reports an error if both settings are given.
     pub(super) fn exclusive(&self, report: &mut Report, key: &str, other: &str, why: &str) {
         if self.has(key) && self.has(other) {
-            let why = format!("cannot stand beside {}: {why}", self.path(other));
+            let why = format!("cannot be combined with {}: {why}", self.path(other));
             self.refuse(report, key, &why);
         }
     }
@@ -448,7 +448,7 @@ fn headers(
     let is_value = |text: &str| text.bytes().all(|byte| byte == b'\t' || (32..127).contains(&byte));
     let bad = all.iter().find(|(name, value)| !is_header_name(name) || !is_value(value));
     if let Some((bad, _)) = bad {
-        let message = format!("{}.{bad} cannot stand in a header", fields.path_of(name));
+        let message = format!("{}.{bad} is not valid in a header", fields.path_of(name));
         report.error(codes::BAD_VALUE, fields.position_of(name), message);
     }
     if all.len() > HEADERS_MAX {

@@ -189,7 +189,7 @@ fn read_command(report: &mut Report, fields: &mut Fields<'_>) -> Vec<String> {
     };
     if sentence {
         let path = fields.path_of("command");
-        let message = format!("{path} needs a list of words, not one text with blanks");
+        let message = format!("{path} needs a list of words, not one string with spaces");
         let issue = Issue::error(codes::WRONG_TYPE, report.origin(position), message);
         report.push(issue.remedy("Write [\"python3\", \"app.py\"] instead of \"python3 app.py\"."));
     }

@@ -38,7 +38,7 @@ impl Schedule {
             None => (TimeZone::system(), text),
             Some(zoned) => {
                 let parts = zoned.split_once(char::is_whitespace);
-                let (name, text) = parts.ok_or("there is no schedule behind the time zone")?;
+                let (name, text) = parts.ok_or("there is no schedule after the time zone")?;
                 (TimeZone::get(name).map_err(|error| error.to_string())?, text.trim())
             }
         };

@@ -93,10 +93,10 @@ fn duplicates_and_undefined_policies_are_reported() {
             "2.yaml:1:1: error OUTR-0119: the component store is defined at 1.yaml:1:1 already",
             "3.yaml:1:1: warning OUTR-0132: second is a second actor state store beside store, \
              defined at 1.yaml:1:1",
-            "5.yaml:8:13: warning OUTR-0134: the app cart wants the timeout none, \
-             which nothing defines",
-            "5.yaml:8:13: warning OUTR-0134: the app cart wants the retry policy steddy, \
-             which nothing defines",
+            "5.yaml:8:13: warning OUTR-0134: the app cart refers to the timeout none, \
+             which is not defined",
+            "5.yaml:8:13: warning OUTR-0134: the app cart refers to the retry policy steddy, \
+             which is not defined",
         ]
     );
     assert_eq!(issues[3].remedy, "Did you mean steady?");
@@ -119,7 +119,7 @@ fn unused_subscriptions_are_reported() {
         describe_issues(&issues, &folder.0),
         [
             "x.yaml.txt: warning OUTR-0147: the file is skipped: its name ends in .txt",
-            "s.yaml:22:32: warning OUTR-0116: t/# is a pattern, which no broker here has: it is left out",
+            "s.yaml:22:32: warning OUTR-0116: t/# is a pattern, which no broker here supports: the subscription is skipped",
             "s.yaml:13:1: warning OUTR-0136: the subscription two is not used: one, at s.yaml:1:1, has the topic t of bus",
         ]
     );

@@ -186,7 +186,7 @@ impl TreeBuilder {
                 let node = node.ok_or_else(|| SyntaxError {
                     code: codes::KEY_NOT_TEXT,
                     position: at,
-                    message: "the alias stands inside the value it refers to".into(),
+                    message: "the alias is inside the value it refers to".into(),
                 })?;
                 self.count(node.size, at)?;
                 self.check_depth(node.height, at)?;
@@ -226,7 +226,7 @@ impl TreeBuilder {
         let ends = text.chars().next().into_iter().chain(text.chars().next_back());
         if let Some(hidden) = ends.filter(|_| plain).find_map(hidden_character) {
             let shown = text.trim_matches(|c| hidden_character(c).is_some());
-            let message = format!("{hidden} stands beside \"{shown}\" and belongs to the text");
+            let message = format!("{hidden} is next to \"{shown}\" and counts as part of the text");
             let code = codes::HIDDEN_CHARACTER;
             self.document.syntax_errors.push(SyntaxError { code, position: at, message });
         }
@@ -336,7 +336,7 @@ impl TreeBuilder {
     fn count(&mut self, more: usize, at: Position) -> Result<(), SyntaxError> {
         self.values = self.values.saturating_add(more);
         if self.values > VALUES_MAX {
-            let message = format!("the document unfolds into more than {VALUES_MAX} values");
+            let message = format!("the document expands to more than {VALUES_MAX} values");
             return Err(SyntaxError { code: codes::TOO_COMPLEX, position: at, message });
         }
         Ok(())

@@ -38,7 +38,7 @@ pub(super) fn explained(source: &str, syntax_error: SyntaxError) -> SyntaxError 
     lines.retain(|(number, _)| *number <= syntax_error.position.line);
     for (number, text) in lines.into_iter().rev() {
         if let Some((column, hidden)) = misplaced(text) {
-            let message = format!("{hidden} stands where an ordinary blank has to");
+            let message = format!("{hidden} is where an ordinary space is required");
             let position = Position { line: number, column };
             return SyntaxError { code: codes::HIDDEN_CHARACTER, position, message };
         }
