@@ -24,7 +24,7 @@ use outrigger_kernel::TokioWorld;
 /// ```
 ///
 /// It logs through `tracing`, and leaves signal handling to the program.
-#[must_use = "dropped without `stop`, it does not end in order"]
+#[must_use = "a runtime that is dropped without `stop` does not shut down gracefully"]
 pub struct Runtime(lifecycle::StartedRuntime);
 
 /// Why a runtime could not start: what failed, where, and what to do about it.

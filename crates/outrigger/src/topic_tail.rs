@@ -161,7 +161,7 @@ async fn tail(
     drop(take);
     handle.stop(Duration::from_millis(100)).await;
     if let Err(error) = broker.forget(topic, &group).await {
-        tracing::warn!(%error, group, "a group of `topic tail` could not be forgotten");
+        tracing::warn!(%error, group, "the consumer group of `topic tail` could not be deleted");
     }
     ended
 }

@@ -178,7 +178,7 @@ pub(super) fn verify(args: &VerifyArgs, context: &Context) -> Outcome {
     output::done(
         args.output.format(),
         &format!(
-            "{}: {kind} up to revision {revision}; {bytes} bytes, {rows} rows and {commits} commits are as they were written",
+            "{}: {kind} up to revision {revision}; {bytes} bytes, {rows} rows and {commits} commits are intact",
             folder.display()
         ),
         "revision",
@@ -197,7 +197,7 @@ fn failed(folder: &Path, what: &str) -> Failure {
 fn backup_failure(folder: &Path, what: &str, error: &BackupError) -> Failure {
     match error {
         BackupError::Absent { .. } => Failure::new("OUTR-0022", Exit::NotFound, error.to_string())
-            .help("a backup is a folder with a file BACKUP, data one with a file FORMAT"),
+            .help("a backup folder has a file named BACKUP, a data folder one named FORMAT"),
         BackupError::NotHeld { .. } => Failure::new("OUTR-0022", Exit::NotFound, error.to_string()),
         BackupError::Folder(OpenError::InUse { .. }) => failed(folder, what)
             .why(error)

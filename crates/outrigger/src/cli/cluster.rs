@@ -87,8 +87,8 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
     | ClusterCommand::Recover { common, .. }) = &subcommand;
     let (folder, format) = (common.data.folder(&context)?, common.output.format());
     let file = ClusterFile::read(&folder).map_err(failed)?.ok_or_else(|| {
-        Failure::new("OUTR-0022", Exit::NotFound, format!("{} is no node of a cluster", folder.display()))
-            .help("name a node's folder with --data-dir, or found a cluster: outrigger run --cluster HOST:50002")
+        Failure::new("OUTR-0022", Exit::NotFound, format!("{} is not a node of a cluster", folder.display()))
+            .help("name a node's folder with --data-dir, or create a cluster: outrigger run --cluster HOST:50002")
     });
     if let ClusterCommand::Rejoin(_) = subcommand {
         return rejoin(&folder, format, &context);
@@ -111,7 +111,7 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
                 Failure::new(
                     "OUTR-0022",
                     Exit::NotFound,
-                    format!("{node:?} names no single node of the cluster"),
+                    format!("{node:?} does not match exactly one node of the cluster"),
                 )
                 .help("`outrigger cluster status` lists their ids")
             })?,
@@ -133,7 +133,7 @@ fn show(survey: &Survey, file: &ClusterFile, format: OutputFormat) -> Outcome {
     output::rows(format, &COLUMNS, &survey.rows());
     if survey.0.iter().all(|node| node.member.address != file.address) {
         output::note(
-            "this folder's node is no member; if it was removed, `outrigger cluster rejoin` lets it join anew",
+            "this folder's node is not a member; if it was removed, `outrigger cluster rejoin` lets it join again",
         );
     }
     survey.leader().map(|_| ExitCode::SUCCESS).ok_or_else(no_leader)

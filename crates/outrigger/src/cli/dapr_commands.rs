@@ -38,7 +38,7 @@ pub(super) fn run(command: &DaprCommand) -> Outcome {
             ExitCode::SUCCESS,
         ),
         DaprCommand::Uninstall(_) => (
-            "There is nothing to uninstall: no containers, no services. What there is are this program and \
+            "There is nothing to uninstall: no containers, no services. There are only this program and \
              its data folder,\nwhich `outrigger config` shows as data.dir; `outrigger stop --all` stops what runs.",
             ExitCode::SUCCESS,
         ),
@@ -53,7 +53,7 @@ pub(super) fn run(command: &DaprCommand) -> Outcome {
             ExitCode::FAILURE,
         ),
         DaprCommand::Components(_) => (
-            "This word is about apps in a Kubernetes cluster. For those here, `outrigger metadata` shows the \
+            "This command is for apps in a Kubernetes cluster. For those here, `outrigger metadata` shows the \
              components, `outrigger config` the settings, `outrigger ca` the certificates, and `outrigger run \
              --log-file FILE` keeps the log.",
             ExitCode::FAILURE,

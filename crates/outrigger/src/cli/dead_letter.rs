@@ -235,7 +235,7 @@ async fn apply_to_selection(
     let mut text = format!("{moved} {done}");
     if stayed > 0 {
         text.push_str(&format!(
-            "; {stayed} stay: the group that gave them up is not there any more"
+            "; {stayed} stay: the consumer group that dead-lettered them no longer exists"
         ));
     }
     output::done(

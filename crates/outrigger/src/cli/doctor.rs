@@ -108,7 +108,7 @@ async fn cluster(layers: &Layers, context: &Context, findings: &mut Vec<Finding>
     let Some(file) = ClusterFile::read(&folder).transpose() else { return };
     let survey = match async { Survey::take(&file?, context).await }.await {
         Ok(survey) => survey,
-        Err(error) => return findings.push(failed(group, "its nodes can be asked", error)),
+        Err(error) => return findings.push(failed(group, "its nodes can be queried", error)),
     };
     findings.push(match survey.leader() {
         Some(leader) => passed(group, format!("it has a leader ({leader})")),
@@ -138,36 +138,34 @@ async fn runtimes(context: &Context, findings: &mut Vec<Finding>) {
         registry::query_all(&running, context).await;
     for runtime in &running {
         let reported = instances.get(&i64::from(runtime.pid)).and_then(|reported| reported.first());
-        let check = format!("process {} is heard", runtime.pid);
+        let check = format!("process {} sends heartbeats", runtime.pid);
         match reported {
             Some(reported) if reported["health"] != "silent" => findings.push(passed(group, check)),
             _ => findings.push(warn_if_hint(
                 group,
                 check,
-                "calls pass it over; it is stopped (kill -CONT wakes it), or the machine is too busy".to_owned(),
+                "calls skip it; it is stopped (kill -CONT wakes it), or the machine is too busy"
+                    .to_owned(),
             )),
         }
         let ahead =
             reported.and_then(|reported| reported["clockSkewMs"].as_i64()).unwrap_or_default();
         if ahead.abs() >= SKEW_MAX_MS {
             let check = format!("its clock agrees with the others ({ahead} ms ahead)");
-            findings.push(warn_if_hint(
-                group,
-                check,
-                "let a time service set the clock".to_owned(),
-            ));
+            findings.push(warn_if_hint(group, check, "synchronise the clock with NTP".to_owned()));
         }
     }
     for (address, host) in hosts {
         let ahead = host["clockSkewMs"].as_i64().unwrap_or_default();
         let hint = if host["silentMs"].as_u64().is_some_and(|silent| silent > HOST_SILENT_MAX_MS) {
-            "its runtime does not answer; is it running, and does the network lead there?"
+            "its runtime does not answer; is it running, and reachable over the network?"
         } else if ahead.abs() >= SKEW_MAX_MS {
-            "let a time service set the clocks of both hosts"
+            "synchronise the clocks of both hosts with NTP"
         } else {
             ""
         };
-        let check = format!("host {address} is heard, and its clock agrees ({ahead} ms ahead)");
+        let check =
+            format!("host {address} sends heartbeats, and its clock agrees ({ahead} ms ahead)");
         findings.push(warn_if_hint(group, check, hint));
     }
 }
@@ -188,7 +186,7 @@ async fn workflows(context: &Context, findings: &mut Vec<Finding>) {
         let reported = registry::query(port, "workflows/stuck", WORKFLOWS_TIMEOUT, context).await;
         let Some(stuck) = reported["workflows"].as_array() else { continue };
         if stuck.is_empty() {
-            findings.push(passed(group, format!("those of {app} make progress")));
+            findings.push(passed(group, format!("the instances of {app} make progress")));
         }
         for one in stuck.iter().take(STUCK_MAX) {
             let (id, why) = (output::cell(&one["instanceID"]), output::cell(&one["why"]));
@@ -197,12 +195,20 @@ async fn workflows(context: &Context, findings: &mut Vec<Finding>) {
         }
         let more = stuck.len().saturating_sub(STUCK_MAX);
         if more > 0 {
-            let hint = "they are named once those above make progress";
-            findings.push(warn_if_hint(group, format!("{more} more of {app} make progress"), hint));
+            let hint = "they are listed once the instances above make progress";
+            findings.push(warn_if_hint(
+                group,
+                format!("{more} more instances of {app} make progress"),
+                hint,
+            ));
         }
         if reported["all"] == false {
-            let hint = "so many are under way that only a part of them was looked at";
-            findings.push(warn_if_hint(group, format!("all of {app} were looked at"), hint));
+            let hint = "too many instances are running; only some were checked";
+            findings.push(warn_if_hint(
+                group,
+                format!("all instances of {app} were checked"),
+                hint,
+            ));
         }
     }
 }
@@ -280,7 +286,7 @@ fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
     let app = match AppSettings::read(layers, "doctor", false) {
         Ok(app) => app,
         Err(failure) => {
-            return findings.push(failed(group, "the app's settings make sense", failure));
+            return findings.push(failed(group, "the app's settings are valid", failure));
         }
     };
     let ours: Vec<i32> = context.running().iter().map(|r| r.pid).collect();
@@ -363,7 +369,7 @@ async fn resolve(app: &str, layers: &Layers, context: &Context, findings: &mut V
     findings.push(match lookup.look(id, namespace).await {
         Err(error) => failed(group, check, error),
         Ok(found) if found.endpoints.is_empty() => {
-            warn_if_hint(group, check, "name resolution knows no place of it".to_owned())
+            warn_if_hint(group, check, "name resolution finds no address for it".to_owned())
         }
         Ok(found) => {
             let addresses: Vec<String> = found.endpoints.iter().map(format_endpoint).collect();
@@ -382,18 +388,18 @@ fn machine(findings: &mut Vec<Finding>) {
         nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE)
     {
         let check = format!("enough files may be open ({soft})");
-        let hint = "every connection is one; raise it with `ulimit -n 65536`";
+        let hint = "each connection counts as an open file; raise the limit with `ulimit -n 65536`";
         findings.push(warn_if_hint(group, check, if soft < 4096 { hint } else { "" }));
     }
     let watches = fs::read_to_string("/proc/sys/fs/inotify/max_user_watches").ok();
     if let Some(watches) = watches.and_then(|text| text.trim().parse::<u64>().ok()) {
         let check = format!("files can be watched ({watches})");
-        let hint = "hot reload falls back to comparing; raise fs.inotify.max_user_watches";
+        let hint = "hot reload falls back to polling; raise fs.inotify.max_user_watches";
         findings.push(warn_if_hint(group, check, if watches < 1024 { hint } else { "" }));
     }
     let proc = Path::new("/proc/net/tcp").exists();
     let check = "processes and their ports can be seen (/proc)";
-    let hint = "an app's port cannot be found by itself; give --app-port";
+    let hint = "an app's port cannot be detected automatically; give --app-port";
     findings.push(warn_if_hint(group, check, if proc { "" } else { hint }));
 }
 

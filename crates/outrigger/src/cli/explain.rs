@@ -30,7 +30,7 @@ pub(super) fn run(args: &ExplainArgs) -> Outcome {
     let code = format!("OUTR-{number:0>4}");
     let page = pages::all().into_iter().find(|page| page.id == code).ok_or_else(|| {
         Failure::new("OUTR-0022", Exit::NotFound, format!("there is no code {requested}"))
-            .help("`outrigger explain` lists those of the program; those of its API begin with ERR_ or DAPR_")
+            .help("`outrigger explain` lists the program's error codes; the API's codes begin with ERR_ or DAPR_")
     })?;
     output::line(&format!(
         "{}: {}\n\nCause\n  {}\n\nRemedy\n  {}",
@@ -50,7 +50,7 @@ fn api_page(code: &str) -> Option<String> {
             lines.push(line);
         }
     }
-    let what = "what a request to the API was answered with";
+    let what = "an error code of the API";
     (!lines.is_empty()).then(|| format!("{code}: {what}\n\nRemedy\n{}", lines.join("\n")))
 }
 
@@ -66,7 +66,7 @@ fn identity_page(code: &str) -> Option<String> {
         _ => Refused::remedy_of(code)?,
     };
     Some(format!(
-        "{code}: what a host was answered that had to prove who it is\n\nRemedy\n  {remedy}"
+        "{code}: an error code for a host that failed to authenticate\n\nRemedy\n  {remedy}"
     ))
 }
 

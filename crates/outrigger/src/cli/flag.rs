@@ -190,7 +190,8 @@ pub(super) async fn run(args: FlagArgs, context: Context) -> Outcome {
         FlagCommand::Evaluate { name, key, context: attributes, output, target } => {
             let attributes = serde_json::from_str(&attributes);
             let mut attributes: Map<String, Value> = attributes.map_err(|error| {
-                Failure::new("OUTR-0001", Exit::Usage, "the context is no JSON object").why(error)
+                Failure::new("OUTR-0001", Exit::Usage, "the context is not a JSON object")
+                    .why(error)
             })?;
             attributes.extend(key.map(|key| ("targetingKey".to_owned(), key.into())));
             let path = format!("/ofrep/v1/evaluate/flags/{}", segment(&name));
@@ -316,7 +317,7 @@ fn read_steps(text: &str) -> Result<Vec<Value>, Failure> {
         Some(json!({ "percent": percent, "seconds": seconds }))
     };
     text.split(',').map(step).collect::<Option<_>>().ok_or_else(|| {
-        Failure::new("OUTR-0001", Exit::Usage, format!("{text:?} are no steps of a roll-out"))
+        Failure::new("OUTR-0001", Exit::Usage, format!("{text:?} is not a list of roll-out steps"))
             .help("write PERCENT%:TIME, the last without a time: 5%:10m,25%:1h,100%")
     })
 }

@@ -182,7 +182,7 @@ fn status_rows(reply: &Value) -> Vec<Value> {
         add("faults", "", if active { "on" } else { "off" }, detail);
     }
     if let Some(addresses) = reply["cache"]["addresses"].as_u64() {
-        add("cache", "", "on", format!("answers of {addresses} addresses"));
+        add("cache", "", "on", format!("responses for {addresses} addresses"));
     }
     rows
 }
@@ -231,7 +231,9 @@ fn explain(args: &PolicyExplainArgs, context: &Context) -> Outcome {
     };
     print(args.output.format(), &rows);
     if args.output.format() == OutputFormat::Table && rows.is_empty() {
-        output::note("no policy applies: there is one attempt, and it ends when its caller says");
+        output::note(
+            "no policy applies: there is one attempt, and it ends at the caller's deadline",
+        );
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -275,10 +277,13 @@ fn end(layers: &Layers, app: &AppSettings) -> PolicyPart {
     let idle_timeout = app.api.call_timeout;
     let (description, from) = match layers.origin("calls.timeout") {
         origin if is_set => (
-            format!("when its caller says, else after {idle_timeout:?} in which nothing moves"),
+            format!("at the caller's deadline, else after {idle_timeout:?} without traffic"),
             format!("calls.timeout: {origin}"),
         ),
-        _ => ("when its caller says, or leaves".to_owned(), "built-in default".to_owned()),
+        _ => (
+            "at the caller's deadline, or when the caller disconnects".to_owned(),
+            "built-in default".to_owned(),
+        ),
     };
     PolicyPart { part: "end", description, from }
 }

@@ -99,7 +99,7 @@ fn metadata(given: &str) -> Result<Vec<(String, String)>, Failure> {
         return Ok(vec![(name.to_owned(), value.to_owned())]);
     }
     let read: Map<String, Value> = serde_json::from_str(given).map_err(|error| {
-        Failure::new("OUTR-0001", Exit::Usage, "the metadata is no JSON object")
+        Failure::new("OUTR-0001", Exit::Usage, "the metadata is not a JSON object")
             .at(given)
             .why(error)
             .help(r#"write '{"rawPayload": "true"}' or rawPayload=true"#)

@@ -85,6 +85,6 @@ fn ignored_flags(flags: &[String], as_dapr: bool) -> Notice {
         dapr_output::print(Mark::Warning, &format!("{message}: {}", flags.join(", ")));
     }
     let flags = flags.join(", --");
-    let text = format!("--{flags}: no effect here, since a run file says it for each app");
+    let text = format!("--{flags}: no effect here, since a run file sets it for each app");
     Notice { code: Some("OUTR-0025"), text }
 }

@@ -155,7 +155,7 @@ pub(super) async fn run(args: TopicArgs, context: Context) -> Outcome {
                 .request_json(Method::POST, &path, request, &format!("group {group}"))
                 .await?;
             let (offset, events) = (&reply["offset"], &reply["events"]);
-            let text = format!("{group} goes on at offset {offset}, with {events} events to come");
+            let text = format!("{group} resumes at offset {offset}, with {events} events to come");
             output::done(output.format(), &text, "group", &reply);
         }
         TopicCommand::Pause(args) => pause(args, "pause", "is paused", &context).await?,

@@ -36,12 +36,12 @@ const OURS: &[Code] = &[
         "OUTR-0003",
         "the settings file cannot be used",
         "The file does not exist, cannot be read, is not YAML, or holds a secret.",
-        "Correct the place named, or pass another file with --settings. Secrets belong into variables.",
+        "Correct the place named, or pass another file with --settings. Secrets belong in environment variables.",
     ),
     page(
         "OUTR-0004",
         "port in use",
-        "Another process listens on the port. The message names it where the system tells.",
+        "Another process listens on the port. The message names the process if the system reports it.",
         "Choose another port with the flag named (0 takes any free one), or stop that process.",
     ),
     page(
@@ -54,7 +54,7 @@ const OURS: &[Code] = &[
         "OUTR-0006",
         "data folder cannot be shared",
         "Runtimes of one user share a data folder: the first one holds it and serves the others. Here the one that holds it does not answer (it is stopped, hangs, or is of an older version that does not share), speaks another version of the sharing protocol, or runs as another user.",
-        "Let that process go on, or end it: the next runtime takes over by itself. `outrigger list` shows who uses which folder. Or use another folder with --data-dir, or none with --ephemeral.",
+        "Resume that process, or end it: the next runtime takes over by itself. `outrigger list` shows who uses which folder. Or use another folder with --data-dir, or none with --ephemeral.",
     ),
     page(
         "OUTR-0007",
@@ -143,7 +143,7 @@ const OURS: &[Code] = &[
     page(
         "OUTR-0022",
         "not found",
-        "The thing named does not exist: an app that does not run, a key without value, an unknown code.",
+        "The named item does not exist: an app that is not running, a key without a value, an unknown code.",
         "Check the name; `outrigger list` shows the apps.",
     ),
     page(
@@ -180,7 +180,7 @@ const OURS: &[Code] = &[
         "OUTR-0029",
         "the store has failed",
         "While the runtime ran, the disk refused to write or to flush: it is full, broken, or gone. Nothing can be acknowledged any more, so the runtime ends, with exit code 74. Everything acknowledged before is on the disk. Runtimes that share the folder take over if the disk lets them, else they end in the same way.",
-        "Check the disk (`dmesg`, `df`), make room, then start again. What was under way when it failed may or may not have happened: repeat it with the same etag or id.",
+        "Check the disk (`dmesg`, `df`), make room, then start again. Writes in flight at the failure may or may not have been applied: retry them with the same etag or id.",
     ),
     page(
         "OUTR-0030",
@@ -191,20 +191,20 @@ const OURS: &[Code] = &[
     page(
         "OUTR-0031",
         "backup, restore or verification failed",
-        "A backup could not be taken or restored, or something read is not as it was written: the folder cannot be used, is full, belongs to something else, or is damaged.",
+        "A backup could not be taken or restored, or data failed verification: the folder cannot be used, is full, belongs to something else, or is damaged.",
         "See the reason given. A damaged backup: use another one, or an earlier revision of this one (`outrigger restore --revision`). Damaged data: stop the runtimes, keep a copy of the folder, restore the last backup.",
     ),
     page(
         "OUTR-0032",
         "name resolution cannot be used",
-        "`spec.nameResolution` of the configuration names a component that this runtime does not have, or its settings make no sense.",
+        "`spec.nameResolution` of the configuration names a component that this runtime does not have, or its settings are invalid.",
         "See the reason given and docs/reference/name-resolution.md. Without `nameResolution`, apps of this machine are found; apps of other hosts are found by `static`, `structuredformat`, `dns` or `kubernetes`.",
     ),
     page(
         "OUTR-0033",
         "an app has no identity",
         "The runtime was asked for identities (--enable-mtls, --ca, --identity-dir), and one of its apps got none: the authority does not answer or refuses, the join token was used or has expired, files are missing or do not fit together.",
-        "See the reason and its code (ERR_IDENTITY_...). A new token: `outrigger ca token --app-id ID` where the authority is. Its roots: `outrigger ca show`.",
+        "See the reason and its code (ERR_IDENTITY_...). On the authority's host, `outrigger ca token --app-id ID` makes a new token and `outrigger ca show` shows the roots.",
     ),
     page(
         "OUTR-0034",
@@ -215,13 +215,13 @@ const OURS: &[Code] = &[
     page(
         "OUTR-0035",
         "the lock has another holder",
-        "Others hold the lock, or it was lost while a command ran under it: it was forced away, or the runtime did not answer for two thirds of its lifetime.",
+        "Others hold the lock, or it was lost while a command ran under it: it was released by force, or the runtime did not answer for two thirds of its lifetime.",
         "`outrigger lock status STORE RESOURCE` shows who holds it and who waits; --wait waits for it; `outrigger lock release --force` takes it from its holder.",
     ),
     page(
         "OUTR-0036",
         "the store named with --store cannot be used",
-        "Of another host: no runtime answers at the address, it does not serve other hosts, the join token was used or has expired, or the certificate that this host got with it has. In PostgreSQL: the server does not answer or refuses, or a runtime of another host holds the database.",
+        "For a store on another host: no runtime answers at the address, it does not serve other hosts, the join token was used or has expired, or this host's certificate has expired. For PostgreSQL: the server does not answer or refuses, or a runtime of another host holds the database.",
         "On the host that has the data, start a runtime with --enable-mtls and --peer-listen-address; `outrigger ca token --store` there makes a token for --join-token here. A database that another host holds is used by way of that host, with --store outrigger://HOST:50002.",
     ),
     page(
@@ -234,7 +234,7 @@ const OURS: &[Code] = &[
         "OUTR-0038",
         "a cluster command failed",
         "The cluster has no leader, the change would leave it without a majority, or a node that must be stopped for the command is running.",
-        "`outrigger cluster status` shows which nodes answer. Start those that do not; when most are lost for good, `outrigger cluster recover` founds a new cluster from a survivor.",
+        "`outrigger cluster status` shows which nodes answer. Start those that do not; when most are lost for good, `outrigger cluster recover` creates a new cluster from a survivor.",
     ),
     page(
         "OUTR-0045",

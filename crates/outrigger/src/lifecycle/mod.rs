@@ -236,7 +236,7 @@ impl StartedRuntime {
             return Exit::Failed.into();
         }
         if self.options.banner && matches!(reason, ShutdownReason::Signal(_)) {
-            banner::show("\n  stopping in order; once more stops at once\n");
+            banner::show("\n  shutting down gracefully; a second signal stops at once\n");
         }
         let code = match reason {
             ShutdownReason::Apps(code) => Exit::App(code),
@@ -284,7 +284,7 @@ impl StartedRuntime {
         }
         let unfinished = world.end(Duration::from_secs(2)).await;
         if !unfinished.is_empty() {
-            tracing::debug!(tasks = unfinished.join(", "), "ended with work under way");
+            tracing::debug!(tasks = unfinished.join(", "), "shut down with unfinished tasks");
         }
         tracing::info!(scope = "dapr.runtime", "Daprd shutdown gracefully");
         code.into()
@@ -303,8 +303,8 @@ fn store_failed(node: &Node, reason: &str) -> Failure {
     };
     failure
         .why(reason)
-        .help("everything that was acknowledged is on the disk; what was under way may be or not be there")
-        .help("check the disk and its room, then start again")
+        .help("everything that was acknowledged is on the disk; writes in flight may or may not be there")
+        .help("check the disk and its free space, then start again")
 }
 
 /// Makes this runtime discoverable by commands. If that fails, the runtime runs anyway.

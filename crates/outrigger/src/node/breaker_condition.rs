@@ -33,7 +33,7 @@ pub(super) fn compile(condition: &str) -> Result<Trip, String> {
             thread::Builder::new().name("condition compiler".to_owned()).stack_size(STACK_BYTES);
         let started = thread.spawn_scoped(scope, work).map_err(|error| error.to_string())?;
         // A panic in the CEL library is reported as an invalid condition, and must not end the process.
-        started.join().unwrap_or_else(|_| Err("the compiler gave up on it".to_owned()))
+        started.join().unwrap_or_else(|_| Err("the CEL compiler failed on it".to_owned()))
     })?;
     let says = Arc::new(move |counts: &Counts| evaluate(&program, counts).unwrap_or_default());
     Ok(Trip::Custom { condition: condition.into(), says })

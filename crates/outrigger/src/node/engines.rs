@@ -169,7 +169,7 @@ impl Engines {
         let joined = peers.join_host(host).await;
         joined.map_err(|error| ShareError::Failed(error.into()))?;
         let shared = Shared::elsewhere(folder, Arc::clone(&self.world)).await?;
-        tracing::info!("the data is that of {host}");
+        tracing::info!("using the store at {host}");
         Ok(shared)
     }
 
@@ -491,7 +491,7 @@ fn open_failure(folder: &Path, error: &OpenError) -> Failure {
         OpenError::InUse { .. } => (
             "OUTR-0006",
             "is held by a process that does not answer",
-            "runtimes share a folder as long as the one that holds it answers: if it is stopped, let it go on; if it hangs, end it",
+            "runtimes share a folder as long as the one that holds it answers: if it is stopped, resume it; if it hangs, end it",
         ),
         OpenError::NewerFormat { .. } => {
             ("OUTR-0007", "belongs to a newer version", "use that version or a later one")

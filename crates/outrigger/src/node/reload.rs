@@ -126,11 +126,11 @@ fn watch(known: &[Applied], trigger: &Arc<Notify>) -> Option<RecommendedWatcher>
         }
     };
     let mut watcher = notify::recommended_watcher(on_event)
-        .inspect_err(|error| tracing::debug!(%error, "files are compared, not watched"))
+        .inspect_err(|error| tracing::debug!(%error, "cannot watch files; polling instead"))
         .ok()?;
     for folder in folders {
         if let Err(error) = watcher.watch(&folder, RecursiveMode::NonRecursive) {
-            tracing::debug!(%error, folder = %folder.display(), "a folder is compared, not watched");
+            tracing::debug!(%error, folder = %folder.display(), "cannot watch a folder; polling instead");
         }
     }
     Some(watcher)

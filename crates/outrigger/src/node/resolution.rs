@@ -86,8 +86,8 @@ impl Resolution {
                 return Ok(Self { lookup: None, notices: vec![message] });
             }
             other => Err(format!(
-                "there is no {other} here; there are static, structuredformat, dns, nameformat and kubernetes. What \
-                 Consul or a cloud's map knows can be asked for by dns"
+                "{other} is not supported; use static, structuredformat, dns, nameformat or kubernetes. Services \
+                 in Consul or a cloud's service registry can be resolved with dns"
             )),
         };
         let sources = sources.map_err(&fail)?;
@@ -125,7 +125,7 @@ impl ComponentFields {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(text).filter(|text| !text.is_empty())),
             Some(Value::Number(number)) => Ok(Some(number.to_string())),
-            Some(_) => Err(format!("{name} must be a text")),
+            Some(_) => Err(format!("{name} must be a string")),
         }
     }
 
@@ -172,11 +172,12 @@ fn texts(value: &Value) -> Option<Vec<String>> {
 fn list(fields: &mut ComponentFields, world: &Arc<dyn World>) -> Sources {
     let given = fields.take("apps").ok_or("it has no apps")?;
     let Value::Object(apps) = given else {
-        return Err("apps must be a mapping from app ids to places".to_owned());
+        return Err("apps must be a mapping from app ids to addresses".to_owned());
     };
     let dns = fields.dns(world)?;
     let endpoints = apps.iter().map(|(app, given)| {
-        let texts = texts(given).ok_or_else(|| format!("apps.{app} must be a list of places"))?;
+        let texts =
+            texts(given).ok_or_else(|| format!("apps.{app} must be a list of addresses"))?;
         let read = FixedList::parse(&texts.join("\n")).map_err(|bad| format!("apps.{app}: {bad}"));
         Ok((app.clone(), read?.endpoints().to_vec()))
     });
@@ -230,7 +231,7 @@ fn instance(value: &Value) -> Result<Endpoint, String> {
     let host = host.ok_or("it has none of domain, ipv4 and ipv6")?;
     let host = if host.parse::<std::net::Ipv6Addr>().is_ok() { format!("[{host}]") } else { host };
     let list = FixedList::parse(&format!("{host}:{port}")).map_err(|bad| bad.to_string())?;
-    let mut endpoint = list.endpoints().first().cloned().ok_or("it has no place")?;
+    let mut endpoint = list.endpoints().first().cloned().ok_or("it has no address")?;
     let more = fields.get("extendedInfo").and_then(Value::as_object);
     if let Some(weight) = more.and_then(|more| text(more, "weight")) {
         endpoint.weight =
@@ -345,7 +346,7 @@ fn template(given: &str) -> Result<(String, Option<u16>), String> {
     };
     let rest = name.replace(DnsApps::ID, "").replace(DnsApps::NAMESPACE, "");
     if rest.contains(['{', '}']) {
-        return Err(format!("in {given:?} only {{id}} and {{namespace}} stand for something"));
+        return Err(format!("in {given:?} only {{id}} and {{namespace}} are valid placeholders"));
     }
     if !name.contains(DnsApps::ID) {
         return Err(format!("{given:?} is the same for all apps: {{id}} stands for the app's id"));

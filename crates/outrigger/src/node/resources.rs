@@ -93,7 +93,10 @@ impl Cache {
             !head.scopes.is_empty() && !head.scopes.iter().any(|scope| apps.contains(&&**scope))
         });
         let line = |name: &str, scopes: &[String]| {
-            format!("{name} is for no app of the run file, but for {}", scopes.join(", "))
+            format!(
+                "{name} is not scoped to any app of the run file, only to {}",
+                scopes.join(", ")
+            )
         };
         unused.map(|head| line(&head.name, &head.scopes)).collect()
     }
@@ -278,7 +281,7 @@ mod tests {
         cache.read(&[folder.path().to_owned()]);
         let unused = cache.unused_by(&["one", "two"]);
         assert!(
-            unused.iter().eq(["store is for no app of the run file, but for helo"]),
+            unused.iter().eq(["store is not scoped to any app of the run file, only to helo"]),
             "{unused:?}"
         );
         assert!(cache.unused_by(&["one", "helo"]).is_empty());

@@ -181,7 +181,7 @@ pub(crate) static CATALOGUE: &[Setting] = &[
         .help("Address the app listens on."),
     number("app.max-concurrency", "app-max-concurrency")
         .default("-1")
-        .help("Most calls to the app at one time; -1 for no limit."),
+        .help("Maximum number of concurrent calls to the app; -1 for no limit."),
     text("app.api-token", "app-api-token")
         .env(&["APP_API_TOKEN"])
         .secret()
@@ -203,7 +203,7 @@ pub(crate) static CATALOGUE: &[Setting] = &[
         .default("3")
         .help("Failed probes in a row that make the app unhealthy."),
     list("app.disable-init-endpoints", "disable-init-endpoints")
-        .help("Start-up probes not to make: config, subscribe."),
+        .help("Start-up probes to skip: config, subscribe."),
     number("app.weight", "app-weight")
         .default("1")
         .help("Share of the calls that this instance gets in relation to others, 0 to 1000."),
@@ -249,7 +249,7 @@ pub(crate) static CATALOGUE: &[Setting] = &[
     bytes("limits.body-size", "max-body-size").default("4Mi").help("Largest request body."),
     bytes("limits.body-memory", "max-body-memory")
         .default("512Mi")
-        .help("What all request bodies and answers in memory may take together; beyond it, 503."),
+        .help("Memory limit for all request and response bodies together; beyond it, 503."),
     bytes("limits.header-size", "read-buffer-size")
         .default("4Ki")
         .help("Largest request head; less than 64Ki counts as 64Ki."),
@@ -259,11 +259,11 @@ pub(crate) static CATALOGUE: &[Setting] = &[
         .help("Old spelling of --read-buffer-size, in KB."),
     // Call timeouts.
     seconds("calls.timeout", "call-timeout").between("1ns", "720h").help(
-        "Time a call to another app may wait for its answer, and for the next piece of it, \
+        "Time a call to another app may wait for its response, and for each chunk of it, \
               when neither its caller nor a policy names one; no limit unless set.",
     ),
     seconds("calls.stream-silence", "call-stream-silence").between("1ns", "720h").help(
-        "Time a gRPC call without a deadline, or an answer of server-sent events, may be \
+        "Time a gRPC call without a deadline, or a stream of server-sent events, may be \
               silent; no limit unless set.",
     ),
     // Other hosts, and the identities of the apps.
@@ -287,7 +287,7 @@ pub(crate) static CATALOGUE: &[Setting] = &[
         .default("public")
         .help("Trust domain of an authority that is made at this start."),
     seconds("identity.certificate-ttl", "certificate-ttl").default("24h").help(
-        "Life of the certificates that the authority here gives; they are renewed after two \
+        "Lifetime of the certificates that the local authority issues; they are renewed after two \
               thirds of it.",
     ),
     seconds("identity.clock-skew", "clock-skew")
@@ -303,7 +303,7 @@ pub(crate) static CATALOGUE: &[Setting] = &[
         .default("127.0.0.1")
         .help("Address of the port for runtimes of other hosts."),
     seconds("peer.suspect-after", "suspect-after").between("2s", "720h").help(
-        "Silence after which calls pass over a runtime that shares the data folder, at \
+        "Time without heartbeats after which calls skip a runtime that shares the data folder, at \
               least 2 s; judged by the usual gaps between its heartbeats when unset.",
     ),
     // Resources.
@@ -314,7 +314,7 @@ pub(crate) static CATALOGUE: &[Setting] = &[
         .help("Folders or files of resources; repeatable."),
     list("config.paths", "config").short('c').help("Files of kind Configuration; later ones win."),
     one_of("components.mode", "components", &["auto", "real", "embedded"]).help(
-        "Where outside component types are served from: the real system, the embedded \
+        "Where external component types are served from: the real system, the embedded \
               store, or (auto) the embedded store when nothing listens at a loopback address.",
     ),
     switch("reload.enabled", "hot-reload")
@@ -324,13 +324,13 @@ pub(crate) static CATALOGUE: &[Setting] = &[
         .default("60")
         .help("Time between full comparisons of resources, besides file events."),
     // The data.
-    path("data.dir", "data-dir").env(&["OUTRIGGER_DATA_DIR"]).help("Folder that keeps everything."),
+    path("data.dir", "data-dir").env(&["OUTRIGGER_DATA_DIR"]).help("Folder that holds all stored data."),
     text("data.store", "store").env(&["OUTRIGGER_STORE"]).help(
         "Keep the data elsewhere: outrigger://HOST:50002 for the data folder of another host (the first time with --join-token), outrigger://NODE,NODE,NODE for a cluster (with --cluster-secret), or postgres://USER@HOST/DATABASE.",
     ),
     switch("data.ephemeral", "ephemeral")
         .default("false")
-        .help("Keep everything in memory and nothing afterwards."),
+        .help("Keep all data in memory; it is lost at exit."),
     // A node of a cluster. Its data folder remembers these.
     text("cluster.address", "cluster").env(&["OUTRIGGER_CLUSTER"]).help(
         "Make the data folder a node of a cluster, which the others reach at this HOST:PORT; without --join, the first one.",
@@ -342,12 +342,12 @@ pub(crate) static CATALOGUE: &[Setting] = &[
         "The cluster's secret, of at least 32 random characters, or a token; the first node makes one when unset.",
     ),
     millis("cluster.election-timeout", "election-timeout").default("400ms").between("100ms", "10s").help(
-        "A node that has not heard the leader for 1.5 to 2 times this starts an election; the same on all nodes.",
+        "A node that has not heard from the leader for 1.5 to 2 times this starts an election; the same on all nodes.",
     ),
     // The process.
     setting("log.level", "log-level", ValueType::Level).help("debug, info, warn, error, or a filter."),
     one_of("log.format", "log-format", &["auto", "text", "json"])
-        .help("Shape of log lines; auto is text on a terminal and JSON elsewhere."),
+        .help("Format of log lines; auto is text on a terminal and JSON elsewhere."),
     path("log.file", "log-file").help("File that log lines go to as well."),
     switch("log.as-json", "log-as-json").default("false").help("Short for --log-format json."),
     seconds("shutdown.grace", "dapr-graceful-shutdown-seconds")

@@ -80,7 +80,7 @@ impl ClusterSettings {
             .as_ref()
             .is_some_and(|secret| secret.0.chars().count() < SECRET_CHARS_MIN)
         {
-            let what = format!("a cluster secret has at least {SECRET_CHARS_MIN} characters");
+            let what = format!("a cluster secret must have at least {SECRET_CHARS_MIN} characters");
             return Err(wrong("cluster.secret", &what, "make a random one: openssl rand -hex 32"));
         }
         if let Some((nodes, secret)) = token("cluster.join")? {

@@ -131,7 +131,7 @@ pub(crate) fn authority_at(text: &str, origin: &str) -> Result<(String, u16), Fa
         fits.then(|| (host.to_owned(), port))
     });
     parts.ok_or_else(|| {
-        let what = format!("{text:?} is not where an authority can be");
+        let what = format!("{text:?} is not a valid address of a certificate authority");
         Failure::new("OUTR-0001", Exit::Usage, what)
             .at(origin)
             .help("give https://host:port of the runtime that has it (its --dapr-internal-grpc-port), or local")
@@ -220,7 +220,7 @@ impl StoreHost {
         let unusable = || {
             Failure::new("OUTR-0001", Exit::Usage, format!("{text:?} is not a store"))
                 .at(&origin)
-                .help("give outrigger://HOST:PORT, where PORT is that for other hosts (50002 unless it was changed), or postgres://USER@HOST/DATABASE")
+                .help("give outrigger://HOST:PORT, where PORT is the port for other hosts (50002 unless it was changed), or postgres://USER@HOST/DATABASE")
         };
         let addresses =
             text.strip_prefix("outrigger://").and_then(cluster::addresses).ok_or_else(unusable)?;

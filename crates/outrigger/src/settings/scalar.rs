@@ -26,14 +26,14 @@ impl Setting {
         match self.value_type {
             ValueType::Text | ValueType::Path | ValueType::List => Ok(()),
             ValueType::Switch => {
-                spellings::switch(text).map(drop).map_err(|_| "it is true or false".to_owned())
+                spellings::switch(text).map(drop).map_err(|_| "it must be true or false".to_owned())
             }
             ValueType::Number => number(text).map(drop),
             ValueType::Bytes => spellings::size(text)
                 .ok()
                 .filter(|_| !text.trim().starts_with('-'))
                 .map(drop)
-                .ok_or_else(|| "it is a size such as 4Mi, 64Ki or 65536".to_owned()),
+                .ok_or_else(|| "it must be a size such as 4Mi, 64Ki or 65536".to_owned()),
             ValueType::Port => match number(text)? {
                 ..=65_535 => Ok(()),
                 _ => Err("a port is at most 65535".to_owned()),
@@ -42,13 +42,13 @@ impl Setting {
                 let (time, bounds) = (self.duration(text)?, self.bounds);
                 let Some((least, most)) = bounds else { return Ok(()) };
                 let within = self.duration(least)? <= time && time <= self.duration(most)?;
-                within.then_some(()).ok_or_else(|| format!("it is between {least} and {most}"))
+                within.then_some(()).ok_or_else(|| format!("it must be between {least} and {most}"))
             }
             // A filter by module.
             ValueType::Level if text.contains([',', '=']) => Ok(()),
             ValueType::Level | ValueType::OneOf(_) if self.word(text).is_some() => Ok(()),
-            ValueType::Level => Err("it is debug, info, warn or error".to_owned()),
-            ValueType::OneOf(words) => Err(format!("it is one of {}", words.join(", "))),
+            ValueType::Level => Err("it must be debug, info, warn or error".to_owned()),
+            ValueType::OneOf(words) => Err(format!("it must be one of {}", words.join(", "))),
         }
     }
 
@@ -74,7 +74,7 @@ impl Setting {
 }
 
 fn number(text: &str) -> Result<i64, String> {
-    spellings::whole(text).map_err(|_| "it is a whole number".to_owned())
+    spellings::whole(text).map_err(|_| "it must be a whole number".to_owned())
 }
 
 #[cfg(test)]

@@ -114,13 +114,13 @@ pub(crate) fn read_file(
         let found = CATALOGUE.iter().find(|setting| setting.key.eq_ignore_ascii_case(&key));
         let setting = found.ok_or_else(|| unknown_key(&key, &origin))?;
         if setting.secret {
-            let what = format!("{key} is a secret and does not belong into a file");
+            let what = format!("{key} is a secret and does not belong in a file");
             return Err(Failure::new("OUTR-0003", Exit::Usage, what)
                 .at(origin)
                 .help(format!("set {}", setting.variable())));
         }
         if setting.value_type != ValueType::List && values.len() > 1 {
-            let what = format!("{key} is one value, not a list");
+            let what = format!("{key} takes one value, not a list");
             return Err(Failure::new("OUTR-0001", Exit::Usage, what).at(&origin).shown(&origin));
         }
         layers

@@ -122,7 +122,7 @@ impl SurveyedNode {
             }
             Ok((_, millis)) if *millis > CLOCK_DIFFERENCE_MAX_MS => {
                 format!(
-                    "its clock differs from this machine's by {millis} ms; let a time service set both"
+                    "its clock differs from this machine's by {millis} ms; synchronise both with NTP"
                 )
             }
             Ok((status, _)) if status.sync_us > SYNC_MAX_US => {

@@ -135,7 +135,7 @@ pub(super) async fn run(subcommand: ConfigCommand, context: Context) -> Outcome 
                 None => {
                     let versions = history(&options.target, &store, &key, &context).await?;
                     previous_version(&versions, &mut options).ok_or_else(|| {
-                        let what = format!("{key:?} never had another value than it has");
+                        let what = format!("{key:?} has never had a different value");
                         Failure::new("OUTR-0022", Exit::NotFound, what)
                     })?
                 }

@@ -100,7 +100,9 @@ impl Annotations {
                     (Some((key, value)), _) => pairs.push((key.to_owned(), value.to_owned())),
                     (None, Some((_, value))) => value.extend([",", part]),
                     (None, None) => {
-                        return Err(format!("it is a list of NAME{sign}VALUE, with commas"));
+                        return Err(format!(
+                            "it must be a comma-separated list of NAME{sign}VALUE"
+                        ));
                     }
                 }
             }

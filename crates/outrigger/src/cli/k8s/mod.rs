@@ -44,9 +44,13 @@ struct InjectArgs {
 
 pub(super) fn run(K8sArgs { subcommand: K8sCommand::Inject(args) }: &K8sArgs) -> Outcome {
     if !args.store.starts_with("outrigger://") {
-        return Err(Failure::new("OUTR-0001", Exit::Usage, "the store of a sidecar is a cluster")
-            .at("--store")
-            .help("give outrigger://HOST:PORT, with commas between the nodes"));
+        return Err(Failure::new(
+            "OUTR-0001",
+            Exit::Usage,
+            "the store of a sidecar must be a cluster",
+        )
+        .at("--store")
+        .help("give outrigger://HOST:PORT, with commas between the nodes"));
     }
     let (documents, issues) = if args.file.as_os_str() == "-" {
         manifests("(standard input)".as_ref(), Ok(io::stdin()))

@@ -88,11 +88,8 @@ pub(super) async fn run(
             HoldEnd::Ended(ending) => return Ok(Exit::App(ending.exit_code()).into()),
             HoldEnd::Signal(signal) => return Ok(signal.exit().into()),
             HoldEnd::Lost(why) if holding.requeue == Requeue::Yes => {
-                let next = if released {
-                    "standing again"
-                } else {
-                    "standing again when its time is over"
-                };
+                let next =
+                    if released { "queueing again" } else { "queueing again when it expires" };
                 let LockName { store, resource } = &holding.lock_name;
                 output::note(&format!("{resource} of {store} is lost: {why}; {next}"));
             }
@@ -119,7 +116,7 @@ impl LockedCommand {
                 Err(error) if error.is_transient && self.requeue == Requeue::Yes => {
                     if !std::mem::replace(&mut reported, true) {
                         output::note(&format!(
-                            "{}\nstanding again until that is over",
+                            "{}\nretrying until the error clears",
                             error.failure
                         ));
                     }

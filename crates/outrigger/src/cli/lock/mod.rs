@@ -130,7 +130,8 @@ impl HoldingArgs {
         requeue: Requeue,
     ) -> Result<LockedCommand, Failure> {
         if !(TTL_MIN..=TTL_MAX).contains(&self.ttl) {
-            let what = format!("a command runs under a lock of 1s to 24h, not of {:?}", self.ttl);
+            let what =
+                format!("the lifetime of a command's lock must be 1s to 24h, not {:?}", self.ttl);
             return Err(Failure::new("OUTR-0001", Exit::Usage, what));
         }
         let name = self
@@ -217,10 +218,10 @@ impl LockName {
     }
 
     fn lock_unavailable(&self) -> Failure {
-        let what = format!("{} of {} is not to be had", self.resource, self.store);
+        let what = format!("{} of {} could not be acquired", self.resource, self.store);
         Failure::new("OUTR-0035", Exit::Conflict, what)
             .why("others hold it, or wait for it")
-            .help("see who with `outrigger lock status`, or stand in line with --wait")
+            .help("see who with `outrigger lock status`, or wait for it with --wait")
     }
 }
 

@@ -179,7 +179,7 @@ impl Copy<'_> {
         }
         let why = "apps change its entries faster than they can be compared";
         Err(failed(to, "written", &why)
-            .help("run it again when there is less to do, or with --keep-existing"))
+            .help("run it again when there are fewer writes, or with --keep-existing"))
     }
 
     /// The write that replaces `found` with `entry`; `None` if the entry has expired meanwhile.

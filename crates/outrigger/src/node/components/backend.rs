@@ -185,10 +185,10 @@ fn decide_external(
     }
     if is_in_dapr_home(&component.origin) && mode == ComponentsMode::Auto {
         return embedded(
-            "it comes from the home folder, and there is no connection to that system yet",
+            "it comes from the home folder, and there is no connector for that system yet",
         );
     }
-    let why = format!("{why}this build has no connection to that system yet");
+    let why = format!("{why}this build has no connector for that system yet");
     let instead = format!(
         "to keep its data in the embedded store, write `type: {}.outrigger`, or start with --components=embedded",
         component.block()

@@ -69,7 +69,7 @@ impl Input for Cron {
         Box::pin(async move {
             while let Err(error) = self.ensure_job().await {
                 let JobError::Store(fault) = error else { return error.to_string() };
-                tracing::warn!(%fault, "a clock waits for the store");
+                tracing::warn!(%fault, "a cron binding is waiting for the store");
                 self.world.sleep(PAUSE).await;
             }
             let (ticks, mut ticking) = mpsc::channel(1);
@@ -101,7 +101,7 @@ impl outrigger_jobs::Handler for Ticks {
         if self.0.try_send(()).is_err() {
             tracing::warn!(
                 calls = CALLS_MAX,
-                "a clock does not call the app, which is still busy with earlier calls"
+                "a cron binding skipped a call: the app is still busy with earlier calls"
             );
         }
         Box::pin(ready(Ok(())))

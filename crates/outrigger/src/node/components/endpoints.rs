@@ -75,7 +75,7 @@ fn service(records: &EndpointRecords, base: &Base) -> Result<Option<String>, &'s
         EndpointRecords::Address => Ok(None),
         EndpointRecords::Srv(Some(name)) => Ok(Some(name.clone())),
         EndpointRecords::Srv(None) if base.host().parse::<IpAddr>().is_ok() => {
-            Err("an address has no SRV records; give the name that has them")
+            Err("an IP address has no SRV records; give the DNS name that has them")
         }
         EndpointRecords::Srv(None) => {
             let scheme = if base.https() { "https" } else { "http" };

@@ -119,7 +119,7 @@ pub(super) async fn build(
     builder.add_all(&components, &bodies).await?;
     for (fallback, flag) in policies.flagged().filter(|_| builder.built.configurations.is_empty()) {
         builder.notices.push(format!(
-            "the fallback {fallback} never goes by its flag {flag}: flags are kept in a configuration store, and there is \
+            "the fallback {fallback} ignores its flag {flag}: flags are kept in a configuration store, and there is \
              none"
         ));
     }
@@ -361,7 +361,7 @@ impl Builder<'_> {
                 let kind = &component.type_name;
                 return refused(
                     format!("a durability, but a store of type {kind} keeps nothing"),
-                    "remove the entry, or choose a type that keeps what it is given, such as state.outrigger",
+                    "remove the entry, or choose a type that persists data, such as state.outrigger",
                 );
             }
             None | Some("flush") => Durability::Flush,

@@ -49,7 +49,7 @@ impl ServedExternally {
         // One write, so that lines of several processes do not mix.
         let written = opened.and_then(|mut file| file.write_all(format!("{name}\n").as_bytes()));
         if let Err(error) = written {
-            tracing::warn!(%error, file = %file.display(), "cannot remember that {name} is served outside");
+            tracing::warn!(%error, file = %file.display(), "cannot record that {name} is served by an external system");
         }
     }
 

@@ -158,7 +158,7 @@ impl Identities {
             Some((true, Skew { ahead_ms, .. })) => tracing::warn!(
                 host = address,
                 ahead_ms,
-                "the clocks of that host and this one are too far apart: stamps of the one ahead are not believed; let a time service set both"
+                "the clocks of that host and this one are too far apart: time stamps of the host that is ahead are not trusted; synchronise both with NTP"
             ),
             Some((false, _)) => {
                 tracing::info!(host = address, "the clocks of that host and this one agree again")

@@ -111,7 +111,7 @@ async fn enrol(
     let read =
         read.map_err(|_| unreachable(&"it took too long"))?.map_err(|error| unreachable(&error))?;
     let response = EnrolAnswer::decode(read);
-    let response = response.map_err(|_| unreachable(&"what it says is not an answer"))?;
+    let response = response.map_err(|_| unreachable(&"its response cannot be decoded"))?;
     match response.code.as_str() {
         "" => Ok(key.answered(response, namespace, app_id)?),
         "ERR_IDENTITY_UNAVAILABLE" => Err(unreachable(&response.message)),

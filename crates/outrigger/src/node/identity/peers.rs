@@ -82,7 +82,7 @@ impl Identities {
         let tls = match shown.await {
             Ok(tls) => tls,
             Err(error) => {
-                tracing::warn!(error, "the certificate authority cannot be asked");
+                tracing::warn!(error, "the certificate authority is unavailable");
                 return None;
             }
         };

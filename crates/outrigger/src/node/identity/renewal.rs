@@ -53,7 +53,7 @@ impl Identities {
                 Ok(true) => tracing::info!("the roots of the certificate authority changed"),
                 Ok(false) => {}
                 Err(error) => {
-                    tracing::warn!(%error, "the certificate authority is not looked after")
+                    tracing::warn!(%error, "maintenance of the certificate authority failed")
                 }
             }
             self.world.sleep(MAINTAIN_EVERY).await;
@@ -134,7 +134,7 @@ impl Identities {
                         if let Err(error) = enrolments.put(&enrolled).await {
                             tracing::warn!(
                                 error,
-                                "a new certificate was not kept for the next start"
+                                "a new certificate was not saved for the next start"
                             );
                         }
                         log_certificate(workload);
@@ -155,7 +155,7 @@ impl Identities {
     ) {
         let left = workload.expires().since(self.world.wall()).as_secs();
         let app = workload.identity();
-        tracing::warn!(%error, "the certificate of {app}, which holds for {left} s more, was not renewed");
+        tracing::warn!(%error, "the certificate of {app}, which expires in {left} s, was not renewed");
         let jitter = u32::try_from(self.world.random() % 500).unwrap_or(0);
         self.world.sleep(*pause + *pause * jitter / 1_000).await;
         *pause = (*pause * 2).min(BACKOFF.1);
@@ -174,7 +174,7 @@ impl Identities {
                     reported = Some(read);
                     let left = workload.expires().since(self.world.wall()).as_secs();
                     tracing::warn!(
-                        "the certificate of {identity} ends in {left} s, and its files are still the same"
+                        "the certificate of {identity} expires in {left} s, and its files have not changed"
                     );
                 }
                 continue;

@@ -28,7 +28,7 @@ pub(crate) fn load_or_create(folder: &Path) -> Result<SealKey, Failure> {
     };
     let open = fs::metadata(&path).is_ok_and(|found| found.permissions().mode() & 0o077 != 0);
     if open {
-        return Err(failed(io::Error::other("others than its user can read it")));
+        return Err(failed(io::Error::other("other users can read it")));
     }
     match fs::read_to_string(&path) {
         Ok(text) => read(&text).ok_or_else(|| failed(io::ErrorKind::InvalidData.into())),

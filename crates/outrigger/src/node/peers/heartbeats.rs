@@ -159,7 +159,7 @@ impl Heartbeats {
         });
         let Ok(sender) = sender else {
             return tracing::warn!(
-                "no socket for heartbeats: the others will take this process for silent"
+                "no socket for heartbeats: other runtimes will consider this process silent"
             );
         };
         let mut bytes = [0; HEARTBEAT_BYTES_MAX + 1];
@@ -208,7 +208,7 @@ impl Heartbeats {
         if let Some(doubt) = doubt {
             tracing::warn!(
                 reason = doubt.name(),
-                "this runtime was away or its clock was set: {doubt:?}"
+                "this runtime was paused or its clock was changed: {doubt:?}"
             );
             if let Some(node) = self.node() {
                 node.suspect_sessions();
@@ -236,7 +236,7 @@ impl Heartbeats {
                 "a runtime that shares the data folder is silent for {silence:.1?}; calls go to other instances"
             );
         } else {
-            tracing::info!(process = id, "a runtime is heard again after {silence:.1?}");
+            tracing::info!(process = id, "a runtime sends heartbeats again after {silence:.1?}");
         }
     }
 

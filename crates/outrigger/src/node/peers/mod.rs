@@ -237,8 +237,8 @@ impl PeerProcesses {
         let deadline = Deadline::after(&*self.world, WITHDRAW_TIMEOUT);
         match within(&*self.world, deadline, registry.withdraw(self.sockets.own())).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::debug!(%error, "not taken out of the registry"),
-            Err(_) => tracing::debug!("not taken out of the registry in time"),
+            Ok(Err(error)) => tracing::debug!(%error, "deregistration failed"),
+            Err(_) => tracing::debug!("deregistration timed out"),
         }
     }
 
@@ -301,7 +301,7 @@ pub(crate) fn serve_http(
             Box::pin(async move {
                 let _permit = permit;
                 if !stream.peer_cred().is_ok_and(|peer| peer.uid() == own) {
-                    return tracing::warn!("a process of another user was turned away");
+                    return tracing::warn!("a process of another user was rejected");
                 }
                 tokio::select! {
                     () = serve(node, stream) => {}

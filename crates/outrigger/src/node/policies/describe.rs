@@ -12,7 +12,7 @@ use std::{ops::RangeInclusive, time::Duration};
 pub(super) fn cache(settings: &HttpCacheSettings) -> String {
     let cache = &settings.cache;
     let mut description = format!(
-        "answers to GET by their own headers (RFC 9111), {} of them and {} bytes at most, {} each",
+        "GET responses, as their headers allow (RFC 9111); at most {} entries and {} bytes, {} bytes each",
         cache.bounds.entries_max, cache.bounds.bytes_max, cache.body_max
     );
     let mut add = |text: String| {
@@ -21,7 +21,7 @@ pub(super) fn cache(settings: &HttpCacheSettings) -> String {
     };
     let given = |time: Duration| (!time.is_zero()).then_some(time);
     if let Some(time) = given(cache.fresh_for) {
-        add(format!("fresh for {time:?} if they do not say"));
+        add(format!("fresh for {time:?} by default"));
     }
     if let Some(time) = given(cache.stale_while_revalidate) {
         add(format!("{time:?} longer while refreshed"));
@@ -34,10 +34,14 @@ pub(super) fn cache(settings: &HttpCacheSettings) -> String {
     }
     if !settings.key_headers.is_empty() {
         let names: Vec<&str> = settings.key_headers.iter().map(|name| name.as_str()).collect();
-        add(format!("apart by {}", names.join(", ")));
+        add(format!("keyed by {}", names.join(", ")));
     }
-    let all = if settings.coalesce_any { "also if it is not kept" } else { "if it may be kept" };
-    add(format!("one call for all who ask at once, {all}"));
+    let all = if settings.coalesce_any {
+        "even if the response is not cacheable"
+    } else {
+        "if the response is cacheable"
+    };
+    add(format!("concurrent requests share one call, {all}"));
     description
 }
 
@@ -52,7 +56,7 @@ fn by(by: &LimitKey) -> String {
 pub(super) fn limit(limit: &CallerRateLimit) -> String {
     let CallerRateLimit { quota, algorithm, keys_max, .. } = limit;
     let each = algorithm.describe(*quota);
-    format!("{each}, for each {}; {keys_max} of them are remembered", by(&limit.by))
+    format!("{each}, for each {}; up to {keys_max} keys are tracked", by(&limit.by))
 }
 
 pub(super) fn caller_bulkhead(bulkhead: &CallerBulkhead) -> String {
@@ -99,7 +103,7 @@ fn steps(steps: &[Step<String, StaticAnswer>]) -> String {
     let steps = steps.iter().map(|step| match step {
         Step::LastGood { age_max } => format!("the last good answer, {age_max:?} old at most"),
         Step::Alternate { target, time_min } => {
-            format!("what {target} says, if {time_min:?} are left")
+            format!("a call to {target}, if {time_min:?} are left")
         }
         Step::Answer(answer) => match answer.headers.get(GRPC_STATUS) {
             Some(code) => format!("gRPC status {}", code.to_str().unwrap_or_default()),
@@ -123,7 +127,7 @@ pub(super) fn faults(settings: &FaultSettings) -> String {
     } else {
         format!(" of calls with {}", named.join(", "))
     };
-    format!("{}{whose}; off {:?} after coming into force", rules.join("; "), settings.lasts)
+    format!("{}{whose}; off {:?} after taking effect", rules.join("; "), settings.lasts)
 }
 
 fn rule(rule: &FaultRule) -> String {

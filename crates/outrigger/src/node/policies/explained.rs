@@ -92,21 +92,21 @@ fn describe_balance(balance: &BalanceSettings, sticky: Option<&StickyBy>) -> Str
     let at_home = match balance.strategy {
         Strategy::Sticky { load_factor } => {
             format!(
-                "the instance that {by} belongs to, unless it has {load_factor} times the average under way"
+                "the instance that {by} belongs to, unless it has {load_factor} times the average load"
             )
         }
         _ => String::new(),
     };
     let picks = match balance.strategy {
-        Strategy::PeakEwma => "the cheaper of two instances drawn at random",
-        Strategy::LeastLoaded => "the instance with the fewest calls under way",
+        Strategy::PeakEwma => "the better of two random instances, by latency and load",
+        Strategy::LeastLoaded => "the instance with the fewest calls in flight",
         Strategy::RoundRobin => "each instance in turn",
         Strategy::Random => "any instance",
         Strategy::Sticky { .. } => at_home.as_str(),
     };
     let ejects = balance.outliers.as_ref().map(|outliers| {
         format!(
-            "; left alone for {:?} after {} failures in a row, or when it does worse than the others",
+            "; ejected for {:?} after {} failures in a row, or when it does worse than the others",
             outliers.ejection_base, outliers.consecutive_failures
         )
     });
@@ -124,7 +124,7 @@ impl Policies<'_> {
         let from = self.reconnect().map_or(BUILT_IN.to_owned(), |policy| {
             format!("retries.{RECONNECT} at {}", policy.origin)
         });
-        let description = format!("when no connection comes up: {description}");
+        let description = format!("when connecting fails: {description}");
         Ok(PolicyPart { part: "reconnect", description, from })
     }
 }
@@ -194,10 +194,7 @@ spec:
             "a default is for targets that name nothing"
         );
         let reconnect = policies.reconnect_explained().unwrap();
-        assert_eq!(
-            reconnect.description,
-            "when no connection comes up: up to 5 times, waits of 2s"
-        );
+        assert_eq!(reconnect.description, "when connecting fails: up to 5 times, waits of 2s");
         assert_eq!(reconnect.from, format!("retries.{RECONNECT} at r.yaml:10:7"));
     }
 }

@@ -58,7 +58,7 @@ pub(super) async fn renew(host: StoreHost, workload: Arc<Workload>, world: Arc<d
         match renewed {
             Ok(new) => {
                 if let Err(error) = files::write(&host.folder, &new) {
-                    tracing::warn!(%error, "a new certificate was not kept for the next start");
+                    tracing::warn!(%error, "a new certificate was not saved for the next start");
                 }
             }
             Err(error) => tracing::warn!(%error, "the certificate for the store was not renewed"),

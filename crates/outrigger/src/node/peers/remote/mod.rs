@@ -200,7 +200,7 @@ impl RemoteStore {
         let on_heartbeat = |_: &str, heartbeat: &[u8]| {
             let (Ok(sender), Ok(to)) = (&sender, own.heartbeats_of(&own.own)) else { return };
             if let Err(error) = sender.send_to(heartbeat, to) {
-                tracing::debug!(%error, "a heartbeat of another host was not heard");
+                tracing::debug!(%error, "a heartbeat of another host could not be forwarded");
             }
         };
         loop {
@@ -236,7 +236,7 @@ impl RemoteStore {
             let connection = match listener.accept().await {
                 Ok((connection, _)) => connection,
                 Err(error) => {
-                    tracing::debug!(%error, "no connection to another host");
+                    tracing::debug!(%error, "cannot accept a local connection for another host");
                     self.world.sleep(PAUSE).await;
                     continue;
                 }
@@ -295,7 +295,7 @@ impl RemoteStore {
             {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::debug!(%error, "no connection from another host");
+                    tracing::debug!(%error, "cannot accept a connection from another host");
                     self.world.sleep(PAUSE).await;
                     continue;
                 }

@@ -74,7 +74,7 @@ pub(super) fn split_if_same_user(
     connection: UnixStream,
 ) -> io::Result<(OwnedReadHalf, tokio::net::unix::OwnedWriteHalf)> {
     if connection.peer_cred()?.uid() != nix::unistd::geteuid().as_raw() {
-        return Err(io::Error::other("the other process is of another user"));
+        return Err(io::Error::other("the other process belongs to another user"));
     }
     Ok(connection.into_split())
 }
