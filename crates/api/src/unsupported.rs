@@ -31,7 +31,7 @@ pub(crate) fn fault(operation: &str, components: &Components) -> Fault {
             "conversation.",
         ),
         _ if operation.contains("Actor") => {
-            (&catalogue::ACTOR_RUNTIME_NOT_FOUND, "the actor runtime is not there", "actors.")
+            (&catalogue::ACTOR_RUNTIME_NOT_FOUND, "the actor runtime is not available", "actors.")
         }
         _ => (&catalogue::UNIMPLEMENTED, "there is no such method", "workflow."),
     };

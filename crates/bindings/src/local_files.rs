@@ -234,7 +234,11 @@ impl ResolvedPath {
     fn open(&self, flags: OFlag) -> io::Result<File> {
         let mode = Mode::from_bits_truncate(0o666);
         let file = File::from(openat(&self.folder, self.name.as_os_str(), flags, mode)?);
-        if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is no file")) }
+        if file.metadata()?.is_file() {
+            Ok(file)
+        } else {
+            Err(io::Error::other("it is not a regular file"))
+        }
     }
 }
 

@@ -142,7 +142,7 @@ pub enum CallError {
         app: String,
     },
     /// All healthy instances report a capability that the call requires as not ready.
-    #[error("no instance of the app {app:?} does {need:?} at the moment")]
+    #[error("no instance of the app {app:?} is ready for {need:?} at the moment")]
     Unready {
         /// The app.
         app: String,
@@ -205,7 +205,7 @@ impl fmt::Display for Phase {
             Self::Turn => "too many other calls came first",
             Self::Connection => "no connection came up",
             Self::Answer => "no answer came",
-            Self::Start => "too little of it was left to try",
+            Self::Start => "too little time was left for an attempt",
         })
     }
 }

@@ -160,10 +160,10 @@ impl External {
         if !instances.channels().is_empty() {
             return Ok(instances);
         }
-        let reason = set.stale.as_ref().map_or_else(
-            || "there are no SRV records that lead anywhere".to_owned(),
-            ToString::to_string,
-        );
+        let reason = set
+            .stale
+            .as_ref()
+            .map_or_else(|| "there are no usable SRV records".to_owned(), ToString::to_string);
         Err(CallError::Connect { target: self.name.clone(), source: io::Error::other(reason) })
     }
 

@@ -129,7 +129,7 @@ pub(crate) async fn before(
         Abort::Reset => Err(CallError::Broken {
             target,
             nothing_sent: false,
-            source: "a fault on purpose".into(),
+            source: "an injected fault".into(),
         }),
         Abort::Http(status) if !is_grpc => Ok(aborted(status)),
         Abort::Grpc(code) if !is_grpc => Ok(aborted(http_of(code))),
@@ -158,7 +158,7 @@ pub(crate) fn after(
 }
 
 fn aborted(status: u16) -> Response<Body> {
-    let mut response = Response::new(body::full("a fault on purpose"));
+    let mut response = Response::new(body::full("an injected fault"));
     *response.status_mut() =
         StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let headers = response.headers_mut();
@@ -169,7 +169,7 @@ fn aborted(status: u16) -> Response<Body> {
 
 fn refused(code: u16) -> Response<Body> {
     let code = u8::try_from(code).ok().and_then(grpc::Code::from_number);
-    let mut response = grpc::refusal(code.unwrap_or(grpc::Code::Unknown), "a fault on purpose");
+    let mut response = grpc::refusal(code.unwrap_or(grpc::Code::Unknown), "an injected fault");
     response.headers_mut().insert(FAULT, HeaderValue::from_static("abort"));
     response
 }

@@ -24,7 +24,7 @@ impl ServiceUrl {
     /// When `text` is not such a URL.
     pub fn parse(text: &str) -> Result<Self, BoxError> {
         let invalid =
-            |reason: &dyn fmt::Display| format!("{text} is no URL of a service: {reason}");
+            |reason: &dyn fmt::Display| format!("{text} is not a valid service URL: {reason}");
         let uri: Uri = text.parse().map_err(|error| invalid(&error))?;
         let url = Self {
             text: text.to_owned(),

@@ -55,9 +55,9 @@ fn on_stack_of(
         let thread =
             thread::Builder::new().name("rule compiler".to_owned()).stack_size(stack_bytes);
         match thread.spawn_scoped(scope, work) {
-            Ok(thread) => thread
-                .join()
-                .unwrap_or_else(|_| Err(syntax("the compiler gave up on it".to_owned()))),
+            Ok(thread) => {
+                thread.join().unwrap_or_else(|_| Err(syntax("the compiler panicked".to_owned())))
+            }
             Err(error) => {
                 Err(ConditionError::NoThread { rule: rule.to_owned(), message: error.to_string() })
             }

@@ -101,7 +101,7 @@ pub enum ConditionError {
         rule: String,
     },
     /// The rule exceeds the cost limit for any document, by nested loops or growing strings over its own literals.
-    #[error("the rule `{rule}` is too much work for any document; put fewer loops into each other")]
+    #[error("the rule `{rule}` is too much work for any document; nest fewer loops")]
     TooMuch {
         /// The rule.
         rule: String,

@@ -125,7 +125,7 @@ impl Store {
         }
         let key = |entry: outrigger_keyspace::Entry| {
             String::from_utf8(entry.value.bytes.into())
-                .map_err(|_| Corrupt("a key that is no text"))
+                .map_err(|_| Corrupt("a key that is not UTF-8"))
         };
         let keys = page.entries.into_iter().map(key).collect::<Result<_, _>>()?;
         Ok(Some((keys, ReadPosition { revision: snapshot.revision(), at })))

@@ -32,7 +32,7 @@ impl Keys for KeyFolder {
         let reading = tokio::task::spawn_blocking(move || {
             let missing = |reason: &str| CryptoError::Key(format!("the key {name:?} {reason}"));
             if name.contains("..") {
-                return Err(missing("cannot be one: its name has .. in it"));
+                return Err(missing("is not allowed: its name contains .."));
             }
             // A name is never treated as an absolute path.
             let path = folder.join(name.trim_start_matches('/'));

@@ -256,7 +256,7 @@ fn encrypt(key: &OaepPublicEncryptingKey, data_key: &[u8]) -> Result<Vec<u8>, Cr
 fn mismatch(wrapping: Wrapping) -> CryptoError {
     let wanted = match wrapping {
         Wrapping::Aes => "a secret key",
-        Wrapping::Rsa => "an RSA key, private to decrypt",
+        Wrapping::Rsa => "an RSA key (a private one to decrypt)",
     };
     CryptoError::Key(format!("{} takes {wanted}", wrapping.name()))
 }
@@ -266,5 +266,5 @@ fn bad(reason: &dyn fmt::Display) -> CryptoError {
 }
 
 fn not_rsa() -> CryptoError {
-    bad(&"it is no RSA key of 2048 to 8192 bits")
+    bad(&"it is not an RSA key of 2048 to 8192 bits")
 }

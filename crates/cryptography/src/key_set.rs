@@ -96,5 +96,5 @@ impl fmt::Debug for KeySet {
 fn read(document: &[u8]) -> Result<Vec<Jwk>, String> {
     let document = document.strip_prefix(b"\xef\xbb\xbf").unwrap_or(document);
     let read = serde_json::from_slice(document).map(|Document { keys }| keys);
-    read.map_err(|error| format!("it is no JSON Web Key Set: {error}"))
+    read.map_err(|error| format!("it is not a JSON Web Key Set: {error}"))
 }

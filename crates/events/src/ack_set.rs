@@ -122,9 +122,11 @@ pub(crate) fn unpack(floor: Stamp, packed: &[u64]) -> Result<Vec<Span>, Corrupt>
     }
     let mut before = floor;
     let mut next = |revisions: u64, index: u64, strictly: bool| {
-        let revision =
-            before.revision.checked_add(revisions).ok_or(Corrupt("a run without end"))?;
-        let index = u16::try_from(index).map_err(|_| Corrupt("an index that is none"))?;
+        let revision = before
+            .revision
+            .checked_add(revisions)
+            .ok_or(Corrupt("the revision of a run overflows"))?;
+        let index = u16::try_from(index).map_err(|_| Corrupt("an index is out of range"))?;
         let stamp = Stamp { revision, index };
         if stamp < before || (strictly && stamp == before) {
             return Err(Corrupt("runs out of order"));

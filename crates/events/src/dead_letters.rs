@@ -117,7 +117,7 @@ pub enum DeadLetterError {
     #[error(transparent)]
     Name(#[from] IllegalName),
     /// A malformed message id.
-    #[error("{0:?} is no id of a dead letter: expected 20 hexadecimal digits")]
+    #[error("{0:?} is not a dead letter id: expected 20 hexadecimal digits")]
     NoId(String),
     /// The external broker rejected the message.
     #[error("a dead letter cannot be redriven: {0}")]

@@ -305,7 +305,7 @@ pub enum EnvelopeError {
     #[error("not a CloudEvent: {0}")]
     NotAnObject(String),
     /// The content type is JSON, but the payload is not.
-    #[error("the payload is said to be JSON and is not: {0}")]
+    #[error("the payload is declared as JSON but is not valid JSON: {0}")]
     NotJson(String),
     /// Its `id` is empty.
     #[error("the attribute id of the CloudEvent is empty: give it one, or leave it out")]

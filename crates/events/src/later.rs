@@ -38,7 +38,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             Err(fault) => Err(fault),
         };
         if let Err(fault) = moved {
-            tracing::warn!(broker = %shared.name, %fault, "messages that are due wait for their store");
+            tracing::warn!(broker = %shared.name, %fault, "delayed messages are due, but their store failed; retrying");
             space.world().sleep(PAUSE).await;
         }
     }
@@ -83,7 +83,7 @@ pub(crate) fn read(broker: &str, stored: Bytes) -> Option<(String, Message)> {
     let later = Later::decode_record(stored);
     let read = later.and_then(|later| Ok((later.topic, Message::decode_record(later.message)?)));
     if read.is_err() {
-        tracing::error!(broker, "a message for later cannot be read, and is lost");
+        tracing::error!(broker, "a delayed message cannot be read, and is lost");
     }
     read.ok()
 }

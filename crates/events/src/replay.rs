@@ -66,7 +66,7 @@ pub enum GroupError {
         group: String,
     },
     /// A malformed message id.
-    #[error("{0:?} is no id of an event: expected 20 hexadecimal digits")]
+    #[error("{0:?} is not an event id: expected 20 hexadecimal digits")]
     NoId(String),
     /// The store failed.
     #[error(transparent)]

@@ -134,7 +134,7 @@ impl Refused {
             Self::NotAnApp { .. } | Self::NotOneName(_) | Self::IsAuthority => {
                 "have certificates issued for apps, with one name of this form and no other URI"
             }
-            Self::Unreadable(_) => "look whether the file is a PEM certificate and whole",
+            Self::Unreadable(_) => "check that the file is a complete PEM certificate",
             Self::NoCertificate | Self::NoProof => {
                 "give the calling runtime an identity: `outrigger ca token`"
             }

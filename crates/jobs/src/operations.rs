@@ -52,7 +52,7 @@ pub enum JobError {
     #[error("the job has neither a schedule nor a time at which it is due")]
     Never,
     /// The schedule is invalid.
-    #[error("{schedule:?} is no schedule: {why}")]
+    #[error("{schedule:?} is not a valid schedule: {why}")]
     Schedule {
         /// The schedule as given.
         schedule: String,
@@ -130,7 +130,7 @@ impl Jobs {
                 let refused = |why| JobError::Schedule { schedule: text.clone(), why };
                 let schedule = Schedule::parse(text).map_err(refused)?;
                 let next = schedule.after(now);
-                Some(next.ok_or_else(|| refused("it has no time that is still to come".into()))?)
+                Some(next.ok_or_else(|| refused("it has no occurrence in the future".into()))?)
             }
         };
         let next = new.due.or(first).ok_or(JobError::Never)?;

@@ -56,7 +56,7 @@ impl Jobs {
             () = self.run_membership(&groups, &mut joining, &*handler) => {}
         }
         if let Err(error) = self.leave(&groups, &mut joining).await {
-            tracing::debug!(app = self.app, %error, "another process calls the app a little later");
+            tracing::debug!(app = self.app, %error, "could not leave the job group; another process takes over when the membership expires");
         }
     }
 
@@ -64,7 +64,7 @@ impl Jobs {
         loop {
             self.wait_for_jobs().await;
             if let Err(error) = self.serve(groups, joining, handler).await {
-                tracing::warn!(app = self.app, %error, "jobs wait for their store");
+                tracing::warn!(app = self.app, %error, "the job store failed; retrying");
                 (joining.session, joining.running) = (None, Vec::new());
                 self.space.world().sleep(RETRY_DELAY).await;
             }
@@ -142,7 +142,7 @@ impl Jobs {
             let due = match due.await {
                 Ok(due) => due,
                 Err(fault) => {
-                    tracing::warn!(app = self.app, %fault, "jobs wait for their store");
+                    tracing::warn!(app = self.app, %fault, "the job store failed; retrying");
                     world.sleep(RETRY_DELAY).await;
                     continue;
                 }
@@ -190,7 +190,7 @@ impl Jobs {
         while !(is_expired || is_late && job.missed() == Missed::None) {
             let Err(CallFailure { is_final, why }) = handler.call(name, &job).await else { break };
             if is_final || left == Some(0) {
-                tracing::warn!(job = name, why, "the app did not do a job");
+                tracing::warn!(job = name, why, "the app failed to run a job");
                 break;
             }
             left = left.map(|left| left - 1);
@@ -202,7 +202,7 @@ impl Jobs {
             }
         }
         while let Err(fault) = self.reschedule(name, &job).await {
-            tracing::warn!(job = name, %fault, "a job waits for its store");
+            tracing::warn!(job = name, %fault, "a job could not be rescheduled in its store; retrying");
             world.sleep(RETRY_DELAY).await;
         }
     }

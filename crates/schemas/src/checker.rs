@@ -100,7 +100,7 @@ impl Subject {
 
     fn validate(&self, payload: &[u8]) -> Result<(), String> {
         let value = serde_json::from_slice(payload);
-        self.schema.check(&value.map_err(|error| format!("it is no JSON: {error}"))?)
+        self.schema.check(&value.map_err(|error| format!("it is not JSON: {error}"))?)
     }
 
     fn mismatch(&self, why: String) -> Mismatch {

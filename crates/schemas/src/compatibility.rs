@@ -71,7 +71,7 @@ impl FromStr for Compatibility {
         let found = NAMES.iter().find(|(_, name)| name.eq_ignore_ascii_case(text.trim()));
         found.map(|(level, _)| *level).ok_or_else(|| {
             let names = NAMES.map(|(_, name)| name).join(", ");
-            format!("{text:?} is no compatibility level: there are {names}")
+            format!("{text:?} is not a compatibility level: use one of {names}")
         })
     }
 }

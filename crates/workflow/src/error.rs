@@ -26,7 +26,7 @@ pub enum WorkflowError {
     NotEnded(String),
     /// The history has no event with this number from which a rerun can start.
     #[error(
-        "{instance:?} has no event {event} to go on from: name an activity, a timer or another workflow that it started"
+        "{instance:?} has no event {event} to rerun from: name an activity, a timer or another workflow that it started"
     )]
     NoEvent {
         /// The instance id.

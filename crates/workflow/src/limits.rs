@@ -113,7 +113,7 @@ impl Drop for Permit {
             for resource in held {
                 let deadline = Deadline::after(&**hub.world(), LOCK_TIMEOUT);
                 if let Err(error) = hub.locks.release(&resource, &owner, None, deadline).await {
-                    tracing::debug!(%error, "a permit ends with its process");
+                    tracing::debug!(%error, "a permit could not be released; it is freed when this process ends");
                 }
             }
         };

@@ -103,7 +103,9 @@ impl Workflows {
         );
         match created.await {
             Ok(created) => created.map(|()| id),
-            Err(_) => Err(StoreFault::Unavailable("this runtime is ending".to_owned()).into()),
+            Err(_) => {
+                Err(StoreFault::Unavailable("this runtime is shutting down".to_owned()).into())
+            }
         }
     }
 

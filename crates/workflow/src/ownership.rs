@@ -93,7 +93,7 @@ async fn run_membership(hub: &Arc<Hub>) {
                 }
             }
             Err(error) => {
-                tracing::warn!(app = hub.app, %error, "workflows wait for their store");
+                tracing::warn!(app = hub.app, %error, "the workflow store failed; retrying");
                 hub.release_all();
                 joining.running.clear();
                 joining.session = None;
@@ -109,7 +109,7 @@ async fn run_membership(hub: &Arc<Hub>) {
     if let Some(session) = &joining.session {
         let deadline = Deadline::after(&*world, LIFETIME);
         if let Err(error) = groups.leave(&hub.app, session, deadline).await {
-            tracing::debug!(%error, "others find out by themselves that this process is gone");
+            tracing::debug!(%error, "could not leave the workflow group; the membership will expire");
         }
     }
 }
@@ -141,7 +141,7 @@ async fn watch(hub: Arc<Hub>, slot: u32) {
     let mut notice_changes = hub.space.watch(notices.clone());
     let mut timer_changes = hub.space.watch(TIMERS.range(&prefix));
     while let Err(fault) = take_over(&hub, &MARKS.range(&prefix)).await {
-        tracing::warn!(app = hub.app, %fault, "workflows wait for their store");
+        tracing::warn!(app = hub.app, %fault, "the workflow store failed; retrying");
         hub.world().sleep(RETRY_DELAY).await;
     }
     let mut signalled = Signalled { before_us: 0, full_scan_at: hub.world().mono() };
@@ -158,7 +158,7 @@ async fn watch(hub: Arc<Hub>, slot: u32) {
         let pause = match scanned {
             Ok(next) => next.unwrap_or(FULL_SCAN_INTERVAL),
             Err(fault) => {
-                tracing::warn!(app = hub.app, %fault, "workflows wait for their store");
+                tracing::warn!(app = hub.app, %fault, "the workflow store failed; retrying");
                 RETRY_DELAY
             }
         };

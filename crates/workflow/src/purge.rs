@@ -77,7 +77,7 @@ impl Workflows {
         let is_complete = match within(&**world, deadline, &mut done).await {
             Ok(Ok(removed)) => removed.map(|()| true)?,
             Ok(Err(_)) => {
-                return Err(StoreFault::Unavailable("this runtime is ending".into()).into());
+                return Err(StoreFault::Unavailable("this runtime is shutting down".into()).into());
             }
             Err(_) => false,
         };

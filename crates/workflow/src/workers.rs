@@ -354,7 +354,7 @@ impl Worker {
 /// The error message for a work item that is too large for the workers.
 pub(crate) fn too_large(bytes: usize) -> String {
     format!(
-        "it takes a message of {bytes} bytes, and workers end their stream when they get it: have them receive larger ones"
+        "it needs a message of {bytes} bytes, and workers end their stream when they get it: raise their maximum message size"
     )
 }
 

@@ -177,7 +177,7 @@ impl InputTask {
             match subscribes(&host, &self.component).await {
                 Ok(wanted) => return wanted,
                 Err(reason) => {
-                    tracing::debug!(binding = %self.component.name, reason, "the app does not say whether it wants a binding");
+                    tracing::debug!(binding = %self.component.name, reason, "could not ask the app whether it subscribes to the binding");
                 }
             }
             drop(host);
@@ -248,7 +248,7 @@ impl Handler for AppHandler {
         Box::pin(async move {
             let _in_flight = self.calls.token();
             let host = self.host.upgrade().filter(|_| !self.calls.is_closed());
-            let host = host.ok_or("the runtime is about to end")?;
+            let host = host.ok_or("the runtime is shutting down")?;
             publish(&host, topic, event).await.map_err(|fault| fault.to_string())
         })
     }

@@ -234,12 +234,8 @@ impl Alternates for FallbackTargets<'_> {
         Box::pin(async move {
             let callee = resolve(self.host, name, Some(deadline)).await?;
             let reason = match self.is_grpc {
-                true if callee.speaks_http1() => {
-                    Some("it speaks HTTP, and the call is one of gRPC")
-                }
-                false if callee.is_grpc_app() => {
-                    Some("it speaks gRPC, and the call is one of HTTP")
-                }
+                true if callee.speaks_http1() => Some("it speaks HTTP, and the call uses gRPC"),
+                false if callee.is_grpc_app() => Some("it speaks gRPC, and the call uses HTTP"),
                 _ => None,
             };
             if let Some(reason) = reason {

@@ -69,7 +69,9 @@ async fn history(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let store = find(x.host, &store)?;
     let limit = match x.query.get("limit") {
         None => usize::try_from(HISTORY_MAX).unwrap_or(usize::MAX),
-        Some(limit) => limit.parse().map_err(|_| malformed("limit is no number of versions"))?,
+        Some(limit) => {
+            limit.parse().map_err(|_| malformed("limit must be a whole number of versions"))?
+        }
     };
     let versions = store.history(&key, limit).await?;
     json(&versions.into_iter().map(version_json).collect::<Vec<_>>())
@@ -125,9 +127,9 @@ impl Number {
     fn read(self) -> Result<u64, Fault> {
         match self {
             Self::Number(number) => Ok(number),
-            Self::Text(text) => {
-                text.parse().map_err(|_| malformed(&format!("{text:?} is no version of a key")))
-            }
+            Self::Text(text) => text
+                .parse()
+                .map_err(|_| malformed(&format!("{text:?} is not a valid version of a key"))),
         }
     }
 }
@@ -142,8 +144,9 @@ impl ChangeBody {
             (None, None, true, false) => Action::Delete,
             (None, None, false, true) => Action::Forget,
             _ => {
-                let message =
-                    format!("the change of {key:?} has one of value, restore, delete and forget");
+                let message = format!(
+                    "the change of {key:?} must have exactly one of value, restore, delete and forget"
+                );
                 return Err(malformed(&message));
             }
         };

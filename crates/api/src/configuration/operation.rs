@@ -136,7 +136,7 @@ impl ConfigurationStore<'_> {
 }
 
 fn too_many() -> Fault {
-    let message = "this app follows configuration too many times at once; unsubscribe first";
+    let message = "this app has too many configuration subscriptions; unsubscribe first";
     Fault::new(&catalogue::CONFIGURATION_SUBSCRIBE, message)
         .status(StatusCode::TOO_MANY_REQUESTS, Code::ResourceExhausted)
 }

@@ -36,7 +36,7 @@ catalogue! {
     MALFORMED_REQUEST = "ERR_MALFORMED_REQUEST", "", 400, InvalidArgument,
         "Send what the documentation of the call describes.";
     MALFORMED_RESPONSE = "ERR_MALFORMED_RESPONSE", "", 500, Internal,
-        "Look at what the called side answers; it cannot be passed on.";
+        "Check the response of the called service; it cannot be forwarded.";
     HEAD_TOO_LARGE = "ERR_HEAD_TOO_LARGE", "", 431, InvalidArgument,
         "Send at most 100 headers and 64 KiB of path and headers, or raise --read-buffer-size.";
     BODY_READ = "ERR_BODY_READ", "", 400, InvalidArgument,
@@ -46,11 +46,11 @@ catalogue! {
     BODY_MEMORY = "ERR_BODY_MEMORY", "", 503, ResourceExhausted,
         "Send it again in a moment, send less at once, or raise --max-body-memory.";
     UNIMPLEMENTED = "ERR_API_UNIMPLEMENTED", "", 501, Unimplemented,
-        "This part of the API is not there yet.";
+        "This part of the API is not implemented yet.";
     INTERNAL = "ERR_INTERNAL", "", 500, Internal,
         "Our fault: report it with the log line of the same trace.";
     TIMEOUT = "ERR_INTERNAL", "", 504, DeadlineExceeded,
-        "Give the call more time, or find what keeps it.";
+        "Give the call more time, or find out why it is slow.";
     HEALTH_NOT_READY = "ERR_HEALTH_NOT_READY", "", 500, Internal,
         "Wait until the runtime and the app are up.";
     OUTBOUND_HEALTH_NOT_READY = "ERR_OUTBOUND_HEALTH_NOT_READY", "", 500, Internal,
@@ -58,7 +58,7 @@ catalogue! {
     HEALTH_COMPONENT_UNREACHABLE = "ERR_HEALTH_COMPONENT_UNREACHABLE", "", 503, Unavailable,
         "See whether the systems that these components name are running.";
     HEALTH_APP_ID_MISMATCH = "ERR_HEALTH_APPID_NOT_MATCH", "", 500, Internal,
-        "Ask the runtime of the app that is meant.";
+        "Send the request to the runtime of the intended app.";
     DIRECT_INVOKE = "ERR_DIRECT_INVOKE", "", 500, Internal,
         "See whether the called app runs, listens and is healthy.";
     DIRECT_INVOKE_UNKNOWN = "ERR_DIRECT_INVOKE", "", 500, Internal,
@@ -68,7 +68,7 @@ catalogue! {
     DIRECT_INVOKE_INVALID = "ERR_DIRECT_INVOKE", "", 400, InvalidArgument,
         "";
     DIRECT_INVOKE_TIMEOUT = "ERR_DIRECT_INVOKE", "", 504, DeadlineExceeded,
-        "Give the call more time, or find what keeps the app.";
+        "Give the call more time, or find out why the app is slow.";
     DIRECT_INVOKE_OVERLOAD = "ERR_DIRECT_INVOKE", "", 503, ResourceExhausted,
         "Call less often, or raise the app's limit on calls at once.";
     DIRECT_INVOKE_NOT_ADMITTED = "ERR_DIRECT_INVOKE", "", 503, ResourceExhausted,
@@ -128,13 +128,13 @@ catalogue! {
     PUBSUB_FORBIDDEN = "ERR_PUBSUB_FORBIDDEN", "DAPR_PUBSUB_FORBIDDEN", 403, PermissionDenied,
         "Grant the topic to the app in publishingScopes, allowedTopics or protectedTopics.";
     PUBSUB_METADATA = "ERR_PUBSUB_REQUEST_METADATA", "DAPR_PUBSUB_METADATA_DESERIALIZATION", 400, InvalidArgument,
-        "Give each entry of the metadata what it asks for: true or false, a whole number, a time.";
+        "Give each metadata entry a value of the expected type: true or false, a whole number, a time.";
     PUBSUB_EVENT_CREATION = "ERR_PUBSUB_CLOUD_EVENTS_SER", "DAPR_PUBSUB_CLOUD_EVENT_CREATION", 500, InvalidArgument,
-        "Send a payload that is what its content type says.";
+        "Send a payload that matches its content type.";
     PUBSUB_SCHEMA = "ERR_PUBSUB_SCHEMA", "", 400, InvalidArgument,
         "Publish what the topic's newest schema describes, or register another version of it.";
     PUBSUB_MARSHAL_EVENTS = "ERR_PUBSUB_EVENTS_SER", "DAPR_PUBSUB_MARSHAL_EVENTS", 400, InvalidArgument,
-        "Give every entry an id of its own and a payload that is what its content type says.";
+        "Give every entry an id of its own and a payload that matches its content type.";
     PUBSUB_UNMARSHAL_EVENTS = "ERR_PUBSUB_EVENTS_SER", "DAPR_PUBSUB_UNMARSHAL_EVENTS", 400, InvalidArgument,
         "Send an array of entries.";
     PUBSUB_PUBLISH = "ERR_PUBSUB_PUBLISH_MESSAGE", "DAPR_PUBSUB_PUBLISH_MESSAGE", 500, Internal,
@@ -174,7 +174,7 @@ catalogue! {
         "Correct the flag's document; nothing was changed.";
     CONFIGURATION_SUBSCRIBE = "ERR_CONFIGURATION_SUBSCRIBE", "", 500, Internal, "";
     CONFIGURATION_UNSUBSCRIBE = "ERR_CONFIGURATION_UNSUBSCRIBE", "", 500, Internal,
-        "Use the id that the subscription answered.";
+        "Use the id that the subscribe call returned.";
     STATE_FENCED = "ERR_STATE_FENCED", "", 412, FailedPrecondition,
         "Take the lock (or wait for the slot) again, and read what it protects again before writing.";
     STORE_NO_MAJORITY = "ERR_STORE_NO_MAJORITY", "", 503, Unavailable,
@@ -184,13 +184,13 @@ catalogue! {
     LOCK_NOT_FOUND = "ERR_LOCK_STORE_NOT_FOUND", "", 400, InvalidArgument,
         "Check the name against the components loaded (GET /v1.0/metadata).";
     LOCK_NOT_SUPPORTED = "ERR_LOCK_NOT_SUPPORTED", "", 501, Unimplemented,
-        "Go without it, or use a component of type lock.outrigger.";
+        "Do not use this feature, or use a component of type lock.outrigger.";
     LOCK_TAKE = "ERR_TRY_LOCK", "", 500, Internal, "";
     LOCK_RELEASE = "ERR_UNLOCK", "", 500, Internal, "";
     LOCK_DEADLOCK = "ERR_LOCK_DEADLOCK", "", 409, Aborted,
         "Release what you hold, and take locks in the same order everywhere.";
     SESSION_GONE = "ERR_SESSION_GONE", "", 410, NotFound,
-        "Open another session, and take anew what was held under it.";
+        "Open another session, and acquire again the locks that the old one held.";
     SESSION = "ERR_SESSION", "", 500, Internal, "";
     BARRIER = "ERR_BARRIER", "", 500, Internal, "";
     GROUP = "ERR_GROUP", "", 500, Internal, "";
@@ -209,7 +209,7 @@ catalogue! {
         "Check the name against the components loaded (GET /v1.0/metadata).";
     CRYPTO = "ERR_CRYPTO", "", 500, Internal, "";
     CONVERSATION_NOT_FOUND = "ERR_CONVERSATION_NOT_FOUND", "", 400, InvalidArgument,
-        "Conversation components are not there yet.";
+        "Conversation components are not implemented yet.";
     WORKFLOW_ENGINE = "ERR_WORKFLOW_COMPONENT_NOT_FOUND", "", 400, InvalidArgument,
         "See in the log why the data folder cannot be used.";
     WORKFLOW_UNNAMED = "ERR_WORKFLOW_NAME_MISSING", "", 400, InvalidArgument,
@@ -219,7 +219,7 @@ catalogue! {
     WORKFLOW_NOT_FOUND = "ERR_INSTANCE_ID_NOT_FOUND", "", 404, NotFound,
         "Check the id; see with outrigger workflow list which instances there are.";
     WORKFLOW_EVENT_UNNAMED = "ERR_WORKFLOW_EVENT_NAME_MISSING", "", 400, InvalidArgument,
-        "Name the event as the workflow's code waits for it.";
+        "Give the event the name that the workflow's code waits for.";
     WORKFLOW_ANSWER = "ERR_WORKFLOW_ANSWER_UNEXPECTED", "", 409, Aborted,
         "Do not send it again: the work is done already, or is given to a worker again.";
     WORKFLOW_START = "ERR_START_WORKFLOW", "", 500, Internal, "";
@@ -239,7 +239,7 @@ catalogue! {
         "Ask again when the store answers; without a data folder there are no schemas.";
     JOB_SCHEDULE = "DAPR_SCHEDULER_SCHEDULE_JOB", "", 500, Internal, "";
     ACTOR_RUNTIME_NOT_FOUND = "ERR_ACTOR_RUNTIME_NOT_FOUND", "", 500, Internal,
-        "Actors are not there yet.";
+        "Actors are not implemented yet.";
     OUTPUT_BINDING = "ERR_INVOKE_OUTPUT_BINDING", "", 500, Internal, "";
 }
 

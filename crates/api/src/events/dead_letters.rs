@@ -116,7 +116,7 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
 async fn settle(x: &Exchange<'_>, body: Body, redrive: bool) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
     let embedded = EmbeddedBroker::of_dead_letters(x.host, &pubsub, &topic)?;
-    let mut selection: SelectionBody = object(x, body, "a choice of dead letters").await?;
+    let mut selection: SelectionBody = object(x, body, "a selection of dead letters").await?;
     let filter = selection.filter(&*x.host.world)?;
     if filter.matches_all() && !selection.all {
         return Err(malformed(
@@ -130,7 +130,9 @@ async fn settle(x: &Exchange<'_>, body: Body, redrive: bool) -> Result<Reply, Fa
         };
         let seconds = |given: Option<f64>| {
             let time = Duration::try_from_secs_f64(given.unwrap_or_default());
-            time.map_err(|_| malformed("rate is a number above 0, and delayInSeconds one from 0"))
+            time.map_err(|_| {
+                malformed("rate must be a number above 0, and delayInSeconds 0 or more")
+            })
         };
         let pause = seconds(selection.rate.map(f64::recip))?;
         DeadLetterAction::Redrive { delay: seconds(selection.delay_in_seconds)?, pause, data }

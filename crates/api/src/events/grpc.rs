@@ -149,12 +149,14 @@ async fn listen(
                 if !verdicts.settle(&processed.id, status) {
                     tracing::debug!(
                         id = processed.id,
-                        "an answer to an event that is settled or timed out is ignored"
+                        "ignored a response to an event that is already settled or timed out"
                     );
                 }
             }
             Some(RequestKind::InitialRequest(_)) | None => {
-                tracing::debug!("a message without an answer on a stream of events is ignored");
+                tracing::debug!(
+                    "ignored a message on an event stream that is not a response to an event"
+                );
             }
         }
     }

@@ -247,7 +247,7 @@ impl<'a> Topic<'a> {
             }
             (_, Some(relay), Some(space)) if relay.is_in(space) => relay.plan(messages).await,
             _ => {
-                let error = "its topics are not where the state is, and there is no way there yet";
+                let error = "its topics are not in the same store as the state, and no relay to them is available yet";
                 return Err(self.failed(&error));
             }
         };
@@ -454,7 +454,7 @@ fn delivery_time(metadata: &BTreeMap<String, String>, now: Wall) -> Result<Optio
         (Some(_), Some(_)) => return Err("give deliverAt or deliverAfter, not both".to_owned()),
     };
     if time.since(now) > DELAY_MAX {
-        return Err("an event can be put off for a year at most".to_owned());
+        return Err("an event can be delayed for a year at most".to_owned());
     }
     Ok(Some(time))
 }

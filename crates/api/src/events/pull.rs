@@ -146,7 +146,7 @@ fn lease(seconds: Option<f64>) -> Result<Duration, Fault> {
 async fn receive(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
     let component = subscribable(x.host, &pubsub, &topic)?;
-    let wanted: ReceiveBody = object(x, body, "how many events are wanted").await?;
+    let wanted: ReceiveBody = object(x, body, "a valid receive request").await?;
     let max = wanted.max.unwrap_or(1);
     if !(1..=EVENTS_MAX).contains(&max) {
         return Err(malformed(&format!("max is a number from 1 to {EVENTS_MAX}")));
@@ -214,7 +214,7 @@ fn to_json(pulled: &Pulled) -> Value {
 async fn settle(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
     let component = subscribable(x.host, &pubsub, &topic)?;
-    let SettleBody { receipts, status, reason } = object(x, body, "what became of events").await?;
+    let SettleBody { receipts, status, reason } = object(x, body, "a valid settle request").await?;
     let reason = reason.unwrap_or_else(|| "the worker gave no reason".to_owned());
     let verdict = match &*status {
         "SUCCESS" => Verdict::Ack,
@@ -231,7 +231,7 @@ async fn settle(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
 async fn extend(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
     let component = subscribable(x.host, &pubsub, &topic)?;
-    let request: ExtendBody = object(x, body, "events and their new lease").await?;
+    let request: ExtendBody = object(x, body, "a valid request to extend leases").await?;
     let lease = lease(request.lease_in_seconds)?;
     apply_to_receipts(x, (&component, &topic), request.receipts, |puller, receipt| {
         puller.extend(receipt, lease)

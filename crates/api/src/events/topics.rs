@@ -156,7 +156,7 @@ struct ReplayBody {
 impl ReplayBody {
     fn place(self, world: &dyn World) -> Result<Place, Fault> {
         const USAGE: &str =
-            "say where the group goes on, in one of: place (start or end), offset, time, event";
+            "say where the group resumes, with one of: place (start or end), offset, time, event";
         let place = self.place.map(|word| match &*word {
             "start" => Ok(Place::Start),
             "end" => Ok(Place::End),
@@ -176,7 +176,7 @@ impl ReplayBody {
 async fn replay(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
     let embedded = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
-    let request: ReplayBody = object(x, body, "what a replay needs").await?;
+    let request: ReplayBody = object(x, body, "a valid replay request").await?;
     let group = request.group.clone();
     let place = request.place(&*x.host.world)?;
     let replayed = embedded.broker.replay(&topic, &group, &place).await;

@@ -115,7 +115,7 @@ fn update_parameters(x: &Exchange<'_>) -> Result<(Option<u64>, Signature), Fault
     let text = |name: &str| x.query.get(name).unwrap_or_default().into_owned();
     let expected = x.query.get("ifVersion").map(|version| version.parse());
     let expected =
-        expected.transpose().map_err(|_| malformed("ifVersion is no version of a flag"))?;
+        expected.transpose().map_err(|_| malformed("ifVersion is not a valid flag version"))?;
     Ok((expected, Signature { author: text("author"), note: text("note") }))
 }
 

@@ -126,8 +126,8 @@ async fn context(x: &Exchange<'_>, body: Body) -> Result<Value, EvaluationFailur
     }
     match serde_json::from_slice(&body) {
         Ok(Value::Object(mut request)) => Ok(request.remove("context").unwrap_or_default()),
-        Ok(_) => Err(parse_error("the body is an object with a context".to_owned())),
-        Err(error) => Err(parse_error(format!("the body is no JSON: {error}"))),
+        Ok(_) => Err(parse_error("the body must be an object with a context".to_owned())),
+        Err(error) => Err(parse_error(format!("the body is not JSON: {error}"))),
     }
 }
 

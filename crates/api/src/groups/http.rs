@@ -64,7 +64,7 @@ struct HeldSlot {
 
 impl GroupBody {
     async fn read(x: &Exchange<'_>, body: Body) -> Result<Self, Fault> {
-        object(x, body, "what a group needs").await
+        object(x, body, "a valid group request").await
     }
 
     fn session(&self) -> Result<&str, Fault> {
@@ -99,7 +99,7 @@ impl GroupBody {
 fn seconds(given: Option<f64>, field: &str) -> Result<Option<Duration>, Fault> {
     let Some(seconds) = given else { return Ok(None) };
     let time = Duration::try_from_secs_f64(seconds);
-    time.map(Some).map_err(|_| malformed(&format!("{field} is not a number from 0")))
+    time.map(Some).map_err(|_| malformed(&format!("{field} must be a number, 0 or more")))
 }
 
 /// A slot as workers see it.

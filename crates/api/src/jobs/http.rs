@@ -48,7 +48,7 @@ async fn add(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let body = x.read(body).await?;
     let parsed: JobBody<'_> = parse(&body)?;
     if parsed.name.is_some_and(|given| given != name) {
-        let message = "the name of the job stands in the path, and in the body another one";
+        let message = "the job name in the body differs from the one in the path";
         return Err(Fault::new(&catalogue::JOB_NAME, message));
     }
     let world = &*x.host.world;

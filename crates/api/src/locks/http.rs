@@ -81,7 +81,7 @@ struct LockBody {
 
 impl LockBody {
     async fn read(x: &Exchange<'_>, body: Body) -> Result<Self, Fault> {
-        object(x, body, "what a lock needs").await
+        object(x, body, "a valid lock request").await
     }
 
     fn names(&self) -> Result<(&str, &str), Fault> {

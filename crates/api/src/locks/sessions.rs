@@ -45,7 +45,7 @@ pub(super) async fn open(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         expiry_in_seconds: f64,
     }
     let store = LockStore::find(x.host, &x.names()?[0])?;
-    let request: SessionBody = object(x, body, "what a session needs").await?;
+    let request: SessionBody = object(x, body, "a valid session request").await?;
     let ttl = Duration::try_from_secs_f64(request.expiry_in_seconds)
         .map_err(|_| malformed("expiryInSeconds is not a number above 0"))?;
     let name = request.name.unwrap_or_else(|| x.host.app_id.to_string());

@@ -33,7 +33,8 @@ impl Bearer {
     ) -> Result<(), Fault> {
         let token = head.headers.get(header::AUTHORIZATION).and_then(token);
         let token = token.ok_or_else(|| refused("the request carries no bearer token"))?;
-        let jwt_header = decode_header(token).map_err(|_| refused("the bearer token is no JWT"))?;
+        let jwt_header =
+            decode_header(token).map_err(|_| refused("the bearer token is not a JWT"))?;
         let cached = self.keys.keys_for(context, &jwt_header).await?;
         let mut validation = Validation::new(jwt_header.alg);
         validation.leeway = CLOCK_SKEW_SECONDS;
@@ -42,7 +43,7 @@ impl Bearer {
         validation.set_audience(&[&self.audience]);
         // As in Dapr, `exp` is not required.
         validation.set_required_spec_claims(&["iss", "aud"]);
-        let mut reason = "none of its issuer's keys fits it".to_owned();
+        let mut reason = "none of its issuer's keys matches it".to_owned();
         for key in cached.of(&jwt_header) {
             match decode::<Value>(token, key, &validation) {
                 Ok(verified) => {
@@ -52,7 +53,7 @@ impl Bearer {
                 Err(error) => reason = error.to_string(),
             }
         }
-        Err(refused(&format!("the bearer token does not count: {reason}")))
+        Err(refused(&format!("the bearer token is not valid: {reason}")))
     }
 }
 

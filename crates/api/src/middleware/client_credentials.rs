@@ -78,7 +78,7 @@ impl ClientCredentials {
         };
         Ok(Self {
             url: provider::url(settings.required(&["tokenURL"])?)?,
-            header: header.parse().map_err(|_| format!("{header} is no name of a header"))?,
+            header: header.parse().map_err(|_| format!("{header} is not a valid header name"))?,
             form: form.into_iter().chain(more).collect::<Vec<_>>().join("&"),
             id: settings.required(&["clientID"])?.to_owned(),
             secret: settings.required(&["clientSecret"])?.to_owned(),
@@ -162,7 +162,7 @@ impl TokenResponse {
         let bearer = kind.is_empty() || kind.eq_ignore_ascii_case("bearer");
         let kind = if bearer { "Bearer" } else { &kind };
         let value = HeaderValue::try_from(format!("{kind} {}", self.access_token));
-        let mut value = value.map_err(|_| "the token cannot stand in a header".to_owned())?;
+        let mut value = value.map_err(|_| "the token is not a valid header value".to_owned())?;
         value.set_sensitive(true);
         let seconds = self.expires_in.and_then(|received| match received {
             Value::String(text) => text.parse().ok(),

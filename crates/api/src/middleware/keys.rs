@@ -122,7 +122,7 @@ impl Keys {
             drop(fetching);
         }
         if cached.failed && !cached.has_key_for(header) {
-            let message = "the keys of the token's issuer cannot be had";
+            let message = "the keys of the token's issuer cannot be fetched";
             return Err(Fault::new(&catalogue::MIDDLEWARE_PROVIDER, message));
         }
         Ok(cached)
@@ -151,7 +151,10 @@ impl Keys {
             None => {
                 let found: OpenIdConfiguration = document(context, &self.discovery).await?;
                 if found.issuer != self.issuer {
-                    return Err(format!("the issuer calls itself {}", found.issuer));
+                    return Err(format!(
+                        "the discovery document names another issuer: {}",
+                        found.issuer
+                    ));
                 }
                 url(&found.jwks_uri)?
             }

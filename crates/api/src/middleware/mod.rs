@@ -200,7 +200,7 @@ impl<'a> HandlerSettings<'a> {
 
     fn pattern(self, name: &str) -> Result<Option<regex::Regex>, String> {
         let pattern = self.text(name).map(regex::Regex::new).transpose();
-        pattern.map_err(|error| format!("{name} is no regular expression: {error}"))
+        pattern.map_err(|error| format!("{name} is not a valid regular expression: {error}"))
     }
 }
 

@@ -17,7 +17,7 @@ impl RouterChecker {
         if self.0.is_match(target) {
             return Ok(());
         }
-        let message = "invalid router: the path is none that the pipeline lets through";
+        let message = "invalid router: the pipeline does not allow this path";
         Err(refused(StatusCode::BAD_REQUEST, tonic::Code::InvalidArgument, message))
     }
 }

@@ -153,7 +153,7 @@ async fn asked(x: &Exchange<'_>, body: Body) -> Result<Result<NewSchema, SchemaE
         "PROTOBUF" => Kind::Protobuf,
         other => {
             let message =
-                format!("{other:?} is no type of schema: there are AVRO, JSON and PROTOBUF");
+                format!("{other:?} is not a schema type: use one of AVRO, JSON and PROTOBUF");
             return Ok(Err(SchemaError::Invalid(message)));
         }
     };

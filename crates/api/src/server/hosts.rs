@@ -260,7 +260,7 @@ impl HostServer {
                     .as_ref()
                     .is_some_and(|peer_identity| peer_identity.is_app(STORE.0, STORE.1))
                 {
-                    return Err("its certificate is not one for the store".to_owned());
+                    return Err("its certificate is not valid for access to the store".to_owned());
                 }
                 (Purpose::Store(requests), left.unwrap_or_default().min(REAUTHENTICATE_AFTER))
             }
@@ -287,15 +287,15 @@ impl HostServer {
         let due = last == 0 || now.saturating_sub(last) >= every;
         let swapped = self.logged.compare_exchange(last, now, Ordering::Relaxed, Ordering::Relaxed);
         if due && swapped.is_ok() {
-            tracing::warn!("a connection of another host was turned away: {reason}");
+            tracing::warn!("a connection from another host was rejected: {reason}");
         } else {
-            tracing::debug!("a connection of another host was turned away: {reason}");
+            tracing::debug!("a connection from another host was rejected: {reason}");
         }
     }
 
     async fn serve(self: Arc<Self>, accepted: Accepted) {
         let Accepted { stream, purpose, peer_identity, lifetime } = accepted;
-        let full = "there are as many connections as there may be";
+        let full = "the connection limit is reached";
         let (connections, limits, linger) = match &purpose {
             Purpose::App(_) | Purpose::Store(_) => (&self.connections, LIMITS, LINGER),
             Purpose::Authority(..) => (&self.enrolling, ENROL_LIMITS, ENROL_REQUEST_MAX),
@@ -305,7 +305,7 @@ impl HostServer {
         };
         let share = peer_identity.map(|peer_identity| self.apps.take(peer_identity));
         if share.as_ref().is_some_and(Option::is_none) {
-            return self.log("one app has as many connections as it may have");
+            return self.log("the connection limit for one app is reached");
         }
         let (hosts, purpose) = (Arc::clone(&self), Arc::new(purpose));
         let answer = move |request| {
@@ -385,7 +385,7 @@ impl HostServer {
         let deadline = Deadline::after(&*self.world, ENROL_REQUEST_MAX);
         let body = body::collect(body::streamed(request.into_body()), MESSAGE_BYTES_MAX);
         let Ok(Ok(read)) = within(&*self.world, deadline, body).await else {
-            return plain(StatusCode::BAD_REQUEST, "The request did not come whole.\n");
+            return plain(StatusCode::BAD_REQUEST, "The request is incomplete.\n");
         };
         let Ok(enrol_request) = EnrolRequest::decode(&read[..]) else {
             return plain(StatusCode::BAD_REQUEST, "That is not a request for a certificate.\n");

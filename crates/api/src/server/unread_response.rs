@@ -65,7 +65,7 @@ pub(super) async fn with_unread_timeout(
             seen = (polls, world.mono());
         }
         ready!(timer.poll(seen.1.plus(limit), &*world, cx));
-        tracing::debug!(?limit, "a caller took nothing of its response and is given up");
+        tracing::debug!(?limit, "dropped a caller that does not read its response");
         Poll::Ready(())
     })
     .await;

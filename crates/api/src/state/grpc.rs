@@ -172,7 +172,7 @@ fn set(store: &StateStore<'_>, item: StateItem, metadata: &Metadata) -> Result<C
     {
         let key = item.key;
         return Err(malformed(&format!(
-            "the value of key {key} is said to be JSON and is not: {error}"
+            "the value of key {key} is declared as JSON but is not valid JSON: {error}"
         )));
     }
     let StateItem { key, value, etag, options, metadata: own } = item;

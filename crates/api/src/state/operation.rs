@@ -148,7 +148,10 @@ impl StateStore<'_> {
         let seen = headers.get(names::REVISION).filter(|value| !value.is_empty()).map(|value| {
             let revision = value.to_str().ok().and_then(|text| text.trim().parse().ok());
             revision.ok_or_else(|| {
-                malformed(&format!("{} is the number that an earlier answer had", names::REVISION))
+                malformed(&format!(
+                    "{} must be the revision number from an earlier response",
+                    names::REVISION
+                ))
             })
         });
         let oldest = match (consistency, seen.transpose()?) {

@@ -87,7 +87,7 @@ impl<'a> Transaction<'a> {
         if let Some(key) = projections.keys().find(|key| !is_set(key)) {
             let key = store.logical_key(key);
             return Err(malformed(&format!(
-                "the projection of key {key} stands for no other operation that sets the key"
+                "the projection of key {key} has no matching operation that sets the key"
             )));
         }
         let Some(outbox) = store.outbox().filter(|_| !events.is_empty()) else {

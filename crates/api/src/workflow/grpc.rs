@@ -38,8 +38,7 @@ pub(super) fn text(content: &Bytes) -> Result<Option<String>, Fault> {
         return Ok(None);
     }
     let text = std::str::from_utf8(content);
-    let text =
-        text.map_err(|_| malformed("what a workflow is given is JSON in UTF-8, not other bytes"));
+    let text = text.map_err(|_| malformed("the data passed to a workflow must be JSON in UTF-8"));
     Ok(Some(text?.to_owned()))
 }
 

@@ -215,7 +215,8 @@ async fn raise(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [_, path] = x.names()?;
     let Some((id, event)) = path.split_once("/raiseEvent/").filter(|(_, name)| !name.is_empty())
     else {
-        let message = format!("{path:?} is no instance with /raiseEvent/ and the name of an event");
+        let message =
+            format!("{path:?} is not an instance id followed by /raiseEvent/ and an event name");
         return Err(Fault::new(&catalogue::WORKFLOW_EVENT_UNNAMED, message));
     };
     let input = text(&x.read(body).await?)?;

@@ -542,7 +542,7 @@ impl AppChannel {
         let description = *description.ok_or_else(|| CallError::Broken {
             target: self.pool().name().to_owned(),
             nothing_sent: true,
-            source: "it does not say what the app speaks".into(),
+            source: "it did not report the app's protocol".into(),
         })?;
         self.set_target(AppTarget { protocol: description.protocol, ..self.target() });
         Ok(description)

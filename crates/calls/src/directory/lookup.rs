@@ -285,7 +285,7 @@ impl ConnectedSource {
     async fn look(&self) -> Result<Found, FindError> {
         let found = self.source.find().await?;
         let Some(directory) = self.directory.upgrade() else {
-            return Err(FindError("it is not looked for any more".to_owned()));
+            return Err(FindError("the lookup was cancelled".to_owned()));
         };
         let connector = directory.peer_connector();
         drop(directory);

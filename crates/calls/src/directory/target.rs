@@ -89,7 +89,7 @@ impl Target {
             let joined = format!("{}{}{query}", base.path(), uri.path());
             request.head.uri = joined.parse().map_err(|_| CallError::BadTarget {
                 target: base.as_str().to_owned(),
-                reason: "the path does not fit behind it",
+                reason: "the path cannot be appended to its URL",
             })?;
         }
         Ok(own)

@@ -193,7 +193,7 @@ impl Resolver {
                 Ok(none) => negative_ttl = negative_ttl.min(none.valid_for),
                 Err(error) => {
                     let only_this_name = matches!(error, NetError::Dns(_));
-                    refused = Some(FindError(format!("DNS does not say what {name} is: {error}")));
+                    refused = Some(FindError(format!("DNS could not resolve {name}: {error}")));
                     if !only_this_name {
                         break;
                     }

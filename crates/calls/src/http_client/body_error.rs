@@ -16,13 +16,13 @@ pub enum BodyError {
         idle: Duration,
     },
     /// The call's deadline passed.
-    #[error("the call to {target} took longer than it may")]
+    #[error("the call to {target} exceeded its time limit")]
     OutOfTime {
         /// The callee.
         target: String,
     },
     /// The callee reset the HTTP/2 stream.
-    #[error("{target} gave the stream up: {reason}")]
+    #[error("{target} reset the stream: {reason}")]
     Reset {
         /// The callee.
         target: String,

@@ -184,7 +184,7 @@ impl Connector {
             let received = stream.fill_buf().await.map(|bytes| !bytes.is_empty());
             match received {
                 Ok(true) => {}
-                Ok(false) => return Err(failed("it hung up before it said anything: it does not believe our certificate, or has no room".into())),
+                Ok(false) => return Err(failed("it closed the connection before sending anything: it does not trust our certificate, or has too many connections".into())),
                 Err(error) => return Err(failed(error.to_string())),
             }
         }

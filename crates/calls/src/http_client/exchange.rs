@@ -227,12 +227,12 @@ impl Pool {
         parts.scheme = Some(if self.is_secure() { Scheme::HTTPS } else { Scheme::HTTP });
         let bad = |_| CallError::BadTarget {
             target: self.name().to_owned(),
-            reason: "its host cannot stand in a request",
+            reason: "its host is not valid in a request",
         };
         parts.authority = Some(Authority::try_from(self.authority().as_bytes()).map_err(bad)?);
         *request.uri_mut() = Uri::from_parts(parts).map_err(|_| CallError::BadTarget {
             target: self.name().to_owned(),
-            reason: "the path cannot stand in a request",
+            reason: "the path is not valid in a request",
         })?;
         *request.headers_mut() = std::mem::take(&mut outgoing.head.headers);
         let headers = request.headers_mut();

@@ -133,7 +133,10 @@ impl Http1Connection {
             let _permit = permit;
             let idle_timeout = IdleTimeout::after_response(timeouts);
             let ended = with_idle_timeout(&*world, idle_timeout, || traffic.total(), driver).await;
-            tracing::trace!(?ended, "a connection with a request and an answer under way is done");
+            tracing::trace!(
+                ?ended,
+                "a connection that streamed a request and its response has ended"
+            );
         };
         drop(pool.world().spawn("calls: both ways", Box::pin(drive)));
     }

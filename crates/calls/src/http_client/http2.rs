@@ -112,7 +112,7 @@ impl Http2Connection {
             };
             tokio::select! {
                 ended = connection => tracing::debug!(?ended, "an HTTP/2 connection ended"),
-                () = dead => tracing::info!("an HTTP/2 connection is given up: its peer does not answer"),
+                () = dead => tracing::info!("an HTTP/2 connection is closed: its peer does not answer"),
             }
             watched.gone.store(true, Ordering::Release);
         };

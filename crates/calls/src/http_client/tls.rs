@@ -157,7 +157,7 @@ fn builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let read = read.map_err(|error| error.to_string())?;
-    if read.is_empty() { Err("there is none in it".to_owned()) } else { Ok(read) }
+    if read.is_empty() { Err("the PEM data contains no certificate".to_owned()) } else { Ok(read) }
 }
 
 fn roots_from_pem(pem: &[u8]) -> Result<RootCertStore, BadTls> {

@@ -97,7 +97,7 @@ impl RemoteApp {
         settings: &PoolSettings,
         world: &Arc<dyn World>,
     ) -> Result<Arc<Pool>, CallError> {
-        let caller = caller.ok_or_else(|| self.unreachable("it is not known who calls".into()))?;
+        let caller = caller.ok_or_else(|| self.unreachable("the calling app is unknown".into()))?;
         let known = |pools: &[(Caller, Opaque<Arc<Pool>>)]| {
             pools.iter().find(|(known, _)| known == caller).map(|(_, pool)| Arc::clone(&**pool))
         };

@@ -110,7 +110,7 @@ pub enum BadDocument {
     #[error("a flag has at most {RULES_MAX} rules")]
     Rules,
     /// A share is negative or not finite, or all shares are zero.
-    #[error("shares are numbers from 0, one of them above it")]
+    #[error("shares must be numbers of 0 or more, and at least one must be above 0")]
     Shares,
     /// An invalid condition.
     #[error(transparent)]

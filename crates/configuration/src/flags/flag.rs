@@ -61,10 +61,10 @@ pub struct Target<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadTarget {
     /// The context is not an object.
-    #[error("the context is an object of attributes")]
+    #[error("the context must be an object of attributes")]
     NotAnObject,
     /// The targeting key is not a string.
-    #[error("the targetingKey is text")]
+    #[error("the targetingKey must be a string")]
     Key,
 }
 

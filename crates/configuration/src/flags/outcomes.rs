@@ -130,7 +130,7 @@ impl Flags {
         let range = KeyRange::new(start, end);
         if let Err(error) = self.store.space().write(vec![Write::DeleteRange { range }]).await {
             // They are no longer read; they only take space.
-            tracing::debug!(flag = name, %error, "old outcomes stay for now");
+            tracing::debug!(flag = name, %error, "old outcomes could not be deleted");
         }
     }
 

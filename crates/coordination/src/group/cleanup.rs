@@ -96,7 +96,7 @@ impl Groups {
     pub(super) async fn clean_up_others(&self, cleanup: &Cleanup, deadline: Deadline) {
         let own = Deadline::after(&**self.space.world(), CLEANUP_TIMEOUT);
         if let Err(error) = self.clean_up_some(cleanup, deadline.earliest(own)).await {
-            tracing::debug!(%error, "abandoned groups are left where they are");
+            tracing::debug!(%error, "abandoned groups could not be cleaned up");
         }
     }
 

@@ -134,8 +134,8 @@ impl SharedLimits {
         let deadline = Deadline::after(&*self.world, RELEASE_TIMEOUT);
         match within(&*self.world, deadline, ledgers.release(&shares, deadline)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::debug!(%error, "shares of limits are not given back"),
-            Err(_) => tracing::debug!("shares of limits are not given back in time"),
+            Ok(Err(error)) => tracing::debug!(%error, "shares of limits were not released"),
+            Err(_) => tracing::debug!("shares of limits were not released in time"),
         }
     }
 

@@ -32,7 +32,7 @@ impl Locks {
     ) -> Result<Session, SessionError> {
         let session = self.sessions.open(name, ttl, deadline).await?;
         if let Err(error) = self.remove_ended_sessions().await {
-            tracing::debug!(%error, "locks of sessions that ended are left for the next one to remove");
+            tracing::debug!(%error, "locks of ended sessions could not be removed; the next session to open retries");
         }
         Ok(session)
     }
@@ -45,7 +45,7 @@ impl Locks {
         let was_alive = self.sessions.close(id, deadline).await?;
         if let Err(error) = self.release_session_locks(id, deadline).await {
             // The locks are free anyway, and are granted when the session would have expired.
-            tracing::debug!(%error, "locks of a session that was closed are left to be removed");
+            tracing::debug!(%error, "locks of a closed session could not be removed yet");
         }
         Ok(was_alive)
     }

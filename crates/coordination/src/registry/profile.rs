@@ -70,7 +70,7 @@ pub enum ProfileError {
     },
     /// An unknown entry whose name begins with `outrigger.`.
     #[error(
-        "{0:?} means nothing: names that begin with outrigger. are weight, zone, version, ready and ready.NAME"
+        "{0:?} is unknown: the names that begin with outrigger. are weight, zone, version, ready and ready.NAME"
     )]
     Unknown(String),
     /// Too many entries, or too many bytes.

@@ -234,7 +234,7 @@ impl Drop for RenewedSession {
         let closing = async move {
             let deadline = Deadline::after(&**sessions.space().world(), CLOSE_TIMEOUT);
             if let Err(error) = sessions.close(&id, deadline).await {
-                tracing::debug!(%error, "a session is left to end by itself");
+                tracing::debug!(%error, "a session could not be closed, and is left to expire");
             }
         };
         drop(world.spawn("session closed", Box::pin(closing)));

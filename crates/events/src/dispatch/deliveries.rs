@@ -318,7 +318,7 @@ pub(crate) fn deliver(
 
 fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref().copied()).unwrap_or("not with a text")
+    text.or_else(|| panic.downcast_ref().copied()).unwrap_or("(no panic message)")
 }
 
 /// Reports the end of a delivery when dropped, so that every exit of the task does.

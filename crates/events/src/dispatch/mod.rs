@@ -313,9 +313,9 @@ impl Dispatcher {
         if self.overfull && !before {
             let (topic, group) = (&self.start.topic, &self.start.group);
             if too_many {
-                tracing::warn!(%topic, %group, held, "new messages wait: too many wait for earlier ones of their key");
+                tracing::warn!(%topic, %group, held, "new messages are held back: too many are queued behind earlier messages with the same key");
             } else {
-                tracing::warn!(%topic, %group, failed, "new messages wait until fewer failed ones are to be tried again");
+                tracing::warn!(%topic, %group, failed, "new messages are held back: too many failed messages await a retry");
             }
         }
         self.overfull
@@ -456,7 +456,7 @@ async fn save(space: Space, claimed: Claimed, plan: Plan, failing: Arc<AtomicBoo
                 return Saved::NoRoom;
             }
             Err(TransactError::Commit(error)) if exceeds_limit(&error) => {
-                tracing::error!(%error, "verdicts go over a bound of the store");
+                tracing::error!(%error, "verdicts exceed a limit of the store");
                 return Saved::TooLarge;
             }
             Err(error) => error,

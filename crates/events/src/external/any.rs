@@ -227,7 +227,9 @@ impl External {
             match &self.stored {
                 _ if later.is_empty() => Ok(()),
                 Some(stored) => Ok(stored.waiting.keep(later).await?),
-                None => Err(PublishError::External("it takes no messages for later".to_owned())),
+                None => {
+                    Err(PublishError::External("it does not support delayed messages".to_owned()))
+                }
             }
         };
         let published = within(&*self.world, due, publishing).await;

@@ -60,7 +60,7 @@ impl DelayedMessages {
                 Err(fault) => Err(fault),
             };
             if let Err(fault) = published {
-                tracing::warn!(broker = %self.name, %fault, "messages that are due wait for their store");
+                tracing::warn!(broker = %self.name, %fault, "delayed messages are due, but their store failed; retrying");
                 world.sleep(PAUSE).await;
             }
         }
@@ -89,7 +89,7 @@ impl DelayedMessages {
                 Ok(Err(error)) => error.to_string(),
                 Err(elapsed) => elapsed.to_string(),
             };
-            tracing::warn!(broker = %self.name, topic, failure, "messages that are due are tried again soon");
+            tracing::warn!(broker = %self.name, topic, failure, "delayed messages could not be published; retrying soon");
         }
         Ok(())
     }

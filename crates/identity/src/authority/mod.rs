@@ -12,9 +12,8 @@
 //! The invariants: a token is used at most once, because the commit that uses it is conditional on it being unused; and
 //! signing keys are stored only encrypted (sealed).
 
-pub(crate) mod keys;
-pub(crate) mod records;
 mod roots;
+pub(crate) mod tables;
 
 use crate::{
     Credentials, EnrolAnswer, EnrolRequest, Identity, JoinToken, KeyRequest, Refused, SealKey,
@@ -24,10 +23,8 @@ use crate::{
     tls::{self, ChainCheck},
     token::stored,
 };
-use keys::{ROOTS, TOKENS};
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Space, TransactError, Tx, Watch};
-use records::{RootRow, TokenRow};
 use roots::Roots;
 use rustls::{
     ServerConfig,
@@ -35,6 +32,7 @@ use rustls::{
     sign::SingleCertAndKey,
 };
 use std::{sync::Arc, time::Duration};
+use tables::{ROOTS, RootRow, TOKENS, TokenRow};
 
 pub(crate) use roots::wall;
 pub use roots::{AuthorityStatus, RootState, RootStatus};
@@ -90,7 +88,7 @@ pub enum AuthorityError {
     #[error("{0}")]
     Roots(&'static str),
     /// The store could not be read or written.
-    #[error("the store did not do it: {0}")]
+    #[error("the store failed: {0}")]
     Store(String),
 }
 
@@ -388,7 +386,7 @@ impl Authority {
         let (number, old) = roots.signing().ok_or(AuthorityError::Absent)?;
         if roots.is_full(now) {
             return Err(AuthorityError::Roots(
-                "as many roots as can be trusted at once are: wait until one is retired, or retire one",
+                "the maximum number of trusted roots is reached: wait until one is retired, or retire one",
             ));
         }
         let crossed =

@@ -1,6 +1,9 @@
 //! The root certificates of the certificate authority, as one transaction reads them.
 
-use super::{AuthorityError, keys::ROOTS, records::RootRow};
+use super::{
+    AuthorityError,
+    tables::{ROOTS, RootRow},
+};
 use crate::{Refused, fingerprint, trust::times_of};
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Direction, TransactError, Tx};
@@ -160,7 +163,7 @@ impl Roots {
         ))?;
         if self.signing().is_some_and(|(signing, _)| signing == number) {
             return Err(AuthorityError::Roots(
-                "that root signs: `outrigger ca rotate` makes another one first",
+                "that is the signing root: `outrigger ca rotate` makes another one first",
             ));
         }
         Ok(number)

@@ -186,7 +186,7 @@ async fn a_root_that_is_retired_is_trusted_no_more() {
         assert!(fixture.authority.retire(wrong).await.is_err());
     }
     let error = fixture.authority.retire(&first).await.unwrap_err();
-    assert!(error.to_string().contains("that root signs"), "{error}");
+    assert!(error.to_string().contains("that is the signing root"), "{error}");
     fixture.authority.rotate().await.unwrap();
     assert_eq!(fixture.authority.retire(&first[..12].to_uppercase()).await.unwrap().roots.len(), 1);
     let after = fixture.authority.issue("", "a").await.unwrap();

@@ -11,7 +11,7 @@ pub(crate) struct Avro(Schema);
 impl Avro {
     pub(super) fn parse(text: &str, referenced: &Referenced) -> Result<Self, String> {
         let read = |text: &str| {
-            serde_json::from_str::<Value>(text).map_err(|error| format!("it is no JSON: {error}"))
+            serde_json::from_str::<Value>(text).map_err(|error| format!("it is not JSON: {error}"))
         };
         let named = referenced.iter().map(|(name, text)| Ok((name.as_str(), read(text)?)));
         let mut named = named.collect::<Result<HashMap<_, _>, String>>()?;

@@ -17,7 +17,7 @@ pub(crate) struct Json {
 impl Json {
     pub(super) fn parse(text: &str, referenced: &Referenced) -> Result<Self, String> {
         let schema: Value =
-            serde_json::from_str(text).map_err(|error| format!("it is no JSON: {error}"))?;
+            serde_json::from_str(text).map_err(|error| format!("it is not JSON: {error}"))?;
         let others = referenced.iter().map(|(name, text)| {
             let schema = serde_json::from_str(text).map_err(|error| error.to_string())?;
             Ok((name.clone(), schema))
@@ -37,7 +37,7 @@ impl Json {
             Containment::Yes => Ok(()),
             Containment::No => Err(refused(this, written)),
             Containment::Unknown(_) => {
-                Err("the schemas are too involved to tell whether all of it can be read".to_owned())
+                Err("the schemas are too complex to check for compatibility".to_owned())
             }
         }
     }

@@ -105,7 +105,8 @@ impl Runner {
         let saved = match saved {
             Err(StoreFault::Refused(error)) => {
                 // The store would refuse every retry, so the workflow fails.
-                let failed = failure(&format!("what the turn came to cannot be kept: {error}"));
+                let failed =
+                    failure(&format!("the result of the workflow turn cannot be saved: {error}"));
                 let new_events = done.new_events.iter().map(decoded).collect::<Result<_, _>>()?;
                 self.conclude_and_save((record, new_events, Some(failed)), None, &done).await
             }

@@ -233,7 +233,7 @@ impl Runner {
             // The client may have disconnected.
             let _sent = creating.send(Err(fault.into()));
         } else {
-            tracing::warn!(instance = self.keys.instance, error = %fault, "a workflow waits for its store");
+            tracing::warn!(instance = self.keys.instance, error = %fault, "the store failed for a workflow; retrying");
             self.hub.world().sleep(RETRY_DELAY).await;
         }
         self.invalidate();

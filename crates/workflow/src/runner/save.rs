@@ -379,7 +379,9 @@ impl Runner {
                 }
             }
         }
-        self.created(Err(StoreFault::Unavailable("this runtime is ending".to_owned()).into()));
+        self.created(Err(
+            StoreFault::Unavailable("this runtime is shutting down".to_owned()).into()
+        ));
         self.is_leaving = false;
         self.invalidate();
         self.hub.retire(&self.keys.instance, &mut self.signals)

@@ -93,7 +93,10 @@ async fn a_turn_that_workers_cannot_receive_holds_back_its_instance_only() {
     started.unwrap();
     assert_eq!(refused, 2);
     let stuck = workflows.stuck().await.unwrap().0;
-    assert!(matches!(&stuck[0].why, Obstacle::Stalled(why) if why.contains("larger")), "{stuck:?}");
+    assert!(
+        matches!(&stuck[0].why, Obstacle::Stalled(why) if why.contains("maximum message size")),
+        "{stuck:?}"
+    );
     setup.pass(20).await;
     setup.add_worker(&workflows);
     drop(items);

@@ -222,7 +222,7 @@ impl Context {
 
     /// Delivers a batch, and returns a verdict for each message, in order. Requests are sent one after the other.
     async fn deliver(&self, transport: &impl Transport, batch: Vec<Delivery>) -> Vec<Verdict> {
-        let mut verdicts = vec![Verdict::retry("the app did not judge it"); batch.len()];
+        let mut verdicts = vec![Verdict::retry("the app returned no status for it"); batch.len()];
         let mut requests = BTreeMap::<_, (Vec<usize>, Vec<Event>)>::new();
         for (index, delivery) in batch.into_iter().enumerate() {
             match self.reader.open(delivery, self.world().wall()) {

@@ -82,7 +82,7 @@ pub(crate) async fn ask(channel: &Arc<AppChannel>, world: &dyn World) -> Option<
                 return Some(list);
             }
             Discovery::Refused(reason) => {
-                tracing::warn!(%reason, "the app did not say what it subscribes to; it gets what files subscribe it to");
+                tracing::warn!(%reason, "the app did not say what it subscribes to; only subscriptions from resource files apply");
                 return None;
             }
             Discovery::Transient(reason) if errors >= RETRIES_MAX => {

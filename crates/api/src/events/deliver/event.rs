@@ -141,7 +141,7 @@ impl EventReader {
     /// The verdict for an event that matches no route: it is dead-lettered if possible, and acknowledged otherwise.
     fn unmatched(&self) -> Verdict {
         if self.keeps_unmatched {
-            Verdict::drop("no route wants it, and there is no default")
+            Verdict::drop("no route matches it, and there is no default")
         } else {
             Verdict::Ack
         }

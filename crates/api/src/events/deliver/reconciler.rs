@@ -204,7 +204,7 @@ impl Reconciler {
         self.serving.retain(|(pubsub, topic), served| {
             let has_ended = served.handle.ended().now_or_never().is_some();
             if has_ended {
-                tracing::warn!(%pubsub, %topic, "a subscription ended that was not stopped; subscribing again");
+                tracing::warn!(%pubsub, %topic, "a subscription ended unexpectedly; subscribing again");
             }
             !has_ended
         });

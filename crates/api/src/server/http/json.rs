@@ -101,7 +101,7 @@ impl<'de> Deserialize<'de> for Metadata {
             Value::Bool(switch) => Some(Ok((name, switch.to_string()))),
             Value::Null => None,
             Value::Array(_) | Value::Object(_) => {
-                Some(Err(Error::custom(format!("the metadata {name:?} is no text"))))
+                Some(Err(Error::custom(format!("the metadata {name:?} is not a string"))))
             }
         };
         members.filter_map(text).collect::<Result<_, _>>().map(Self)
@@ -146,7 +146,7 @@ pub(crate) async fn object<T: DeserializeOwned>(
     let body = without_bom(&body);
     let read = match body.trim_ascii_start().first() {
         Some(b'{') => serde_json::from_slice(body),
-        _ => Err(serde_json::Error::custom("it is no JSON object")),
+        _ => Err(serde_json::Error::custom("it is not a JSON object")),
     };
     read.map_err(|error| {
         malformed(&format!("the body is not {what}: {}", why_unread(body, &error)))

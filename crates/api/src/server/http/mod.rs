@@ -100,10 +100,12 @@ impl<'a> Exchange<'a> {
     /// change (`waitInSeconds`).
     pub(crate) fn seen(&self) -> Result<(Option<u64>, Option<Duration>), Fault> {
         let after = self.query.get("after").map(|text| text.parse()).transpose();
-        let after = after.map_err(|_| malformed("after is no number of an earlier answer"))?;
+        let after = after
+            .map_err(|_| malformed("after must be the version number from an earlier response"))?;
         let wait = self.query.get("waitInSeconds").map(|text| {
             let seconds = text.parse().ok().filter(|seconds: &f64| *seconds >= 0.0);
-            let seconds = seconds.ok_or_else(|| malformed("waitInSeconds is no number from 0"))?;
+            let seconds =
+                seconds.ok_or_else(|| malformed("waitInSeconds must be a number, 0 or more"))?;
             Ok::<_, Fault>(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
         });
         Ok((after, wait.transpose()?))

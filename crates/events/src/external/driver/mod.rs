@@ -271,7 +271,7 @@ impl Driver {
     fn pause_after(&mut self, error: &str) {
         self.failures = self.failures.saturating_add(1);
         if self.failures == 1 {
-            tracing::warn!(topic = %self.topic, group = self.group(), error, "not reading; trying again until it works");
+            tracing::warn!(topic = %self.topic, group = self.group(), error, "cannot read from the broker; retrying");
         } else {
             tracing::debug!(topic = %self.topic, group = self.group(), error, "still not reading");
         }

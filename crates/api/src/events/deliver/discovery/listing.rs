@@ -20,7 +20,7 @@ pub(super) fn read(content: &[u8]) -> Result<Vec<Subscription>, String> {
     let entries = match serde_json::from_slice(content) {
         Ok(Value::Array(entries)) => entries,
         Ok(Value::Null) => return Ok(Vec::new()),
-        Ok(_) => return Err("something that is no list".to_owned()),
+        Ok(_) => return Err("something that is not a list".to_owned()),
         Err(error) => return Err(format!("something that is not JSON: {error}")),
     };
     if entries.len() > SUBSCRIPTIONS_MAX {
@@ -39,7 +39,7 @@ pub(super) fn read(content: &[u8]) -> Result<Vec<Subscription>, String> {
 }
 
 fn subscription(entry: &Value) -> Result<Subscription, String> {
-    let entry = entry.as_object().ok_or("it is no object")?;
+    let entry = entry.as_object().ok_or("it is not an object")?;
     let required = |name: &str| {
         text(entry, name)?
             .filter(|text| !text.is_empty())
@@ -49,7 +49,7 @@ fn subscription(entry: &Value) -> Result<Subscription, String> {
     let mut one = Subscription::new(Kind::Programmatic, &pubsub, &topic, "");
     one.default = None;
     if let Some(routes) = field(entry, "routes").filter(|routes| !routes.is_null()) {
-        let routes = routes.as_object().ok_or("routes is no object")?;
+        let routes = routes.as_object().ok_or("routes is not an object")?;
         rules(&mut one, routes)?;
     }
     let route = text(entry, "route")?.filter(|path| !path.is_empty());
@@ -60,7 +60,7 @@ fn subscription(entry: &Value) -> Result<Subscription, String> {
         Some(Value::Object(members)) => {
             members.iter().filter_map(|(name, value)| Some((name.clone(), plain(value)?))).collect()
         }
-        Some(_) => return Err("metadata is no object".to_owned()),
+        Some(_) => return Err("metadata is not an object".to_owned()),
     };
     one.bulk = field(entry, "bulkSubscribe").and_then(Value::as_object).and_then(bulk);
     Ok(one)
@@ -70,10 +70,10 @@ fn rules(one: &mut Subscription, routes: &Map<String, Value>) -> Result<(), Stri
     let list = match field(routes, "rules") {
         None | Some(Value::Null) => &[],
         Some(Value::Array(list)) => list.as_slice(),
-        Some(_) => return Err("routes.rules is no list".to_owned()),
+        Some(_) => return Err("routes.rules is not a list".to_owned()),
     };
     for rule in list {
-        let rule = rule.as_object().ok_or("an entry of routes.rules is no object")?;
+        let rule = rule.as_object().ok_or("an entry of routes.rules is not an object")?;
         let path = text(rule, "path")?.filter(|path| !path.is_empty());
         let path = path.ok_or("a rule has no path")?;
         let condition = text(rule, "match")?.unwrap_or_default();
@@ -98,7 +98,7 @@ fn text(object: &Map<String, Value>, name: &str) -> Result<Option<String>, Strin
     match field(object, name) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text.clone())),
-        Some(_) => Err(format!("{name} is no text")),
+        Some(_) => Err(format!("{name} is not a string")),
     }
 }
 
@@ -161,7 +161,7 @@ mod tests {
         for none in ["", "  \n", "null", "[]"] {
             assert_eq!(read(none.as_bytes()), Ok(Vec::new()), "{none}");
         }
-        assert!(read(b"{}").unwrap_err().contains("no list"));
+        assert!(read(b"{}").unwrap_err().contains("not a list"));
         assert!(read(b"<html>").unwrap_err().contains("not JSON"));
         let many = format!("[{}0]", "0,".repeat(SUBSCRIPTIONS_MAX));
         assert!(read(many.as_bytes()).unwrap_err().contains("more than"));
