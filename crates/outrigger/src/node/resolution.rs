@@ -448,7 +448,7 @@ mod tests {
             ("dns", r#"{"name": "{id}.x", "records": "mx"}"#, "address or srv"),
             ("kubernetes", r#"{"port": 0}"#, "port"),
             ("kubernetes", r#"{"template": "{{.ID}}-{{.Data.region}}"}"#, "only {id}"),
-            ("consul", "{}", "there is no consul here"),
+            ("consul", "{}", "consul is not supported"),
             ("static", "[]", "must be a mapping"),
         ] {
             let refused = read(component, json(given)).err().unwrap();
