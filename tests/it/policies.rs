@@ -356,7 +356,7 @@ fn an_edited_file_drops_no_call_and_is_explained() -> Result<()> {
     };
     for (target, part, says, from) in [
         ("cached", "cache", "longer when the target fails", "caches.minute at"),
-        ("softened", "fallback", "what spare says", "fallbacks.soft at"),
+        ("softened", "fallback", "a call to spare", "fallbacks.soft at"),
         ("paused", "fallback", "while the feature flag shop-paused is on", "fallbacks.paused at"),
         ("absent", "fallback", "gRPC 2,4,13-15, of shop.Catalogue/*", "fallbacks.called at"),
         ("stormy", "fault", "aborted with HTTP 503 of calls with x-chaos", "faults.storm at"),
