@@ -54,22 +54,22 @@ pub struct Components {
 impl Components {
     /// Carries over the policy state of the `old` components that these replace.
     #[must_use]
-    pub fn keeping(mut self, old: &Self) -> Self {
-        self.calls = std::mem::take(&mut self.calls).keeping(&old.calls);
+    pub fn with_state_of(mut self, old: &Self) -> Self {
+        self.calls = std::mem::take(&mut self.calls).with_state_of(&old.calls);
         // `Arc::get_mut` succeeds: the new components are not shared yet.
         for (name, store) in &mut self.state {
             if let Some((store, old)) = Arc::get_mut(store).zip(old.state.get(name)) {
-                store.outbound = store.outbound.keeping(&old.outbound);
+                store.outbound = store.outbound.with_state_of(&old.outbound);
             }
         }
         for (name, broker) in &mut self.pubsub {
             if let Some((broker, old)) = Arc::get_mut(broker).zip(old.pubsub.get(name)) {
-                broker.outbound = broker.outbound.keeping(&old.outbound);
+                broker.outbound = broker.outbound.with_state_of(&old.outbound);
             }
         }
         for (name, keys) in &mut self.crypto {
             if let Some((keys, old)) = Arc::get_mut(keys).zip(old.crypto.get(name)) {
-                keys.outbound = keys.outbound.keeping(&old.outbound);
+                keys.outbound = keys.outbound.with_state_of(&old.outbound);
             }
         }
         for (name, binding) in &mut self.bindings {

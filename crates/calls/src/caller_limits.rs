@@ -107,13 +107,13 @@ impl CallerLimits {
     }
 
     /// A copy with fresh state, for another target.
-    pub(crate) fn anew(&self, seed: u64) -> Self {
+    pub(crate) fn with_fresh_state(&self, seed: u64) -> Self {
         let limit = self.limit.as_ref().map(|limit| limit.0.clone());
         Self::new(limit, self.bulkhead.as_ref().map(|bulkhead| bulkhead.0.clone()), seed)
     }
 
     /// A copy that takes over the state of `old` for each limit whose settings have not changed.
-    pub(crate) fn keeping(&self, old: &Self) -> Self {
+    pub(crate) fn with_state_of(&self, old: &Self) -> Self {
         Self {
             limit: old_if_unchanged(&self.limit, &old.limit),
             bulkhead: old_if_unchanged(&self.bulkhead, &old.bulkhead),

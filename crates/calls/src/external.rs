@@ -86,7 +86,7 @@ impl External {
         (settings, dns, world): (&OutboundSettings, &DnsClient, &Arc<dyn World>),
     ) -> Arc<Self> {
         let idle_for = limits.idle_for.unwrap_or(settings.idle_for);
-        let defaults = PoolSettings::outside(settings.connect_timeout, idle_for);
+        let defaults = PoolSettings::external(settings.connect_timeout, idle_for);
         let connections = PoolSettings {
             http1_max: limits.max.or(defaults.http1_max),
             connects_per_second: limits.per_second.or(defaults.connects_per_second),
@@ -101,7 +101,7 @@ impl External {
             ServiceLocation::Url | ServiceLocation::Endpoints(_) => None,
         };
         let no_instances = Arc::new(Instances::new(name, "", Vec::new(), None, None));
-        let outside = Self {
+        let external = Self {
             name: name.to_owned(),
             base: base.clone(),
             tls: tls.cloned(),
@@ -119,12 +119,12 @@ impl External {
         };
         match location {
             ServiceLocation::Url => {
-                outside.set_endpoints(&[Endpoint::host(base.host(), base.port())], 0)
+                external.set_endpoints(&[Endpoint::host(base.host(), base.port())], 0)
             }
-            ServiceLocation::Endpoints(endpoints) => outside.set_endpoints(endpoints, 0),
+            ServiceLocation::Endpoints(endpoints) => external.set_endpoints(endpoints, 0),
             ServiceLocation::Records(_) => {}
         }
-        Arc::new(outside)
+        Arc::new(external)
     }
 
     /// The current instances; the same `Arc` until endpoints or addresses change.
@@ -250,7 +250,7 @@ impl External {
         };
         let (connections, world) = (self.connections.clone(), Arc::clone(&self.world));
         let pool = Pool::new(address, protocol, security, connections, world);
-        AppChannel::outside(pool, Arc::clone(&self.world))
+        AppChannel::external(pool, Arc::clone(&self.world))
     }
 
     fn resolved(&self) -> MutexGuard<'_, Resolved> {

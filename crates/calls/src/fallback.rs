@@ -190,7 +190,7 @@ impl CallFallback {
 
     /// Sets the function that evaluates the feature flag. It runs for every call, so it must not block. Until it is
     /// set, the flag counts as off.
-    pub fn ask_flags_of(&self, is_on: impl Fn(&str) -> bool + Send + Sync + 'static) {
+    pub fn set_flag_source(&self, is_on: impl Fn(&str) -> bool + Send + Sync + 'static) {
         self.flags.get_or_init(|| Arc::new(is_on));
     }
 

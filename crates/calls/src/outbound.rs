@@ -84,7 +84,7 @@ struct Origin {
 
 struct KnownOrigin {
     /// Also keeps the TLS configuration alive, so that its address in `Origin::tls` is not reused.
-    outside: Arc<External>,
+    external: Arc<External>,
     used: u64,
 }
 
@@ -116,7 +116,7 @@ impl OutboundClient {
 
     /// Creates the service `base` with its own connections. `name` identifies it in errors and policies.
     #[must_use]
-    pub fn outside(
+    pub fn external(
         &self,
         name: &str,
         base: &Base,
@@ -144,7 +144,7 @@ impl OutboundClient {
         let mut origins = self.origins.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = origins.get_mut(&origin) {
             known.used = now;
-            return Arc::clone(&known.outside);
+            return Arc::clone(&known.external);
         }
         if origins.len() >= ORIGINS_MAX {
             // Calls in flight keep their connections; only idle ones are lost.
@@ -152,10 +152,15 @@ impl OutboundClient {
             let oldest = oldest.map(|(origin, _)| origin.clone());
             oldest.and_then(|origin| origins.remove(&origin));
         }
-        let outside =
-            self.outside(base.root(), base, tls, ServiceLocation::Url, ConnectionLimits::default());
-        origins.insert(origin, KnownOrigin { outside: Arc::clone(&outside), used: now });
-        outside
+        let external = self.external(
+            base.root(),
+            base,
+            tls,
+            ServiceLocation::Url,
+            ConnectionLimits::default(),
+        );
+        origins.insert(origin, KnownOrigin { external: Arc::clone(&external), used: now });
+        external
     }
 }
 

@@ -253,7 +253,7 @@ fn tls(settings: &Settings<'_>) -> Result<Option<Arc<ClientTls>>, Issue> {
     let (name, roots) = roots.map_or(("tlsServerName", None), |(name, pem)| (name, Some(pem)));
     let tls = ClientTls::from_pem(roots.as_deref(), None, None);
     let tls = tls.and_then(|tls| match peer {
-        Some(peer) => tls.asking_for(peer),
+        Some(peer) => tls.with_server_name(peer),
         None => Ok(tls),
     });
     tls.map(Some).map_err(|error| settings.malformed(name, &format!("to be usable: {error}")))

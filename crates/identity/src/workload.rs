@@ -2,7 +2,7 @@
 
 use crate::{
     Identity, Refused, RootStatus, SealKey, Trust, Usage,
-    authority::{keys::ENROLLED, records::EnrolledRow},
+    authority::tables::{ENROLLED, EnrolledRow},
     fingerprint,
     id::in_default,
     tls,

@@ -49,8 +49,15 @@ impl StoreFault {
 
     /// Whether the fault is transient, so that a retry makes sense.
     #[must_use]
-    pub fn is_passing(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         self.is_uncertain() || matches!(self, Self::Contended | Self::Unavailable(_))
+    }
+
+    /// The former name of [`Self::is_transient`].
+    #[deprecated(note = "renamed to `is_transient`")]
+    #[must_use]
+    pub fn is_passing(&self) -> bool {
+        self.is_transient()
     }
 }
 

@@ -42,13 +42,13 @@ pub struct InputBinding {
 impl BindingComponent {
     /// Takes over the policy state and the connections of `old`, which this component replaces.
     pub(crate) fn keep(&mut self, old: &Self) {
-        self.outbound = self.outbound.keeping(&old.outbound);
+        self.outbound = self.outbound.with_state_of(&old.outbound);
         let is_same = self.made_from == old.made_from;
         if is_same && self.output.is_some() && old.output.is_some() {
             self.output.clone_from(&old.output);
         }
         if let Some((input, old)) = self.input.as_mut().zip(old.input.as_ref()) {
-            input.inbound = input.inbound.keeping(&old.inbound);
+            input.inbound = input.inbound.with_state_of(&old.inbound);
             if is_same {
                 input.source = Arc::clone(&old.source);
             }

@@ -59,7 +59,7 @@ pub(crate) fn response_hook(host: Weak<Host>) -> ResponseHook {
 pub(crate) fn fault(store: &ConfigurationComponent, error: &FlagError) -> Fault {
     match error {
         FlagError::NotFound(_) => Fault::new(&catalogue::FLAG_NOT_FOUND, error.to_string()),
-        FlagError::Document(_) if error.is_passing() => {
+        FlagError::Document(_) if error.is_transient() => {
             Fault::new(&catalogue::FLAG_INVALID, error.to_string())
                 .status(StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable)
         }
@@ -85,7 +85,7 @@ pub(crate) fn connect(components: &Components, world: &Arc<dyn World>) {
     };
     for fallback in std::iter::once(first).chain(flagged) {
         let (flags, clock) = (Arc::clone(&store.flags), Arc::clone(world));
-        fallback.ask_flags_of(move |flag| is_on(&flags, flag, &*clock));
+        fallback.set_flag_source(move |flag| is_on(&flags, flag, &*clock));
     }
     let (flags, clock) = (Arc::downgrade(&store.flags), Arc::clone(world));
     let read = async move {

@@ -73,21 +73,21 @@ impl CallPolicies {
     /// Carries over the state of the `old` policies that these replace: a reload closes no breaker and refills no budget,
     /// unless it changes their settings.
     #[must_use]
-    pub fn keeping(mut self, old: &Self) -> Self {
+    pub fn with_state_of(mut self, old: &Self) -> Self {
         for (target, policy) in &mut self.named {
             if let Some(known) = old.known(target) {
-                *policy = Arc::new(policy.keeping(&known));
+                *policy = Arc::new(policy.with_state_of(&known));
             }
         }
         if let Some((default, known)) = self.default.as_mut().zip(old.default.as_ref()) {
             // State that all targets under the default share, such as a cache, is carried over.
-            *default = Arc::new(default.keeping(known));
+            *default = Arc::new(default.with_state_of(known));
         }
         let before = old.derived.lock().unwrap_or_else(PoisonError::into_inner);
         let kept = before.by_target.iter().filter(|(target, _)| !self.named.contains_key(*target));
         let kept = kept.filter_map(|(target, known)| {
             let (origin, after) = self.origin(known.after.as_deref())?;
-            let policy = Arc::new(origin.anew().keeping(&known.policy));
+            let policy = Arc::new(origin.with_fresh_state().with_state_of(&known.policy));
             Some((target.clone(), DerivedPolicy { policy, after, used: known.used }))
         });
         let derived = DerivedPolicies { by_target: kept.collect(), uses: before.uses };
@@ -162,7 +162,7 @@ impl CallPolicies {
         if let Some(policy) = derived.find(target) {
             return Some(policy);
         }
-        let policy = Arc::new(origin.anew());
+        let policy = Arc::new(origin.with_fresh_state());
         derived.keep(target, Arc::clone(&policy), after);
         Some(policy)
     }
@@ -196,11 +196,14 @@ mod tests {
         other.breakers().unwrap().force(Some(Forced::Open), outrigger_kernel::Mono(0));
         assert_eq!((forced(&own), forced(&other)), (None, Some(Forced::Open)));
         // A reload keeps both states separate; without a policy for the id, the other namespace has none either.
-        let after = CallPolicies::new(named(), None).keeping(&policies);
+        let after = CallPolicies::new(named(), None).with_state_of(&policies);
         assert_eq!(forced(&after.for_target("orders").unwrap()), None);
         assert_eq!(forced(&after.for_app_of("prod", "orders").unwrap()), Some(Forced::Open));
         assert!(
-            CallPolicies::new(BTreeMap::new(), None).keeping(&after).known("orders.prod").is_none()
+            CallPolicies::new(BTreeMap::new(), None)
+                .with_state_of(&after)
+                .known("orders.prod")
+                .is_none()
         );
     }
 

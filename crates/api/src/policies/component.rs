@@ -34,7 +34,7 @@ impl ComponentPolicy {
 
     /// This policy with the state of `old`, which it replaces.
     #[must_use]
-    pub fn keeping(&self, old: &Self) -> Self {
+    pub fn with_state_of(&self, old: &Self) -> Self {
         let state = old.state.carried_over(&old.policy, &self.policy);
         // A reload does not undo a breaker that an operator has forced.
         let forced = old.breaker().and_then(|breaker| breaker.status(Mono(0)).forced);
@@ -121,7 +121,7 @@ mod tests {
         };
         let old = ComponentPolicy::new(with(1));
         old.breaker().unwrap().force(Some(Forced::Open), outrigger_kernel::Mono(1));
-        let new = ComponentPolicy::new(with(2)).keeping(&old);
+        let new = ComponentPolicy::new(with(2)).with_state_of(&old);
         assert!(new.breaker().unwrap().peek(outrigger_kernel::Mono(2)).is_err());
     }
 }

@@ -301,7 +301,7 @@ async fn a_rate_limited_call_gets_retry_after() {
     let under = |policy: Policy| {
         let mut components = Components::clone(&node.host.components.load());
         components.calls = CallPolicies::new(BTreeMap::new(), Some(CallPolicy::new(policy, 100)));
-        let components = components.keeping(&node.host.components.load());
+        let components = components.with_state_of(&node.host.components.load());
         node.host.use_components(Arc::new(components));
     };
     under(limited.clone());

@@ -266,7 +266,7 @@ impl AppChannel {
     }
 
     /// A channel to one endpoint of an external service. The pool's connection limit bounds the calls.
-    pub(crate) fn outside(pool: Arc<Pool>, world: Arc<dyn World>) -> Arc<Self> {
+    pub(crate) fn external(pool: Arc<Pool>, world: Arc<dyn World>) -> Arc<Self> {
         // The pool has the address. The placeholder target is never used, because an external service's port never
         // changes.
         let (protocol, host) = (AppProtocol::Http, String::new());

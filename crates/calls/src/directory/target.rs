@@ -363,7 +363,7 @@ pub struct HttpEndpoint {
     pub headers: Vec<(HeaderName, HeaderValue)>,
     /// Custom root certificates and client certificate, if any.
     pub tls: Option<Arc<ClientTls>>,
-    /// Its own connections, made by [`crate::OutboundClient::outside`]. With `None` it shares connections with other
+    /// Its own connections, made by [`crate::OutboundClient::external`]. With `None` it shares connections with other
     /// targets of the same URL.
     pub own: Option<Arc<External>>,
 }

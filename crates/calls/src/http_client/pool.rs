@@ -71,7 +71,7 @@ impl PoolSettings {
     }
 
     /// For external services.
-    pub(crate) fn outside(connect_timeout: Duration, idle_for: Duration) -> Self {
+    pub(crate) fn external(connect_timeout: Duration, idle_for: Duration) -> Self {
         Self {
             http1_max: Some(1_024),
             streams_max: 1_000,

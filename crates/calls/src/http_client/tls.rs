@@ -75,17 +75,17 @@ impl ClientTls {
     /// Accepts any server certificate. `peer` is the server name (SNI), if it differs from the address.
     ///
     /// # Errors
-    /// As [`ClientTls::asking_for`].
+    /// As [`ClientTls::with_server_name`].
     pub fn unchecked(peer: Option<&str>) -> Result<Arc<Self>, BadTls> {
         let tls = Arc::new(Self { config: unchecked()?, peer: None });
-        peer.map_or(Ok(Arc::clone(&tls)), |peer| tls.asking_for(peer))
+        peer.map_or(Ok(Arc::clone(&tls)), |peer| tls.with_server_name(peer))
     }
 
     /// A copy that uses `name` as the server name, whatever the address.
     ///
     /// # Errors
     /// [`BadTls`] when `name` is not a valid server name.
-    pub fn asking_for(&self, name: &str) -> Result<Arc<Self>, BadTls> {
+    pub fn with_server_name(&self, name: &str) -> Result<Arc<Self>, BadTls> {
         Self::mutual(self.config.clone(), name)
     }
 

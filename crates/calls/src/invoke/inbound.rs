@@ -44,8 +44,8 @@ impl Inbound {
 
     /// Carries over the state of `old`, which these limits replace.
     #[must_use]
-    pub fn keeping(self, old: &Self) -> Self {
-        Self { policy: self.policy.keeping(&old.policy), ..self }
+    pub fn with_state_of(self, old: &Self) -> Self {
+        Self { policy: self.policy.with_state_of(&old.policy), ..self }
     }
 }
 

@@ -107,8 +107,8 @@ impl CallPolicy {
 
     /// A copy of the policy with fresh state, for another target.
     #[must_use]
-    pub fn anew(&self) -> Self {
-        let limits = self.options.limits.anew(self.seed);
+    pub fn with_fresh_state(&self) -> Self {
+        let limits = self.options.limits.with_fresh_state(self.seed);
         Self::seeded(self.policy.clone(), self.operations, self.seed)
             .with(CallOptions { limits, ..self.options.clone() })
     }
@@ -116,10 +116,10 @@ impl CallPolicy {
     /// A copy of the policy that takes over the state of `old`, which it replaces, for each part whose settings have
     /// not changed.
     #[must_use]
-    pub fn keeping(&self, old: &Self) -> Self {
+    pub fn with_state_of(&self, old: &Self) -> Self {
         let mut new = Self { watch: OnceLock::new(), ..self.clone() };
         new.state = old.state.carried_over(&old.policy, &self.policy);
-        new.options.limits = self.options.limits.keeping(&old.options.limits);
+        new.options.limits = self.options.limits.with_state_of(&old.options.limits);
         if let Some((settings, known)) = self.options.balance.as_ref().zip(old.balancer.as_ref()) {
             known.configure(settings.clone());
             new.balancer = Some(Arc::clone(known));

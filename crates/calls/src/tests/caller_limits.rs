@@ -81,7 +81,7 @@ async fn each_key_has_its_own_limit_and_gets_its_remaining_quota() {
         assert!(call(&stage, other, Some(&policy)).await.is_ok(), "{by:?}");
 
         // A reload does not reset an unchanged limit.
-        let after = limited(two_an_hour(by)).keeping(&policy);
+        let after = limited(two_an_hour(by)).with_state_of(&policy);
         assert!(call(&stage, one, Some(&after)).await.is_err());
     }
 }

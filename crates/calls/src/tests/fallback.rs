@@ -108,7 +108,7 @@ async fn the_last_good_answer_is_for_the_same_request() {
             fallback: Some(CallFallback::new("soft", again_settings)),
             ..CallOptions::default()
         })
-        .keeping(&policy);
+        .with_state_of(&policy);
     assert_eq!(outcome_of(&stage, &after, own).await.1, "good");
     // Responses that forbid storing, or are too long, are not stored.
     for says in [&[("cache-control", "no-store")] as Headers, &[("vary", "*")]] {
@@ -199,7 +199,7 @@ async fn the_target_is_not_called_while_the_flag_is_on() {
             FallbackSettings { flag, ..fallback(steps, false).settings().clone() },
         );
         let known = Arc::clone(&on);
-        fallback.ask_flags_of(move |flag| flag == "shop-down" && known.load(Ordering::SeqCst));
+        fallback.set_flag_source(move |flag| flag == "shop-down" && known.load(Ordering::SeqCst));
         CallPolicy::new(Policy::default(), 10)
             .with(CallOptions { fallback: Some(fallback), ..CallOptions::default() })
     };
@@ -257,7 +257,7 @@ async fn faults_look_like_network_failures_and_expire() {
     );
     let after = CallPolicy::new(retried, 10)
         .with(CallOptions { faults: Some(same), ..CallOptions::default() })
-        .keeping(&policy);
+        .with_state_of(&policy);
     assert_eq!(after.options().faults.as_ref().unwrap().totals().aborted, 3);
     assert!(
         after.options().faults.as_ref().unwrap().left(now.plus(Duration::from_secs(60))).is_none()

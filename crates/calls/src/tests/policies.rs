@@ -203,11 +203,11 @@ async fn a_rate_limit_error_names_the_quota_and_survives_a_reload() {
     assert_eq!(advice["ratelimit"], format!("\"app\";r=0;t={seconds}"));
 
     let timed = Policy { timeout: Some(hour), ..limited };
-    let reloaded = CallPolicy::new(timed, 10).keeping(&policy);
+    let reloaded = CallPolicy::new(timed, 10).with_state_of(&policy);
     let error = stage.call(Method::GET, &[], Some(&reloaded)).await.unwrap_err();
     assert!(matches!(error, CallError::NotAdmitted { .. }), "{error}");
     let raised = Policy { rate: Some(Quota::new(2, hour)), ..Policy::default() };
-    let raised = CallPolicy::new(raised, 10).keeping(&reloaded);
+    let raised = CallPolicy::new(raised, 10).with_state_of(&reloaded);
     assert!(stage.call(Method::GET, &[], Some(&raised)).await.is_ok());
     assert_eq!(stage.requests(), 2);
 }
@@ -221,10 +221,10 @@ async fn a_reload_closes_no_breaker() {
     let now = outrigger_kernel::Mono(1);
     before.breakers().unwrap().get("/x").enter(now).unwrap().report(Outcome::FAILURE, now);
     let timed = Policy { timeout: Some(Duration::from_secs(1)), ..policy };
-    let after = CallPolicy::new(timed.clone(), 10).keeping(&before);
+    let after = CallPolicy::new(timed.clone(), 10).with_state_of(&before);
     let stands = |policy: &CallPolicy| policy.breakers().unwrap().get("/x").status(now).phase;
     assert_eq!(stands(&after), Stands::Open);
-    assert_eq!(stands(&CallPolicy::new(timed, 11).keeping(&after)), Stands::Closed);
+    assert_eq!(stands(&CallPolicy::new(timed, 11).with_state_of(&after)), Stands::Closed);
 }
 
 #[tokio::test]
@@ -252,7 +252,7 @@ async fn the_target_breaker_opens_though_each_path_is_called_once() {
     assert!(matches!(call(4).await, CallError::Timeout { .. }));
     let edited = BreakerSettings { max_requests: 7, ..BreakerSettings::default() };
     let edited = Policy { breaker: Some(edited), ..Policy::default() };
-    let edited = CallPolicy::new(edited, 10).keeping(&policy);
+    let edited = CallPolicy::new(edited, 10).with_state_of(&policy);
     let common = edited.target_breaker().unwrap().status(now);
     assert_eq!((edited.forced(), common.forced), (Some(Forced::Closed), Some(Forced::Closed)));
 }

@@ -261,7 +261,7 @@ async fn a_service_at_several_endpoints_is_called_by_its_own_name_wherever_it_an
     let endpoints = FixedList::parse(&list).unwrap();
     let client = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world) as _);
     let base = Base::parse("http://shop.example/base").unwrap();
-    let own = Some(client.outside(
+    let own = Some(client.external(
         "shop",
         &base,
         None,
@@ -314,7 +314,7 @@ async fn a_service_may_have_its_own_connection_limits() {
     let client = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world) as _);
     let base = Base::parse(&format!("http://{}", server.address)).unwrap();
     let limits = ConnectionLimits { max: Some(2), ..ConnectionLimits::default() };
-    let instances = client.outside("shop", &base, None, ServiceLocation::Url, limits).instances();
+    let instances = client.external("shop", &base, None, ServiceLocation::Url, limits).instances();
     let channel = &instances.channels()[0];
     let calls = (0..20).map(|_| async {
         let answer = send(&world, channel, get("/")).await.unwrap();

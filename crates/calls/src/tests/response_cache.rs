@@ -136,7 +136,7 @@ fn settings() -> CacheSettings {
     CacheSettings { jitter: 0.0, early: Early::Off, ..CacheSettings::default() }
 }
 
-fn keeping(cache: CacheSettings) -> CallPolicy {
+fn with_state_of(cache: CacheSettings) -> CallPolicy {
     let settings = HttpCacheSettings { cache, key_headers: Vec::new(), coalesce_any: false };
     CallPolicy::new(Policy::default(), 10).with(CallOptions {
         cache: Some(HttpCache::new("short", settings)),
@@ -149,7 +149,7 @@ const MINUTE: Headers = &[("cache-control", "max-age=60")];
 #[tokio::test]
 async fn a_response_is_cached_for_its_lifetime_and_has_an_age() {
     let stage = Stage::new(200, MINUTE, "one").await;
-    let policy = keeping(settings());
+    let policy = with_state_of(settings());
     let (status, text, found) = stage.get(&policy, &[]).await;
     assert_eq!((status, text.as_str()), (200, "one"));
     assert!(found.starts_with("outrigger; fwd=miss; stored; ttl="), "{found}");
@@ -197,7 +197,7 @@ async fn a_private_response_is_not_shared() {
         (&[], &[]),
     ] {
         let stage = Stage::new(200, says, "mine").await;
-        let policy = keeping(settings());
+        let policy = with_state_of(settings());
         for _ in 0..2 {
             let (_, text, found) = stage.get(&policy, asks).await;
             assert_eq!((text.as_str(), found.as_str()), ("mine", "outrigger; fwd=miss; stored=?0"));
@@ -224,7 +224,7 @@ async fn a_private_response_is_not_shared() {
 async fn ten_thousand_readers_of_one_expired_answer_are_one_call() {
     let stage =
         Arc::new(Stage::new(200, &[("cache-control", "max-age=0"), ("etag", "v1")], "old").await);
-    let policy = Arc::new(keeping(settings()));
+    let policy = Arc::new(with_state_of(settings()));
     stage.get(&policy, &[]).await;
     stage.respond_with(200, MINUTE, "new");
     stage.may_answer.send_replace(false);
@@ -255,7 +255,7 @@ async fn a_waiter_for_another_variant_makes_its_own_call() {
         (503, &[("vary", "*")]),
     ] {
         let stage = Arc::new(Stage::new(status, says, "theirs").await);
-        let policy = Arc::new(keeping(settings()));
+        let policy = Arc::new(with_state_of(settings()));
         stage.may_answer.send_replace(false);
         let reader = |headers: Headers| {
             let (stage, policy) = (Arc::clone(&stage), Arc::clone(&policy));
@@ -281,7 +281,7 @@ async fn a_waiter_for_another_variant_makes_its_own_call() {
 #[tokio::test]
 async fn a_response_without_a_lifetime_is_cached_as_configured_unless_there_is_a_cookie() {
     let stage = Stage::new(200, &[], "told").await;
-    let policy = keeping(CacheSettings { fresh_for: Duration::from_secs(60), ..settings() });
+    let policy = with_state_of(CacheSettings { fresh_for: Duration::from_secs(60), ..settings() });
     for asks in [&[] as Headers, &[("cookie", "sid=1")], &[("authorization", "me")]] {
         let before = stage.requests();
         stage.get(&policy, asks).await;
@@ -297,7 +297,7 @@ async fn a_response_without_a_lifetime_is_cached_as_configured_unless_there_is_a
 #[tokio::test]
 async fn a_cancelled_reader_does_not_cancel_the_shared_call() {
     let stage = Arc::new(Stage::new(200, MINUTE, "there").await);
-    let policy = Arc::new(keeping(settings()));
+    let policy = Arc::new(with_state_of(settings()));
     stage.may_answer.send_replace(false);
     let reader = || {
         let (stage, policy) = (Arc::clone(&stage), Arc::clone(&policy));
@@ -324,7 +324,7 @@ async fn a_cancelled_reader_does_not_cancel_the_shared_call() {
 async fn a_stale_entry_is_revalidated_and_served_when_the_target_fails() {
     let tagged: Headers = &[("cache-control", "max-age=0, stale-if-error=60"), ("etag", "v1")];
     let stage = Stage::new(200, tagged, "old").await;
-    let policy = keeping(settings());
+    let policy = with_state_of(settings());
     stage.get(&policy, &[]).await;
     let (status, text, found) = stage.get(&policy, &[]).await;
     assert_eq!((status, text.as_str()), (200, "old"));
@@ -345,7 +345,7 @@ async fn a_stale_entry_is_revalidated_and_served_when_the_target_fails() {
 async fn stale_while_revalidate_responds_at_once_and_refreshes() {
     let stage =
         Stage::new(200, &[("cache-control", "max-age=0, stale-while-revalidate=60")], "old");
-    let (stage, policy) = (stage.await, keeping(settings()));
+    let (stage, policy) = (stage.await, with_state_of(settings()));
     stage.get(&policy, &[]).await;
     stage.respond_with(200, MINUTE, "new");
     let (_, text, found) = stage.get(&policy, &[]).await;
@@ -364,7 +364,7 @@ async fn stale_while_revalidate_responds_at_once_and_refreshes() {
 #[tokio::test]
 async fn a_failure_is_shared_with_all_waiters_and_long_responses_stream() {
     let stage = Arc::new(Stage::new(503, &[], "down").await);
-    let policy = Arc::new(keeping(settings()));
+    let policy = Arc::new(with_state_of(settings()));
     stage.may_answer.send_replace(false);
     let mut readers = tokio::task::JoinSet::new();
     for _ in 0..100 {
@@ -381,7 +381,7 @@ async fn a_failure_is_shared_with_all_waiters_and_long_responses_stream() {
     assert!(readers.join_all().await.into_iter().all(|status| status == 503));
     assert_eq!(stage.requests(), 1);
 
-    let small = keeping(CacheSettings { body_max: 3, ..settings() });
+    let small = with_state_of(CacheSettings { body_max: 3, ..settings() });
     stage.respond_with(200, MINUTE, "longer than that");
     for _ in 0..2 {
         assert_eq!(stage.get(&small, &[]).await.1, "longer than that");
@@ -392,7 +392,7 @@ async fn a_failure_is_shared_with_all_waiters_and_long_responses_stream() {
 #[tokio::test]
 async fn the_access_list_is_checked_before_the_cache() {
     let stage = Stage::new(200, MINUTE, "secret").await;
-    let policy = keeping(settings());
+    let policy = with_state_of(settings());
     stage.get(&policy, &[]).await;
     let Target::App(instances) = &stage.target else { panic!() };
     instances.channels()[0]
@@ -405,16 +405,16 @@ async fn the_access_list_is_checked_before_the_cache() {
 async fn memory_is_bounded_and_a_reload_keeps_the_entries() {
     let stage = Stage::new(200, MINUTE, "kept").await;
     let bounds = StoreBounds { entries_max: 2, bytes_max: 1 << 20 };
-    let policy = keeping(CacheSettings { bounds, ..settings() });
+    let policy = with_state_of(CacheSettings { bounds, ..settings() });
     stage.get(&policy, &[]).await;
     let timed = Policy { timeout: Some(Duration::from_secs(1)), ..Policy::default() };
     let cache =
         HttpCache::new("short", policy.options().cache.as_ref().unwrap().settings().clone());
     let after = CallPolicy::new(timed, 10)
         .with(CallOptions { cache: Some(cache), ..CallOptions::default() })
-        .keeping(&policy);
+        .with_state_of(&policy);
     assert!(stage.get(&after, &[]).await.2.starts_with("outrigger; hit"));
-    let other = keeping(settings()).keeping(&after);
+    let other = with_state_of(settings()).with_state_of(&after);
     assert!(stage.get(&other, &[]).await.2.contains("fwd=miss"), "other bounds, another cache");
     assert_eq!((after.options().cache.as_ref().unwrap().len(), stage.requests()), (1, 2));
     after.options().cache.as_ref().unwrap().clear();
@@ -424,7 +424,7 @@ async fn memory_is_bounded_and_a_reload_keeps_the_entries() {
 #[tokio::test]
 async fn a_shared_call_has_its_first_callers_deadline_and_waiters_restart_it() {
     let stage = Arc::new(Stage::new(200, MINUTE, "there").await);
-    let policy = Arc::new(keeping(settings()));
+    let policy = Arc::new(with_state_of(settings()));
     stage.close();
     let reader = |headers: Headers| {
         let (stage, policy) = (Arc::clone(&stage), Arc::clone(&policy));
@@ -464,7 +464,8 @@ async fn an_endless_response_is_not_buffered() {
         let directory = Directory::new();
         let _kept = directory.register("endless", "default", server.channel(&stage.world, Http));
         stage.target = directory.resolve("endless", "default").unwrap();
-        let policy = keeping(CacheSettings { fresh_for: Duration::from_secs(60), ..settings() });
+        let policy =
+            with_state_of(CacheSettings { fresh_for: Duration::from_secs(60), ..settings() });
         let asks: Headers = Box::leak(Box::new([("outrigger-timeout-ms", time)]));
         let begun = stage.world.mono();
         let mut answer = stage.call(&policy, Method::GET, asks).await.unwrap();

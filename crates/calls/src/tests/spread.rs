@@ -51,13 +51,13 @@ impl Fixture {
         let settings = OutboundSettings::default();
         let base = Base::parse(&format!("http://shop.example:{port}")).unwrap();
         let limits = ConnectionLimits::default();
-        let outside = External::new("shop", &base, None, location, limits, (&settings, dns, &own));
+        let external = External::new("shop", &base, None, location, limits, (&settings, dns, &own));
         let endpoint = HttpEndpoint {
             name: "shop".to_owned(),
             base,
             headers: Vec::new(),
             tls: None,
-            own: Some(outside),
+            own: Some(external),
         };
         let invoker = Invoker::new(OutboundClient::new(settings, Arc::clone(&own)), own);
         Self { world: Arc::clone(world), invoker, target: Target::Endpoint(Arc::new(endpoint)) }

@@ -82,7 +82,7 @@ pub enum FlagError {
 impl FlagError {
     /// Whether the error is transient, so that a retry may succeed.
     #[must_use]
-    pub fn is_passing(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         let no_thread = |error: &BadDocument| {
             matches!(error, BadDocument::Condition(ConditionError::NoThread { .. }))
         };

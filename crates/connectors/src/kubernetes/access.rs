@@ -154,7 +154,7 @@ impl Access {
         } else {
             let pem = [&roots, &certificate, &key].map(|part| part.as_deref());
             let tls = ClientTls::from_pem(pem[0], pem[1], pem[2]);
-            tls.and_then(|tls| peer.map_or(Ok(Arc::clone(&tls)), |peer| tls.asking_for(peer)))
+            tls.and_then(|tls| peer.map_or(Ok(Arc::clone(&tls)), |peer| tls.with_server_name(peer)))
         };
         let tls = tls.map_err(|error| format!("{shown}: {error}"))?;
         let token = match (user.token, user.token_file) {

@@ -142,7 +142,7 @@ impl Groups {
                     return result;
                 }
                 match result {
-                    Err(GroupError::Store(fault)) if busy && fault.is_passing() => {
+                    Err(GroupError::Store(fault)) if busy && fault.is_transient() => {
                         world.sleep(RETRY_AFTER).await;
                     }
                     // The store was slow. Renew again, so that the member has time to start its slots or to call again.

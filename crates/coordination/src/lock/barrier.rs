@@ -101,7 +101,7 @@ impl Locks {
             pause = match self.renew_arrival(barrier, stamp, &row, deadline).await {
                 Ok(true) => RENEW_INTERVAL,
                 Ok(false) => break,
-                Err(error) if error.is_passing() => RETRY_AFTER,
+                Err(error) if error.is_transient() => RETRY_AFTER,
                 Err(error) => return Err(error),
             };
         }

@@ -57,8 +57,8 @@ impl LockError {
     }
 
     /// Whether the error is transient, so that a retry may succeed.
-    pub(super) fn is_passing(&self) -> bool {
-        matches!(self, Self::Store(fault) if fault.is_passing())
+    pub(super) fn is_transient(&self) -> bool {
+        matches!(self, Self::Store(fault) if fault.is_transient())
     }
 }
 

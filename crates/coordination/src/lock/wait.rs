@@ -44,7 +44,7 @@ impl Locks {
         loop {
             let until = deadline.earliest(renew_at);
             let session_ends = match self.session_ends(request).await {
-                Err(error) if error.is_passing() => Some(Deadline::after(world, RETRY_AFTER)),
+                Err(error) if error.is_transient() => Some(Deadline::after(world, RETRY_AFTER)),
                 ends => ends?,
             };
             let until = session_ends.map_or(until, |ends| until.earliest(ends));
@@ -66,7 +66,7 @@ impl Locks {
                     return Ok(None);
                 }
                 // The notification that woke this request does not come again, so poll after a pause.
-                Err(error) if error.is_passing() => {
+                Err(error) if error.is_transient() => {
                     renew_at = Deadline::after(world, RETRY_AFTER);
                 }
                 Err(error) => return Err(error),

@@ -398,12 +398,12 @@ impl Sidecar {
         node.notice(milder.map(Notice::from));
         let metrics = self.host.metrics.configure(&configuration.metrics);
         node.notice(metrics.err().map(Notice::plain));
-        let components = built.components.keeping(&self.host.components.load());
+        let components = built.components.with_state_of(&self.host.components.load());
         self.host.use_components(Arc::new(components));
         if let Some(channel) = &self.channel {
             channel.set_access(access_list(&configuration.access_control));
             let inbound = match (built.inbound, channel.inbound()) {
-                (Some(inbound), Some(before)) => Some(inbound.keeping(&before)),
+                (Some(inbound), Some(before)) => Some(inbound.with_state_of(&before)),
                 (inbound, _) => inbound,
             };
             if let Some(inbound) = &inbound {

@@ -86,7 +86,7 @@ impl Input for Cron {
                         calls.push(handler.handle(self.event()));
                     }
                     Some(_) = calls.next() => {}
-                    else => return "the runtime is about to end".to_owned(),
+                    else => return "the runtime is shutting down".to_owned(),
                 }
             }
         })

@@ -60,8 +60,8 @@ impl Builder<'_> {
         // An endpoint with its own limits or addresses gets its own connection pool.
         let own = limits.is_some() || !matches!(location, ServiceLocation::Url);
         let limits = limits.unwrap_or_default();
-        let outside = || outbound.outside(name, &base, tls.as_ref(), location, limits);
-        let own = own.then(outside);
+        let external = || outbound.external(name, &base, tls.as_ref(), location, limits);
+        let own = own.then(external);
         self.endpoints.push(HttpEndpoint { name: name.clone(), base, headers, tls, own });
         self.built.endpoints.push(name.clone());
         self.issues.extend(issues);

@@ -174,11 +174,11 @@ impl Builder<'_> {
             return Ok(());
         }
         let why = if self.configuration.component_allowed(kind, &component.version) {
-            let outside = self.node.engines.served_externally();
+            let external = self.node.engines.served_externally();
             let decided = {
                 let lookups = Lookups {
                     listens: &listens,
-                    was_external: outside.knows(name),
+                    was_external: external.knows(name),
                     plugged: self.offers.get(kind).map(Result::as_ref),
                 };
                 backend::decide(component, self.node.settings.components, &lookups)
@@ -186,7 +186,7 @@ impl Builder<'_> {
             match decided {
                 Ok((backend, notice)) => {
                     if backend == Backend::External {
-                        outside.remember(name);
+                        external.remember(name);
                     }
                     self.notices.extend(notice);
                     match self.add(component, backend).await {
@@ -394,7 +394,7 @@ impl Builder<'_> {
                 AnyStore::Embedded(Store::new(space, name.clone()))
             }
         };
-        let outside = match &store {
+        let external = match &store {
             AnyStore::External(store) => {
                 outbox.iter_mut().for_each(|outbox| self.start_outbox_publisher(outbox, store));
                 Some(store.capabilities())
@@ -412,7 +412,7 @@ impl Builder<'_> {
             outbound: ComponentPolicy::seeded(outbound, self.node.world.random()),
         };
         self.built.state.insert(name.clone(), Arc::new(state));
-        if let Some(capabilities) = outside {
+        if let Some(capabilities) = external {
             return Ok(capabilities.to_vec());
         }
         // Make the weaker guarantee visible among the capabilities.
@@ -519,7 +519,7 @@ impl Builder<'_> {
         backend: Backend,
     ) -> Result<Vec<&'static str>, Failure> {
         let name = &component.head.name;
-        let outside = match backend {
+        let external = match backend {
             Backend::External => {
                 let opened = configuration::open(
                     &component.type_name,
@@ -531,12 +531,12 @@ impl Builder<'_> {
             _ => None,
         };
         // Feature flags need history and change tracking, so they stay in the embedded store.
-        let kept = if outside.is_some() { Backend::Engine } else { backend };
+        let kept = if external.is_some() { Backend::Engine } else { backend };
         let embedded = ConfigurationStore::new(self.node.engines.space(kept)?, name);
         let flags = Arc::new(Flags::of(&embedded));
         let capabilities =
-            outside.as_ref().map_or(CONFIGURATION_CAPABILITIES, |store| store.capabilities());
-        let store = match outside {
+            external.as_ref().map_or(CONFIGURATION_CAPABILITIES, |store| store.capabilities());
+        let store = match external {
             Some(store) => {
                 AnyConfiguration::External { store, world: Arc::clone(&self.node.world) }
             }
