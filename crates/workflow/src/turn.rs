@@ -241,10 +241,8 @@ impl Turn {
             target_app_namespace: None,
         };
         let mut record = |event_type| {
-            let recorded = HistoryEvent {
-                router: Some(router.clone()),
-                ..event(id, context.now_us, event_type)
-            };
+            let mut recorded = event(id, context.now_us, event_type);
+            recorded.router = Some(router.clone());
             self.events.push(recorded.clone());
             recorded
         };
@@ -254,8 +252,8 @@ impl Turn {
                 self.record.activities.push(id);
                 match other_app {
                     None => self.activities.push(scheduled),
-                    Some(app) => {
-                        self.outgoing.push(remote(context, &self.record, app, id, &scheduled))
+                    Some(to) => {
+                        self.outgoing.push(remote(context, &self.record, to, id, &scheduled))
                     }
                 }
             }

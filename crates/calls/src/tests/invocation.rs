@@ -509,6 +509,7 @@ async fn an_unreachable_app_is_waited_for_and_receives_the_call_once() {
         max_retries: Some(3),
         matching: Matching::default(),
     };
+    let slow = Retry { backoff: Backoff::Constant { delay: LONG }, ..reconnect.clone() };
     let reconnect = Some(&reconnect);
 
     // The app does not come back.
@@ -518,7 +519,6 @@ async fn an_unreachable_app_is_waited_for_and_receives_the_call_once() {
     assert!(bench.world.mono().since(began) >= SHORT);
     // There is no waiting without time for it, nor under a policy that has its own retry.
     let began = bench.world.mono();
-    let slow = Retry { backoff: Backoff::Constant { delay: LONG }, ..reconnect.unwrap().clone() };
     let short = Timeouts::idle(LONG).answer_by(Deadline::after(&*bench.world, LONG / 2));
     let call = Call { reconnect: Some(&slow), timeouts: Some(short), ..to("away") };
     assert!(matches!(bench.call(call).await, Err(CallError::Connect { .. })));

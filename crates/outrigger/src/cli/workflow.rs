@@ -238,19 +238,10 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
             print_started(client_args.output.format(), &reply);
         }
         WorkflowCommand::Rerun { id, from, input, client_args } => {
-            let input = input.as_deref().map(data).transpose()?;
-            // Input that is not JSON is sent as a string.
-            let input = input.map(|input| {
-                let text = |_| Value::from(String::from_utf8_lossy(&input));
-                serde_json::from_slice(&input).unwrap_or_else(text)
-            });
-            let mut body = json!({ "event": from });
-            if let Some(input) = input {
-                body["input"] = input;
-            }
+            let body = rerun_body(from, input.as_deref())?;
             let uri = path(&id, "/rerun").replacen("/v1.0/", "/v1.0-alpha1/", 1);
             let (client, what) = (client_args.runtime.client(&context)?, format!("workflow {id}"));
-            let reply = client.request_json(Method::POST, &uri, body.to_string(), &what).await?;
+            let reply = client.request_json(Method::POST, &uri, body, &what).await?;
             print_started(client_args.output.format(), &reply);
         }
         WorkflowCommand::Raise { id, event, data: given, client_args } => {
@@ -265,14 +256,8 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
                 .await?
         }
         WorkflowCommand::Resume { id, recursive, client_args } => {
-            control(
-                &client_args,
-                &context,
-                &id,
-                &format!("resume?recursive={recursive}"),
-                "goes on",
-            )
-            .await?
+            let action = format!("resume?recursive={recursive}");
+            control(&client_args, &context, &id, &action, "goes on").await?;
         }
         WorkflowCommand::Terminate { id, client_args } => {
             control(&client_args, &context, &id, "terminate", "has ended").await?;
@@ -282,6 +267,16 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The request to rerun from the event `from`. Input that is not JSON is sent as a string.
+fn rerun_body(from: u32, input: Option<&str>) -> Result<String, Failure> {
+    let mut body = json!({ "event": from });
+    if let Some(input) = input.map(data).transpose()? {
+        let text = |_| Value::from(String::from_utf8_lossy(&input));
+        body["input"] = serde_json::from_slice(&input).unwrap_or_else(text);
+    }
+    Ok(body.to_string())
 }
 
 async fn export(client: &Client, search: &Search) -> Result<(), Failure> {

@@ -382,11 +382,8 @@ impl Builder<'_> {
         };
         let store = match backend {
             Backend::External => {
-                let opened = state::open(
-                    &component.type_name,
-                    settings,
-                    &self.connector_context(component),
-                )?;
+                let context = self.connector_context(component);
+                let opened = state::open(&component.type_name, settings, &context)?;
                 AnyStore::External(opened.ok_or_else(|| no_connector(component))?)
             }
             _ => {
