@@ -48,7 +48,7 @@ async fn there_is_one_authority_and_it_stays() {
     let (from, to) = given.span().unwrap();
     assert_eq!(to.since(from), DAY + Duration::from_secs(60));
     let workload = fixture.own(given);
-    assert_eq!(workload.renew_at().since(fixture.world.wall()).as_secs(), 16 * 60 * 60 - 1);
+    assert_eq!(workload.renew_at().since(fixture.world.wall()), 16 * HOUR);
 }
 
 #[tokio::test(start_paused = true)]
