@@ -1,4 +1,4 @@
-//! Invocation targets: an app with its instances, a named HTTP endpoint, or a URL.
+//! Invocation targets (an app, a named HTTP endpoint or a URL), and the round-robin choice among the instances of an app.
 
 use super::{Directory, lookup::ResolvedApp, resolve::named};
 use crate::{
