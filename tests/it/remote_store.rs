@@ -117,6 +117,13 @@ fn two_hosts_with_one_store_are_one_system() -> Result<()> {
     within(Duration::from_secs(20), "it is back", || (sockets() == 4).then_some(()));
     eventually("calls go to it again", || invoked(&again, "south"));
 
+    // Sockets that are deleted while it runs, as a late cleanup does, are opened again.
+    for socket in fs::read_dir(north.data.join("peers"))?.collect::<Result<Vec<_>, _>>()? {
+        fs::remove_file(socket.path())?;
+    }
+    within(Duration::from_secs(20), "its sockets are reopened", || (sockets() == 4).then_some(()));
+    eventually("calls reach it through them", || invoked(&again, "south"));
+
     // A killed runtime is removed there at once.
     ensure!(sockets() == 4, "{} sockets", sockets());
     uses.kill()?;

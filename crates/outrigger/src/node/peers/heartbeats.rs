@@ -208,7 +208,7 @@ impl Heartbeats {
         if let Some(doubt) = doubt {
             tracing::warn!(
                 reason = doubt.name(),
-                "this runtime was paused or its clock was changed: {doubt:?}"
+                "this runtime was paused, its clock was changed, or no other runtime receives its heartbeats: {doubt:?}"
             );
             if let Some(node) = self.node() {
                 node.suspect_sessions();

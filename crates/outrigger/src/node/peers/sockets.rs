@@ -120,6 +120,13 @@ impl PeerSockets {
         SocketPath::removed(&paths.each_ref(), world).await;
     }
 
+    /// Whether the files of both sockets of this process exist.
+    pub(super) fn exist(&self) -> bool {
+        [HTTP, HEARTBEATS]
+            .iter()
+            .all(|ending| self.folder.join(format!("{}{ending}", self.own)).exists())
+    }
+
     fn paths(&self) -> [SocketPath; 2] {
         [HTTP, HEARTBEATS]
             .map(|ending| SocketPath::new(&self.folder.join(format!("{}{ending}", self.own))))

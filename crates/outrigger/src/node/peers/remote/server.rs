@@ -32,6 +32,7 @@ use std::{
     os::unix::net::UnixDatagram,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 use tokio::{
     net::{UnixListener, UnixStream},
@@ -43,6 +44,8 @@ use tokio_util::sync::CancellationToken;
 const QUEUE: usize = 256;
 /// Maximum number of attached remote processes.
 const ATTACHED_MAX: usize = 1_000;
+/// How often the socket files of an attached process are checked. Polled, because a user has few inotify instances.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Serves runtimes of other hosts.
 pub(crate) struct StoreServer {
@@ -185,7 +188,15 @@ impl StoreServer {
                 streams::forward_heartbeats(heartbeats, process.clone(), || Some(outgoing.clone()));
             let on_heartbeat =
                 |other: &str, heartbeat: &[u8]| drop(server.forward_heartbeat(other, heartbeat));
+            // A process that probed just before this attachment deletes its sockets as those of a dead process. Ending the
+            // attachment makes the remote process attach again, which reopens them.
+            let deleted = async {
+                while sockets.exist() {
+                    server.world.sleep(CHECK_INTERVAL).await;
+                }
+            };
             tokio::select! {
+                () = deleted => {}
                 () = streams::exchange_heartbeats(from, &outgoing, on_heartbeat, &*server.world, &detached) => {}
                 () = pass => {}
             }
