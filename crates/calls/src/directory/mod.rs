@@ -54,7 +54,7 @@ struct Registered {
     apps: Vec<Entry>,
     peers: Vec<Entry>,
     /// By `id.namespace`.
-    elsewhere: HashMap<String, Resolved>,
+    elsewhere: HashMap<String, RemoteInstances>,
     /// The zone of this machine, from the name resolution settings.
     zone: Option<Arc<str>>,
     /// The zone of this process, from its own settings.
@@ -63,7 +63,7 @@ struct Registered {
 }
 
 /// The endpoints that name resolution has found for an app.
-struct Resolved {
+struct RemoteInstances {
     app: Arc<ResolvedApp>,
     discovered: Arc<[Endpoint]>,
 }
@@ -213,7 +213,7 @@ impl Directory {
     fn add_resolved(&self, key: &str, make: impl FnOnce() -> Arc<ResolvedApp>) -> Arc<ResolvedApp> {
         self.change(|registered| {
             let app = make();
-            let found = Resolved { app: Arc::clone(&app), discovered: Arc::default() };
+            let found = RemoteInstances { app: Arc::clone(&app), discovered: Arc::default() };
             registered.elsewhere.insert(key.to_owned(), found);
             app
         })

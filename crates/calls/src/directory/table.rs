@@ -1,6 +1,6 @@
 //! An immutable snapshot of the directory: the instances of each app, and the apps that lost their last one recently.
 
-use super::{Directory, Entry, HttpEndpoint, Instances, Member, Registered, Resolved, key};
+use super::{Directory, Entry, HttpEndpoint, Instances, Member, Registered, RemoteInstances, key};
 use crate::discovery::{Endpoint, EndpointAddress};
 use outrigger_resilience::WEIGHT_MAX;
 use std::{
@@ -62,7 +62,7 @@ impl Registered {
     fn instances<'a>(
         &'a self,
         entries: impl Iterator<Item = &'a Entry>,
-        elsewhere: &'a HashMap<String, Resolved>,
+        elsewhere: &'a HashMap<String, RemoteInstances>,
         own: &Weak<Directory>,
     ) -> Apps {
         let mut apps: HashMap<String, (&str, &str, Vec<Member>)> = HashMap::new();
@@ -76,7 +76,7 @@ impl Registered {
             let member = |channel| Member { channel, weight: *weight, priority: 0, zone, here };
             members.extend(channel.clone().map(member));
         }
-        for (key, Resolved { app: found, discovered }) in elsewhere {
+        for (key, RemoteInstances { app: found, discovered }) in elsewhere {
             // An app whose lookup has found nothing stays unknown.
             if !apps.contains_key(key) && discovered.is_empty() {
                 continue;
