@@ -9,7 +9,7 @@
 //! the key that has used the least of its quota, and cells are assigned by a hash. Calls that lack a part of the key,
 //! such as the header, share one key.
 
-use crate::{Body, CallError, CallPolicy, invoke::Outgoing};
+use crate::{Body, CallError, CallPolicy, http_client::Outgoing};
 use http::{HeaderName, HeaderValue, Response};
 use outrigger_kernel::Mono;
 use outrigger_resilience::{

@@ -24,9 +24,8 @@ mod replayable;
 use crate::{
     Body, CallError, CallPolicy, CanonicalPath, HeaderEdits, Invocation, Invoker, Target, body,
     grpc,
-    invoke::{
-        CallKind, NEVER, check_access, grpc_class, is_grpc, named_deadline, rewrite_timeout_headers,
-    },
+    http_client::{NEVER, is_grpc},
+    invoke::{CallKind, check_access, grpc_class, named_deadline, rewrite_timeout_headers},
     response_cache::DEGRADED,
 };
 use bytes::Bytes;

@@ -2,10 +2,7 @@
 //!
 //! `outrigger_resilience::Faults` decides which calls are hit, and until when; this file applies the faults.
 
-use crate::{
-    Body, CallError, Phase, body, grpc,
-    invoke::{Outgoing, Terms},
-};
+use crate::{Body, CallError, Phase, body, grpc, http_client::Outgoing, invoke::Terms};
 use bytes::{Bytes, BytesMut};
 use http::{HeaderName, HeaderValue, Response, StatusCode, header::CONTENT_TYPE};
 use http_body::{Frame, SizeHint};

@@ -68,12 +68,13 @@ pub use fallback::{
     Alternate, Alternates, CallFallback, FallbackSettings, GrpcFallback, StaticAnswer,
 };
 pub use fault_injection::{FaultInjection, FaultSettings};
-pub use http_client::BodyError;
+pub use http_client::{
+    BodyError, IDLE_DEFAULT, REPLAY_BYTES_MAX, STREAM_IDLE_DEFAULT, Timeouts, strip_hop_by_hop,
+};
 pub use invoke::{
     AccessList, BadPath, CallOptions, CallPolicy, Caller, CanonicalPath, FAILURES, Forwarding,
-    HeaderEdits, IDLE_DEFAULT, Inbound, Invocation, Invoker, Over, PATH_BYTES_MAX,
-    REPLAY_BYTES_MAX, RETRY, Refusal, STREAM_IDLE_DEFAULT, StickyBy, Timeouts, access, grpc,
-    strip_hop_by_hop,
+    HeaderEdits, Inbound, Invocation, Invoker, Over, PATH_BYTES_MAX, RETRY, Refusal, StickyBy,
+    access, grpc,
 };
 pub use opaque::Opaque;
 pub use outbound::{

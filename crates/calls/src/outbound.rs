@@ -2,9 +2,8 @@
 
 use crate::{
     Base, Body, CallError, External, HttpEndpoint, Instances, Target, Timeouts,
-    discovery::DnsClient,
-    external::ServiceLocation,
-    invoke::{Outgoing, any_instance, strip_hop_by_hop},
+    discovery::DnsClient, external::ServiceLocation, http_client::Outgoing, invoke::any_instance,
+    strip_hop_by_hop,
 };
 use http::{Request, Response};
 use outrigger_kernel::World;

@@ -19,7 +19,8 @@
 use crate::{
     Body, BoxError, CallError, CallPolicy, Invoker, Phase, Target, Timeouts, body,
     fault_injection::is_fault_injected,
-    invoke::{AccessQuery, Outgoing, Terms, Upload},
+    http_client::{Outgoing, Upload},
+    invoke::{AccessQuery, Terms},
 };
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};

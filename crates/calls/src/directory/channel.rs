@@ -3,10 +3,11 @@
 use super::Requirements;
 use crate::{
     AccessList, Body, CallError, Caller, ClientTls, Inbound, Phase, Timeouts, body,
-    http_client::{Address, Admission, Host, Pool, PoolSettings, Protocol, Security},
-    invoke::{NoRetryTraces, Outgoing, grpc::GRPC_STATUS, strip_hop_by_hop},
+    http_client::{Address, Admission, Host, Outgoing, Pool, PoolSettings, Protocol, Security},
+    invoke::{NoRetryTraces, grpc::GRPC_STATUS},
     opaque::Opaque,
     peers::{self, AppDescription, CallInfo, PeerAddress, PeerApp, PeerCredentials, RemoteApp},
+    strip_hop_by_hop,
 };
 use arc_swap::{ArcSwap, ArcSwapOption};
 use http::{HeaderName, HeaderValue, Request, Response, request::Parts};

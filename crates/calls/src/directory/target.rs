@@ -2,7 +2,7 @@
 
 use super::{Directory, lookup::ResolvedApp, resolve::named};
 use crate::{
-    AppChannel, AppProtocol, BadPath, CallError, ClientTls, External, invoke::Outgoing,
+    AppChannel, AppProtocol, BadPath, CallError, ClientTls, External, http_client::Outgoing,
     opaque::Opaque,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};

@@ -7,7 +7,7 @@
 //! [`super::Discovery`] caches results.
 
 use super::{ENDPOINTS_MAX, Endpoint, FindError, Found, Source};
-use crate::invoke::NEVER;
+use crate::http_client::NEVER;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use hickory_resolver::{
     Hosts, TokioResolver,

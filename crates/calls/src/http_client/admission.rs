@@ -1,6 +1,7 @@
 //! Admission control: bounds the calls in flight and the calls waiting; the rest are refused at once.
 
-use crate::{CallError, Phase, Timeouts, invoke::NEVER};
+use super::NEVER;
+use crate::{CallError, Phase, Timeouts};
 use outrigger_kernel::{World, within};
 use std::sync::{
     Arc,

@@ -12,16 +12,15 @@
 //! All of it only if the body is still there, and only once.
 
 use super::{
+    Outgoing, Upload,
     admission::Permit,
+    correct_length,
     http1::{ExchangeError, Http1Body, Http1Connection, RequestBody, ResponseBody},
     http2::{self, Http2Connection},
     idle_timeout::{IdleTimeout, with_idle_timeout},
     pool::{Connection, Pool},
 };
-use crate::{
-    Body, BoxError, CallError, Phase, Timeouts, body,
-    invoke::{Outgoing, Upload, correct_length},
-};
+use crate::{Body, BoxError, CallError, Phase, Timeouts, body};
 use http::{
     HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
     header::{CONTENT_LENGTH, CONTENT_TYPE, HOST},

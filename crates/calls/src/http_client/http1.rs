@@ -1,6 +1,7 @@
 //! One HTTP/1.1 connection: one exchange at a time, driven by the call that makes it.
 
 use super::{
+    Upload,
     admission::Permit,
     body_error::BodyError,
     http2::Lifetime,
@@ -8,7 +9,7 @@ use super::{
     pool::Pool,
     stream::{CountedStream, Traffic},
 };
-use crate::{BoxError, DeferredWaker, Timeouts, invoke::Upload};
+use crate::{BoxError, DeferredWaker, Timeouts};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::{Body as _, Frame, SizeHint};

@@ -5,13 +5,14 @@
 //! direction may wait for the other.
 
 use super::{
+    Upload,
     admission::Permit,
     body_error::BodyError,
     idle_timeout::{IdleTimeout, with_idle_timeout},
     keep_alive::{Activity, KeepAlive, until_dead},
     stream::{CountedStream, Traffic},
 };
-use crate::{BoxError, IDLE_DEFAULT, Timeouts, invoke::Upload};
+use crate::{BoxError, IDLE_DEFAULT, Timeouts};
 use bytes::Bytes;
 use h2::{Reason, RecvStream, SendStream, client::SendRequest};
 use http::{Request, Response};

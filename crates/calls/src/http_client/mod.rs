@@ -23,7 +23,9 @@ mod http2;
 mod idle_timeout;
 mod keep_alive;
 mod pool;
+mod request;
 mod stream;
+mod timeouts;
 mod tls;
 
 pub(crate) use admission::Admission;
@@ -34,5 +36,9 @@ pub(crate) use host::Host;
 #[cfg(test)]
 pub(crate) use keep_alive::KeepAlive;
 pub(crate) use pool::{Pool, PoolSettings};
+pub(crate) use request::{Outgoing, Upload, correct_length, is_grpc};
+pub use request::{REPLAY_BYTES_MAX, strip_hop_by_hop};
+pub(crate) use timeouts::NEVER;
+pub use timeouts::{IDLE_DEFAULT, STREAM_IDLE_DEFAULT, Timeouts};
 pub(crate) use tls::Security;
 pub use tls::{BadTls, ClientTls};

@@ -19,17 +19,18 @@
 //! again. A stream is sent once.
 
 use super::{
-    AccessQuery, CallKind, Classify, Invocation, Invoker, NEVER, Outgoing, Timeouts, Upload,
+    AccessQuery, CallKind, Classify, Invocation, Invoker,
     balancing::{Chosen, Preferred},
-    inbound, is_grpc,
+    inbound,
     outcome::{grpc_class, http_class},
     policy::{self, CallPolicy},
     response::busy_until_end,
 };
 use crate::{
-    Body, CallError, Instances, Target,
+    Body, CallError, Instances, Target, Timeouts,
     directory::{Requirements, key},
     fault_injection,
+    http_client::{NEVER, Outgoing, Upload, is_grpc},
     peers::CallInfo,
 };
 use http::Response;

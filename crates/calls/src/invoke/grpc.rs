@@ -4,8 +4,8 @@
 //! `-bin` entries included) and trailers unchanged. It produces two things itself: the deadline, which travels as a
 //! remaining duration in `grpc-timeout`, and a gRPC status when the app gives no response.
 
-use super::{CallKind, Invocation, Invoker, Outgoing, observed};
-use crate::{Body, CallError, Target, body};
+use super::{CallKind, Invocation, Invoker, observed};
+use crate::{Body, CallError, Target, body, http_client::Outgoing};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header::CONTENT_TYPE};
 use http_body::Frame;

@@ -10,11 +10,14 @@
 //! only as fast as the app takes them.
 
 use super::{
-    CallPolicy, Outgoing, Timeouts, is_grpc,
+    CallPolicy,
     outcome::{grpc_class, http_class},
     response::busy_until_end,
 };
-use crate::{AppChannel, Body, CallError, Target};
+use crate::{
+    AppChannel, Body, CallError, Target, Timeouts,
+    http_client::{Outgoing, is_grpc},
+};
 use http::{HeaderName, HeaderValue, Response};
 use outrigger_kernel::{Deadline, Mono, World};
 use outrigger_resilience::{

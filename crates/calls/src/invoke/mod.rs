@@ -12,32 +12,33 @@ pub mod access;
 mod attempts;
 mod balancing;
 pub mod grpc;
+mod headers;
 mod inbound;
 mod no_retry;
 mod outcome;
 mod path;
 mod policy;
-mod request;
 mod response;
 mod target_breaker;
-mod timeouts;
 
 pub use access::{AccessList, Caller, Over, Refusal};
 pub(crate) use attempts::{Terms, any_instance};
 pub use balancing::StickyBy;
+pub use headers::{Forwarding, HeaderEdits};
+pub(crate) use headers::{named_deadline, rewrite_timeout_headers};
 pub use inbound::Inbound;
 pub(crate) use no_retry::NoRetryTraces;
 pub use outcome::FAILURES;
 pub(crate) use outcome::{Classify, grpc_class};
 pub use path::{BadPath, CanonicalPath, PATH_BYTES_MAX};
 pub use policy::{CallOptions, CallPolicy, RETRY};
-pub use request::{Forwarding, HeaderEdits, REPLAY_BYTES_MAX, strip_hop_by_hop};
-pub(crate) use request::{Outgoing, Upload, correct_length, is_grpc};
 pub(crate) use response::{PolledFrame, observed};
-pub use timeouts::{IDLE_DEFAULT, STREAM_IDLE_DEFAULT, Timeouts};
-pub(crate) use timeouts::{NEVER, named_deadline, rewrite_timeout_headers};
 
-use crate::{Alternates, Body, CallError, Instances, OutboundClient, Target, peers::CallInfo};
+use crate::{
+    Alternates, Body, CallError, Instances, OutboundClient, Target, Timeouts,
+    http_client::{Outgoing, is_grpc},
+    peers::CallInfo,
+};
 use http::{
     HeaderMap, Method, Response, StatusCode, Uri,
     uri::{Parts, PathAndQuery},

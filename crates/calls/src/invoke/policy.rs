@@ -10,14 +10,15 @@
 //! the context of each attempt; `outcome.rs` classifies responses. External services get none of these headers.
 
 use super::{
-    Invocation, NEVER, Outgoing, Timeouts,
+    Invocation,
     balancing::{Balancing, InstanceBalancer, StickyBy},
     grpc::GRPC_TIMEOUT,
     target_breaker::TargetBreaker,
 };
 use crate::{
     Body, CallError, CallFallback, CallerLimits, FaultInjection, HttpCache, Instances, Target,
-    fault_injection,
+    Timeouts, fault_injection,
+    http_client::{NEVER, Outgoing},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use outrigger_kernel::{Deadline, Mono, World};

@@ -25,7 +25,8 @@ use crate::{
     caller_limits::{RATE_LIMIT, RATE_LIMIT_POLICY},
     directory::key,
     grpc::{self, Code},
-    invoke::{AccessQuery, Outgoing, is_grpc},
+    http_client::{Outgoing, is_grpc},
+    invoke::AccessQuery,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use outrigger_kernel::{

@@ -21,3 +21,15 @@ mod peers;
 mod policies;
 mod pools;
 mod standing;
+
+/// Headers from pairs; a name may occur more than once.
+pub(crate) fn header_map(headers: &[(&'static str, &'static str)]) -> http::HeaderMap {
+    let pairs = headers.iter();
+    let pairs =
+        pairs.map(|(n, v)| (http::HeaderName::from_static(n), http::HeaderValue::from_static(v)));
+    let mut map = http::HeaderMap::new();
+    for (name, value) in pairs {
+        map.append(name, value);
+    }
+    map
+}

@@ -7,8 +7,7 @@ use crate::{
     HttpEndpoint, Invocation, Invoker, OutboundClient, OutboundSettings, Phase, ServiceLocation,
     Target, Timeouts, body,
     discovery::FixedList,
-    http_client::{Address, Host, KeepAlive, Pool, PoolSettings, Protocol, Security},
-    invoke::Outgoing,
+    http_client::{Address, Host, KeepAlive, Outgoing, Pool, PoolSettings, Protocol, Security},
 };
 use http::Response;
 use outrigger_kernel::{Deadline, World, within};

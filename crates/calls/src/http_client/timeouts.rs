@@ -3,15 +3,8 @@
 //! No timeout applies unless it is set: without any, a call lasts as long as its caller, its callee and their
 //! connection.
 
-use super::grpc::GRPC_TIMEOUT;
-use http::{HeaderMap, HeaderName, HeaderValue};
 use outrigger_kernel::{Deadline, Mono, World};
-use outrigger_resilience::{header, parse_grpc_timeout, parse_request_timeout, parse_timeout_ms};
 use std::time::Duration;
-
-const TIMEOUT_MS: HeaderName = HeaderName::from_static(header::TIMEOUT_MS);
-const ENVOY_TIMEOUT_MS: HeaderName = HeaderName::from_static(header::ENVOY_TIMEOUT_MS);
-const REQUEST_TIMEOUT: HeaderName = HeaderName::from_static(header::REQUEST_TIMEOUT);
 
 /// A deadline that never expires.
 pub(crate) const NEVER: Deadline = Deadline(Mono(u64::MAX));
@@ -110,29 +103,4 @@ impl Timeouts {
 
 fn earlier(own: Option<Deadline>, other: Deadline) -> Deadline {
     own.map_or(other, |own| own.earliest(other))
-}
-
-/// The earliest deadline that the caller's timeout headers set, if any.
-pub(crate) fn named_deadline(headers: &HeaderMap, now: Mono) -> Option<Deadline> {
-    let read = |name: &HeaderName, parse: fn(&str) -> Option<Duration>| {
-        headers.get(name).and_then(|value| parse(value.to_str().ok()?))
-    };
-    let named = [
-        read(&GRPC_TIMEOUT, parse_grpc_timeout),
-        read(&TIMEOUT_MS, parse_timeout_ms),
-        read(&ENVOY_TIMEOUT_MS, parse_timeout_ms),
-        read(&REQUEST_TIMEOUT, parse_request_timeout),
-    ];
-    let left = named.into_iter().flatten().min()?;
-    Some(Deadline(now.plus(left)))
-}
-
-/// Replaces the timeout headers, if there are any, with the time left until `deadline`: for a new call made from one
-/// that has already used some of its time.
-pub(crate) fn rewrite_timeout_headers(headers: &mut HeaderMap, deadline: Deadline, now: Mono) {
-    let names = [&GRPC_TIMEOUT, &TIMEOUT_MS, &ENVOY_TIMEOUT_MS, &REQUEST_TIMEOUT];
-    if names.into_iter().filter(|name| headers.remove(*name).is_some()).count() > 0 {
-        let left = u64::try_from(deadline.remaining(now).as_millis()).unwrap_or(u64::MAX);
-        headers.insert(TIMEOUT_MS, HeaderValue::from(left));
-    }
 }

@@ -1,4 +1,4 @@
-//! The outgoing request: header rewriting, and a body of which it is known whether it can be replayed.
+//! The outgoing request: a head without hop-by-hop headers, and a body of which it is known whether it can be replayed.
 //!
 //! Hop-by-hop headers (RFC 9110 section 7.6.1) describe a connection, not a message. Passing them on is how requests get
 //! smuggled: two servers that disagree about where a message ends. They go away in both directions, those that a
@@ -10,8 +10,8 @@ use bytes::Bytes;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Request,
     header::{
-        CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, FORWARDED, PROXY_AUTHENTICATE,
-        PROXY_AUTHORIZATION, TE, TRANSFER_ENCODING, UPGRADE,
+        CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION,
+        TE, TRANSFER_ENCODING, UPGRADE,
     },
     request::Parts,
 };
@@ -19,7 +19,6 @@ use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
 use outrigger_kernel::{Deadline, World, within};
 use std::{
-    net::IpAddr,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -27,9 +26,6 @@ use std::{
 
 /// The largest request body that is kept in memory so that it can be sent again.
 pub const REPLAY_BYTES_MAX: usize = 64 * 1024;
-
-const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
 /// Headers of one connection, besides `TE` and those that `Connection` names.
 static HOP_BY_HOP: [HeaderName; 9] = [
@@ -201,77 +197,6 @@ fn single_frame(frame: Result<Frame<Bytes>, BoxError>) -> Body {
     body::streamed(http_body_util::StreamBody::new(futures_util::stream::iter([frame])))
 }
 
-/// This proxy's entries in `Forwarded`, `X-Forwarded-For` and `X-Forwarded-Host`.
-///
-/// An existing `X-Forwarded-Host` is kept: apps build links from it, and those need the name that the outermost caller
-/// used.
-#[derive(Clone, Debug)]
-pub struct Forwarding {
-    address: HeaderValue,
-    host: Option<HeaderValue>,
-    element: HeaderValue,
-}
-
-impl Forwarding {
-    /// The entries for a proxy at `address` named `host`. A host name that is not valid in a header is left out.
-    #[must_use]
-    pub fn new(address: IpAddr, host: &str) -> Self {
-        // RFC 7239: an IPv6 address is bracketed and quoted.
-        let node = match address {
-            IpAddr::V4(v4) => v4.to_string(),
-            IpAddr::V6(v6) => format!("\"[{v6}]\""),
-        };
-        let host_plain = host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b));
-        let host = Some(host).filter(|host| host_plain && !host.is_empty());
-        let named = host.map(|host| format!(";host={host}")).unwrap_or_default();
-        let value = |text: String| {
-            HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static("unknown"))
-        };
-        Self {
-            address: value(address.to_string()),
-            host: host.map(|host| value(host.to_owned())),
-            element: value(format!("for={node};by={node}{named}")),
-        }
-    }
-
-    fn apply(&self, headers: &mut HeaderMap) {
-        headers.append(X_FORWARDED_FOR, self.address.clone());
-        headers.append(FORWARDED, self.element.clone());
-        if let Some(host) = &self.host {
-            headers.entry(X_FORWARDED_HOST).or_insert_with(|| host.clone());
-        }
-    }
-}
-
-/// The edits to a request's headers, besides the removal of hop-by-hop headers.
-#[derive(Clone, Debug, Default)]
-pub struct HeaderEdits<'a> {
-    /// Headers to remove: those meant for this runtime, such as the caller's token.
-    pub remove: &'a [HeaderName],
-    /// Headers to set; they replace any values that the caller sent.
-    pub set: Vec<(HeaderName, HeaderValue)>,
-    /// The forwarding headers to add.
-    pub forwarding: Option<&'a Forwarding>,
-}
-
-impl HeaderEdits<'_> {
-    /// Applies the edits, in an order that leaves no value of the caller's under a name in `set`.
-    pub(crate) fn apply(self, headers: &mut HeaderMap) {
-        strip_hop_by_hop(headers);
-        for name in self.remove {
-            headers.remove(name);
-        }
-        // Three more for `forwarding`, so that the map grows at most once.
-        headers.reserve(self.set.len() + 3);
-        for (name, value) in self.set {
-            headers.insert(name, value);
-        }
-        if let Some(forwarding) = self.forwarding {
-            forwarding.apply(headers);
-        }
-    }
-}
-
 /// Removes the hop-by-hop headers. `TE: trailers` stays, because trailers (and gRPC) depend on it.
 pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     // Most messages have none, and one pass over the headers is cheaper than a lookup for each name.
@@ -333,22 +258,12 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Forwarding, HeaderEdits, correct_length, strip_hop_by_hop};
-    use http::{HeaderMap, HeaderName, HeaderValue};
-
-    fn map(headers: &[(&'static str, &'static str)]) -> HeaderMap {
-        let pairs = headers.iter();
-        let pairs = pairs.map(|(n, v)| (HeaderName::from_static(n), HeaderValue::from_static(v)));
-        let mut map = HeaderMap::new();
-        for (name, value) in pairs {
-            map.append(name, value);
-        }
-        map
-    }
+    use super::{correct_length, strip_hop_by_hop};
+    use crate::tests::header_map;
 
     #[test]
     fn hop_by_hop_headers_are_removed() {
-        let mut headers = map(&[
+        let mut headers = header_map(&[
             ("connection", "close, X-One"),
             ("connection", "x-two, te, content-length"),
             ("x-one", "1"),
@@ -367,7 +282,7 @@ mod tests {
             ("authorization", "kept"),
         ]);
         strip_hop_by_hop(&mut headers);
-        let expected = map(&[
+        let expected = header_map(&[
             ("x-three", "3"),
             ("te", "trailers"),
             ("trailer", "x-sum"),
@@ -378,46 +293,10 @@ mod tests {
     }
 
     #[test]
-    fn edits_replace_the_callers_headers() {
-        let forwarding = Forwarding::new([10, 0, 0, 7].into(), "node-1");
-        let set = |n, v| (HeaderName::from_static(n), HeaderValue::from_static(v));
-        let edits = HeaderEdits {
-            remove: &[HeaderName::from_static("x-token")],
-            set: vec![set("x-caller", "orders")],
-            forwarding: Some(&forwarding),
-        };
-        let mut headers = map(&[
-            ("x-token", "secret"),
-            ("x-caller", "forged"),
-            ("x-caller", "forged again"),
-            ("x-forwarded-for", "1.2.3.4"),
-            ("connection", "x-forwarded-for"),
-        ]);
-        edits.apply(&mut headers);
-        assert_eq!(headers["x-caller"], "orders");
-        assert_eq!(headers.get_all("x-caller").iter().count(), 1);
-        assert!(!headers.contains_key("x-token"));
-        assert_eq!(headers["x-forwarded-for"], "10.0.0.7", "what Connection names goes first");
-        assert_eq!(headers["forwarded"], "for=10.0.0.7;by=10.0.0.7;host=node-1");
-        assert_eq!(headers["x-forwarded-host"], "node-1");
-    }
-
-    #[test]
-    fn forwarding_headers_accumulate_and_the_first_host_stays() {
-        let mut headers = map(&[("x-forwarded-for", "1.2.3.4"), ("x-forwarded-host", "shop.eu")]);
-        let v6 = Forwarding::new("::1".parse().unwrap(), "bad host\r\n");
-        HeaderEdits { forwarding: Some(&v6), ..HeaderEdits::default() }.apply(&mut headers);
-        let all: Vec<_> = headers.get_all("x-forwarded-for").iter().collect();
-        assert_eq!(all, ["1.2.3.4", "::1"]);
-        assert_eq!(headers["forwarded"], "for=\"[::1]\";by=\"[::1]\"");
-        assert_eq!(headers["x-forwarded-host"], "shop.eu");
-    }
-
-    #[test]
     fn content_length_is_corrected_or_removed() {
-        let mut headers = map(&[("content-length", "5"), ("content-length", "7")]);
+        let mut headers = header_map(&[("content-length", "5"), ("content-length", "7")]);
         correct_length(&mut headers, Some(5));
-        assert_eq!(headers, map(&[("content-length", "5")]));
+        assert_eq!(headers, header_map(&[("content-length", "5")]));
         correct_length(&mut headers, None);
         assert!(headers.is_empty());
         correct_length(&mut headers, Some(3));
