@@ -3,18 +3,18 @@
 
 use crate::{
     claim_check::{ClaimCheck, collector},
+    consumers::{Consumer, Subscriber},
     dispatch::{
         self, Start,
-        consumers::{Command, CommandSender, Subscriber, commands},
+        deliveries::{Command, CommandSender, commands},
     },
     error::{StoreError, SubscribeError},
     later,
     member::{self, Held, Peers, Refused},
-    message::Consumer,
     publish::{KnownTopics, check_name},
     stats::{self, Counters, TopicStats},
     subscription::{SubscribeOptions, SubscriptionHandle},
-    sweep::{self, Sweep},
+    sweep,
     tables::{GroupKeys, TOPICS},
 };
 use outrigger_kernel::{Deadline, TaskHandle, within};
@@ -28,7 +28,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::{mpsc::UnboundedReceiver, oneshot};
+use tokio::sync::{mpsc::UnboundedReceiver, oneshot, watch};
 
 /// First and longest backoff before joining the dispatching process is retried.
 const HELD_PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(640));
@@ -101,7 +101,8 @@ pub(crate) struct Shared {
     pub(crate) space: Space,
     pub(crate) name: Arc<str>,
     pub(crate) settings: BrokerSettings,
-    pub(crate) sweep: Sweep,
+    /// The topics for which a sweep was requested; at most those that have groups.
+    pub(crate) to_sweep: watch::Sender<BTreeSet<Arc<str>>>,
     peers: Option<Arc<dyn Peers>>,
     groups: Mutex<HashMap<GroupName, RunningDispatcher>>,
     pub(crate) known_topics: KnownTopics,
@@ -152,7 +153,7 @@ impl Broker {
             space,
             name: name.into(),
             settings,
-            sweep: Sweep::default(),
+            to_sweep: watch::Sender::default(),
             peers,
             groups: Mutex::default(),
             known_topics: KnownTopics::default(),

@@ -13,11 +13,12 @@ use crate::{
     claim_check::{BlobError, referrers},
     dead_letter::Notes,
     error::{IllegalName, StoreError},
-    message::{id, parse_id},
     notice,
     publish::check_name,
     sweep::{COMMIT_WITHIN, SCAN_PAGE},
-    tables::{Attempts, GroupKeys, Message, TopicKeys, Trim, full_size, stamp_of, stamped},
+    tables::{
+        Attempts, GroupKeys, Message, TopicKeys, Trim, full_size, id, parse_id, stamp_of, stamped,
+    },
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Wall};
@@ -244,7 +245,7 @@ impl Broker {
             rest = others;
         }
         if done.moved > 0 {
-            self.shared.sweep.request(&topic.into());
+            self.shared.to_sweep.send_if_modified(|topics| topics.insert(topic.into()));
         }
         Ok(done)
     }

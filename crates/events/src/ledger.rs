@@ -9,41 +9,27 @@
 //!            take <-- due <--load--  ... pause over ...  <-----------+
 //! ```
 //!
-//! A failed message is *parked*: copied into the tables of failed messages, and settled in the log. The floor moves on,
-//! the front of the log can be deleted, and a poison message blocks nothing else however long it is retried.
-//!
 //! Messages with a key pass a [lane](crate::lanes) before they wait: one at a time, in the order of the log.
 //!
-//! A full store has no space for copies and dead letters. Such messages are then *deferred*: they stay unsettled in the
-//! log and are retried from memory, while acknowledgements are still committed. So consumers can drain a full store.
+//! This file has the way of a message that is acknowledged at its first attempt. `parking.rs` handles failed messages,
+//! `urgent.rs` those that overtake a backlog, and `changes.rs` queues the writes of both.
 
 mod changes;
+mod parking;
+#[cfg(test)]
+mod tests;
 mod urgent;
 
-pub(crate) use changes::Plan;
-
 use crate::{
-    ack_set::{AckSet, Span, pack},
     lanes::{Key, Lanes, Turn},
-    limits::{HELD_MAX, IN_FLIGHT_MAX, MESSAGE_BYTES_MAX, OVERTAKING_MAX, WINDOW_MAX},
-    tables::{Attempts, Cursor, GroupKeys, is_urgent, key_of, stamped},
+    tables::{Cursor, GroupKeys, Span, is_urgent, key_of, pack},
 };
 use bytes::Bytes;
-use changes::{Changes, Heavy};
+use changes::Changes;
 use outrigger_kernel::Mono;
-use outrigger_keyspace::{Record, Stamp, Write, limits::TRANSACTION_BYTES_MAX};
+use outrigger_keyspace::{Record, Stamp, Write};
+use parking::Parked;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
-/// A commit takes changes up to this many bytes, and one more.
-const COMMIT_BYTES: usize = 2 * 1024 * 1024;
-/// A cursor is never larger than this: it has at most one run more than messages are in flight, read ahead, held or
-/// overtaken, and a run takes at most 26 bytes.
-const CURSOR_BYTES: usize = 26 * (IN_FLIGHT_MAX + WINDOW_MAX + HELD_MAX + OVERTAKING_MAX);
-// The change beyond the budget still has to fit: a message with its notes and keys, and the cursor.
-const _: () =
-    assert!(COMMIT_BYTES + CURSOR_BYTES + MESSAGE_BYTES_MAX + 64 * 1024 < TRANSACTION_BYTES_MAX);
-/// Bytes that the key space counts for each key in addition to its length.
-const KEY_OVERHEAD: usize = 32;
 
 /// A message in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +50,18 @@ pub(crate) struct Pending {
     pub(crate) urgent: bool,
     /// As stored.
     pub(crate) value: Bytes,
+}
+
+/// The writes of one commit.
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    pub(crate) writes: Vec<Write>,
+    /// The floor that this commit makes durable.
+    pub(crate) floor: Stamp,
+    /// All verdicts up to this one are durable with it.
+    pub(crate) covers: u64,
+    /// Whether no write needs space, so that a full store accepts the commit.
+    pub(crate) makes_room: bool,
 }
 
 /// Messages that wait, and how many bytes they take.
@@ -104,15 +102,6 @@ impl Queue {
     }
 }
 
-/// A message in the tables of failed messages.
-#[derive(Clone, Debug)]
-struct Parked {
-    failed: u32,
-    first_failed_ms: u64,
-    bytes: usize,
-    key: Option<Key>,
-}
-
 /// The messages of one group on one partition.
 pub(crate) struct Ledger {
     keys: GroupKeys,
@@ -141,7 +130,10 @@ pub(crate) struct Ledger {
     /// The number and bytes of deferred messages that are not settled yet. They count as read ahead, so that failures
     /// cannot fill memory while the store is full.
     deferred: (usize, usize),
-    changes: Changes,
+    /// The number of the last verdict.
+    verdict_count: u64,
+    /// `None` until a verdict has writes of its own, which an acknowledgement in the log has not.
+    changes: Option<Changes>,
     cursor_dirty: bool,
     /// Whether the running commit has the cursor, which must be written again if the commit is refused.
     cursor_underway: bool,
@@ -175,7 +167,8 @@ impl Ledger {
             parked_until: BTreeSet::new(),
             deferred_until: BTreeMap::new(),
             deferred: (0, 0),
-            changes: Changes::default(),
+            verdict_count: 0,
+            changes: None,
             cursor_dirty: false,
             cursor_underway: false,
         }
@@ -183,32 +176,6 @@ impl Ledger {
 
     fn lanes(&mut self) -> &mut Lanes {
         self.lanes.get_or_insert_with(|| Lanes::new(self.held_bytes))
-    }
-
-    /// Adds a message that was parked before a restart; it may be retried at `due`.
-    pub(crate) fn restore(&mut self, stamp: Stamp, record: &Attempts, due: Mono) {
-        let key = Some(&*record.key).filter(|key| !key.is_empty()).map(|key| self.lanes().key(key));
-        if let Some(key) = &key {
-            self.lanes().restore(key, stamp);
-        }
-        let parked = Parked {
-            key,
-            failed: record.failed,
-            first_failed_ms: record.first_failed_ms,
-            bytes: usize::try_from(record.message_bytes).unwrap_or(usize::MAX),
-        };
-        self.parked.insert(stamp, parked);
-        self.parked_until.insert((due, stamp));
-    }
-
-    /// Adds the message that another writer parked, if `notice` names one, and deletes the notice with the next commit.
-    pub(crate) fn noticed(&mut self, notice: Bytes, message: Option<(Stamp, Attempts, Mono)>) {
-        if let Some((stamp, record, due)) = message
-            && !self.parked.contains_key(&stamp)
-        {
-            self.restore(stamp, &record, due);
-        }
-        self.changes.push_light(vec![Write::Delete { key: notice }], None);
     }
 
     // Reading.
@@ -295,7 +262,7 @@ impl Ledger {
 
     /// The number and bytes of messages that were read ahead and are not in flight.
     pub(crate) fn read_ahead(&self) -> (usize, usize) {
-        let (changes, change_bytes) = self.changes.heavy();
+        let (changes, change_bytes) = self.changes.as_ref().map_or((0, 0), Changes::heavy);
         let (deferred, deferred_bytes) = self.deferred;
         (
             self.urgent.len() + self.waiting.len() + changes + deferred,
@@ -356,84 +323,14 @@ impl Ledger {
 
     /// Settles `message` without a dead letter.
     pub(crate) fn settle(&mut self, message: &Pending) {
-        match message.ordinal {
-            Some(ordinal) => {
-                self.changes.verdict_count += 1;
-                self.settle_in_log(ordinal, message);
-                self.cursor_dirty = true;
-                if let Some(key) = &message.key {
-                    let turn = self.lanes().done(key);
-                    self.follow(turn);
-                }
-            }
-            None => {
-                let writes = self.unpark(message.stamp);
-                self.block(message);
-                let ends = message.key.clone().map(|key| (key, message.stamp));
-                self.changes.push_light(writes, ends);
-            }
-        }
-    }
-
-    /// Blocks the key of `message` until its outcome is committed: otherwise a crash could redeliver it after later
-    /// messages of the key.
-    fn block(&mut self, message: &Pending) {
+        let Some(ordinal) = message.ordinal else { return self.settle_parked(message) };
+        self.verdict_count += 1;
+        self.settle_in_log(ordinal, message);
+        self.cursor_dirty = true;
         if let Some(key) = &message.key {
-            self.lanes().block(key, message.stamp);
+            let turn = self.lanes().done(key);
+            self.follow(turn);
         }
-    }
-
-    /// Settles `message`, after `failed` attempts, together with `writes`. If the store is full, it is retried at
-    /// `or_else`.
-    pub(crate) fn give_up(
-        &mut self,
-        mut message: Pending,
-        failed: u32,
-        mut writes: Vec<Write>,
-        or_else: Mono,
-    ) {
-        if message.ordinal.is_none() {
-            writes.extend(self.unpark(message.stamp));
-        }
-        message.failed = failed;
-        self.block(&message);
-        self.changes
-            .push_heavy(writes, Heavy { message, due: or_else, parks: false, unread: false });
-    }
-
-    /// Parks `message` after the failure in `record`; it may be retried at `due`.
-    pub(crate) fn park(&mut self, mut message: Pending, mut record: Attempts, due: Mono) {
-        let (bytes, first_failed_ms) = (message.value.len(), record.first_failed_ms);
-        let new = Parked { failed: 0, first_failed_ms, bytes, key: message.key.clone() };
-        let parked = self.parked.entry(message.stamp).or_insert(new);
-        if parked.first_failed_ms == 0 {
-            parked.first_failed_ms = first_failed_ms;
-        }
-        parked.failed = record.failed;
-        message.failed = record.failed;
-        record.first_failed_ms = parked.first_failed_ms;
-        record.message_bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
-        record.key = message.key.as_deref().unwrap_or_default().to_owned();
-        let put = |prefix, value| Write::Put {
-            key: stamped(prefix, message.stamp),
-            value,
-            expires_at: None,
-        };
-        let mut writes = vec![put(&self.keys.attempts, record.encode_record())];
-        // The first failure is noted in the message.
-        if message.ordinal.is_some() || record.failed == 1 {
-            writes.push(put(&self.keys.parked, message.value.clone()));
-        }
-        self.block(&message);
-        self.changes.push_heavy(writes, Heavy { message, due, parks: true, unread: false });
-    }
-
-    fn unpark(&mut self, stamp: Stamp) -> Vec<Write> {
-        self.parked.remove(&stamp);
-        vec![
-            Write::Delete { key: stamped(&self.keys.attempts, stamp) },
-            Write::Delete { key: stamped(&self.keys.parked, stamp) },
-        ]
     }
 
     fn settle_in_log(&mut self, ordinal: u64, message: &Pending) {
@@ -445,8 +342,6 @@ impl Ledger {
         }
     }
 
-    // Redelivery.
-
     /// When the next message may be tried again.
     pub(crate) fn next_due(&self) -> Option<Mono> {
         let parked_until = self.parked_until.first().map(|&(due, _)| due);
@@ -454,105 +349,50 @@ impl Ledger {
         [parked_until, deferred_until].into_iter().flatten().min()
     }
 
-    /// Requeues the deferred messages that are due, and returns up to `limit` due parked messages, of up to `bytes`
-    /// plus one message. The caller loads each and passes it to [`Ledger::load`].
-    pub(crate) fn take_due(&mut self, now: Mono, limit: usize, mut bytes: usize) -> Vec<Stamp> {
-        while let Some(entry) = self.deferred_until.first_entry()
-            && entry.key().0 <= now
-        {
-            let message = entry.remove();
-            self.enter(Pending { since: now, ..message });
-        }
-        let mut stamps = Vec::new();
-        while stamps.len() < limit
-            && bytes > 0
-            && let Some(&(due, stamp)) = self.parked_until.first()
-            && due <= now
-        {
-            self.parked_until.pop_first();
-            let in_log = self.lanes.as_ref().and_then(|lanes| lanes.reads(stamp));
-            let size = in_log.or_else(|| Some(self.parked.get(&stamp)?.bytes));
-            bytes = bytes.saturating_sub(size.unwrap_or(0));
-            stamps.push(stamp);
-        }
-        stamps
-    }
-
-    /// Whether a message that is to be loaded is still in the log; it is parked otherwise.
-    pub(crate) fn is_in_log(&self, stamp: Stamp) -> bool {
-        self.lanes.as_ref().and_then(|lanes| lanes.reads(stamp)).is_some()
-    }
-
-    /// Adds a loaded message; `value` is `None` if it is no longer stored.
-    pub(crate) fn load(&mut self, stamp: Stamp, value: Option<Bytes>, now: Mono) {
-        if self.is_in_log(stamp) {
-            let (turn, lost) = self.lanes().fill(stamp, value);
-            if let Some((ordinal, message)) = lost.and_then(|lost| Some((lost.ordinal?, lost))) {
-                self.settle_in_log(ordinal, &message);
-                self.cursor_dirty = true;
-            }
-            return self.follow(turn);
-        }
-        let Some(parked) = self.parked.get(&stamp) else { return };
-        let key = parked.key.clone();
-        match value {
-            Some(value) => {
-                let (ordinal, failed, deferred, since) = (None, parked.failed, None, now);
-                let urgent = is_urgent(&value);
-                self.enter(Pending { stamp, ordinal, failed, deferred, since, key, urgent, value });
-            }
-            None => {
-                let writes = self.unpark(stamp);
-                self.changes.push_light(writes, key.map(|key| (key, stamp)));
-            }
-        }
-    }
-
-    /// Reschedules a message whose load failed.
-    pub(crate) fn due_again(&mut self, stamp: Stamp, due: Mono) {
-        self.parked_until.insert((due, stamp));
-    }
-
     // Committing.
 
     /// The number of the last verdict.
     pub(crate) fn verdict_count(&self) -> u64 {
-        self.changes.verdict_count
+        self.verdict_count
     }
 
     /// Whether there is anything to commit; changes that need space count only with `room`.
     pub(crate) fn is_dirty(&self, room: bool) -> bool {
-        self.cursor_dirty || self.changes.any(room)
+        self.cursor_dirty || self.changes.as_ref().is_some_and(|changes| changes.any(room))
     }
 
     /// Whether messages wait for the next commit.
     pub(crate) fn is_awaited(&self) -> bool {
-        self.changes.awaited
+        self.changes.as_ref().is_some_and(|changes| changes.awaited)
     }
 
     /// The number and bytes of uncommitted changes, not counting the cursor.
     pub(crate) fn backlog(&self) -> (usize, usize) {
-        self.changes.backlog()
+        self.changes.as_ref().map_or((0, 0), Changes::backlog)
     }
 
     /// Plans the next commit, of up to `limit` changes. [`Ledger::saved`] or [`Ledger::refused`] must follow before the
     /// next plan.
     pub(crate) fn plan(&mut self, room: bool, limit: usize) -> Plan {
-        let mut plan = self.changes.take(room, limit);
-        // On a copy: these messages are settled only if the commit succeeds.
-        let mut settled = self.settled.clone();
-        let mut count = self.settled_count;
-        for (ordinal, stamp) in self.changes.underway() {
-            settled.settle(ordinal, Span::of(stamp));
-            count += 1;
+        let mut plan = Plan { covers: self.verdict_count, makes_room: true, ..Plan::default() };
+        // On copies: the messages of the changes are settled only if the commit succeeds.
+        let (mut settled, mut count) = (self.settled.clone(), self.settled_count);
+        let mut unread: Vec<Span> = self.restored.iter().copied().collect();
+        if let Some(changes) = &mut self.changes {
+            changes.take(room, limit, &mut plan);
+            for (ordinal, stamp) in changes.underway() {
+                settled.settle(ordinal, Span::of(stamp));
+                count += 1;
+            }
+            for stamp in changes.underway_unread() {
+                unread.push(Span::of(stamp));
+                count += 1;
+            }
         }
-        count += u64::try_from(self.changes.underway_unread().count()).unwrap_or(u64::MAX);
         plan.floor = settled.floor();
         self.cursor_underway = std::mem::take(&mut self.cursor_dirty);
         if self.cursor_underway || count > self.settled_count {
             let floor = settled.floor();
-            let unread = self.changes.underway_unread().map(Span::of);
-            let mut unread: Vec<Span> = self.restored.iter().copied().chain(unread).collect();
             unread.sort_by_key(|span| span.first);
             let spans = settled.spans().chain(unread);
             let runs = pack(floor, spans);
@@ -565,49 +405,88 @@ impl Ledger {
 
     /// Applies the last plan, which was committed.
     pub(crate) fn saved(&mut self) {
-        for change in self.changes.done() {
-            if let Some((key, stamp)) = change.ends {
-                let turn = self.lanes().unblock(&key, stamp);
-                self.follow(turn);
-            }
-            let Some(heavy) = change.heavy else { continue };
-            if heavy.unread {
-                self.overtook(heavy.message);
-                continue;
-            }
-            if let Some(ordinal) = heavy.message.ordinal {
-                self.settle_in_log(ordinal, &heavy.message);
-            }
-            if heavy.parks {
-                self.parked_until.insert((heavy.due, heavy.message.stamp));
-            }
+        for change in self.changes.as_mut().map(Changes::done).unwrap_or_default() {
+            self.apply(change);
         }
     }
+}
 
-    /// Rolls back the last plan, which was refused. The messages of its heavy changes are retried later; the rest goes
-    /// into the next plan. With `all`, the queued heavy changes are rolled back too.
-    pub(crate) fn refused(&mut self, all: bool) {
-        self.cursor_dirty |= self.cursor_underway;
-        for heavy in self.changes.back(all) {
-            if heavy.unread {
-                self.stays_in_log(heavy.message.stamp);
-                continue;
+/// The set of messages that a consumer group has acknowledged: a floor (low watermark), and runs of messages above it.
+///
+/// Messages are settled out of order: the third may be acknowledged while the first is still being handled. Everything
+/// up to the floor is settled; above it, neighbours that are settled form a run, and a run that reaches the floor
+/// becomes part of it.
+///
+/// ```text
+///    stamps   10  12  13  20  21  30  31  32
+///             ##  ##  ..  ##  ##  ..  ##  ##        ## settled    .. not yet
+///                 ^       `----'      `----'
+///               floor      run         run
+/// ```
+///
+/// Stamps have gaps, so two stamps do not tell whether they are neighbours. Messages are therefore numbered as they are
+/// read (their *ordinal*), and neighbours have neighbouring ordinals. Only stamps are stored; after a restart the
+/// reader reads the gaps between the stored runs, and numbers each run as if it were one message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct AckSet {
+    floor: Stamp,
+    /// The lowest ordinal that is not settled.
+    next: u64,
+    /// By the first ordinal.
+    runs: BTreeMap<u64, Run>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Run {
+    last: u64,
+    stamps: Span,
+}
+
+impl AckSet {
+    /// Settled up to `floor`; the first message after it will have ordinal 0.
+    fn new(floor: Stamp) -> Self {
+        Self { floor, ..Self::default() }
+    }
+
+    /// Everything up to this stamp is settled.
+    fn floor(&self) -> Stamp {
+        self.floor
+    }
+
+    /// Settles the message, or the restored run, with ordinal `ordinal`. Idempotent.
+    fn settle(&mut self, ordinal: u64, stamps: Span) {
+        if ordinal < self.next {
+            return;
+        }
+        if ordinal == self.next {
+            self.next += 1;
+            self.floor = stamps.last;
+            while let Some(run) = self.runs.remove(&self.next) {
+                self.next = run.last + 1;
+                self.floor = run.stamps.last;
             }
-            let (mut message, due) = (heavy.message, heavy.due);
-            if message.ordinal.is_some() {
-                self.parked.remove(&message.stamp);
-                if message.deferred.is_none() {
-                    message.deferred = Some(message.value.len());
-                    self.deferred.0 += 1;
-                    self.deferred.1 += message.value.len();
-                }
-                self.deferred_until.insert((due, message.stamp), message);
-            } else {
-                let (failed, bytes) = (message.failed, message.value.len());
-                let parked = Parked { failed, first_failed_ms: 0, bytes, key: message.key };
-                self.parked.entry(message.stamp).or_insert(parked).failed = failed;
-                self.parked_until.insert((due, message.stamp));
+            return;
+        }
+        let mut first = ordinal;
+        let mut merged = Run { last: ordinal, stamps };
+        if let Some((&before, run)) = self.runs.range_mut(..=ordinal).next_back() {
+            if run.last >= ordinal {
+                return;
+            }
+            if run.last + 1 == ordinal {
+                first = before;
+                merged.stamps.first = run.stamps.first;
             }
         }
+        if let Some(after) = self.runs.remove(&(ordinal + 1)) {
+            merged.last = after.last;
+            merged.stamps.last = after.stamps.last;
+        }
+        self.runs.insert(first, merged);
+    }
+
+    /// The stamps of the runs, in order.
+    fn spans(&self) -> impl Iterator<Item = Span> + '_ {
+        self.runs.values().map(|run| run.stamps)
     }
 }

@@ -60,10 +60,10 @@
 //! kept per key.
 #![forbid(unsafe_code)]
 
-mod ack_set;
 mod broker;
 mod claim_check;
 mod compaction;
+mod consumers;
 pub mod dead_letter;
 mod dead_letters;
 mod dispatch;
@@ -90,13 +90,14 @@ mod tables;
 
 pub use broker::{Broker, BrokerSettings, KeepHandled};
 pub use claim_check::{BlobError, BlobStore, ClaimCheck};
+pub use consumers::{Consumer, Delivery, Verdict, deliver_until};
 pub use dead_letters::{
     DEAD_LETTERS_MAX, DeadLetter, DeadLetterAction, DeadLetterError, DeadLetterPage, Filter, Moved,
 };
 pub use error::{IllegalName, PublishError, StoreError, SubscribeError};
 pub use external::{AnyBroker, External, ExternalBroker, ForgetError, Reader, Receipt, Received};
 pub use member::{Connection, Peers, serve_member};
-pub use message::{Consumer, Delivery, NewMessage, Once, Verdict, deliver_until};
+pub use message::{NewMessage, Once};
 pub use pull::{Pulled, Puller};
 pub use relay::Relay;
 pub use replay::{GroupError, Place, Replayed};

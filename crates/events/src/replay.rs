@@ -8,11 +8,10 @@
 use crate::{
     Broker,
     error::{IllegalName, StoreError},
-    message::parse_id,
     notice,
     publish::check_name,
     sweep::{COMMIT_WITHIN, SCAN_PAGE},
-    tables::{Cursor, Group, GroupKeys, Message, Tally, TopicKeys, Trim, stamp_of},
+    tables::{Cursor, Group, GroupKeys, Message, Tally, TopicKeys, Trim, parse_id, stamp_of},
 };
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Direction, Level, Record, Space, Stamp, TransactError, Tx, Write};

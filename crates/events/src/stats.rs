@@ -206,7 +206,7 @@ pub(crate) async fn forget(shared: &Shared, topic: &str, group: &str) -> Result<
         vec![delete(&of_group.cursor), delete(&of_group.group)],
     )
     .await?;
-    shared.sweep.request(&topic.into());
+    shared.to_sweep.send_if_modified(|topics| topics.insert(topic.into()));
     Ok(())
 }
 

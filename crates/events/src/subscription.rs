@@ -1,7 +1,8 @@
 //! The options of a subscription, and the handle by which a consumer pauses and leaves its group.
 
 use crate::{
-    dispatch::consumers::{Command, CommandSender, Subscriber},
+    consumers::Subscriber,
+    dispatch::deliveries::{Command, CommandSender},
     error::SubscribeError,
     publish::check_name,
 };

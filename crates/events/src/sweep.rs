@@ -22,12 +22,7 @@ use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{
     Direction, Entry, KeyRange, Level, Record, Snapshot, Space, Stamp, TransactError, Tx, Write,
 };
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
-use tokio::sync::Notify;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Most messages deleted in one commit.
 const DELETE_BATCH: usize = 1_000;
@@ -43,28 +38,6 @@ const ROUND_MIN: Duration = Duration::from_secs(1);
 const TOPICS_AT_ONCE: usize = 500;
 const PAUSE_FACTOR: u32 = 9;
 
-/// The topics for which a sweep was requested.
-#[derive(Debug, Default)]
-pub(crate) struct Sweep {
-    topics: Mutex<BTreeSet<Arc<str>>>,
-    requested: Notify,
-}
-
-impl Sweep {
-    /// Requests a sweep of `topic`. The set is bounded by the number of topics with dispatchers.
-    pub(crate) fn request(&self, topic: &Arc<str>) {
-        let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
-        if topics.insert(Arc::clone(topic)) {
-            drop(topics);
-            self.requested.notify_one();
-        }
-    }
-
-    fn take(&self) -> BTreeSet<Arc<str>> {
-        std::mem::take(&mut *self.topics.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
 /// Runs the sweeper until it is stopped.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let world = Arc::clone(shared.space.world());
@@ -72,6 +45,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let round = (settings.retention / 10).clamp(ROUND_MIN, ROUND);
     // The first round comes soon after the start, to finish deletions that a crash interrupted.
     let mut next_round = world.sleep(settings.sweep_pause);
+    let mut requested = shared.to_sweep.subscribe();
     let (mut left, mut rest) = (None, world.sleep(Duration::ZERO));
     loop {
         tokio::select! {
@@ -79,10 +53,16 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 next_round = world.sleep(round);
                 left = Some(TOPICS.range(&(shared.name.to_string(),)));
             }
-            () = shared.sweep.requested.notified() => world.sleep(settings.sweep_pause).await,
+            Ok(()) = requested.changed() => world.sleep(settings.sweep_pause).await,
             () = &mut rest, if left.is_some() => {}
         }
-        for topic in shared.sweep.take() {
+        let mut topics = BTreeSet::new();
+        requested.mark_unchanged();
+        shared.to_sweep.send_if_modified(|requested| {
+            topics = std::mem::take(requested);
+            false
+        });
+        for topic in topics {
             sweep(&shared, &topic).await;
         }
         if let Some(range) = left.take() {

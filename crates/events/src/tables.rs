@@ -179,6 +179,19 @@ pub(crate) fn stamp_of(key: &[u8]) -> Result<Stamp, Corrupt> {
     Ok(Stamp::from_bytes(*bytes))
 }
 
+/// The public id of a message.
+pub(crate) fn id(stamp: Stamp) -> String {
+    format!("{:016x}{:04x}", stamp.revision, stamp.index)
+}
+
+/// The inverse of [`id`].
+pub(crate) fn parse_id(id: &str) -> Option<Stamp> {
+    let (revision, index) = id.split_at_checked(16).filter(|(_, index)| index.len() == 4)?;
+    let is_hex = id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let revision = u64::from_str_radix(revision, 16).ok().filter(|_| is_hex)?;
+    Some(Stamp { revision, index: u16::from_str_radix(index, 16).ok()? })
+}
+
 /// One message. Decoding shares the stored bytes.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Message {
@@ -357,12 +370,67 @@ pub(crate) struct Group {
 pub(crate) struct Cursor {
     #[prost(message, required, tag = "1")]
     pub(crate) floor: StoredStamp,
-    /// The runs, each as four numbers; see `ack_set.rs`.
+    /// The runs, each as four numbers: how far the revision of its first stamp is past that of the stamp before, the
+    /// index of that stamp, and the same for its last stamp. See [`pack`].
     #[prost(uint64, repeated, tag = "2")]
     pub(crate) runs: Vec<u64>,
     /// How many messages are settled, including those deleted before the group was registered.
     #[prost(uint64, tag = "3")]
     pub(crate) settled: u64,
+}
+
+/// An inclusive range of stamps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Span {
+    pub(crate) first: Stamp,
+    pub(crate) last: Stamp,
+}
+
+impl Span {
+    /// One message.
+    pub(crate) fn of(stamp: Stamp) -> Self {
+        Self { first: stamp, last: stamp }
+    }
+}
+
+/// The stored form of `spans`, which lie above `floor`, sorted and disjoint.
+pub(crate) fn pack(floor: Stamp, spans: impl Iterator<Item = Span>) -> Vec<u64> {
+    let mut packed = Vec::new();
+    let mut before = floor.revision;
+    for span in spans {
+        for stamp in [span.first, span.last] {
+            packed.push(stamp.revision - before);
+            packed.push(stamp.index.into());
+            before = stamp.revision;
+        }
+    }
+    packed
+}
+
+/// The inverse of [`pack`].
+pub(crate) fn unpack(floor: Stamp, packed: &[u64]) -> Result<Vec<Span>, Corrupt> {
+    let (numbers, rest) = packed.as_chunks::<4>();
+    if !rest.is_empty() {
+        return Err(Corrupt("a run is cut short"));
+    }
+    let mut before = floor;
+    let mut next = |revisions: u64, index: u64, strictly: bool| {
+        let revision = before
+            .revision
+            .checked_add(revisions)
+            .ok_or(Corrupt("the revision of a run overflows"))?;
+        let index = u16::try_from(index).map_err(|_| Corrupt("an index is out of range"))?;
+        let stamp = Stamp { revision, index };
+        if stamp < before || (strictly && stamp == before) {
+            return Err(Corrupt("runs out of order"));
+        }
+        before = stamp;
+        Ok(stamp)
+    };
+    numbers
+        .iter()
+        .map(|&[a, b, c, d]| Ok(Span { first: next(a, b, true)?, last: next(c, d, false)? }))
+        .collect()
 }
 
 /// Which process dispatches to a group. The revision of this record is a condition of every commit of the dispatcher.

@@ -14,7 +14,7 @@ pub(crate) mod collector;
 use crate::{
     Consumer, Delivery, PublishError, Verdict,
     broker::Shared,
-    message::deliver_until,
+    consumers::deliver_until,
     tables::{BLOBS, Blob, REFERRERS, Referrer, Upload, blob_in_row},
 };
 use bytes::Bytes;

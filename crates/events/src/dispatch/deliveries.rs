@@ -1,17 +1,15 @@
 //! Starts the dispatcher's deliveries to consumers, and records their verdicts in the ledger.
 
-use super::{
-    Dispatcher, InFlight,
-    consumers::{Command, CommandSender, Outcome, Subscriber},
-};
+use super::{Dispatcher, InFlight};
 use crate::{
     claim_check::Downloader,
+    consumers::{Consumer, Delivery, Subscriber, Verdict},
     dead_letter::{self, Cause, Provenance, clipped},
     error::SubscribeError,
     ledger::Pending,
-    message::{Consumer, Delivery, Verdict, id},
     publish,
-    tables::{Attempts, Blob, Message, full_size},
+    subscription::Left,
+    tables::{Attempts, Blob, Message, full_size, id},
 };
 use futures_util::FutureExt;
 use outrigger_kernel::{Deadline, TaskHandle, World, logical, within};
@@ -26,9 +24,49 @@ use std::{
     },
     time::Duration,
 };
+use tokio::sync::{mpsc, oneshot};
 
 /// The delay before a message is redelivered whose dead letter did not fit into the full store.
 const NO_ROOM_PAUSE: Duration = Duration::from_secs(5);
+
+/// A command to a dispatcher.
+pub(crate) enum Command {
+    /// Adds a consumer. Answered once the group is durably registered.
+    Join { subscriber: Arc<Subscriber>, reply: oneshot::Sender<Result<(), SubscribeError>> },
+    /// Pauses or resumes deliveries to a consumer.
+    Pause { subscriber: Arc<Subscriber>, paused: bool },
+    /// The in-flight limit of a consumer has changed.
+    SetInFlightLimit { messages: u32 },
+    /// Stops new deliveries to a consumer. Answered once it has none in flight and its verdicts are committed.
+    Leave { subscriber: Arc<Subscriber>, reply: Option<oneshot::Sender<Left>> },
+    /// Cancels a consumer's deliveries in flight.
+    TakeBack { subscriber: Arc<Subscriber> },
+    /// All consumers leave. `done` is dropped when the dispatcher has ended.
+    Close { done: oneshot::Sender<()> },
+    /// Cancels all deliveries in flight.
+    TakeBackAll,
+    /// This delivery has ended.
+    Ended { delivery: u64, outcome: Outcome },
+}
+
+/// How a delivery ended.
+pub(crate) enum Outcome {
+    /// The consumer returned verdicts.
+    Verdicts(Vec<Verdict>),
+    /// The consumer panicked or timed out; all messages are retried.
+    Failed(String),
+    /// The dispatcher cancelled the delivery, so it does not count as an attempt.
+    Cancelled,
+}
+
+/// The sender of a dispatcher's commands. Senders never wait: the queue has no fixed capacity, but holds only one
+/// command per delivery, which the consumers' credits limit, and a few per subscription.
+pub(crate) type CommandSender = mpsc::UnboundedSender<Command>;
+
+#[expect(clippy::disallowed_methods, reason = "bounded by what is sent, see `CommandSender`")]
+pub(crate) fn commands() -> (CommandSender, mpsc::UnboundedReceiver<Command>) {
+    mpsc::unbounded_channel()
+}
 
 impl Dispatcher {
     pub(super) fn handle_command(&mut self, command: Command) {

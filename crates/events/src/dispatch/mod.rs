@@ -17,10 +17,9 @@
 //! | file | what |
 //! |---|---|
 //! | `mod.rs` | the loop: reading the log ahead, and committing verdicts |
-//! | `deliveries.rs` | from messages to deliveries, and from verdicts to changes of the ledger |
-//! | `consumers.rs` | the consumers, and which of them is next |
+//! | `deliveries.rs` | commands; from messages to deliveries, and from verdicts to changes of the ledger |
 //!
-//! A message that is acknowledged at its first attempt passes only these three files. The others run when needed:
+//! A message that is acknowledged at its first attempt passes only these two files. The others run when needed:
 //!
 //! | file | when |
 //! |---|---|
@@ -30,7 +29,6 @@
 //! | `urgent.rs` | the group has a backlog, in which there may be urgent messages |
 //! | `notices.rs` | an administrative operation changed the group |
 
-pub(crate) mod consumers;
 pub(crate) mod deliveries;
 mod loading;
 mod notices;
@@ -42,6 +40,7 @@ pub(crate) use start::{Claimed, Start, run};
 
 use crate::{
     claim_check::referrers,
+    consumers::{Consumers, ReadyMessages, Subscriber},
     error::StoreError,
     ledger::{Ledger, Pending, Plan},
     limits::{HELD_MAX, IN_FLIGHT_MAX, WINDOW_MAX},
@@ -49,7 +48,7 @@ use crate::{
     tables::{GroupKeys, TopicKeys, stamp_of},
 };
 use bytes::Bytes;
-use consumers::{Command, Consumers, ReadyMessages, Subscriber};
+use deliveries::Command;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle};
 use outrigger_keyspace::{
     CommitError, Direction, KeyRange, Level, Space, Stamp, TransactError, Tx, Watch,
@@ -367,7 +366,8 @@ impl Dispatcher {
                 self.ledger.saved();
                 if floor > self.swept {
                     self.swept = floor;
-                    self.start.shared.sweep.request(&self.start.topic);
+                    let Start { shared, topic, .. } = &self.start;
+                    shared.to_sweep.send_if_modified(|topics| topics.insert(Arc::clone(topic)));
                 }
             }
             Saved::Superseded => self.superseded = true,

@@ -6,18 +6,18 @@
 
 use super::{
     CHANGES_MAX, COMMIT_WITHIN, Dispatcher,
-    consumers::{Command, CommandSender, Consumers},
+    deliveries::{Command, CommandSender},
     notices,
 };
 use crate::{
-    ack_set::{Span, unpack},
     broker::Shared,
+    consumers::Consumers,
     error::{StoreError, SubscribeError},
     ledger::Ledger,
     member::Held,
     publish,
     stats::Counters,
-    tables::{Attempts, Claim, Cursor, Group, GroupKeys, TopicKeys, Trim, stamp_of},
+    tables::{Attempts, Claim, Cursor, Group, GroupKeys, Span, TopicKeys, Trim, stamp_of, unpack},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall};

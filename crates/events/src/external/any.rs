@@ -9,7 +9,8 @@ use super::{
 use crate::{
     Broker, BrokerSettings, Consumer, NewMessage, PublishError, StoreError, SubscribeError,
     SubscribeOptions, SubscriptionHandle,
-    dispatch::consumers::{Subscriber, commands},
+    consumers::Subscriber,
+    dispatch::deliveries::commands,
     limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX},
     publish::check_name,
 };

@@ -4,11 +4,25 @@
 //! is *light* if it only deletes, and *heavy* if it needs space: the copy of a failed message, or a dead letter.
 //! Changes concern different messages, so their order does not matter.
 
-use super::{COMMIT_BYTES, KEY_OVERHEAD, Pending};
-use crate::lanes::Key;
+use super::{Ledger, Pending, Plan};
+use crate::{
+    lanes::Key,
+    limits::{HELD_MAX, IN_FLIGHT_MAX, MESSAGE_BYTES_MAX, OVERTAKING_MAX, WINDOW_MAX},
+};
 use outrigger_kernel::Mono;
-use outrigger_keyspace::{Stamp, Write};
+use outrigger_keyspace::{Stamp, Write, limits::TRANSACTION_BYTES_MAX};
 use std::collections::VecDeque;
+
+/// A commit takes changes up to this many bytes, and one more.
+const COMMIT_BYTES: usize = 2 * 1024 * 1024;
+/// A cursor is never larger than this: it has at most one run more than messages are in flight, read ahead, held or
+/// overtaken, and a run takes at most 26 bytes.
+const CURSOR_BYTES: usize = 26 * (IN_FLIGHT_MAX + WINDOW_MAX + HELD_MAX + OVERTAKING_MAX);
+// The change beyond the budget still has to fit: a message with its notes and keys, and the cursor.
+const _: () =
+    assert!(COMMIT_BYTES + CURSOR_BYTES + MESSAGE_BYTES_MAX + 64 * 1024 < TRANSACTION_BYTES_MAX);
+/// Bytes that the key space counts for each key in addition to its length.
+const KEY_OVERHEAD: usize = 32;
 
 /// The writes that follow from one verdict.
 pub(super) struct Change {
@@ -47,18 +61,6 @@ fn size(writes: &[Write]) -> usize {
     sizes.map(|bytes| bytes + KEY_OVERHEAD).sum()
 }
 
-/// The writes of one commit.
-#[derive(Debug, Default)]
-pub(crate) struct Plan {
-    pub(crate) writes: Vec<Write>,
-    /// The floor that this commit makes durable.
-    pub(crate) floor: Stamp,
-    /// All verdicts up to this one are durable with it.
-    pub(crate) covers: u64,
-    /// Whether no write needs space, so that a full store accepts the commit.
-    pub(crate) makes_room: bool,
-}
-
 /// The queued changes, and those of the running commit.
 #[derive(Default)]
 pub(super) struct Changes {
@@ -69,11 +71,9 @@ pub(super) struct Changes {
     underway: Vec<Change>,
     /// Whether the next commit should start at once: it unblocks a key, or changes did not fit into the last one.
     pub(super) awaited: bool,
-    /// The number of the last verdict.
-    pub(super) verdict_count: u64,
 }
 
-impl Changes {
+impl Ledger {
     /// Queues the change of the next verdict, which only deletes.
     pub(super) fn push_light(&mut self, writes: Vec<Write>, ends: Option<(Key, Stamp)>) {
         self.push(writes, None, ends);
@@ -89,13 +89,16 @@ impl Changes {
 
     fn push(&mut self, writes: Vec<Write>, heavy: Option<Heavy>, ends: Option<(Key, Stamp)>) {
         self.verdict_count += 1;
+        let changes = self.changes.get_or_insert_default();
         let bytes = size(&writes);
-        self.bytes += bytes;
-        self.awaited |= ends.is_some() || heavy.as_ref().is_some_and(|heavy| heavy.unread);
-        let queue = if heavy.is_some() { &mut self.heavy } else { &mut self.light };
+        changes.bytes += bytes;
+        changes.awaited |= ends.is_some() || heavy.as_ref().is_some_and(|heavy| heavy.unread);
+        let queue = if heavy.is_some() { &mut changes.heavy } else { &mut changes.light };
         queue.push_back(Change { verdict: self.verdict_count, writes, bytes, heavy, ends });
     }
+}
 
+impl Changes {
     pub(super) fn any(&self, room: bool) -> bool {
         !self.light.is_empty() || (room && !self.heavy.is_empty())
     }
@@ -109,9 +112,8 @@ impl Changes {
         (self.heavy.len(), self.bytes)
     }
 
-    /// Takes the changes of one commit, up to `limit` of them.
-    pub(super) fn take(&mut self, room: bool, limit: usize) -> Plan {
-        let mut plan = Plan { makes_room: true, ..Plan::default() };
+    /// Adds the changes of one commit to `plan`, up to `limit` of them.
+    pub(super) fn take(&mut self, room: bool, limit: usize, plan: &mut Plan) {
         let mut bytes = 0;
         while self.underway.len() < limit && bytes <= COMMIT_BYTES {
             let heavy = if room { &mut self.heavy } else { &mut VecDeque::new() };
@@ -133,8 +135,7 @@ impl Changes {
         let first = [self.light.front(), self.heavy.front()].into_iter().flatten();
         let first = first.map(|change| change.verdict).min();
         self.awaited = first.is_some();
-        plan.covers = first.map_or(self.verdict_count, |verdict| verdict.saturating_sub(1));
-        plan
+        plan.covers = first.map_or(plan.covers, |verdict| verdict.saturating_sub(1));
     }
 
     /// The messages that the running commit settles in the log.

@@ -5,9 +5,8 @@
 
 use super::{Ledger, Parked, Pending, changes::Heavy};
 use crate::{
-    ack_set::Span,
     limits::OVERTAKING_MAX,
-    tables::{Attempts, stamped},
+    tables::{Attempts, Span, stamped},
 };
 use bytes::Bytes;
 use outrigger_kernel::Mono;
@@ -47,7 +46,7 @@ impl Ledger {
             urgent: true,
             value,
         };
-        self.changes.push_heavy(writes, Heavy { message, due: now, parks: true, unread: true });
+        self.push_heavy(writes, Heavy { message, due: now, parks: true, unread: true });
     }
 
     /// Queues an urgent message whose copy was committed.

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     broker::Broker,
-    message::{Consumer, Delivery, Verdict},
+    consumers::{Consumer, Delivery, Verdict},
     subscription::{Left, SubscriptionHandle},
 };
 use futures_util::{SinkExt, Stream, StreamExt};

@@ -6,8 +6,8 @@ use super::{
     wire::{Deliver, Frame, Frames, Join, Verdicts, framed},
 };
 use crate::{
-    dispatch::consumers::{Command, Subscriber, commands},
-    message::Verdict,
+    consumers::{Subscriber, Verdict},
+    dispatch::deliveries::{Command, commands},
     subscription::{Left, SubscriptionHandle},
 };
 use futures_util::{FutureExt, SinkExt, StreamExt, stream::FuturesUnordered};

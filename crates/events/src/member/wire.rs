@@ -1,8 +1,8 @@
 //! The wire protocol of a subscription between two processes: length-prefixed frames.
 
 use crate::{
+    consumers::{Delivery, Verdict},
     limits::MESSAGE_BYTES_MAX,
-    message::{Delivery, Verdict},
     subscription::{Batch, SubscribeOptions},
     tables::{Message, StoredStamp},
 };

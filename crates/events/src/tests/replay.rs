@@ -1,7 +1,7 @@
 //! Replay, retention of handled messages, and pausing.
 
 use super::{LONG, Recorder, Setup, options, subscribe};
-use crate::{GroupError, KeepHandled, Place, Replayed, message::id};
+use crate::{GroupError, KeepHandled, Place, Replayed, tables::id};
 use outrigger_kernel::World;
 use std::time::Duration;
 

@@ -33,6 +33,7 @@ use crate::{
     },
 };
 use http::{HeaderMap, HeaderValue};
+use memchr::memmem;
 use outrigger_calls::{AppChannel, CallError};
 use outrigger_events::{Consumer, Delivery, Verdict, deliver_until};
 use outrigger_kernel::{BoxFuture, Deadline, Kind, Mono, TraceContext, World};
@@ -99,14 +100,16 @@ pub(super) struct TopicConsumer {
 impl Consumer for TopicConsumer {
     fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         Box::pin(async move {
-            let mut failure = None;
-            if let Some(checker) = self.target.schemas.get()
-                && let Some(subject) = checker.subject(&self.key.1).await.transpose()
-            {
-                failure = batch.iter_mut().enumerate().find_map(|(index, delivery)| {
+            let Some(checker) = self.target.schemas.get().filter(|_| batch.iter().any(has_version))
+            else {
+                return self.forward(batch).await;
+            };
+            let subject = checker.subject(&self.key.1).await.transpose();
+            let failure = subject.and_then(|subject| {
+                batch.iter_mut().enumerate().find_map(|(index, delivery)| {
                     Some((index, upcast(subject.as_deref(), delivery).err()?))
-                });
-            }
+                })
+            });
             deliver_until(batch, failure, |batch| self.forward(batch)).await
         })
     }
@@ -127,6 +130,13 @@ impl TopicConsumer {
             (None, None) => Vec::new(),
         }
     }
+}
+
+/// Whether `delivery` may name a schema version, in its metadata or its envelope. Other events cannot be upcast, so they
+/// are delivered without a lookup, also while the schemas cannot be read.
+fn has_version(delivery: &Delivery) -> bool {
+    let name = names::SCHEMA_VERSION;
+    delivery.metadata.contains_key(name) || memmem::find(&delivery.data, name.as_bytes()).is_some()
 }
 
 /// A protocol for sending events to an app.

@@ -2,18 +2,16 @@
 
 use super::{DeadLettered, Driver, InFlightItems};
 use crate::{
+    consumers::{Delivery, ReadyMessages, Verdict},
     dead_letter::{Cause, Provenance},
-    dispatch::{
-        consumers::{Outcome, ReadyMessages},
-        deliveries::deliver,
-    },
+    dispatch::deliveries::{Outcome, deliver},
     envelope::Envelope,
     external::{
         Received,
         dead_letters::{REDRIVE_GROUP, keep_copy},
         messages::Item,
     },
-    message::{Delivery, NewMessage, Verdict},
+    message::NewMessage,
 };
 use outrigger_kernel::{Deadline, Mono, within};
 use outrigger_keyspace::Stamp;

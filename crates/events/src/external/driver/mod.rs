@@ -13,9 +13,10 @@ use super::{
 };
 use crate::{
     Broker,
+    consumers::{Consumers, Subscriber},
     dispatch::{
         Running,
-        consumers::{Command, CommandSender, Consumers, Subscriber},
+        deliveries::{Command, CommandSender},
         elapsed, finished,
     },
     error::SubscribeError,

@@ -1,30 +1,156 @@
-//! Round-robin choice among the consumers of one group, with credit-based flow control. Pure: the time is an argument.
+//! Consumers: what they receive ([`Delivery`]) and return ([`Verdict`]), and which consumer of a group is next.
 //!
-//! A consumer that has reached its in-flight limit is skipped, so a slow consumer gets fewer messages without being
-//! measured.
+//! The choice is round-robin with credit-based flow control: a consumer that has reached its in-flight limit is skipped,
+//! so a slow consumer gets fewer messages without being measured. Pure: the time is an argument.
 
 use crate::{
-    error::SubscribeError,
     limits::WINDOW_MAX,
-    message::{Consumer, Verdict},
     subscription::{Left, SubscribeOptions},
-    tables::TopicKeys,
+    tables::{Message, TopicKeys, id},
 };
-use outrigger_kernel::Mono;
+use bytes::Bytes;
+use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall};
+use outrigger_keyspace::Stamp;
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
     },
     time::Duration,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 /// Upper bound of a consumer's in-flight limit: each message stays in memory until its verdict.
 const CONSUMER_IN_FLIGHT_MAX: u32 = 10_000;
 // Two batches of the largest size fit the window.
 const _: () = assert!(2 * CONSUMER_IN_FLIGHT_MAX as usize <= WINDOW_MAX);
+
+/// One attempt at delivering one message to one consumer of a group.
+#[derive(Clone, Debug)]
+pub struct Delivery {
+    /// The message's id within its topic: the stamp in hexadecimal. The same at every attempt.
+    pub id: String,
+    /// The topic it was published to.
+    pub topic: Arc<str>,
+    /// Its position in the topic.
+    pub stamp: Stamp,
+    /// The published bytes.
+    pub data: Bytes,
+    /// The media type of `data`.
+    pub content_type: String,
+    /// The publisher's metadata; in a dead-letter topic also the [`crate::dead_letter`] notes.
+    pub metadata: BTreeMap<String, String>,
+    /// When it was published, by the publisher's wall clock.
+    pub published_at: Wall,
+    /// 1 for the first attempt. An attempt interrupted by a stop or a crash is not counted.
+    pub attempt: u32,
+    /// When the dispatcher stops waiting for the verdict and assumes [`Verdict::Retry`].
+    pub deadline: Deadline,
+}
+
+impl Delivery {
+    /// An attempt at the message `stored` of `topic`.
+    pub(crate) fn of(
+        stored: Message,
+        topic: &Arc<str>,
+        stamp: Stamp,
+        attempt: u32,
+        deadline: Deadline,
+    ) -> Self {
+        Self {
+            id: id(stamp),
+            topic: Arc::clone(topic),
+            stamp,
+            data: stored.data,
+            content_type: stored.content_type,
+            metadata: stored.metadata,
+            published_at: Wall(stored.published_at_ms),
+            attempt,
+            deadline,
+        }
+    }
+}
+
+/// A consumer's result for one delivery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// Handled: never delivered to this group again.
+    Ack,
+    /// Failed: redelivered after the subscription's backoff, until its retries are exhausted.
+    Retry {
+        /// Why, for logs and the dead letter.
+        reason: String,
+    },
+    /// Failed because the consumer crashed. Like [`Verdict::Retry`], but such messages are redelivered one at a time,
+    /// and after repeated crashes a message goes to the dead-letter topic, if there is one, even with retries left.
+    Crash {
+        /// The observed failure.
+        reason: String,
+    },
+    /// Not attempted: available to other consumers at once, and not counted as an attempt.
+    Release,
+    /// Rejected: sent to the dead-letter topic if there is one, dropped with a warning otherwise.
+    Drop {
+        /// Why, for logs and the dead letter.
+        reason: String,
+    },
+}
+
+impl Verdict {
+    /// Whether this is a failed attempt that may be retried.
+    #[must_use]
+    pub fn is_failure(&self) -> bool {
+        matches!(self, Self::Retry { .. } | Self::Crash { .. })
+    }
+
+    /// Why the message was not handled, if the verdict has a reason.
+    #[must_use]
+    pub fn reason(&self) -> Option<&str> {
+        match self {
+            Self::Ack | Self::Release => None,
+            Self::Retry { reason } | Self::Crash { reason } | Self::Drop { reason } => Some(reason),
+        }
+    }
+
+    /// [`Verdict::Retry`] for `reason`.
+    #[must_use]
+    pub fn retry(reason: impl Into<String>) -> Self {
+        Self::Retry { reason: reason.into() }
+    }
+
+    /// [`Verdict::Drop`] for `reason`.
+    #[must_use]
+    pub fn drop(reason: impl Into<String>) -> Self {
+        Self::Drop { reason: reason.into() }
+    }
+}
+
+/// Handles messages.
+pub trait Consumer: Send + Sync + 'static {
+    /// Handles `batch` and returns a verdict for each message, in order. The batch has one message unless the
+    /// subscription asked for batches. A missing verdict, a panic and a timeout count as [`Verdict::Retry`]; at the
+    /// deadline the future is dropped.
+    fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>>;
+}
+
+/// Delivers `batch` up to the message that could not be prepared, given as its index and verdict. Later messages are released,
+/// so that none overtakes it within its key.
+pub async fn deliver_until<F: Future<Output = Vec<Verdict>>>(
+    mut batch: Vec<Delivery>,
+    failure: Option<(usize, Verdict)>,
+    deliver: impl FnOnce(Vec<Delivery>) -> F,
+) -> Vec<Verdict> {
+    let Some((index, verdict)) = failure else { return deliver(batch).await };
+    let count = batch.len();
+    batch.truncate(index);
+    let mut verdicts = if batch.is_empty() { Vec::new() } else { deliver(batch).await };
+    verdicts.resize(index, Verdict::retry("the consumer gave no verdict"));
+    verdicts.push(verdict);
+    verdicts.resize(count, Verdict::Release);
+    verdicts
+}
 
 /// A consumer and its options, clamped to the limits.
 pub(crate) struct Subscriber {
@@ -72,45 +198,6 @@ impl Subscriber {
     pub(crate) fn set_in_flight_limit(&self, messages: u32) {
         self.in_flight_limit.store(messages.min(CONSUMER_IN_FLIGHT_MAX), Ordering::Relaxed);
     }
-}
-
-/// A command to a dispatcher.
-pub(crate) enum Command {
-    /// Adds a consumer. Answered once the group is durably registered.
-    Join { subscriber: Arc<Subscriber>, reply: oneshot::Sender<Result<(), SubscribeError>> },
-    /// Pauses or resumes deliveries to a consumer.
-    Pause { subscriber: Arc<Subscriber>, paused: bool },
-    /// The in-flight limit of a consumer has changed.
-    SetInFlightLimit { messages: u32 },
-    /// Stops new deliveries to a consumer. Answered once it has none in flight and its verdicts are committed.
-    Leave { subscriber: Arc<Subscriber>, reply: Option<oneshot::Sender<Left>> },
-    /// Cancels a consumer's deliveries in flight.
-    TakeBack { subscriber: Arc<Subscriber> },
-    /// All consumers leave. `done` is dropped when the dispatcher has ended.
-    Close { done: oneshot::Sender<()> },
-    /// Cancels all deliveries in flight.
-    TakeBackAll,
-    /// This delivery has ended.
-    Ended { delivery: u64, outcome: Outcome },
-}
-
-/// How a delivery ended.
-pub(crate) enum Outcome {
-    /// The consumer returned verdicts.
-    Verdicts(Vec<Verdict>),
-    /// The consumer panicked or timed out; all messages are retried.
-    Failed(String),
-    /// The dispatcher cancelled the delivery, so it does not count as an attempt.
-    Cancelled,
-}
-
-/// The sender of a dispatcher's commands. Senders never wait: the queue has no fixed capacity, but holds only one
-/// command per delivery, which the consumers' credits limit, and a few per subscription.
-pub(crate) type CommandSender = mpsc::UnboundedSender<Command>;
-
-#[expect(clippy::disallowed_methods, reason = "bounded by what is sent, see `CommandSender`")]
-pub(crate) fn commands() -> (CommandSender, mpsc::UnboundedReceiver<Command>) {
-    mpsc::unbounded_channel()
 }
 
 /// The consumers of one group.
@@ -325,11 +412,8 @@ fn as_count(messages: u32) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{Consumers, ReadyMessages, Subscriber};
-    use crate::{
-        message::{Consumer, Delivery, Verdict},
-        subscription::{Batch, Left, SubscribeOptions},
-    };
+    use super::{Consumer, Consumers, Delivery, ReadyMessages, Subscriber, Verdict};
+    use crate::subscription::{Batch, Left, SubscribeOptions};
     use outrigger_kernel::{BoxFuture, Mono};
     use std::{sync::Arc, time::Duration};
     use tokio::sync::oneshot;
