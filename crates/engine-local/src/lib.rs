@@ -90,5 +90,5 @@ pub use local::Local;
 pub use options::Options;
 
 /// The old name of [`Driver`].
-#[deprecated(note = "it is called `Driver` now")]
+#[deprecated(note = "renamed to `Driver`")]
 pub type Hands = Driver;

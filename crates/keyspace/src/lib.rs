@@ -50,11 +50,11 @@ pub use table::{Record, Table};
 
 /// The old name of [`conformance`].
 #[cfg(feature = "exam")]
-#[deprecated(note = "it is called `conformance` now")]
+#[deprecated(note = "renamed to `conformance`")]
 pub mod exam {
     pub use crate::conformance::{Clock, history, model};
 
     /// The old name of [`crate::conformance::Suite`].
-    #[deprecated(note = "it is called `conformance::Suite` now")]
+    #[deprecated(note = "renamed to `conformance::Suite`")]
     pub type Examiner = crate::conformance::Suite;
 }

@@ -161,23 +161,23 @@ pub use timeout::{AdaptiveTimeout, share_of};
 pub use watch::{BreakerWatch, Part, Watch};
 
 /// The old name of [`SingleFlight`].
-#[deprecated(note = "it is called SingleFlight")]
+#[deprecated(note = "renamed to `SingleFlight`")]
 pub type Flights<K, V> = SingleFlight<K, V>;
 /// The old name of [`SingleFlightSettings`].
-#[deprecated(note = "they are called SingleFlightSettings")]
+#[deprecated(note = "renamed to `SingleFlightSettings`")]
 pub type FlightSettings = SingleFlightSettings;
 /// The old name of [`CachedDuration`].
-#[deprecated(note = "it is called CachedDuration")]
+#[deprecated(note = "renamed to `CachedDuration`")]
 pub type Memo = CachedDuration;
 /// The old name of [`FallbackPosition`].
-#[deprecated(note = "it is called FallbackPosition")]
+#[deprecated(note = "renamed to `FallbackPosition`")]
 pub type Rung = FallbackPosition;
 /// The old name of [`BulkheadPermit`].
-#[deprecated(note = "it is called BulkheadPermit")]
+#[deprecated(note = "renamed to `BulkheadPermit`")]
 pub type Seat = BulkheadPermit;
 /// The old name of [`BulkheadPermitRef`].
-#[deprecated(note = "it is called BulkheadPermitRef")]
+#[deprecated(note = "renamed to `BulkheadPermitRef`")]
 pub type SeatRef<'a> = BulkheadPermitRef<'a>;
 /// The old name of [`Concurrency`]. Not a type alias, through which variants cannot be imported.
-#[deprecated(note = "it is called Concurrency")]
+#[deprecated(note = "renamed to `Concurrency`")]
 pub use bulkhead::Concurrency as Seats;

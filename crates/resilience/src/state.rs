@@ -89,7 +89,7 @@ impl PolicyState {
     }
 
     /// The old name of [`Self::with_bulkhead`].
-    #[deprecated(note = "it is called with_bulkhead")]
+    #[deprecated(note = "renamed to `with_bulkhead`")]
     #[must_use]
     pub fn seating(self, bulkhead: Option<Bulkhead>) -> Self {
         self.with_bulkhead(bulkhead)

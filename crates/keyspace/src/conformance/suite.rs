@@ -48,7 +48,7 @@ impl Suite {
     }
 
     /// The old name of [`Suite::run_all`].
-    #[deprecated(note = "it is called `run_all` now")]
+    #[deprecated(note = "renamed to `run_all`")]
     pub async fn sit(&self) {
         self.run_all().await;
     }

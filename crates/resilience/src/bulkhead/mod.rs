@@ -251,21 +251,21 @@ impl Bulkhead {
     }
 
     /// The old name of [`Self::try_acquire`].
-    #[deprecated(note = "it is called try_acquire")]
+    #[deprecated(note = "renamed to `try_acquire`")]
     #[must_use]
     pub fn try_seat(&self) -> Option<BulkheadPermitRef<'_>> {
         self.try_acquire()
     }
 
     /// The old name of [`Self::try_acquire_owned`].
-    #[deprecated(note = "it is called try_acquire_owned")]
+    #[deprecated(note = "renamed to `try_acquire_owned`")]
     #[must_use]
     pub fn try_seat_owned(&self, now: Mono) -> Option<BulkheadPermit> {
         self.try_acquire_owned(now)
     }
 
     /// The old name of [`Self::force_acquire`].
-    #[deprecated(note = "it is called force_acquire")]
+    #[deprecated(note = "renamed to `force_acquire`")]
     pub fn keep_seat(&self) -> BulkheadPermit {
         self.force_acquire()
     }
@@ -274,7 +274,7 @@ impl Bulkhead {
     ///
     /// # Errors
     /// As [`Self::acquire`].
-    #[deprecated(note = "it is called acquire")]
+    #[deprecated(note = "renamed to `acquire`")]
     pub async fn seat(
         &self,
         world: &dyn World,

@@ -123,7 +123,7 @@ impl Waiter {
     }
 
     /// The old name of [`Self::poll_acquire`].
-    #[deprecated(note = "it is called poll_acquire")]
+    #[deprecated(note = "renamed to `poll_acquire`")]
     pub fn poll_seat(&mut self, now: Mono, waker: &Waker) -> Poll<Result<BulkheadPermit, Refused>> {
         self.poll_acquire(now, waker)
     }

@@ -60,7 +60,7 @@ impl BulkheadSettings {
     }
 
     /// The old name of [`Self::for_server`].
-    #[deprecated(note = "it is called for_server")]
+    #[deprecated(note = "renamed to `for_server`")]
     #[must_use]
     pub fn front_door() -> Self {
         Self::for_server()

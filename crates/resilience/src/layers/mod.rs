@@ -96,5 +96,5 @@ pub struct With<S, L> {
 }
 
 /// The old name of [`SingleFlightLayer`].
-#[deprecated(note = "it is called SingleFlightLayer")]
+#[deprecated(note = "renamed to `SingleFlightLayer`")]
 pub type FlightLayer<K, A, F> = SingleFlightLayer<K, A, F>;
