@@ -135,7 +135,7 @@ impl Store {
         let (revision, bytes) = (value.revision, value.bytes.len());
         let version = Version::from(CURRENT.decode(value.bytes)?);
         // Advance the hybrid clock: everything that the reader does next is stamped later.
-        logical::hear(&**self.space().world(), version.stamp);
+        logical::observe(&**self.space().world(), version.stamp);
         Ok(CurrentVersion { version, revision, bytes })
     }
 }

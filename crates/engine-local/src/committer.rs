@@ -166,7 +166,7 @@ impl Committer {
         let (wall, mono) = (self.shared.time.wall(&*self.world), self.world.mono());
         let now = self.shared.time.decide(wall, |now| {
             let each = input.commits.iter().map(|(_, queued)| &queued.transaction);
-            each.filter_map(|transaction| self.sequencer.rests_until(transaction, now)).min()
+            each.filter_map(|transaction| self.sequencer.valid_until(transaction, now)).min()
         });
         let now = now.max(wall);
         let reached = match self.shared.failure.reason() {
@@ -179,7 +179,7 @@ impl Committer {
         for (bytes, queued) in input.commits.drain(..) {
             // A commit must not see a key that a reader may have seen expired. Other commits need not wait for a mass
             // expiry.
-            if self.is_behind && self.sequencer.rests_on_due(&queued.transaction, now) {
+            if self.is_behind && self.sequencer.depends_on_due_key(&queued.transaction, now) {
                 self.pending.push_back((bytes, queued));
                 continue;
             }
@@ -275,7 +275,8 @@ impl Committer {
     /// need not: other writes would use the space that is needed to advance time.
     fn needs_time(&self, transaction: &Transaction, now: Wall) -> bool {
         let frees = transaction.writes.iter().all(frees);
-        !self.is_duplicate(transaction) && (!frees || self.sequencer.rests_on_due(transaction, now))
+        !self.is_duplicate(transaction)
+            && (!frees || self.sequencer.depends_on_due_key(transaction, now))
     }
 
     /// Whether `transaction` is a duplicate of an accepted commit, and gets the original result.

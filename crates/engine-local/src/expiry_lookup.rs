@@ -219,7 +219,7 @@ impl ExpiryLookup {
         loop {
             let count = sequencer.expiries();
             if count <= 2 * EXPIRIES_MAX {
-                let has_excess = count > EXPIRIES_MAX || sequencer.knows_beyond_horizon();
+                let has_excess = count > EXPIRIES_MAX || sequencer.has_expiry_beyond_horizon();
                 if self.is_requested || !has_excess || evicted >= EVICTED_PER_BATCH {
                     return !self.is_requested && has_excess;
                 }

@@ -113,18 +113,18 @@ impl Time {
         self.reached().valid_until.push_back(None);
     }
 
-    /// Returns the time at which the next commits of the newest batch are sequenced. `rests_until` returns the first
+    /// Returns the time at which the next commits of the newest batch are sequenced. `valid_until` returns the first
     /// expiry after that time that those commits depend on.
     pub(crate) fn decide(
         &self,
         wall: Wall,
-        rests_until: impl FnOnce(Wall) -> Option<Wall>,
+        valid_until: impl FnOnce(Wall) -> Option<Wall>,
     ) -> Wall {
         let mut reached = self.reached();
         reached.time = reached.time.max(wall.min(reached.ceiling));
-        let rests_until = rests_until(reached.time);
+        let first_expiry = valid_until(reached.time);
         if let Some(batch) = reached.valid_until.back_mut() {
-            *batch = batch.iter().copied().chain(rests_until).min();
+            *batch = batch.iter().copied().chain(first_expiry).min();
         }
         reached.time
     }

@@ -16,12 +16,12 @@ use std::sync::{
 /// A time estimate without the wall clock: a known time plus nine tenths of the monotonic time since. Running slow lets
 /// a wall clock that was set back catch up.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Reckoned {
+pub struct TimeEstimate {
     time: Wall,
     at: Mono,
 }
 
-impl Reckoned {
+impl TimeEstimate {
     /// An estimate that starts from `time` at the monotonic instant `at`.
     #[must_use]
     pub fn new(time: Wall, at: Mono) -> Self {
@@ -35,20 +35,24 @@ impl Reckoned {
     }
 }
 
+/// The old name of [`TimeEstimate`].
+#[deprecated(note = "renamed to `TimeEstimate`")]
+pub type Reckoned = TimeEstimate;
+
 /// The clock of a store. See the module documentation.
 #[derive(Debug)]
 pub struct SteadyClock {
     /// The latest time returned.
     latest: AtomicU64,
     /// The estimate that is used while the wall clock is behind.
-    reckoned: Mutex<Reckoned>,
+    estimate: Mutex<TimeEstimate>,
 }
 
 impl SteadyClock {
     /// A clock that never returns a time before `time`.
     #[must_use]
     pub fn from(time: Wall) -> Self {
-        Self { latest: AtomicU64::new(time.0), reckoned: Mutex::default() }
+        Self { latest: AtomicU64::new(time.0), estimate: Mutex::default() }
     }
 
     /// Advances the clock to at least `time`, because another clock stamped a commit with that time.
@@ -68,12 +72,12 @@ impl SteadyClock {
 
     #[cold]
     fn estimate(&self, now: Mono) -> Wall {
-        let mut reckoned = self.reckoned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut estimate = self.estimate.lock().unwrap_or_else(PoisonError::into_inner);
         let latest = Wall(self.latest.load(Ordering::Relaxed));
-        if reckoned.now(now) < latest {
-            *reckoned = Reckoned::new(latest, now);
+        if estimate.now(now) < latest {
+            *estimate = TimeEstimate::new(latest, now);
         }
-        let time = reckoned.now(now);
+        let time = estimate.now(now);
         self.latest.fetch_max(time.0, Ordering::Relaxed);
         time
     }

@@ -86,7 +86,7 @@ impl Store {
         let entry = ENTRIES.decode(value.bytes)?;
         let stamp = HybridStamp::from_bits(entry.stamp);
         // Advance the hybrid clock: everything that the reader does next is stamped later.
-        logical::hear(&**self.space.world(), stamp);
+        logical::observe(&**self.space.world(), stamp);
         Ok(Some(Item {
             data: entry.data,
             content_type: Some(entry.content_type).filter(|t| !t.is_empty()),

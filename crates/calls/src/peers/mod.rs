@@ -354,7 +354,7 @@ fn stamp(headers: &mut HeaderMap, world: &dyn World) {
 fn observe_stamp(headers: &HeaderMap, world: &dyn World) {
     let stamp = headers.get(STAMP).and_then(|value| value.to_str().ok()?.parse().ok());
     if let Some(stamp) = stamp {
-        logical::hear(world, HybridStamp::from_bits(stamp));
+        logical::observe(world, HybridStamp::from_bits(stamp));
     }
 }
 

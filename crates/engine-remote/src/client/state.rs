@@ -8,7 +8,7 @@ use crate::{
     wire::{EngineStatus, Heartbeat, Request},
 };
 use outrigger_kernel::{Mono, Wall};
-use outrigger_keyspace::{Committed, KeyRange, clock::Reckoned};
+use outrigger_keyspace::{Committed, KeyRange, clock::TimeEstimate};
 use std::{
     collections::HashMap,
     sync::{
@@ -21,7 +21,7 @@ use tokio::sync::watch;
 #[derive(Default)]
 pub(crate) struct FollowerState {
     revision: AtomicU64,
-    time: Mutex<Reckoned>,
+    time: Mutex<TimeEstimate>,
     status: Mutex<EngineStatus>,
     watches: Mutex<Watches>,
 }
@@ -67,7 +67,7 @@ impl FollowerState {
         self.observe_revision(committed.revision);
         let mut time = lock(&self.time);
         if committed.time > time.now(now) {
-            *time = Reckoned::new(committed.time, now);
+            *time = TimeEstimate::new(committed.time, now);
         }
     }
 

@@ -149,7 +149,7 @@ impl Dispatcher {
             return Err((Cause::Expired, "its time to live ran out"));
         }
         // Advance the logical clock, so that the consumer's actions are ordered after the publish.
-        logical::hear(world, stored.stamp());
+        logical::observe(world, stored.stamp());
         let attempt = message.failed.saturating_add(1);
         if attempt > 1 {
             stored.metadata.remove(dead_letter::FIRST_FAILURE);

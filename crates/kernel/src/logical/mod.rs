@@ -42,6 +42,12 @@ mod vector;
 
 pub use hybrid::{HybridClock, HybridStamp, TooFarAhead};
 pub use lamport::{Lamport, LamportStamp};
-pub use shared::{SKEW_ALLOWED, SharedClock, hear, stamp};
+pub use shared::{SKEW_ALLOWED, SharedClock, observe, stamp};
 pub use siblings::Siblings;
 pub use vector::{Causality, Dot, VersionVector};
+
+/// The old name of [`observe`].
+#[deprecated(note = "renamed to `observe`")]
+pub fn hear(world: &dyn crate::World, stamp: HybridStamp) {
+    observe(world, stamp);
+}

@@ -45,7 +45,7 @@ impl SharedClock {
     ///
     /// # Errors
     /// [`TooFarAhead`] if `other` is ahead of `wall` by more than [`SKEW_ALLOWED`]. The stamp is counted and ignored.
-    pub fn hear(&self, other: HybridStamp, wall: Wall) -> Result<(), TooFarAhead> {
+    pub fn observe(&self, other: HybridStamp, wall: Wall) -> Result<(), TooFarAhead> {
         // The common case writes nothing, so that readers do not contend for one cache line.
         if other.to_bits() <= self.last.load(Relaxed) {
             return Ok(());
@@ -57,6 +57,12 @@ impl SharedClock {
         }
         self.last.fetch_max(other.to_bits(), Relaxed);
         Ok(())
+    }
+
+    /// The old name of [`Self::observe`].
+    #[deprecated(note = "renamed to `observe`")]
+    pub fn hear(&self, other: HybridStamp, wall: Wall) -> Result<(), TooFarAhead> {
+        self.observe(other, wall)
     }
 
     /// The latest stamp issued or observed.
@@ -79,11 +85,11 @@ pub fn stamp(world: &dyn World, wall: Wall) -> HybridStamp {
 }
 
 /// Passes a received stamp to `world`'s hybrid clock. A stamp that is too far ahead is counted and ignored.
-pub fn hear(world: &dyn World, stamp: HybridStamp) {
+pub fn observe(world: &dyn World, stamp: HybridStamp) {
     if let Some(clock) = world.hybrid()
         && stamp > clock.last()
     {
-        let _ = clock.hear(stamp, world.wall());
+        let _ = clock.observe(stamp, world.wall());
     }
 }
 
@@ -110,11 +116,11 @@ mod tests {
     fn an_observed_stamp_is_earlier_than_the_next_stamp() {
         let (ours, theirs) = (SharedClock::new(), SharedClock::new());
         let received = theirs.tick(Wall(1_400));
-        ours.hear(received, Wall(1_000)).unwrap();
+        ours.observe(received, Wall(1_000)).unwrap();
         assert!(ours.tick(Wall(1_001)) > received);
         // A broken clock does not advance other clocks.
         let too_far_ahead = HybridStamp::first_of(Wall(1_001).plus(SKEW_ALLOWED + SKEW_ALLOWED));
-        assert!(ours.hear(too_far_ahead, Wall(1_001)).is_err());
+        assert!(ours.observe(too_far_ahead, Wall(1_001)).is_err());
         assert_eq!(ours.refused(), 1);
         assert!(ours.tick(Wall(1_002)) < too_far_ahead);
     }

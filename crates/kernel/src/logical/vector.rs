@@ -71,11 +71,17 @@ impl<R: Ord> VersionVector<R> {
     }
 
     /// Adds all events of `replica` up to the `counter`-th.
-    pub fn learn(&mut self, replica: R, counter: u64) {
+    pub fn advance_to(&mut self, replica: R, counter: u64) {
         if counter > 0 {
             let known = self.known.entry(replica).or_insert(0);
             *known = counter.max(*known);
         }
+    }
+
+    /// The old name of [`Self::advance_to`].
+    #[deprecated(note = "renamed to `advance_to`")]
+    pub fn learn(&mut self, replica: R, counter: u64) {
+        self.advance_to(replica, counter)
     }
 
     /// Adds all events of `other`.
@@ -84,7 +90,7 @@ impl<R: Ord> VersionVector<R> {
         R: Clone,
     {
         for (replica, counter) in &other.known {
-            self.learn(replica.clone(), *counter);
+            self.advance_to(replica.clone(), *counter);
         }
     }
 
@@ -123,7 +129,7 @@ impl<R: Ord> FromIterator<(R, u64)> for VersionVector<R> {
     fn from_iter<I: IntoIterator<Item = (R, u64)>>(known: I) -> Self {
         let mut vector = Self::new();
         for (replica, counter) in known {
-            vector.learn(replica, counter);
+            vector.advance_to(replica, counter);
         }
         vector
     }

@@ -179,8 +179,15 @@ impl Sequencer {
     /// Whether the latest expiry in memory lies beyond the horizon, as expiries added during a lookup may. A later
     /// lookup finds such an expiry again.
     #[must_use]
-    pub fn knows_beyond_horizon(&self) -> bool {
+    pub fn has_expiry_beyond_horizon(&self) -> bool {
         self.expiry_index.reaches_beyond()
+    }
+
+    /// The old name of [`Self::has_expiry_beyond_horizon`].
+    #[deprecated(note = "renamed to `has_expiry_beyond_horizon`")]
+    #[must_use]
+    pub fn knows_beyond_horizon(&self) -> bool {
+        self.has_expiry_beyond_horizon()
     }
 
     /// Evicts the latest expiry, to limit memory. Expiries from that time on are no longer known, so time stops before
@@ -248,7 +255,7 @@ impl Sequencer {
     /// valid until then. For a range, any key's expiry counts, and a key without an indexed expiry may expire at the
     /// horizon. Indexed expiries may be stale, but only too early.
     #[must_use]
-    pub fn rests_until(&self, transaction: &Transaction, now: Wall) -> Option<Wall> {
+    pub fn valid_until(&self, transaction: &Transaction, now: Wall) -> Option<Wall> {
         let horizon = self.expiry_index.horizon();
         let keys = read_keys(transaction).filter_map(|key| self.expiry_index.get(key).or(horizon));
         let ranges =
@@ -256,6 +263,13 @@ impl Sequencer {
         // A past expiry belongs to a key that is about to be removed, or whose expiry was extended since.
         let after_now = Wall(now.0.saturating_add(1));
         keys.map(|at| at.max(after_now)).chain(ranges).min()
+    }
+
+    /// The old name of [`Self::valid_until`].
+    #[deprecated(note = "renamed to `valid_until`")]
+    #[must_use]
+    pub fn rests_until(&self, transaction: &Transaction, now: Wall) -> Option<Wall> {
+        self.valid_until(transaction, now)
     }
 
     /// An upper bound of the bytes of the next expiry step towards `now`, counting
@@ -270,12 +284,19 @@ impl Sequencer {
     /// Whether a key that `transaction` read or adds to may be due at `now` but not yet removed: for an engine whose
     /// time is stalled while its readers already see expired keys as absent.
     #[must_use]
-    pub fn rests_on_due(&self, transaction: &Transaction, now: Wall) -> bool {
+    pub fn depends_on_due_key(&self, transaction: &Transaction, now: Wall) -> bool {
         let is_due = |at: Option<Wall>| at.is_some_and(|at| at <= now.max(self.time));
         let reads_range = !transaction.read_ranges.is_empty();
         let mut keys = read_keys(transaction);
         (reads_range && is_due(self.expiry_index.first()))
             || keys.any(|key| is_due(self.expiry_index.get(key)))
+    }
+
+    /// The old name of [`Self::depends_on_due_key`].
+    #[deprecated(note = "renamed to `depends_on_due_key`")]
+    #[must_use]
+    pub fn rests_on_due(&self, transaction: &Transaction, now: Wall) -> bool {
+        self.depends_on_due_key(transaction, now)
     }
 
     /// Advances time to `now` (never back). If keys are due by then, returns a plan that removes them; apply it and

@@ -244,11 +244,11 @@ fn an_entry_beyond_the_horizon_does_not_let_time_pass_it() {
     bench.sequencer.fill();
     bench.commit(blind(vec![put("z", Some(90))])).unwrap();
     bench.sequencer.end_filling(Some((Wall(20), key("a"))));
-    assert!(bench.sequencer.knows_beyond_horizon());
+    assert!(bench.sequencer.has_expiry_beyond_horizon());
     assert_eq!(bench.advance(Wall(100)), None);
     assert_eq!(bench.sequencer.time(), Wall(19));
     bench.sequencer.forget_latest_expiry();
-    assert!(!bench.sequencer.knows_beyond_horizon());
+    assert!(!bench.sequencer.has_expiry_beyond_horizon());
     assert_eq!(bench.sequencer.horizon(), Some(Wall(20)));
 }
 
@@ -339,7 +339,7 @@ fn a_decision_is_valid_until_a_read_key_expires() {
     let mut bench = Bench::new();
     bench.commit(blind(vec![put("a", Some(20)), put("b", Some(30)), put("c", None)])).unwrap();
     let until = |keys: &[&'static str], ranges: &[KeyRange], now| {
-        bench.sequencer.rests_until(&bench.reading(1, keys, ranges), Wall(now))
+        bench.sequencer.valid_until(&bench.reading(1, keys, ranges), Wall(now))
     };
     assert_eq!(until(&[], &[], 0), None);
     assert_eq!(until(&["c", "absent"], &[], 0), None);
@@ -349,7 +349,7 @@ fn a_decision_is_valid_until_a_read_key_expires() {
     assert_eq!(until(&[], &[KeyRange::prefix("b")], 0), Some(Wall(20)));
     assert_eq!(until(&[], &[KeyRange::all()], 30), None);
     let adding = blind(vec![Write::Add { key: Bytes::from_static(b"b"), delta: 1 }]);
-    assert_eq!(bench.sequencer.rests_until(&adding, Wall(0)), Some(Wall(30)), "a sum is read too");
+    assert_eq!(bench.sequencer.valid_until(&adding, Wall(0)), Some(Wall(30)), "a sum is read too");
 }
 
 #[test]
@@ -359,7 +359,7 @@ fn a_decision_on_an_unindexed_key_is_valid_until_the_horizon() {
     bench.sequencer.forget_latest_expiry();
     bench.sequencer.forget_latest_expiry();
     let until =
-        |transaction: &Transaction, now| bench.sequencer.rests_until(transaction, Wall(now));
+        |transaction: &Transaction, now| bench.sequencer.valid_until(transaction, Wall(now));
     assert_eq!(until(&bench.reading(1, &["c"], &[]), 0), Some(Wall(30)));
     assert_eq!(until(&bench.reading(1, &["a", "c"], &[]), 0), Some(Wall(20)));
     let adding = blind(vec![Write::Add { key: key("c"), delta: 1 }]);
@@ -406,10 +406,10 @@ fn a_dependency_on_a_due_key_is_reported() {
     let mut bench = Bench::new();
     bench.commit(blind(vec![put("a", Some(20)), put("b", Some(30)), put("c", None)])).unwrap();
     let rests = |keys: &[&'static str], ranges: &[KeyRange], now| {
-        bench.sequencer.rests_on_due(&bench.reading(1, keys, ranges), Wall(now))
+        bench.sequencer.depends_on_due_key(&bench.reading(1, keys, ranges), Wall(now))
     };
     assert!(rests(&["c", "a"], &[], 20) && rests(&[], &[KeyRange::all()], 20));
     assert!(!rests(&["c", "a"], &[], 19) && !rests(&["b"], &[], 20) && !rests(&[], &[], 50));
     let adding = blind(vec![Write::Add { key: key("b"), delta: 1 }]);
-    assert!(bench.sequencer.rests_on_due(&adding, Wall(30)));
+    assert!(bench.sequencer.depends_on_due_key(&adding, Wall(30)));
 }
