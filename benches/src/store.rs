@@ -6,7 +6,7 @@
 use crate::load::Sample;
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
-use outrigger_engine_local::{Figures, Local, Options};
+use outrigger_engine_local::{EngineStats, Local, Options};
 use outrigger_kernel::TokioWorld;
 use outrigger_keyspace::{KeySpace, Transaction, Write};
 use std::{
@@ -92,7 +92,7 @@ impl Store {
 
     /// Waits until all commits are in the index and the index is idle, at most for `limit`; returns the engine's
     /// figures.
-    pub(crate) fn settled(&self, limit: Duration) -> Figures {
+    pub(crate) fn settled(&self, limit: Duration) -> EngineStats {
         settled(&self.engine, limit)
     }
 
@@ -109,13 +109,13 @@ impl Store {
 pub(crate) struct Started<T>(tokio::task::JoinHandle<Result<T>>);
 
 /// Waits until no data is only in memory and the index has not been written for a second; at most for `limit`.
-pub(crate) fn settled(engine: &Local, limit: Duration) -> Figures {
+pub(crate) fn settled(engine: &Local, limit: Duration) -> EngineStats {
     let begun = Instant::now();
     let mut quiet_since = Instant::now();
-    let mut last = engine.figures();
+    let mut last = engine.stats();
     while begun.elapsed() < limit && quiet_since.elapsed() < Duration::from_secs(1) {
         thread::sleep(Duration::from_millis(50));
-        let figures = engine.figures();
+        let figures = engine.stats();
         let still = figures.layer_bytes + figures.sealed_bytes == 0
             && figures.index_bytes_written == last.index_bytes_written;
         if !still {

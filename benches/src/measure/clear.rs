@@ -133,7 +133,7 @@ fn writer(store: &Store, stop: &Arc<AtomicBool>) -> Started<Vec<(Instant, u64)>>
 /// Bytes of log that clearing writes, without other writers.
 pub(crate) fn log_bytes(store: &Store) -> Result<u64> {
     fill(store)?;
-    let before = store.engine.figures().log_bytes_written;
+    let before = store.engine.stats().log_bytes_written;
     clear(store)?;
-    Ok(store.engine.figures().log_bytes_written - before)
+    Ok(store.engine.stats().log_bytes_written - before)
 }

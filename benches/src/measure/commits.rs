@@ -15,7 +15,7 @@ use crate::{
 };
 use anyhow::{Result, bail};
 use bytes::Bytes;
-use outrigger_engine_local::Figures;
+use outrigger_engine_local::EngineStats;
 use outrigger_kernel::World;
 use std::{
     sync::{
@@ -78,7 +78,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
 }
 
 /// Runs `writers` that put random keys for `time`; returns the latencies and the engine's counters.
-fn turn(store: &Store, writers: usize, time: Duration) -> Result<(Sample, Figures)> {
+fn turn(store: &Store, writers: usize, time: Duration) -> Result<(Sample, EngineStats)> {
     let begun = Instant::now();
     write_while(store, writers, move || begun.elapsed() < time)
 }
@@ -87,14 +87,14 @@ fn write_while(
     store: &Store,
     writers: usize,
     go_on: impl Fn() -> bool + Send + Sync + 'static,
-) -> Result<(Sample, Figures)> {
-    let before = store.engine.figures();
+) -> Result<(Sample, EngineStats)> {
+    let before = store.engine.stats();
     let (world, value) = (Arc::clone(&store.world), Bytes::from(vec![7; VALUE_BYTES]));
     let sample = store.writers(writers, move || {
         let key = Bytes::from(format!("bench/{:016x}", world.random()));
         go_on().then(|| put(key, value.clone()))
     })?;
-    Ok((sample, since(&before, &store.engine.figures())))
+    Ok((sample, since(&before, &store.engine.stats())))
 }
 
 /// The cost of commits, counted and not timed.
@@ -137,8 +137,8 @@ pub(crate) fn alone(arguments: &[String]) -> Result<()> {
 }
 
 /// The difference between two readings of the counters.
-pub(crate) fn since(before: &Figures, after: &Figures) -> Figures {
-    Figures {
+pub(crate) fn since(before: &EngineStats, after: &EngineStats) -> EngineStats {
+    EngineStats {
         commits: after.commits - before.commits,
         flushes: after.flushes - before.flushes,
         batches: after.batches - before.batches,

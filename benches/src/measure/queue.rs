@@ -73,10 +73,10 @@ fn piece<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
     took: &mut Took,
     work: impl FnOnce(Arc<Local>) -> F,
 ) -> Result<T> {
-    let (before, begun) = (store.engine.figures(), Instant::now());
+    let (before, begun) = (store.engine.stats(), Instant::now());
     let found = store.run(work(Arc::clone(&store.engine)))?;
     took.engine += begun.elapsed();
-    let bytes = store.engine.figures().log_bytes_written - before.log_bytes_written;
+    let bytes = store.engine.stats().log_bytes_written - before.log_bytes_written;
     let begun = Instant::now();
     for _ in 0..commits_per_piece() {
         bare.write(usize::try_from(bytes)? / commits_per_piece())?;

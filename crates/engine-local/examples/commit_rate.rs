@@ -16,7 +16,7 @@
 #![expect(clippy::print_stdout, reason = "an example prints what it found")]
 
 use bytes::Bytes;
-use outrigger_engine_local::{Figures, Local, Options};
+use outrigger_engine_local::{EngineStats, Local, Options};
 use outrigger_kernel::{Mono, World};
 use outrigger_keyspace::{CommitError, KeySpace, Transaction, Write};
 use outrigger_sim::SimWorld;
@@ -75,7 +75,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             median(&|(turn, ..)| turn.p99),
         );
     }
-    println!("{:?}", engine.figures());
+    println!("{:?}", engine.stats());
     println!("resident memory: {}", resident());
     engine.close().await;
     std::fs::remove_dir_all(dir)?;
@@ -87,8 +87,8 @@ struct Turn {
     rate: f64,
     p50: f64,
     p99: f64,
-    before: Figures,
-    after: Figures,
+    before: EngineStats,
+    after: EngineStats,
 }
 
 impl Turn {
@@ -106,7 +106,7 @@ impl Turn {
     }
 
     fn bytes_per_payload(&self) -> f64 {
-        let all = |figures: &Figures| figures.log_bytes_written + figures.index_bytes_written;
+        let all = |figures: &EngineStats| figures.log_bytes_written + figures.index_bytes_written;
         let written = all(&self.after) - all(&self.before);
         written as f64 / (self.commits() * (KEY_BYTES + VALUE_BYTES)) as f64
     }
@@ -119,7 +119,7 @@ async fn run(
 ) -> Result<Turn, CommitError> {
     let all = Arc::new(Mutex::new(Ok(Vec::new())));
     let (done, mut finished) = tokio::sync::mpsc::channel::<()>(1);
-    let (before, began) = (engine.figures(), world.mono());
+    let (before, began) = (engine.stats(), world.mono());
     let until = began.plus(TURN);
     for _ in 0..writers {
         let (engine, world_of_task) = (engine.clone(), world.clone());
@@ -140,7 +140,7 @@ async fn run(
     // Ends when the last writer has dropped its sender.
     let _ended: Option<()> = finished.recv().await;
     let seconds = world.mono().since(began).as_secs_f64();
-    let after = engine.figures();
+    let after = engine.stats();
     let found =
         std::mem::replace(&mut *all.lock().unwrap_or_else(PoisonError::into_inner), Ok(Vec::new()));
     let mut latencies = found?;

@@ -47,7 +47,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         "read" => read(&engine, &world, keys, Duration::from_secs(seconds)).await?,
         _ => return Err("fill, read or expire".into()),
     }
-    println!("{:?}", engine.figures());
+    println!("{:?}", engine.stats());
     println!("resident memory: {}", resident());
     // Exit without closing, so that the next run opens a crashed store.
     std::process::exit(0);
@@ -157,7 +157,7 @@ async fn measure_during_expiry(
     last: Wall,
 ) -> Result<(), Box<dyn Error>> {
     let (mut took, mut reads, mut behind, mut gone) = (Vec::new(), Vec::new(), 0, None);
-    let before = engine.figures();
+    let before = engine.stats();
     while world.wall().0 < last.0 + 1_000 || gone.is_none() {
         let began = world.mono();
         let (key, value) = (Bytes::from_static(b"beside"), Bytes::from_static(&[7; 100]));
@@ -181,7 +181,7 @@ async fn measure_during_expiry(
         reads.len(),
         quantiles(&mut reads),
         gone.unwrap_or(0),
-        engine.figures().log_bytes_written - before.log_bytes_written
+        engine.stats().log_bytes_written - before.log_bytes_written
     );
     Ok(())
 }

@@ -13,7 +13,7 @@
 //! [`Driver`]: crate::Driver
 
 use crate::{
-    Figures,
+    EngineStats,
     batch::{Batch, CommitterInput, Flush, IdleTask, Queued},
     checkpointer::Checkpointer,
     committer::Committer,
@@ -173,16 +173,16 @@ impl Engine {
         self.shared.view.send_replace(None);
     }
 
-    pub(crate) fn figures(&self) -> Figures {
+    pub(crate) fn stats(&self) -> EngineStats {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        Figures {
+        EngineStats {
             log_bytes_written: load(&self.log_counters.bytes_written),
             log_bytes_prepared: load(&self.log_counters.bytes_prepared),
             index_bytes_written: load(&self.index_bytes_written),
             log_bytes: store::bytes(&*self.disk, |name| name.starts_with("log-")),
             index_bytes: store::bytes(&*self.disk, |name| !name.starts_with("log-")),
             queued_bytes: self.pipeline.bytes() as u64,
-            ..self.shared.statistics.figures(self.world.mono())
+            ..self.shared.statistics.stats(self.world.mono())
         }
     }
 }

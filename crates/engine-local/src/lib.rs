@@ -58,7 +58,6 @@ mod driver;
 mod engine;
 mod error;
 mod expiry_lookup;
-mod figures;
 mod folder;
 mod headroom;
 mod index;
@@ -74,6 +73,7 @@ mod record;
 pub mod replica;
 mod shared;
 mod stack;
+mod stats;
 mod store;
 mod time;
 mod view;
@@ -85,10 +85,13 @@ mod tests;
 pub use backup::{BackupError, Goal, Restored, Verified, restore, verify};
 pub use driver::{Driver, InFlight};
 pub use error::OpenError;
-pub use figures::Figures;
 pub use local::Local;
 pub use options::Options;
+pub use stats::EngineStats;
 
 /// The old name of [`Driver`].
 #[deprecated(note = "renamed to `Driver`")]
 pub type Hands = Driver;
+/// The old name of [`EngineStats`].
+#[deprecated(note = "renamed to `EngineStats`")]
+pub type Figures = EngineStats;

@@ -1,19 +1,19 @@
 //! [`Local`], the engine's public handle: opens a folder, passes commits to the pipeline, and reads the published view.
 
 use crate::{
-    BackupError, Driver, Figures, OpenError, Options, backup,
+    BackupError, Driver, EngineStats, OpenError, Options, backup,
     batch::{NextState, Queued},
     checkpointer::Checkpointer,
     committer::Committer,
     engine::Engine,
     error::from_io,
-    figures::Statistics,
     folder::{self, Lock},
     headroom::Headroom,
     log::Preparation,
     pipeline::{Pipeline, Refused, Stages},
     publisher::Publisher,
     shared::{Failure, FramePool, Hints, Shared},
+    stats::EngineCounters,
     store::{self, Location, Store},
     time::Time,
     view::View,
@@ -71,7 +71,7 @@ impl Local {
     /// # Errors
     /// An [`OpenError`] with the reason and a remedy.
     #[doc(hidden)]
-    pub fn open_by_hand(
+    pub fn open_with_driver(
         disk: Arc<dyn Disk>,
         world: Arc<dyn World>,
         options: Options,
@@ -80,6 +80,17 @@ impl Local {
         let engine = Self::engine(location, disk, None, world, &options, Preparation::Inline)?;
         let driver = Driver::new(engine.clone());
         Ok((Arc::new(Self { engine }), driver))
+    }
+
+    /// The old name of [`Self::open_with_driver`].
+    #[deprecated(note = "renamed to `open_with_driver`")]
+    #[doc(hidden)]
+    pub fn open_by_hand(
+        disk: Arc<dyn Disk>,
+        world: Arc<dyn World>,
+        options: Options,
+    ) -> Result<(Arc<Self>, Driver), OpenError> {
+        Self::open_with_driver(disk, world, options)
     }
 
     /// Opens the store on `disk` with all threads of an engine, for tests that own the disk.
@@ -103,9 +114,16 @@ impl Local {
     /// # Errors
     /// The first damage found, or the reason why the store cannot be read.
     #[doc(hidden)]
-    pub fn verify_by_hand(disk: Arc<dyn Disk>) -> Result<u64, OpenError> {
+    pub fn verify_on(disk: Arc<dyn Disk>) -> Result<u64, OpenError> {
         let location = Location { disk: &disk, path: Path::new("(by hand)") };
         store::verify(&location).map(|checked| checked.revision)
+    }
+
+    /// The old name of [`Self::verify_on`].
+    #[deprecated(note = "renamed to `verify_on`")]
+    #[doc(hidden)]
+    pub fn verify_by_hand(disk: Arc<dyn Disk>) -> Result<u64, OpenError> {
+        Self::verify_on(disk)
     }
 
     fn engine(
@@ -132,7 +150,7 @@ impl Local {
             time: Time::new(last.time),
             hints,
             frames: FramePool::default(),
-            statistics: Statistics::begun_at(world.mono()),
+            statistics: EngineCounters::begun_at(world.mono()),
         });
         let (history, log_counters) = (log.history(), log.counters());
         let index_bytes_written = index.bytes_written.clone();
@@ -176,8 +194,15 @@ impl Local {
 
     /// The engine's statistics. Reads the sizes of its files.
     #[must_use]
-    pub fn figures(&self) -> Figures {
-        self.engine.figures()
+    pub fn stats(&self) -> EngineStats {
+        self.engine.stats()
+    }
+
+    /// The old name of [`Self::stats`].
+    #[deprecated(note = "renamed to `stats`")]
+    #[must_use]
+    pub fn figures(&self) -> EngineStats {
+        self.stats()
     }
 
     /// Why the engine has stopped for good, if it has. Costs nothing, unlike [`KeySpace::status`], which looks at files.

@@ -1,6 +1,6 @@
 //! State shared by the engine's threads: the published view, the time, the watches, and the fatal error if there is one.
 
-use crate::{figures::Statistics, log::Frame, stack::EmptyRange, time::Time, view::View};
+use crate::{log::Frame, stack::EmptyRange, stats::EngineCounters, time::Time, view::View};
 use outrigger_keyspace::watch::Registry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
@@ -13,7 +13,7 @@ pub(crate) struct Shared {
     pub(crate) time: Time,
     pub(crate) hints: Arc<Hints>,
     pub(crate) frames: FramePool,
-    pub(crate) statistics: Statistics,
+    pub(crate) statistics: EngineCounters,
 }
 
 /// A pool of frames, so that their buffers are reused.

@@ -308,7 +308,7 @@ fn verifying_an_unfinished_store_changes_nothing() {
         file.write_at(b"half", 0).unwrap();
     }
     let before = (disk.steps(), disk.fingerprint());
-    let error = crate::Local::verify_by_hand(std::sync::Arc::new(disk.clone())).unwrap_err();
+    let error = crate::Local::verify_on(std::sync::Arc::new(disk.clone())).unwrap_err();
     assert!(error.to_string().contains("never finished"), "{error}");
     assert_eq!((disk.steps(), disk.fingerprint()), before);
 }

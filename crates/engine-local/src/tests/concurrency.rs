@@ -68,7 +68,7 @@ async fn every_commit_gets_a_correct_result() {
         let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
         let engine = Local::open(folder.path(), clock.clone(), tiny()).unwrap();
         let closing = async {
-            while engine.figures().commits < closed_after.min(WRITERS * COMMITS) {
+            while engine.stats().commits < closed_after.min(WRITERS * COMMITS) {
                 tokio::task::yield_now().await;
             }
             engine.close().await;
@@ -95,9 +95,9 @@ async fn commits_that_queue_for_a_thread_come_to_share_batches() {
     for alone in 0..10 {
         commit(alone).await.unwrap();
     }
-    let before = engine.figures().batches;
+    let before = engine.stats().batches;
     assert!(join_all((0..1_000).map(commit)).await.iter().all(Result::is_ok));
-    let batches = engine.figures().batches - before;
+    let batches = engine.stats().batches - before;
     assert!(batches < 900, "{batches}");
     engine.close().await;
 }

@@ -51,7 +51,8 @@ impl World for Ticking {
 }
 
 fn open(disk: &SimDisk) -> (Arc<Local>, Driver) {
-    Local::open_by_hand(Arc::new(disk.clone()), Arc::new(Ticking::default()), options()).unwrap()
+    Local::open_with_driver(Arc::new(disk.clone()), Arc::new(Ticking::default()), options())
+        .unwrap()
 }
 
 fn commit(
@@ -201,7 +202,7 @@ async fn a_full_store_frees_its_own_log_while_it_is_written_to() {
         let (disk, clock) = (SimDisk::new(1), clock());
         let options = Options { reserve_bytes: Some(reserve * 1024), ..options() };
         let (engine, mut driver) =
-            Local::open_by_hand(Arc::new(disk.clone()), clock.clone(), options).unwrap();
+            Local::open_with_driver(Arc::new(disk.clone()), clock.clone(), options).unwrap();
         // The same keys again and again: much log, little index.
         let write = |number: usize| match number % 10 {
             0 => Write::Delete { key: key(&format!("k/{:02}", number % 7)) },
@@ -263,7 +264,7 @@ async fn the_retained_log_is_released_when_the_disk_is_full() {
 async fn a_time_step_without_space_rejects_only_dependent_commits() {
     let (disk, clock) = (SimDisk::new(1), clock());
     let (engine, mut driver) =
-        Local::open_by_hand(Arc::new(disk.clone()), clock.clone(), options()).unwrap();
+        Local::open_with_driver(Arc::new(disk.clone()), clock.clone(), options()).unwrap();
     let due = Wall(clock.wall().0 + 10);
     let long = |number: usize| format!("due/{number:02}/{}", "k".repeat(600));
     for number in 0..64 {

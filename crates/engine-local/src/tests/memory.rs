@@ -37,7 +37,7 @@ async fn layers_stay_within_their_limits_under_heavy_writes() {
         assert!(stack.active.bytes() <= bound, "round {round}: {}", stack.active.bytes());
         assert!(sealed <= bound, "round {round}: {sealed}");
     }
-    let figures = engine.figures();
+    let figures = engine.stats();
     assert!(figures.checkpoints > 10, "{figures:?}");
     engine.close().await;
     drop(engine);

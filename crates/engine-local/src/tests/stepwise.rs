@@ -41,7 +41,7 @@ impl Bench {
 
     fn on(disk: SimDisk, clock: Arc<Clock>, options: Options) -> Self {
         let (engine, driver) =
-            Local::open_by_hand(Arc::new(disk.clone()), clock.clone(), options).unwrap();
+            Local::open_with_driver(Arc::new(disk.clone()), clock.clone(), options).unwrap();
         Self { clock, disk, engine, driver }
     }
 
@@ -332,7 +332,7 @@ async fn commits_wait_when_there_is_too_much_in_memory() {
         waiting.retain_mut(|pending| poll_result(pending).is_none());
     }
     assert!(waiting.len() > 5, "{} wait", waiting.len());
-    assert!(bench.engine.figures().layer_bytes < 20 * 1024);
+    assert!(bench.engine.stats().layer_bytes < 20 * 1024);
     // The waiting commits proceed after a checkpoint.
     let before = waiting.len();
     assert!(!bench.driver.turn());
@@ -362,7 +362,7 @@ async fn repeated_overwrites_do_not_grow_the_log() {
     for i in 0..300 {
         bench.commit(vec![put("hot", &format!("{i:08000}"))]);
         bench.driver.checkpoint();
-        most = most.max(bench.engine.figures().log_bytes);
+        most = most.max(bench.engine.stats().log_bytes);
     }
     assert!(most < 1024 * 1024, "{most} bytes of log for 2.4 MB");
     assert_eq!(bench.get("hot").map(|value| value.len()), Some(8_000));
@@ -426,7 +426,7 @@ async fn time_moves_without_a_write_and_is_remembered() {
     let mut bench = Bench::new();
     let due = bench.clock.wall().plus(Duration::from_millis(10));
     bench.commit(vec![put_until("due", due), put("stays", "1")]);
-    let (written, syncs) = (bench.engine.figures().log_bytes_written, bench.syncs());
+    let (written, syncs) = (bench.engine.stats().log_bytes_written, bench.syncs());
     bench.clock.advance_ms(10);
     let engine = bench.engine.clone();
     let mut reading: BoxFuture<'_, _> = Box::pin(async move {
@@ -438,7 +438,7 @@ async fn time_moves_without_a_write_and_is_remembered() {
     assert!(bench.driver.turn());
     let (value, seen) = reading.now_or_never().unwrap();
     assert_eq!(value, None);
-    assert_eq!((bench.engine.figures().log_bytes_written, bench.syncs()), (written, syncs));
+    assert_eq!((bench.engine.stats().log_bytes_written, bench.syncs()), (written, syncs));
     let mut bench = bench.killed();
     assert!(bench.commit(vec![put("x", "1")]) > seen, "what was seen never comes again");
     assert_eq!((bench.get("due"), bench.get("stays").is_some()), (None, true));
@@ -488,7 +488,7 @@ async fn a_cleanly_closed_store_skips_no_revisions() {
         last += 1;
         let refused = bench.engine.commit(Transaction::default()).now_or_never();
         assert!(matches!(refused, Some(Err(CommitError::Unavailable(_)))));
-        assert!(bench.engine.figures().checkpoints > 0);
+        assert!(bench.engine.stats().checkpoints > 0);
         let disk = bench.disk.crash(Survivors::Nothing);
         bench = Bench::on(disk, bench.clock.clone(), options());
         assert_eq!(bench.get("late"), Some(key(&round.to_string())));
@@ -506,7 +506,7 @@ struct InspectingWaker {
 
 impl Wake for InspectingWaker {
     fn wake(self: Arc<Self>) {
-        let _seen = self.engine.figures();
+        let _seen = self.engine.stats();
         self.woken.store(true, Ordering::SeqCst);
     }
 }

@@ -100,7 +100,7 @@ impl AtHorizon {
     fn new(stored: bool) -> Self {
         let (clock, disk) = (clock(), SimDisk::new(1));
         let options = Options { log_first_bytes: 64 * 1024, ..Options::default() };
-        let opened = Local::open_by_hand(Arc::new(disk.clone()), clock.clone(), options);
+        let opened = Local::open_with_driver(Arc::new(disk.clone()), clock.clone(), options);
         let (engine, mut driver) = opened.unwrap();
         let first = now(&clock).0 + 10_000;
         for piece in 0..Self::KEYS / 1_000 {
@@ -174,10 +174,10 @@ async fn a_layer_is_written_while_expiries_are_looked_up() {
     let mut store = AtHorizon::new(false);
     store.driver.seal();
     while store.driver.turn() {}
-    let before = store.engine.figures().checkpoints;
+    let before = store.engine.stats().checkpoints;
     // The lookup runs first, as when the checkpointer has started it before the layer arrives.
     assert!(store.driver.tidy());
-    assert_eq!(store.engine.figures().checkpoints, before + 1);
+    assert_eq!(store.engine.stats().checkpoints, before + 1);
     store.finish();
 }
 

@@ -47,8 +47,7 @@ impl Case<'_> {
         let (mut store, state) = self.open(image, clocks, promised)?;
         let opening = image.recording();
         // The released and the retained log must be valid too, not only the part that recovery reads.
-        Local::verify_by_hand(Arc::new(image.kill()))
-            .map_err(|error| format!("verify: {error}"))?;
+        Local::verify_on(Arc::new(image.kill())).map_err(|error| format!("verify: {error}"))?;
         if self.depth >= Depth::Continue {
             // A state that was visible once must not be lost to a power cut right after.
             let shown = self.states[*state.start()].revision.max(promised);

@@ -51,7 +51,7 @@ impl Store {
             i64::try_from(clocks.mono_ms).unwrap() - i64::try_from(clocks.back_ms).unwrap();
         clock.jump_wall_ms(wall_ms);
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-        let (engine, driver) = Local::open_by_hand(disk, clock.clone(), small(seed))?;
+        let (engine, driver) = Local::open_with_driver(disk, clock.clone(), small(seed))?;
         Ok(Self { engine, driver, clock })
     }
 

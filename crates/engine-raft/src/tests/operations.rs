@@ -129,7 +129,7 @@ fn a_recovered_cluster_keeps_acknowledged_commits_and_rejects_old_members() {
     assert!(hosts.put(0, "c").is_err());
     assert_eq!((rows(&survivor).len(), rows(&hosts.node(4))), (2, rows(&survivor)));
     assert!(
-        Local::open_by_hand(Arc::new(disk.kill()), world, Options::default()).is_err(),
+        Local::open_with_driver(Arc::new(disk.kill()), world, Options::default()).is_err(),
         "not a store on its own"
     );
 }
@@ -153,7 +153,7 @@ fn a_snapshot_replaces_everything_and_wakes_watches() {
     network.heal();
     hosts.wait("it has caught up", || rows(&behind) == rows(&hosts.node(0)));
     assert!(watch.changed().now_or_never().is_some());
-    Local::verify_by_hand(Arc::new(hosts.host(2).disk.crash(Survivors::Nothing))).unwrap();
+    Local::verify_on(Arc::new(hosts.host(2).disk.crash(Survivors::Nothing))).unwrap();
 }
 
 /// A node that was cut off while it led, and has caught up by the log or by a snapshot, leads again.

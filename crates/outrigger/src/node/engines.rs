@@ -226,7 +226,7 @@ impl Engines {
             failed: status.failed.is_some(),
             disk_bytes: status.disk_bytes,
             engine: local.upgrade().map(|local| {
-                let figures = local.figures();
+                let figures = local.stats();
                 EngineReport {
                     commits: figures.commits,
                     flushes: figures.flushes,

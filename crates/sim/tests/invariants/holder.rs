@@ -106,7 +106,7 @@ impl Holder {
             ..Options::default()
         };
         let world: Arc<dyn World> = Arc::clone(process) as _;
-        let opened = Local::open_by_hand(Arc::new(disk), world, options);
+        let opened = Local::open_with_driver(Arc::new(disk), world, options);
         let (engine, driver) = opened.unwrap_or_else(|error| panic!("cannot be opened: {error}"));
         let wake = Arc::new(Notify::new());
         let work = serve(Arc::clone(process), driver, Arc::clone(&wake));

@@ -1,4 +1,4 @@
-//! The engine's statistics: its counters, and the [`Figures`] reported from them.
+//! The engine's statistics: its counters, and the [`EngineStats`] reported from them.
 
 use crate::stack::Stack;
 use outrigger_kernel::Mono;
@@ -9,7 +9,7 @@ use std::{
 
 /// An engine's statistics. Counters start when the engine is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct EngineStats {
     /// Commits that changed something.
     pub commits: u64,
     /// Batches in which those commits were written.
@@ -38,9 +38,9 @@ pub struct Figures {
     pub checkpoint_age: Duration,
 }
 
-/// Counters behind [`Figures`].
+/// Counters behind [`EngineStats`].
 #[derive(Debug, Default)]
-pub(crate) struct Statistics {
+pub(crate) struct EngineCounters {
     commits: AtomicU64,
     batches: AtomicU64,
     flushes: AtomicU64,
@@ -50,7 +50,7 @@ pub(crate) struct Statistics {
     checkpoint_at: AtomicU64,
 }
 
-impl Statistics {
+impl EngineCounters {
     pub(crate) fn begun_at(now: Mono) -> Self {
         Self { checkpoint_at: AtomicU64::new(now.0), ..Self::default() }
     }
@@ -81,9 +81,9 @@ impl Statistics {
         self.flushes.load(Relaxed)
     }
 
-    /// The figures that these counters provide; the caller adds those of the log, the index and the queues.
-    pub(crate) fn figures(&self, now: Mono) -> Figures {
-        Figures {
+    /// The statistics that these counters provide; the caller adds those of the log, the index and the queues.
+    pub(crate) fn stats(&self, now: Mono) -> EngineStats {
+        EngineStats {
             commits: self.commits.load(Relaxed),
             batches: self.batches.load(Relaxed),
             flushes: self.flushes(),
@@ -91,7 +91,7 @@ impl Statistics {
             sealed_bytes: self.sealed_bytes.load(Relaxed),
             checkpoints: self.checkpoints.load(Relaxed),
             checkpoint_age: now.since(Mono(self.checkpoint_at.load(Relaxed))),
-            ..Figures::default()
+            ..EngineStats::default()
         }
     }
 }
