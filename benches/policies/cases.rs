@@ -8,8 +8,8 @@ use outrigger_kernel::{Deadline, Mono, World};
 use outrigger_resilience::{
     Algorithm, BalanceSettings, Balanced, Balancer, Breaker, BreakerSettings, Budget,
     BudgetSettings, Bulkhead, BulkheadSettings, CallContext, Class, Concurrency, Ended, Endpoint,
-    Entrant, HedgeSettings, Idempotency, KeyedRateLimiter, Outcome, Policy, PolicyState, Quota,
-    RateLimiter, Retry, SingleFlight, SingleFlightSettings, Stack, Verdict,
+    HedgeSettings, Idempotency, KeyedRateLimiter, Outcome, PermitRequest, Policy, PolicyState,
+    Quota, RateLimiter, Retry, SingleFlight, SingleFlightSettings, Stack, Verdict,
     cache::{Store, StoreBounds},
     layers::{
         Balance, BreakerLayer, BulkheadLayer, PolicyLayer, RateLimitLayer, RetryLayer,
@@ -332,17 +332,17 @@ fn limits(bench: &mut Bench<'_>) {
 fn bulkheads(bench: &mut Bench<'_>) {
     let world = Arc::clone(&bench.world);
     let fixed = BulkheadSettings { seats: Concurrency::Fixed(100), ..BulkheadSettings::default() };
-    let entrant = |_: &u64| Entrant::default();
+    let permit_request = |_: &u64| PermitRequest::default();
     let ended = |_: &Result<u16, Broken>| Ended::Answered;
     bench.group = "bulkhead";
-    let layer = BulkheadLayer::new(Arc::clone(&world), Bulkhead::new(fixed), entrant, ended);
+    let layer = BulkheadLayer::new(Arc::clone(&world), Bulkhead::new(fixed), permit_request, ended);
     bench.our_layer("layer", layer.layer(Immediate));
     bench.stack("in the stack", &Policy { bulkhead: Some(fixed), ..Policy::default() });
     let their = TheirBulkhead::builder().max_concurrent_calls(100);
     bench.their_layer("tower-resilience", their.build().expect("a bulkhead").layer(Immediate));
     bench.group = "adaptive limit";
     let adaptive = Bulkhead::new(BulkheadSettings::default());
-    let layer = BulkheadLayer::new(world, adaptive, entrant, ended);
+    let layer = BulkheadLayer::new(world, adaptive, permit_request, ended);
     bench.our_layer("layer", layer.layer(Immediate));
     let aimd = Aimd::builder()
         .initial_limit(100)

@@ -4,7 +4,7 @@ use crate::{field::seconds, report::Figure, store};
 use anyhow::Result;
 use outrigger_kernel::{TokioWorld, World};
 use outrigger_resilience::{
-    BulkheadSettings, CellBulkhead, CellBulkheadSettings, Concurrency, Ended, Entrant, Entry,
+    BulkheadSettings, CellBulkhead, CellBulkheadSettings, Concurrency, Ended, Entry, PermitRequest,
 };
 use std::{
     sync::{
@@ -37,7 +37,7 @@ async fn lost(cells: CellBulkhead, time: Duration) -> f64 {
             while due < begun + time {
                 sleep_until(due).await;
                 due += pause;
-                let entered = cells.enter_hand(&hand, &Entrant::default(), world.mono());
+                let entered = cells.enter_hand(&hand, &PermitRequest::default(), world.mono());
                 let seated = matches!(entered, Ok(Entry::Seated(_)));
                 if tenant > 0 {
                     counts[usize::from(seated)].fetch_add(1, Relaxed);

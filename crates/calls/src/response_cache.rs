@@ -279,7 +279,7 @@ impl Invoker {
         let now = world.mono();
         // A request with a body is not cached, since the body is not part of the key.
         let is_plain = method == Method::GET && matches!(request.upload, Upload::Empty);
-        match is_plain.then(|| state.cache.look(&cache_request.head(), now, world.random())) {
+        match is_plain.then(|| state.cache.lookup(&cache_request.head(), now, world.random())) {
             None | Some(Lookup::Bypass) => {
                 policy.report_decision(reason::CACHE_BYPASS);
                 let writes = state.writes(terms.target, &request);
@@ -472,7 +472,7 @@ impl CacheState {
         let asked_at = world.mono();
         // Another flight may have ended between the first lookup and the join. The random value 0 makes an early
         // refresh due whenever it can be, since this call may be such a refresh.
-        let cached = match self.cache.look(&cache_request.head(), asked_at, 0) {
+        let cached = match self.cache.lookup(&cache_request.head(), asked_at, 0) {
             Lookup::Hit(hit) if own.is_some() || !hit.is_due => {
                 return Fetched::Cached { stored: hit.stored, confirmed: false };
             }
@@ -493,7 +493,8 @@ impl CacheState {
             Ok(response) => response.status().is_server_error(),
             Err(error) => error.is_failure(),
         };
-        if failed && let Some(hit) = self.cache.rescue(&cache_request.head(), world.mono()) {
+        if failed && let Some(hit) = self.cache.stale_if_error(&cache_request.head(), world.mono())
+        {
             let status = result.ok().map(|response| response.status());
             return Fetched::Stale { stored: hit.stored, status };
         }

@@ -12,8 +12,8 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use measure::Bench;
 use outrigger_kernel::{Mono, Wall};
 use outrigger_resilience::{
-    Ask, BalanceSettings, Balancer, Endpoint, Faults, SingleFlight, SingleFlightSettings, Strategy,
-    Verdict,
+    BalanceSettings, Balancer, Endpoint, Faults, PickConstraints, SingleFlight,
+    SingleFlightSettings, Strategy, Verdict,
     cache::{
         CacheSettings, Early, Lifetime, Lookup, RequestHead, ResponseCache, ResponseHead, Store,
         StoreBounds, Times,
@@ -63,8 +63,8 @@ fn balancers(bench: &Bench) {
             let endpoints = (0..10_u64).map(|n| Endpoint::new(format!("10.0.0.{n}:80"), n));
             balancer.update(endpoints, at(0));
             bench.case(&format!("balance, {name}, 10 endpoints, {note}"), |n| {
-                let ask = Ask { tried: &[], key: Some(random(n)) };
-                if let Ok(pick) = balancer.pick(ask, at(n), random(n)) {
+                let constraints = PickConstraints { tried: &[], key: Some(random(n)) };
+                if let Ok(pick) = balancer.pick(constraints, at(n), random(n)) {
                     let took = Duration::from_micros(500 + *pick.value());
                     black_box(pick.record(Verdict::Success, at(n).plus(took)));
                 }
@@ -98,7 +98,7 @@ fn caches(bench: &Bench) {
     };
     bench.case("cache, store hit with its standing", |n| {
         black_box(store.get(&(n % 1_000)));
-        black_box(lifetime.standing(at(n), Early::default(), n));
+        black_box(lifetime.state(at(n), Early::default(), n));
     });
     bench.case("cache, put of new keys, evicting", |n| {
         store.put(random(n), n, 100_000);
@@ -113,6 +113,6 @@ fn caches(bench: &Bench) {
     let times = Times { asked_at: at(0), now: at(0), wall: Wall(0), random: 0 };
     assert!(cache.keep(&request, &response, "body", 4, times).is_ok());
     bench.case("cache, HTTP response hit", |n| {
-        assert!(matches!(black_box(cache.look(&request, at(n), n)), Lookup::Hit(_)));
+        assert!(matches!(black_box(cache.lookup(&request, at(n), n)), Lookup::Hit(_)));
     });
 }

@@ -13,9 +13,9 @@ use measure::{Bench, instant};
 use outrigger_kernel::Mono;
 use outrigger_resilience::{
     AdaptiveLimit, Algorithm, Breaker, BreakerSettings, Bulkhead, BulkheadSettings, CellBulkhead,
-    CellBulkheadSettings, Concurrency, Criticality, Ended, Entrant, Entry, Grant, KeyedRateLimiter,
-    LimitSettings, OnLoss, Outcome, Quota, Rank, RateLimiter, Rates, ShareHolder, ShareTerms,
-    ShuffleShard, Throttle, ThrottleSettings, TokenBucket, Trip, Window,
+    CellBulkheadSettings, Concurrency, Criticality, Ended, Entry, Grant, KeyedRateLimiter,
+    LimitSettings, OnLoss, Outcome, PermitRequest, Quota, Rank, RateLimiter, Rates, ShareHolder,
+    ShareTerms, ShuffleShard, Throttle, ThrottleSettings, TokenBucket, Trip, Window,
 };
 use std::{hint::black_box, time::Duration};
 
@@ -91,14 +91,16 @@ fn bulkheads(bench: &Bench) {
     });
     bench.case("bulkhead, try and give back", |_| drop(black_box(&fixed).try_acquire()));
     bench.case("bulkhead, enter and finish, measured", |n| {
-        if let Ok(Entry::Seated(permit)) = black_box(&fixed).enter(&Entrant::default(), Mono(n)) {
+        if let Ok(Entry::Seated(permit)) =
+            black_box(&fixed).enter(&PermitRequest::default(), Mono(n))
+        {
             permit.finish(Ended::Answered, Mono(n));
         }
     });
     let adaptive = Bulkhead::new(BulkheadSettings::default());
     bench.case("bulkhead, adaptive, enter and finish", |n| {
         if let Ok(Entry::Seated(permit)) =
-            black_box(&adaptive).enter(&Entrant::default(), Mono(n * 100))
+            black_box(&adaptive).enter(&PermitRequest::default(), Mono(n * 100))
         {
             permit.finish(Ended::Answered, Mono(n * 100));
         }
@@ -106,7 +108,7 @@ fn bulkheads(bench: &Bench) {
     let server = Bulkhead::new(BulkheadSettings::for_server());
     bench.case("bulkhead, server (sheds), enter and finish", |n| {
         if let Ok(Entry::Seated(permit)) =
-            black_box(&server).enter(&Entrant::default(), Mono(n * 100))
+            black_box(&server).enter(&PermitRequest::default(), Mono(n * 100))
         {
             permit.finish(Ended::Answered, Mono(n * 100));
         }
@@ -116,24 +118,28 @@ fn bulkheads(bench: &Bench) {
         queue_max: 0,
         ..BulkheadSettings::for_server()
     });
-    let _held = server.enter(&Entrant::default(), Mono(0));
-    let important =
-        Entrant { rank: Rank::new(Criticality::CriticalPlus, 100), ..Entrant::default() };
+    let _held = server.enter(&PermitRequest::default(), Mono(0));
+    let important = PermitRequest {
+        rank: Rank::new(Criticality::CriticalPlus, 100),
+        ..PermitRequest::default()
+    };
     for ms in 0..500 {
         let _both = (
             server.enter(&important, Mono(ms * 1_000_000)),
-            server.enter(&Entrant::default(), Mono(ms * 1_000_000)),
+            server.enter(&PermitRequest::default(), Mono(ms * 1_000_000)),
         );
     }
     bench.case("bulkhead, server, shed", |n| {
         let _refused = black_box(
-            black_box(&server).enter(&Entrant::default(), Mono(500_000_000 + n)).is_err(),
+            black_box(&server).enter(&PermitRequest::default(), Mono(500_000_000 + n)).is_err(),
         );
     });
     let cells = CellBulkhead::new(CellBulkheadSettings::default());
     let hand = cells.hand(b"tenant-4711");
     bench.case("bulkhead, 4 cells of 16, enter and finish", |n| {
-        if let Ok(Entry::Seated(permit)) = cells.enter_hand(&hand, &Entrant::default(), Mono(n)) {
+        if let Ok(Entry::Seated(permit)) =
+            cells.enter_hand(&hand, &PermitRequest::default(), Mono(n))
+        {
             permit.finish(Ended::Answered, Mono(n));
         }
     });

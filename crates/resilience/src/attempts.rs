@@ -163,8 +163,14 @@ impl Attempts {
 
     /// Records the endpoint that an attempt was sent to.
     #[inline]
-    pub fn went_to(&mut self, endpoint: u64) {
+    pub fn record_endpoint(&mut self, endpoint: u64) {
         self.tried.push(endpoint);
+    }
+
+    /// The old name of [`Self::record_endpoint`].
+    #[deprecated(note = "renamed to `record_endpoint`")]
+    pub fn went_to(&mut self, endpoint: u64) {
+        self.record_endpoint(endpoint)
     }
 
     /// Counts a new attempt and returns its number, from 1.
@@ -176,9 +182,15 @@ impl Attempts {
     }
 
     /// Undoes the count of the last attempt, which could not be started.
-    pub fn unmade(&mut self) {
+    pub fn undo_begin(&mut self) {
         self.made = self.made.saturating_sub(1);
         self.running = self.running.saturating_sub(1);
+    }
+
+    /// The old name of [`Self::undo_begin`].
+    #[deprecated(note = "renamed to `undo_begin`")]
+    pub fn unmade(&mut self) {
+        self.undo_begin()
     }
 
     /// The number of attempts left, including the next; 2 if retries are unlimited.

@@ -85,7 +85,7 @@ pub struct Budget {
 
 /// Which limit of a budget is used up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Spent {
+pub enum BudgetExhausted {
     /// There were too many extra attempts lately.
     #[error("the budget for retries and hedges is used up")]
     Rate,
@@ -173,10 +173,10 @@ impl Budget {
 
     /// Begins a call: makes its deposit, and counts it as in flight while the guard lives.
     #[inline]
-    pub fn begin(&self, now: Mono) -> UnderWay<'_> {
+    pub fn begin(&self, now: Mono) -> InFlightGuard<'_> {
         self.deposit(now);
         self.in_flight.fetch_add(1, Relaxed);
-        UnderWay(self)
+        InFlightGuard(self)
     }
 
     /// Like [`Budget::begin`] without a guard: the caller must call [`Budget::leave`]. Reading the clock costs more
@@ -221,13 +221,13 @@ impl Budget {
     /// Takes a token and a unit of concurrency for one extra attempt.
     ///
     /// # Errors
-    /// [`Spent`] if either is exhausted.
-    pub fn withdraw(&self, now: Mono) -> Result<Extra<'_>, Spent> {
-        self.take(now).map(|()| Extra(self))
+    /// [`BudgetExhausted`] if either is exhausted.
+    pub fn withdraw(&self, now: Mono) -> Result<BudgetPermit<'_>, BudgetExhausted> {
+        self.take(now).map(|()| BudgetPermit(self))
     }
 
     /// Like [`Budget::withdraw`] without a guard: the caller must call [`Budget::leave_extra`].
-    pub(crate) fn take(&self, now: Mono) -> Result<(), Spent> {
+    pub(crate) fn take(&self, now: Mono) -> Result<(), BudgetExhausted> {
         let place = self.in_flight.fetch_update(Relaxed, Relaxed, |word| {
             let (extra, calls) = (word >> 32, word & (EXTRA - 1));
             // Rounded up, or a fifth of fifty would be nine.
@@ -235,14 +235,14 @@ impl Budget {
             let max = share.max(self.settings.concurrent_floor.into());
             (extra < max).then_some(word + EXTRA)
         });
-        place.map_err(|_| Spent::Concurrency)?;
+        place.map_err(|_| BudgetExhausted::Concurrency)?;
         let token = self.rate.fetch_update(Relaxed, Relaxed, |word| {
             let rate = self.rate_at(Rate::read(word), now);
             Some(Rate { tokens: rate.tokens.checked_sub(TOKEN)?, ..rate }.word())
         });
         token.map(|_| ()).map_err(|_| {
             self.leave_extra();
-            Spent::Rate
+            BudgetExhausted::Rate
         })
     }
 
@@ -252,7 +252,7 @@ impl Budget {
     }
 
     /// Refunds the token of an extra attempt that was not made after all.
-    pub fn put_back(&self, extra: Extra<'_>) {
+    pub fn put_back(&self, extra: BudgetPermit<'_>) {
         drop(extra);
         let _ = self.rate.fetch_update(Relaxed, Relaxed, |word| {
             let rate = Rate::read(word);
@@ -294,9 +294,9 @@ impl fmt::Debug for Budget {
 /// A guard that counts a call as in flight.
 #[must_use = "a call that is not held is not under way"]
 #[derive(Debug)]
-pub struct UnderWay<'a>(&'a Budget);
+pub struct InFlightGuard<'a>(&'a Budget);
 
-impl Drop for UnderWay<'_> {
+impl Drop for InFlightGuard<'_> {
     #[inline]
     fn drop(&mut self) {
         self.0.leave();
@@ -306,9 +306,9 @@ impl Drop for UnderWay<'_> {
 /// Permission for one extra attempt, from the decision to make it until its end.
 #[must_use = "an extra attempt that is not held is over"]
 #[derive(Debug)]
-pub struct Extra<'a>(&'a Budget);
+pub struct BudgetPermit<'a>(&'a Budget);
 
-impl Drop for Extra<'_> {
+impl Drop for BudgetPermit<'_> {
     #[inline]
     fn drop(&mut self) {
         self.0.leave_extra();
@@ -317,7 +317,7 @@ impl Drop for Extra<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Budget, BudgetSettings, Spent};
+    use super::{Budget, BudgetExhausted, BudgetSettings};
     use outrigger_kernel::Mono;
     use proptest::prelude::*;
     use std::time::Duration;
@@ -376,13 +376,17 @@ mod tests {
         let now = Mono(0);
         let calls: Vec<_> = (0..50).map(|_| budget.begin(now)).collect();
         let mut extra: Vec<_> = (0..10).map(|_| budget.withdraw(now).unwrap()).collect();
-        assert_eq!(budget.withdraw(now).unwrap_err(), Spent::Concurrency);
+        assert_eq!(budget.withdraw(now).unwrap_err(), BudgetExhausted::Concurrency);
         extra.pop();
         assert!(budget.withdraw(now).is_ok());
         drop(calls);
         extra.truncate(2);
         let third = budget.withdraw(now).unwrap();
-        assert_eq!(budget.withdraw(now).unwrap_err(), Spent::Concurrency, "three are always free");
+        assert_eq!(
+            budget.withdraw(now).unwrap_err(),
+            BudgetExhausted::Concurrency,
+            "three are always free"
+        );
         let before = budget.tokens(now);
         budget.put_back(third);
         assert_eq!(budget.tokens(now), before + 1);

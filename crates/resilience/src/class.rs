@@ -8,7 +8,7 @@ use std::time::Duration;
 /// |---|---|---|
 /// | success | no | success |
 /// | failure | yes | failure |
-/// | HTTP or gRPC status | if [`crate::Matching`] has it | failure if it has it, else success; without a retry, if it indicates a fault of the callee ([`Class::is_trouble`]), and always for a breaker that goes by counts alone |
+/// | HTTP or gRPC status | if [`crate::Matching`] has it | failure if it has it, else success; without a retry, if it indicates a fault of the callee ([`Class::is_server_fault`]), and always for a breaker that goes by counts alone |
 /// | permanent | no | failure |
 /// | ignored | no | nothing: the permit is released |
 ///

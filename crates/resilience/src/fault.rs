@@ -121,8 +121,15 @@ pub struct FaultPlan {
 impl FaultPlan {
     /// Whether the plan injects no fault.
     #[must_use]
-    pub fn is_nothing(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// The old name of [`Self::is_empty`].
+    #[deprecated(note = "renamed to `is_empty`")]
+    #[must_use]
+    pub fn is_nothing(&self) -> bool {
+        self.is_empty()
     }
 }
 
@@ -153,7 +160,7 @@ pub struct FaultTotals {
 /// faults.start(vec![rule], now, Some(Duration::from_secs(30)));
 /// let plan = |now| faults.plan(now, 4711, |_| None);
 /// assert_eq!(plan(now).abort, Some(Abort::Http(503)));
-/// assert!(plan(now.plus(Duration::from_secs(30))).is_nothing());
+/// assert!(plan(now.plus(Duration::from_secs(30))).is_empty());
 /// ```
 #[derive(Debug, Default)]
 pub struct Faults {
@@ -278,15 +285,15 @@ mod tests {
     fn faults_are_off_until_started_and_expire() {
         let faults = Faults::default();
         let plan = |now| faults.plan(now, 1, |_| None);
-        assert!(plan(START).is_nothing());
+        assert!(plan(START).is_empty());
         let rules = || vec![rule(Fault::Drop, 1.0)];
         let until = faults.start(rules(), START, None);
         assert_eq!(until, START.plus(Duration::from_secs(600)));
         assert!(plan(START).drops && plan(START.plus(Duration::from_secs(599))).drops);
-        assert!(plan(until).is_nothing());
+        assert!(plan(until).is_empty());
         assert_eq!(faults.start(rules(), START, Some(Duration::MAX)), START.plus(FAULTS_FOR_MAX));
         faults.stop();
-        assert!(plan(START).is_nothing() && faults.on_until(START).is_none());
+        assert!(plan(START).is_empty() && faults.on_until(START).is_none());
         assert_eq!(faults.totals().dropped, 2);
     }
 

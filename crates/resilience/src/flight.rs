@@ -19,7 +19,7 @@
 //!
 //! **Deadlines.** Each caller puts its own around its [`Joined`] (`within(world, deadline, joined)`): dropping that
 //! leaves the flight. The load needs a deadline as well, from the caller that creates it. To let a load continue
-//! without waiters, spawn a [`Joined::keeper`].
+//! without waiters, spawn a [`Joined::keep_running`].
 //!
 //! **Limits.** A flight takes `waiters_max` (10,000) waiters and rejects further callers; a flight older than
 //! `forget_after` (30 s) is no longer joined, so that a hanging load does not block its key forever. A load that panics
@@ -62,7 +62,7 @@ impl Default for SingleFlightSettings {
 /// The flight already has the maximum number of waiters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many callers are waiting for the same answer")]
-pub struct Crowded;
+pub struct TooManyWaiters;
 
 /// The load panicked and has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -104,13 +104,13 @@ where
     /// must not join flights itself; its future may, once it is polled.
     ///
     /// # Errors
-    /// [`Crowded`] if the flight has the maximum number of waiters.
+    /// [`TooManyWaiters`] if the flight has the maximum number of waiters.
     pub fn join<F>(
         &self,
         key: K,
         now: Mono,
         load: impl FnOnce() -> F,
-    ) -> Result<Joined<K, V>, Crowded>
+    ) -> Result<Joined<K, V>, TooManyWaiters>
     where
         F: Future<Output = V> + Send + 'static,
     {
@@ -128,7 +128,7 @@ where
         key: K,
         now: Option<Mono>,
         load: impl FnOnce() -> F,
-    ) -> Result<Joined<K, V>, Crowded>
+    ) -> Result<Joined<K, V>, TooManyWaiters>
     where
         F: Future<Output = V> + Send + 'static,
     {
@@ -149,7 +149,7 @@ where
             let now = now.unwrap_or_else(|| self.0.now());
             if now.since(*flight.started.get_or_insert(now)) < forget_after {
                 if flight.waiting >= waiters_max.max(1) {
-                    return Err(Crowded);
+                    return Err(TooManyWaiters);
                 }
                 return Ok(joined(at, flight.enter()));
             }
@@ -199,7 +199,7 @@ impl<K: Eq + Hash, V> Joined<K, V> {
     }
 
     /// A waiter that discards the result. Spawned, it drives the flight to its end even if all other waiters leave.
-    pub fn keeper(&self) -> impl Future<Output = ()> + use<K, V>
+    pub fn keep_running(&self) -> impl Future<Output = ()> + use<K, V>
     where
         K: Send + Sync + 'static,
         V: Clone + Send + 'static,
@@ -215,6 +215,16 @@ impl<K: Eq + Hash, V> Joined<K, V> {
                 drop(keeper.await);
             }
         }
+    }
+
+    /// The old name of [`Self::keep_running`].
+    #[deprecated(note = "renamed to `keep_running`")]
+    pub fn keeper(&self) -> impl Future<Output = ()> + use<K, V>
+    where
+        K: Send + Sync + 'static,
+        V: Clone + Send + 'static,
+    {
+        self.keep_running()
     }
 
     fn shard(&self) -> MutexGuard<'_, Shard<K, V>> {

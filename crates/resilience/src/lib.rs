@@ -115,19 +115,19 @@ mod watch;
 pub use attempts::{After, Attempts, RETRY_DELAY_MIN, Rules, TRIED_MAX, Tried};
 pub use backoff::Backoff;
 pub use balance::{
-    Answerer, Ask, BalanceSettings, BalanceTotals, Balancer, Busy, Cause, ENDPOINTS_MAX, Endpoint,
-    EndpointStatus, Locality, NoEndpoint, OutlierSettings, Pick, Strategy, Verdict, WEIGHT_MAX,
-    sticky_key, sticky_score,
+    BalanceSettings, BalanceTotals, Balancer, Busy, Cause, ENDPOINTS_MAX, Endpoint, EndpointHandle,
+    EndpointStatus, Locality, NoEndpoint, OutlierSettings, Pick, PickConstraints, Strategy,
+    Verdict, WEIGHT_MAX, sticky_key, sticky_score,
 };
 pub use breaker::{
     Breaker, BreakerSettings, BreakerStatus, Counts, Forced, Open, Outcome, Pass, Permit, Phase,
     Rates, Trip, Window,
 };
 pub use breakers::Breakers;
-pub use budget::{Budget, BudgetSettings, Extra, Spent, UnderWay};
+pub use budget::{Budget, BudgetExhausted, BudgetPermit, BudgetSettings, InFlightGuard};
 pub use bulkhead::{
     Bulkhead, BulkheadPermit, BulkheadPermitRef, BulkheadSettings, BulkheadStatus, CellBulkhead,
-    CellBulkheadSettings, Concurrency, Entrant, Entry, Refused, Waiter, Why,
+    CellBulkheadSettings, Concurrency, Entry, PermitRequest, RefusalReason, Refused, Waiter,
 };
 pub use class::{Class, Pushback, Reach, Report};
 pub use context::{
@@ -140,7 +140,7 @@ pub use fault::{
     Abort, Corruption, FAULT_RULES_MAX, FAULTS_FOR_DEFAULT, FAULTS_FOR_MAX, Fault, FaultPlan,
     FaultRule, FaultTotals, Faults, HeaderIs, Pace,
 };
-pub use flight::{Crowded, Joined, Lost, SingleFlight, SingleFlightSettings};
+pub use flight::{Joined, Lost, SingleFlight, SingleFlightSettings, TooManyWaiters};
 pub use hedge::HedgeSettings;
 pub use limit::{AdaptiveLimit, Ended, LimitSettings};
 pub use matching::{Matching, MatchingError};
@@ -181,3 +181,27 @@ pub type SeatRef<'a> = BulkheadPermitRef<'a>;
 /// The old name of [`Concurrency`]. Not a type alias, through which variants cannot be imported.
 #[deprecated(note = "renamed to `Concurrency`")]
 pub use bulkhead::Concurrency as Seats;
+/// The old name of [`EndpointHandle`].
+#[deprecated(note = "renamed to `EndpointHandle`")]
+pub type Answerer<T> = EndpointHandle<T>;
+/// The old name of [`PickConstraints`].
+#[deprecated(note = "renamed to `PickConstraints`")]
+pub type Ask<'a> = PickConstraints<'a>;
+/// The old name of [`PermitRequest`].
+#[deprecated(note = "renamed to `PermitRequest`")]
+pub type Entrant = PermitRequest;
+/// The old name of [`BudgetExhausted`].
+#[deprecated(note = "renamed to `BudgetExhausted`")]
+pub use budget::BudgetExhausted as Spent;
+/// The old name of [`BudgetPermit`].
+#[deprecated(note = "renamed to `BudgetPermit`")]
+pub use budget::BudgetPermit as Extra;
+/// The old name of [`InFlightGuard`].
+#[deprecated(note = "renamed to `InFlightGuard`")]
+pub use budget::InFlightGuard as UnderWay;
+/// The old name of [`RefusalReason`].
+#[deprecated(note = "renamed to `RefusalReason`")]
+pub use bulkhead::RefusalReason as Why;
+/// The old name of [`TooManyWaiters`].
+#[deprecated(note = "renamed to `TooManyWaiters`")]
+pub use flight::TooManyWaiters as Crowded;

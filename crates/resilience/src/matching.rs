@@ -73,29 +73,43 @@ pub enum MatchingError {
 }
 
 /// 408, 429, 500, 502-504.
-const TROUBLE_HTTP: [RangeInclusive<u16>; 4] = [408..=408, 429..=429, 500..=500, 502..=504];
+const SERVER_FAULT_HTTP: [RangeInclusive<u16>; 4] = [408..=408, 429..=429, 500..=500, 502..=504];
 /// Unknown, deadline exceeded, exhausted, aborted, internal, unavailable.
-const TROUBLE_GRPC: [RangeInclusive<u16>; 5] = [2..=2, 4..=4, 8..=8, 10..=10, 13..=14];
+const SERVER_FAULT_GRPC: [RangeInclusive<u16>; 5] = [2..=2, 4..=4, 8..=8, 10..=10, 13..=14];
 
 impl Class {
     /// Whether the class indicates a fault or overload of the callee rather than a bad request: HTTP 408, 429, 500 and
     /// 502-504, gRPC 2, 4, 8, 10, 13 and 14.
     #[must_use]
-    pub fn is_trouble(self) -> bool {
+    pub fn is_server_fault(self) -> bool {
         match self {
             Self::Success | Self::Ignored => false,
             Self::Failure | Self::Permanent => true,
-            Self::Http(code) => TROUBLE_HTTP.iter().any(|range| range.contains(&code)),
-            Self::Grpc(code) => TROUBLE_GRPC.iter().any(|range| range.contains(&code)),
+            Self::Http(code) => SERVER_FAULT_HTTP.iter().any(|range| range.contains(&code)),
+            Self::Grpc(code) => SERVER_FAULT_GRPC.iter().any(|range| range.contains(&code)),
         }
+    }
+
+    /// The old name of [`Self::is_server_fault`].
+    #[deprecated(note = "renamed to `is_server_fault`")]
+    #[must_use]
+    pub fn is_trouble(self) -> bool {
+        self.is_server_fault()
     }
 }
 
 impl Matching {
-    /// The statuses that indicate a fault or overload of the callee ([`Class::is_trouble`]).
+    /// The statuses that indicate a fault or overload of the callee ([`Class::is_server_fault`]).
+    #[must_use]
+    pub fn server_faults() -> Self {
+        Self { http: Some(SERVER_FAULT_HTTP.to_vec()), grpc: Some(SERVER_FAULT_GRPC.to_vec()) }
+    }
+
+    /// The old name of [`Self::server_faults`].
+    #[deprecated(note = "renamed to `server_faults`")]
     #[must_use]
     pub fn trouble() -> Self {
-        Self { http: Some(TROUBLE_HTTP.to_vec()), grpc: Some(TROUBLE_GRPC.to_vec()) }
+        Self::server_faults()
     }
 
     /// Reads both lists; an empty one means all statuses. Spaces and empty entries are skipped.

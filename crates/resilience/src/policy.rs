@@ -72,7 +72,7 @@ impl Policy {
             retry: Some(Retry {
                 backoff: Backoff::FullJitter { base: first, max },
                 max_retries: Some(2),
-                matching: Matching::trouble(),
+                matching: Matching::server_faults(),
             }),
             breaker: Some(BreakerSettings::recommended()),
             overall: Some(Duration::from_secs(10)),

@@ -76,9 +76,16 @@ impl PolicyState {
 
     /// Uses a breaker that is kept elsewhere, for example one per method while the other parts are per target.
     #[must_use]
-    pub fn breaking(mut self, breaker: Option<Breaker>) -> Self {
+    pub fn with_shared_breaker(mut self, breaker: Option<Breaker>) -> Self {
         self.breaker = breaker;
         self
+    }
+
+    /// The old name of [`Self::with_shared_breaker`].
+    #[deprecated(note = "renamed to `with_shared_breaker`")]
+    #[must_use]
+    pub fn breaking(self, breaker: Option<Breaker>) -> Self {
+        self.with_shared_breaker(breaker)
     }
 
     /// Uses a bulkhead that is kept elsewhere, for example one cell of a [`crate::CellBulkhead`].
@@ -162,7 +169,7 @@ impl PolicyState {
         self.rate.as_deref()
     }
 
-    /// The throttle, if the policy has one. Pass it the shedding level from responses ([`Throttle::told`]).
+    /// The throttle, if the policy has one. Pass it the shedding level from responses ([`Throttle::record_shed_level`]).
     #[must_use]
     #[inline]
     pub fn throttle(&self) -> Option<&Throttle> {

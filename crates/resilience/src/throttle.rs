@@ -17,7 +17,7 @@
 //! refused.
 //!
 //! A server that sheds load reports the lowest rank it admits ([`crate::Bulkhead::level`]); a caller that receives this
-//! level ([`Throttle::told`]) sends no calls below it for a second.
+//! level ([`Throttle::record_shed_level`]) sends no calls below it for a second.
 //!
 //! Sources: "Handling overload" in Site Reliability Engineering (Google), there called adaptive throttling; levels told to
 //! callers as in DAGOR.
@@ -134,9 +134,15 @@ impl Throttle {
     }
 
     /// Records the lowest rank that the server reports it admits; 0 for all.
-    pub fn told(&self, level: u16, now: Mono) {
+    pub fn record_shed_level(&self, level: u16, now: Mono) {
         self.level.store(level.into(), Relaxed);
         self.level_until.store(now.plus(LEVEL_AGE_MAX).0, Relaxed);
+    }
+
+    /// The old name of [`Self::record_shed_level`].
+    #[deprecated(note = "renamed to `record_shed_level`")]
+    pub fn told(&self, level: u16, now: Mono) {
+        self.record_shed_level(level, now)
     }
 
     /// The share of the calls of a criticality that is throttled at `now`.
@@ -229,7 +235,7 @@ mod tests {
         let throttle = Throttle::new(ThrottleSettings::default());
         let (low, high) =
             (Rank::new(Criticality::Critical, 10), Rank::new(Criticality::Critical, 90));
-        throttle.told(u16::try_from(high.index()).unwrap(), at(0));
+        throttle.record_shed_level(u16::try_from(high.index()).unwrap(), at(0));
         assert_eq!(throttle.admit(low, 0, at(999)), Err(Throttled::BelowLevel));
         assert_eq!(throttle.admit(high, 0, at(999)), Ok(()));
         assert_eq!(throttle.admit(low, 0, at(1_000)), Ok(()));

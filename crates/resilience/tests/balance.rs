@@ -5,7 +5,8 @@
 
 use outrigger_kernel::Mono;
 use outrigger_resilience::{
-    Ask, BalanceSettings, Balancer, Endpoint, OutlierSettings, Pick, Strategy, Verdict, sticky_key,
+    BalanceSettings, Balancer, Endpoint, OutlierSettings, Pick, PickConstraints, Strategy, Verdict,
+    sticky_key,
 };
 use std::{
     cmp::Reverse,
@@ -119,7 +120,7 @@ fn run(fleet: &Fleet, settings: BalanceSettings, seed: u64) -> (Outcome, Balance
                     schedule(next, Event::Arrival, &mut events, &mut scheduled);
                 }
                 let pick = balancer
-                    .pick(Ask::default(), at(now), random.next())
+                    .pick(PickConstraints::default(), at(now), random.next())
                     .expect("there are endpoints");
                 let replica = *pick.value();
                 outcome.sent[replica][now as usize] += 1;
@@ -235,7 +236,7 @@ fn hours_of_base_errors_eject_no_endpoint() {
     for interval in 0..720_u64 {
         for n in 0..900_u64 {
             let now = at(interval as f64 * 10.0 + n as f64 / 90.0);
-            let pick = balancer.pick(Ask::default(), now, random.next()).unwrap();
+            let pick = balancer.pick(PickConstraints::default(), now, random.next()).unwrap();
             let verdict = if random.unit() < 0.005 { Verdict::Failure } else { Verdict::Success };
             let took = Duration::from_secs_f64(random.lognormal(SERVICE_S));
             pick.record(verdict, now.plus(took));
@@ -251,8 +252,8 @@ fn sticky(count: usize, load_factor: f64) -> Balancer<usize> {
 }
 
 fn place(balancer: &Balancer<usize>, key: u64) -> usize {
-    let ask = Ask { tried: &[], key: Some(sticky_key(&key.to_le_bytes())) };
-    *balancer.pick(ask, at(1.0), key).expect("there are endpoints").value()
+    let constraints = PickConstraints { tried: &[], key: Some(sticky_key(&key.to_le_bytes())) };
+    *balancer.pick(constraints, at(1.0), key).expect("there are endpoints").value()
 }
 
 #[test]
@@ -282,8 +283,9 @@ fn no_endpoint_holds_more_than_its_bound() {
         for _ in 0..20_000 {
             let key = (random.exponential(3.0) as u64) % 100;
             let home = place(balancer, key);
-            let ask = Ask { tried: &[], key: Some(sticky_key(&key.to_le_bytes())) };
-            let pick = balancer.pick(ask, at(1.0), key).unwrap();
+            let constraints =
+                PickConstraints { tried: &[], key: Some(sticky_key(&key.to_le_bytes())) };
+            let pick = balancer.pick(constraints, at(1.0), key).unwrap();
             at_home += usize::from(*pick.value() == home);
             held.push_back(pick);
             if held.len() > 400 {

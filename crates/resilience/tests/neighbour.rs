@@ -5,8 +5,8 @@
 
 use outrigger_kernel::Mono;
 use outrigger_resilience::{
-    BulkheadPermit, BulkheadSettings, CellBulkhead, CellBulkheadSettings, Concurrency, Entrant,
-    Entry, Hand,
+    BulkheadPermit, BulkheadSettings, CellBulkhead, CellBulkheadSettings, Concurrency, Entry, Hand,
+    PermitRequest,
 };
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -31,7 +31,7 @@ fn served(cells: &CellBulkhead) -> Vec<f64> {
         let quiet = (1..TENANTS).filter(|tenant| ms % 200 == u64::from(*tenant) % 200);
         for tenant in std::iter::once(0).chain(quiet) {
             let took = if tenant == 0 { 30_000 } else { 20 };
-            let entry = cells.enter_hand(&hands[tenant as usize], &Entrant::default(), now);
+            let entry = cells.enter_hand(&hands[tenant as usize], &PermitRequest::default(), now);
             let count = &mut counts[tenant as usize];
             count.1 += 1;
             // A queued call would wait for permits that are never released, so it counts as lost at once.

@@ -6,8 +6,8 @@
 
 use outrigger_kernel::{Deadline, Mono};
 use outrigger_resilience::{
-    Bulkhead, BulkheadPermit, BulkheadSettings, Concurrency, Criticality, Ended, Entrant, Entry,
-    Rank, Waiter,
+    Bulkhead, BulkheadPermit, BulkheadSettings, Concurrency, Criticality, Ended, Entry,
+    PermitRequest, Rank, Waiter,
 };
 use std::{
     cmp::Reverse,
@@ -153,7 +153,7 @@ impl Simulation {
     /// Offers one call now and returns its number.
     fn offer(&mut self, class: Criticality, cohort: u8) -> usize {
         let now = Mono(self.now);
-        let entrant = Entrant {
+        let permit_request = PermitRequest {
             rank: Rank::new(class, cohort),
             deadline: Some(Deadline(now.plus(DEADLINE))),
             exempt: false,
@@ -161,7 +161,7 @@ impl Simulation {
         self.per_class[class.index()].offered += 1;
         let call = self.next;
         self.next += 1;
-        let entry = self.bulkhead.enter(&entrant, now);
+        let entry = self.bulkhead.enter(&permit_request, now);
         let known = Call { arrived: self.now, class, permit: None, waiter: None };
         match entry {
             Ok(Entry::Seated(permit)) => {

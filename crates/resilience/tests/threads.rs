@@ -2,7 +2,8 @@
 
 use outrigger_kernel::{BoxFuture, Mono, World};
 use outrigger_resilience::{
-    Ask, BalanceSettings, Balancer, Endpoint, SingleFlight, SingleFlightSettings, Verdict,
+    BalanceSettings, Balancer, Endpoint, PickConstraints, SingleFlight, SingleFlightSettings,
+    Verdict,
 };
 use outrigger_sim::SimWorld;
 use std::{
@@ -26,7 +27,7 @@ fn calls_in_flight_add_up_while_the_set_changes() {
                 for n in 0..20_000_u64 {
                     let now = Mono((1 << 40) + n * 50_000);
                     let random = (n + thread).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-                    held.push(balancer.pick(Ask::default(), now, random).unwrap());
+                    held.push(balancer.pick(PickConstraints::default(), now, random).unwrap());
                     if held.len() > 7 {
                         let verdict =
                             if random % 5 == 0 { Verdict::Failure } else { Verdict::Success };

@@ -169,8 +169,8 @@ impl Invoker {
                     if let Some((preferred, response)) = first.zip(result.as_ref().ok()) {
                         preferred.ended(&(terms.classify)(response));
                     }
-                    let answerer = first.map(|preferred| &preferred.answerer);
-                    result.map(|response| busy_until_end(response, bulkhead, answerer))
+                    let endpoint_handle = first.map(|preferred| &preferred.endpoint_handle);
+                    result.map(|response| busy_until_end(response, bulkhead, endpoint_handle))
                 }
             },
         );

@@ -11,8 +11,8 @@ use crate::{
 use http::{HeaderMap, HeaderName, header::COOKIE};
 use outrigger_kernel::{Mono, World};
 use outrigger_resilience::{
-    Answerer, Ask, BalanceSettings, Balancer, Class, Endpoint, Locality, Pick, Strategy, Target,
-    Tried, Verdict, sticky_key,
+    BalanceSettings, Balancer, Class, Endpoint, EndpointHandle, Locality, Pick, PickConstraints,
+    Strategy, Target, Tried, Verdict, sticky_key,
 };
 use std::sync::{
     Arc, Mutex, PoisonError, Weak,
@@ -171,7 +171,7 @@ pub(crate) struct Chosen {
 #[derive(Clone, Debug)]
 pub(crate) struct Preferred {
     pub(crate) channel: Arc<AppChannel>,
-    pub(super) answerer: Answerer<Arc<AppChannel>>,
+    pub(super) endpoint_handle: EndpointHandle<Arc<AppChannel>>,
     verdict: Arc<AtomicU8>,
 }
 
@@ -181,8 +181,9 @@ const FAILED: u8 = 2;
 
 impl Chosen {
     pub(crate) fn preferred(&self) -> Preferred {
-        let (channel, answerer) = (Arc::clone(self.pick.value()), self.pick.answerer());
-        Preferred { channel, answerer, verdict: Arc::clone(&self.verdict) }
+        let (channel, endpoint_handle) =
+            (Arc::clone(self.pick.value()), self.pick.endpoint_handle());
+        Preferred { channel, endpoint_handle, verdict: Arc::clone(&self.verdict) }
     }
 }
 
@@ -212,13 +213,13 @@ impl Target for Balancing<'_> {
 
     fn pick(&self, tried: &Tried, now: Mono, world: &dyn World) -> Option<Self::Place> {
         let Some(InstanceBalancer { balancer, .. }) = self.known else { return Some(None) };
-        let ask = Ask { tried: tried.ids(), key: self.key };
+        let constraints = PickConstraints { tried: tried.ids(), key: self.key };
         let random = world.random();
         let takes = |channel: &Arc<AppChannel>| channel.takes(&self.required);
         // An instance that is suspected or was recently unreachable is used only when there is no other.
         let pick = balancer
-            .pick_where(ask, now, random, |channel| takes(channel) && !channel.is_away())
-            .or_else(|_| balancer.pick_where(ask, now, random, takes));
+            .pick_where(constraints, now, random, |channel| takes(channel) && !channel.is_away())
+            .or_else(|_| balancer.pick_where(constraints, now, random, takes));
         // If no instance qualifies, `Instances::pick` produces the error.
         Some(pick.ok().map(|pick| Chosen { pick, verdict: Arc::default() }))
     }

@@ -114,7 +114,7 @@ pub(crate) fn apply_shed_level(
     let announced =
         response.headers().get(LEVEL).and_then(|value| value.to_str().ok()?.parse().ok());
     if let Some(level) = announced.filter(|_| instances.channels().len() == 1) {
-        throttle.told(level, world.mono());
+        throttle.record_shed_level(level, world.mono());
     }
 }
 

@@ -214,7 +214,7 @@ impl CallPolicy {
         for reason in fault_injection::reasons(&plan) {
             self.report_decision(reason);
         }
-        (!plan.is_nothing()).then_some(plan)
+        (!plan.is_empty()).then_some(plan)
     }
 
     /// Reports a decision to the watch.
@@ -253,7 +253,7 @@ impl CallPolicy {
             self.target_breaker.as_ref().and_then(|target_wide| target_wide.unless_closed(now));
         let breaker =
             target_wide.or_else(|| self.breakers.as_ref().map(|known| known.get(operation)));
-        let mut state = self.state.clone().breaking(breaker);
+        let mut state = self.state.clone().with_shared_breaker(breaker);
         if let Some(cell) = self.options.limits.cell(request, now) {
             state = state.with_bulkhead(Some(cell));
         }

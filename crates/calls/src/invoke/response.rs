@@ -4,7 +4,7 @@ use crate::{AppChannel, Body, BoxError, body::streamed};
 use bytes::Bytes;
 use http::Response;
 use http_body::{Body as _, Frame, SizeHint};
-use outrigger_resilience::{Answerer, Bulkhead};
+use outrigger_resilience::{Bulkhead, EndpointHandle};
 use std::{
     pin::Pin,
     sync::Arc,
@@ -65,12 +65,13 @@ impl<F: FnMut(&mut PolledFrame, bool) + Unpin> http_body::Body for Observed<F> {
 pub(super) fn busy_until_end(
     response: Response<Body>,
     bulkhead: Option<&Bulkhead>,
-    answerer: Option<&Answerer<Arc<AppChannel>>>,
+    endpoint_handle: Option<&EndpointHandle<Arc<AppChannel>>>,
 ) -> Response<Body> {
-    if response.body().is_end_stream() || (bulkhead.is_none() && answerer.is_none()) {
+    if response.body().is_end_stream() || (bulkhead.is_none() && endpoint_handle.is_none()) {
         return response;
     }
-    let mut held = Some((bulkhead.map(Bulkhead::force_acquire), answerer.map(Answerer::busy)));
+    let mut held =
+        Some((bulkhead.map(Bulkhead::force_acquire), endpoint_handle.map(EndpointHandle::busy)));
     response.map(|body| {
         observed(body, move |_, is_last| {
             if is_last {

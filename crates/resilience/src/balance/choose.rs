@@ -3,7 +3,7 @@
 //! A candidate is drawn by weight and then checked for eligibility; only after several ineligible draws in a row are
 //! all candidates scanned. So the common case costs the same for three endpoints as for a thousand.
 
-use super::{Ask, NoEndpoint, Strategy, set::EndpointSet, set::Member, sticky};
+use super::{NoEndpoint, PickConstraints, Strategy, set::EndpointSet, set::Member, sticky};
 use crate::rng::Rng;
 use outrigger_kernel::Mono;
 use std::sync::atomic::Ordering::Relaxed;
@@ -61,7 +61,7 @@ impl Pool {
 /// One attempt's view of the set.
 pub(super) struct Choice<'a, T, F> {
     pub(super) set: &'a EndpointSet<T>,
-    pub(super) ask: Ask<'a>,
+    pub(super) constraints: PickConstraints<'a>,
     pub(super) now: Mono,
     pub(super) rng: Rng,
     pub(super) usable: F,
@@ -83,7 +83,7 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         let steps = [(false, false), (false, true), (true, false), (true, true)];
         let first = if self.is_in_panic_mode() { 2 } else { 0 };
         for (ejected, tried) in &steps[first..] {
-            if *tried && self.ask.tried.is_empty() {
+            if *tried && self.constraints.tried.is_empty() {
                 continue;
             }
             if let Some(index) = self.by_zone(Tolerance { ejected: *ejected, tried: *tried }) {
@@ -153,7 +153,7 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         if pool.is_empty() {
             return None;
         }
-        match (self.set.settings.strategy, self.ask.key) {
+        match (self.set.settings.strategy, self.constraints.key) {
             (Strategy::Random, _) => self.draw_eligible(pool, tolerance, None),
             (Strategy::RoundRobin, _) => self.round_robin(pool, tolerance),
             (Strategy::LeastLoaded, _) => self.least_loaded(pool, tolerance),
@@ -167,7 +167,7 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
     fn is_eligible(&self, index: usize, tolerance: Tolerance) -> bool {
         let member = &self.set.members[index];
         (tolerance.ejected || !member.state.is_ejected(self.now))
-            && (tolerance.tried || !self.ask.tried.contains(&member.state.id))
+            && (tolerance.tried || !self.constraints.tried.contains(&member.state.id))
             && (self.usable)(&member.endpoint.value)
     }
 

@@ -51,7 +51,7 @@ mod sticky;
 mod tests;
 
 pub use outlier::{Cause, OutlierSettings};
-pub use pick::{Answerer, Busy, Pick, Verdict};
+pub use pick::{Busy, EndpointHandle, Pick, Verdict};
 pub use set::{BalanceTotals, Balancer, EndpointStatus};
 pub use sticky::{sticky_key, sticky_score};
 
@@ -155,7 +155,7 @@ impl Default for BalanceSettings {
 
 /// The constraints of one pick.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Ask<'a> {
+pub struct PickConstraints<'a> {
     /// The [`Pick::id`]s of the endpoints that the same call has tried; they are skipped while there is an alternative.
     pub tried: &'a [u64],
     /// The key of a sticky call, from [`sticky_key`].

@@ -51,7 +51,7 @@ impl<T> Pick<T> {
         &self.member().endpoint.value
     }
 
-    /// The endpoint's id, for [`super::Ask::tried`].
+    /// The endpoint's id, for [`super::PickConstraints::tried`].
     #[must_use]
     pub fn id(&self) -> u64 {
         self.member().state.id
@@ -59,8 +59,15 @@ impl<T> Pick<T> {
 
     /// A handle to the endpoint that outlives the pick, for work that continues after the response.
     #[must_use]
-    pub fn answerer(&self) -> Answerer<T> {
-        Answerer { set: Arc::clone(&self.set), index: self.index }
+    pub fn endpoint_handle(&self) -> EndpointHandle<T> {
+        EndpointHandle { set: Arc::clone(&self.set), index: self.index }
+    }
+
+    /// The old name of [`Self::endpoint_handle`].
+    #[deprecated(note = "renamed to `endpoint_handle`")]
+    #[must_use]
+    pub fn answerer(&self) -> EndpointHandle<T> {
+        self.endpoint_handle()
     }
 
     /// Ends the call with `verdict`. Returns the cause if this ejects the endpoint.
@@ -118,12 +125,12 @@ impl<T> Drop for Pick<T> {
 }
 
 /// A handle to an endpoint that was picked.
-pub struct Answerer<T> {
+pub struct EndpointHandle<T> {
     set: Arc<EndpointSet<T>>,
     index: usize,
 }
 
-impl<T> Answerer<T> {
+impl<T> EndpointHandle<T> {
     /// Counts a call in flight at the endpoint until the guard is dropped: for a response body that still streams after
     /// the call has ended. Take the guard before the call ends, so that the endpoint never appears idle in between.
     pub fn busy(&self) -> Busy<T> {
@@ -132,22 +139,22 @@ impl<T> Answerer<T> {
     }
 }
 
-impl<T> Clone for Answerer<T> {
+impl<T> Clone for EndpointHandle<T> {
     fn clone(&self) -> Self {
         Self { set: Arc::clone(&self.set), index: self.index }
     }
 }
 
-impl<T> fmt::Debug for Answerer<T> {
+impl<T> fmt::Debug for EndpointHandle<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Answerer({})", self.set.members[self.index].endpoint.name)
     }
 }
 
-/// See [`Answerer::busy`].
+/// See [`EndpointHandle::busy`].
 #[must_use = "dropped at once it counts no call in flight"]
 #[derive(Debug)]
-pub struct Busy<T>(Answerer<T>);
+pub struct Busy<T>(EndpointHandle<T>);
 
 impl<T> Drop for Busy<T> {
     fn drop(&mut self) {

@@ -4,7 +4,7 @@
 //! evaluated under the settings it began with.
 
 use super::{
-    Ask, BalanceSettings, ENDPOINTS_MAX, Endpoint, NoEndpoint, Pick, WEIGHT_MAX,
+    BalanceSettings, ENDPOINTS_MAX, Endpoint, NoEndpoint, Pick, PickConstraints, WEIGHT_MAX,
     choose::{Choice, Pool},
     member::EndpointState,
     outlier::{Cause, IntervalReport, find_outliers},
@@ -27,19 +27,19 @@ use std::{
 ///
 /// ```
 /// use outrigger_kernel::Mono;
-/// use outrigger_resilience::{Ask, BalanceSettings, Balancer, Endpoint, Verdict};
+/// use outrigger_resilience::{PickConstraints, BalanceSettings, Balancer, Endpoint, Verdict};
 /// use std::time::Duration;
 ///
 /// let balancer = Balancer::new(BalanceSettings::default());
 /// let now = Mono(0);
 /// balancer.update(["10.0.0.1:80", "10.0.0.2:80"].map(|name| Endpoint::new(name, ())), now);
 ///
-/// let first = balancer.pick(Ask::default(), now, 0x5eed)?;
+/// let first = balancer.pick(PickConstraints::default(), now, 0x5eed)?;
 /// let tried = [first.id()];
 /// let failed = first.endpoint().name.clone();
 /// first.record(Verdict::Failure, now.plus(Duration::from_millis(3)));
 ///
-/// let second = balancer.pick(Ask { tried: &tried, key: None }, now, 0x5eed)?;
+/// let second = balancer.pick(PickConstraints { tried: &tried, key: None }, now, 0x5eed)?;
 /// assert_ne!(second.endpoint().name, failed);
 /// # Ok::<(), outrigger_resilience::NoEndpoint>(())
 /// ```
@@ -164,8 +164,13 @@ impl<T> Balancer<T> {
     ///
     /// # Errors
     /// [`NoEndpoint`].
-    pub fn pick(&self, ask: Ask<'_>, now: Mono, random: u64) -> Result<Pick<T>, NoEndpoint> {
-        self.pick_where(ask, now, random, |_| true)
+    pub fn pick(
+        &self,
+        constraints: PickConstraints<'_>,
+        now: Mono,
+        random: u64,
+    ) -> Result<Pick<T>, NoEndpoint> {
+        self.pick_where(constraints, now, random, |_| true)
     }
 
     /// Like [`Self::pick`], among the endpoints that `usable` accepts: for example healthy, connected, breaker closed.
@@ -174,14 +179,14 @@ impl<T> Balancer<T> {
     /// [`NoEndpoint`].
     pub fn pick_where(
         &self,
-        ask: Ask<'_>,
+        constraints: PickConstraints<'_>,
         now: Mono,
         random: u64,
         usable: impl Fn(&T) -> bool,
     ) -> Result<Pick<T>, NoEndpoint> {
         let set = self.0.set.load_full();
         set.evaluate_if_due(now);
-        let choice = Choice { set: &set, ask, now, rng: Rng(random), usable };
+        let choice = Choice { set: &set, constraints, now, rng: Rng(random), usable };
         let index = choice.choose()?;
         Ok(Pick::new(set, index, now))
     }

@@ -1,8 +1,8 @@
 //! The balancer in simulated time.
 
 use super::{
-    Ask, BalanceSettings, Balancer, Cause, Endpoint, Locality, NoEndpoint, OutlierSettings,
-    Strategy, Verdict, sticky_key,
+    BalanceSettings, Balancer, Cause, Endpoint, Locality, NoEndpoint, OutlierSettings,
+    PickConstraints, Strategy, Verdict, sticky_key,
 };
 use crate::rng::mixed;
 use outrigger_kernel::Mono;
@@ -25,15 +25,20 @@ fn by(strategy: Strategy) -> BalanceSettings {
     BalanceSettings { strategy, ..BalanceSettings::default() }
 }
 
-fn name(balancer: &Balancer<()>, ask: Ask<'_>, now: Mono, random: u64) -> String {
-    balancer.pick(ask, now, random).unwrap().endpoint().name.to_string()
+fn name(
+    balancer: &Balancer<()>,
+    constraints: PickConstraints<'_>,
+    now: Mono,
+    random: u64,
+) -> String {
+    balancer.pick(constraints, now, random).unwrap().endpoint().name.to_string()
 }
 
 /// How often each endpoint is picked in `count` calls that succeed at once.
 fn spread(balancer: &Balancer<()>, now: Mono, count: u64) -> HashMap<String, u64> {
     let mut picked = HashMap::new();
     for n in 0..count {
-        let pick = balancer.pick(Ask::default(), now, mixed(n)).unwrap();
+        let pick = balancer.pick(PickConstraints::default(), now, mixed(n)).unwrap();
         *picked.entry(pick.endpoint().name.to_string()).or_insert(0) += 1;
         pick.record(Verdict::Success, now);
     }
@@ -47,18 +52,18 @@ fn near(actual: u64, wanted: u64) -> bool {
 #[test]
 fn picking_without_a_usable_endpoint_is_an_error() {
     let empty = balancer(BalanceSettings::default(), &[]);
-    assert_eq!(empty.pick(Ask::default(), START, 1).unwrap_err(), NoEndpoint::None);
+    assert_eq!(empty.pick(PickConstraints::default(), START, 1).unwrap_err(), NoEndpoint::None);
     let drained = balancer(BalanceSettings::default(), &[("a", 0), ("b", 0)]);
-    assert_eq!(drained.pick(Ask::default(), START, 1).unwrap_err(), NoEndpoint::None);
+    assert_eq!(drained.pick(PickConstraints::default(), START, 1).unwrap_err(), NoEndpoint::None);
     let two = balancer(BalanceSettings::default(), &[("a", 1), ("b", 1)]);
-    let none = two.pick_where(Ask::default(), START, 1, |()| false);
+    let none = two.pick_where(PickConstraints::default(), START, 1, |()| false);
     assert_eq!(none.unwrap_err(), NoEndpoint::Unusable);
 }
 
 #[test]
 fn round_robin_goes_in_order_and_by_weight() {
     let even = balancer(by(Strategy::RoundRobin), &[("a", 1), ("b", 1), ("c", 1)]);
-    let turns: String = (0..6).map(|n| name(&even, Ask::default(), START, n)).collect();
+    let turns: String = (0..6).map(|n| name(&even, PickConstraints::default(), START, n)).collect();
     assert_eq!(turns, "abcabc");
     let uneven = balancer(by(Strategy::RoundRobin), &[("a", 1), ("b", 2), ("c", 5)]);
     let picked = spread(&uneven, START, 8_000);
@@ -71,7 +76,7 @@ fn random_and_peak_ewma_follow_the_weights() {
         let uneven = balancer(by(strategy), &[("a", 1), ("b", 1), ("c", 2)]);
         let mut held = Vec::new();
         for n in 0..4_000 {
-            held.push(uneven.pick(Ask::default(), START, mixed(n)).unwrap());
+            held.push(uneven.pick(PickConstraints::default(), START, mixed(n)).unwrap());
         }
         let picks: Vec<u32> =
             uneven.status(START).iter().map(|endpoint_status| endpoint_status.in_flight).collect();
@@ -84,7 +89,8 @@ fn random_and_peak_ewma_follow_the_weights() {
 #[test]
 fn least_loaded_balances_calls_in_flight_by_weight() {
     let three = balancer(by(Strategy::LeastLoaded), &[("a", 1), ("b", 1), ("c", 2)]);
-    let _held: Vec<_> = (0..40).map(|n| three.pick(Ask::default(), START, n).unwrap()).collect();
+    let _held: Vec<_> =
+        (0..40).map(|n| three.pick(PickConstraints::default(), START, n).unwrap()).collect();
     let picks: Vec<u32> =
         three.status(START).iter().map(|endpoint_status| endpoint_status.in_flight).collect();
     assert_eq!(picks, [10, 10, 20]);
@@ -103,12 +109,14 @@ fn tried_endpoints_are_skipped_while_there_is_another() {
         for random in 0..50 {
             let mut tried = Vec::new();
             for _ in 0..3 {
-                let ask = Ask { tried: &tried, key: Some(random) };
-                let pick = three.pick(ask, START, random).unwrap();
+                let constraints = PickConstraints { tried: &tried, key: Some(random) };
+                let pick = three.pick(constraints, START, random).unwrap();
                 assert!(!tried.contains(&pick.id()), "{strategy:?}");
                 tried.push(pick.id());
             }
-            assert!(three.pick(Ask { tried: &tried, key: Some(random) }, START, 1).is_ok());
+            assert!(
+                three.pick(PickConstraints { tried: &tried, key: Some(random) }, START, 1).is_ok()
+            );
         }
     }
 }
@@ -116,7 +124,7 @@ fn tried_endpoints_are_skipped_while_there_is_another() {
 #[test]
 fn endpoints_keep_their_statistics_across_updates() {
     let three = balancer(BalanceSettings::default(), &[("a", 1), ("b", 1), ("c", 1)]);
-    let pick = three.pick(Ask::default(), START, 1).unwrap();
+    let pick = three.pick(PickConstraints::default(), START, 1).unwrap();
     let (stays, id) = (pick.endpoint().name.clone(), pick.id());
     pick.record(Verdict::Success, START.plus(Duration::from_millis(40)));
     let now = START.plus(Duration::from_millis(40));
@@ -126,11 +134,11 @@ fn endpoints_keep_their_statistics_across_updates() {
     assert_eq!((status[0].weight, status[0].picks), (3, 1));
     assert!(status[0].latency.is_some_and(|latency| latency >= Duration::from_millis(39)));
     assert_eq!((status[0].risen, status[1].risen, status[1].weight), (1.0, 0.1, 1));
-    let again = three.pick(Ask::default(), now, 1).unwrap();
+    let again = three.pick(PickConstraints::default(), now, 1).unwrap();
     assert_eq!((again.id(), again.endpoint().weight), (id, 3));
     three.configure(by(Strategy::Random));
     assert_eq!(three.status(now)[0].in_flight, 1);
-    let busy = again.answerer().busy();
+    let busy = again.endpoint_handle().busy();
     let _ = again.record(Verdict::Success, now);
     assert_eq!(three.status(now)[0].in_flight, 1);
     drop(busy);
@@ -162,7 +170,7 @@ fn failing_fast_does_not_draw_traffic() {
     let five = balancer(settings, &[("hole", 1), ("b", 1), ("c", 1), ("d", 1), ("e", 1)]);
     let (mut now, mut to_hole) = (START, [0_u32; 2]);
     for n in 0..2_000 {
-        let pick = five.pick(Ask::default(), now, mixed(n)).unwrap();
+        let pick = five.pick(PickConstraints::default(), now, mixed(n)).unwrap();
         let is_hole = &*pick.endpoint().name == "hole";
         to_hole[usize::from(n >= 1_000)] += u32::from(is_hole);
         let (took, verdict) =
@@ -176,16 +184,16 @@ fn failing_fast_does_not_draw_traffic() {
 #[test]
 fn a_pushback_is_obeyed() {
     let two = balancer(BalanceSettings::default(), &[("a", 1), ("b", 1)]);
-    let pick = two.pick(Ask::default(), START, 1).unwrap();
+    let pick = two.pick(PickConstraints::default(), START, 1).unwrap();
     let busy = pick.endpoint().name.to_string();
     pick.record(Verdict::PushedBack(Some(Duration::from_secs(3_600))), START);
-    let other = two.pick(Ask { tried: &[], key: None }, START, 2).unwrap();
+    let other = two.pick(PickConstraints { tried: &[], key: None }, START, 2).unwrap();
     other.record(Verdict::Success, START.plus(Duration::from_millis(5)));
     let now = START.plus(Duration::from_secs(5));
     assert_eq!(spread(&two, now, 100).get(&busy), None);
     let mut later = START.plus(Duration::from_secs(600));
     let picked = (0..100).map(|n| {
-        let pick = two.pick(Ask::default(), later, n).unwrap();
+        let pick = two.pick(PickConstraints::default(), later, n).unwrap();
         let name = pick.endpoint().name.to_string();
         later = later.plus(Duration::from_millis(5));
         pick.record(Verdict::Success, later);
@@ -201,7 +209,7 @@ fn five_failures_in_a_row_eject_and_a_success_brings_back() {
     let fleet = balancer(by(Strategy::RoundRobin), &ten);
     let mut ejected = None;
     for n in 0..50 {
-        let pick = fleet.pick(Ask::default(), START, n).unwrap();
+        let pick = fleet.pick(PickConstraints::default(), START, n).unwrap();
         let bad = &*pick.endpoint().name == "e3";
         let cause = pick.record(if bad { Verdict::Failure } else { Verdict::Success }, START);
         ejected = ejected.or(cause.map(|cause| (n, cause)));
@@ -215,13 +223,19 @@ fn five_failures_in_a_row_eject_and_a_success_brings_back() {
     // On probation: one call at a time, and a failure ejects the endpoint again, for longer.
     let back = START.plus(Duration::from_secs(11));
     let usable = |pick: &super::Pick<()>| &*pick.endpoint().name == "e3";
-    let probe = (0..20).map(|n| fleet.pick(Ask::default(), back, n).unwrap()).find(usable);
-    assert!((0..20).map(|n| fleet.pick(Ask::default(), back, n).unwrap()).all(|p| !usable(&p)));
+    let probe =
+        (0..20).map(|n| fleet.pick(PickConstraints::default(), back, n).unwrap()).find(usable);
+    assert!(
+        (0..20)
+            .map(|n| fleet.pick(PickConstraints::default(), back, n).unwrap())
+            .all(|p| !usable(&p))
+    );
     assert_eq!(probe.unwrap().record(Verdict::Failure, back), Some(Cause::ConsecutiveFailures));
     assert!(fleet.status(back)[3].ejected_for.unwrap() >= Duration::from_secs(18));
 
     let later = back.plus(Duration::from_secs(23));
-    let probe = (0..20).map(|n| fleet.pick(Ask::default(), later, n).unwrap()).find(usable);
+    let probe =
+        (0..20).map(|n| fleet.pick(PickConstraints::default(), later, n).unwrap()).find(usable);
     probe.unwrap().record(Verdict::Success, later);
     assert_eq!(fleet.status(later)[3].risen, 0.1);
     assert_eq!(fleet.status(later.plus(Duration::from_secs(15)))[3].risen, 1.0);
@@ -235,7 +249,7 @@ fn ejections_are_limited_when_all_endpoints_fail() {
     );
     for n in 0..10_000 {
         let now = START.plus(Duration::from_millis(n));
-        six.pick(Ask::default(), now, mixed(n)).unwrap().record(Verdict::Failure, now);
+        six.pick(PickConstraints::default(), now, mixed(n)).unwrap().record(Verdict::Failure, now);
     }
     let now = START.plus(Duration::from_secs(10));
     assert_eq!(
@@ -251,7 +265,7 @@ fn ejections_are_limited_when_all_endpoints_fail() {
 fn pushback_does_not_eject() {
     let three = balancer(by(Strategy::Random), &[("a", 1), ("b", 1), ("c", 1)]);
     for n in 0..300 {
-        let pick = three.pick(Ask::default(), START, mixed(n)).unwrap();
+        let pick = three.pick(PickConstraints::default(), START, mixed(n)).unwrap();
         assert_eq!(pick.record(Verdict::PushedBack(None), START), None);
     }
     assert!(
@@ -267,7 +281,7 @@ fn panic_mode_ignores_ejections() {
     let four = balancer(settings, &[("a", 1), ("b", 1), ("c", 1), ("d", 1)]);
     let eject = |victim: &str| {
         for n in 0..200 {
-            let pick = four.pick(Ask::default(), START, mixed(n)).unwrap();
+            let pick = four.pick(PickConstraints::default(), START, mixed(n)).unwrap();
             if &*pick.endpoint().name == victim {
                 pick.record(Verdict::Failure, START);
             }
@@ -311,12 +325,15 @@ fn the_local_zone_is_preferred_and_excess_spills_over() {
     fleet.update(zones.iter().map(endpoint), START);
     let usable = |name: &&str| *name != "a" && *name != "b";
     let stayed = (0..3_000).map(|n| {
-        let pick = fleet.pick_where(Ask::default(), START, mixed(n), usable).unwrap();
+        let pick = fleet.pick_where(PickConstraints::default(), START, mixed(n), usable).unwrap();
         u64::from(*pick.value() == "c")
     });
     assert!(near(stayed.sum(), 1_400));
     let none_here = |name: &&str| *name == "e";
-    assert_eq!(*fleet.pick_where(Ask::default(), START, 1, none_here).unwrap().value(), "e");
+    assert_eq!(
+        *fleet.pick_where(PickConstraints::default(), START, 1, none_here).unwrap().value(),
+        "e"
+    );
 }
 
 #[test]
@@ -324,18 +341,19 @@ fn a_call_leaves_the_zone_when_staying_costs_too_much() {
     let settings =
         BalanceSettings { locality: Some(Locality::new("here")), ..by(Strategy::PeakEwma) };
     let two = zoned(&[("near", "here"), ("far", "there")], settings);
-    let held: Vec<_> = (0..2).map(|n| two.pick(Ask::default(), START, n).unwrap()).collect();
+    let held: Vec<_> =
+        (0..2).map(|n| two.pick(PickConstraints::default(), START, n).unwrap()).collect();
     assert!(held.iter().all(|pick| &*pick.endpoint().name == "near"));
-    let third = two.pick(Ask::default(), START, 3).unwrap();
+    let third = two.pick(PickConstraints::default(), START, 3).unwrap();
     assert_eq!(&*third.endpoint().name, "near");
-    let fourth = two.pick(Ask::default(), START, 4).unwrap();
+    let fourth = two.pick(PickConstraints::default(), START, 4).unwrap();
     assert_eq!(&*fourth.endpoint().name, "far");
 }
 
 #[test]
 fn a_slow_endpoint_does_not_hide_behind_hedges() {
     let endpoint_status = balancer(BalanceSettings::default(), &[("a", 1)]);
-    let pick = |now| endpoint_status.pick(Ask::default(), now, 1).unwrap();
+    let pick = |now| endpoint_status.pick(PickConstraints::default(), now, 1).unwrap();
     let ms = |count| START.plus(Duration::from_millis(count));
     pick(ms(0)).record(Verdict::Success, ms(10));
     let latency = |now| endpoint_status.status(now)[0].latency.unwrap().as_millis();
@@ -352,7 +370,7 @@ fn a_slow_endpoint_does_not_hide_behind_hedges() {
 #[test]
 fn a_cancelled_call_counts_only_when_it_was_slow() {
     let endpoint_status = balancer(BalanceSettings::default(), &[("a", 1)]);
-    let pick = |now| endpoint_status.pick(Ask::default(), now, 1).unwrap();
+    let pick = |now| endpoint_status.pick(PickConstraints::default(), now, 1).unwrap();
     pick(START).record(Verdict::Success, START.plus(Duration::from_millis(10)));
     let now = START.plus(Duration::from_millis(10));
     let latency = |now| endpoint_status.status(now)[0].latency.unwrap().as_millis();
@@ -369,7 +387,7 @@ proptest! {
         let all: Vec<(&str, u32)> = names.iter().map(|name| (name.as_str(), 1 + name.len() as u32 % 3)).collect();
         let fleet = balancer(by(Strategy::Sticky { load_factor: 1.25 }), &all);
         let key = |n: u64| sticky_key(&(seed ^ n).to_le_bytes());
-        let place = |n| name(&fleet, Ask { tried: &[], key: Some(key(n)) }, START, n);
+        let place = |n| name(&fleet, PickConstraints { tried: &[], key: Some(key(n)) }, START, n);
         let before: Vec<String> = (0..100).map(place).collect();
         let (left, gone) = (&mut all.clone(), gone % count);
         let gone = left.remove(gone).0;
@@ -388,7 +406,7 @@ proptest! {
             match (operation, held.pop()) {
                 (0..=2, rest) => {
                     held.extend(rest);
-                    held.push(fleet.pick(Ask::default(), now, random).unwrap());
+                    held.push(fleet.pick(PickConstraints::default(), now, random).unwrap());
                 }
                 (3, Some(pick)) => drop(pick.record(Verdict::Failure, now)),
                 (4, Some(pick)) => drop(pick.record(Verdict::Success, now)),

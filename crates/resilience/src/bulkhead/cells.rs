@@ -3,7 +3,7 @@
 //! A tenant is admitted to the emptiest of its cells; when none has a permit it waits at the emptiest. See
 //! [`crate::ShuffleShard`] for how rarely two tenants have all cells in common.
 
-use super::{Bulkhead, BulkheadSettings, Concurrency, Entrant, Entry, Refused};
+use super::{Bulkhead, BulkheadSettings, Concurrency, Entry, PermitRequest, Refused};
 use crate::{Hand, ShuffleShard};
 use outrigger_kernel::Mono;
 
@@ -37,12 +37,12 @@ impl Default for CellBulkheadSettings {
 ///
 /// ```
 /// use outrigger_kernel::Mono;
-/// use outrigger_resilience::{CellBulkhead, CellBulkheadSettings, Entrant};
+/// use outrigger_resilience::{CellBulkhead, CellBulkheadSettings, PermitRequest};
 /// let cells = CellBulkhead::new(CellBulkheadSettings::default());
 /// // However much the noisy one asks for, it gets forty permits and a queue.
-/// let noisy: Vec<_> = (0..10_000).filter_map(|_| cells.enter(b"noisy", &Entrant::default(), Mono(0)).ok()).collect();
+/// let noisy: Vec<_> = (0..10_000).filter_map(|_| cells.enter(b"noisy", &PermitRequest::default(), Mono(0)).ok()).collect();
 /// assert!(noisy.len() <= 40 + 4 * 100);
-/// assert!(cells.enter(b"quiet", &Entrant::default(), Mono(0)).is_ok());
+/// assert!(cells.enter(b"quiet", &PermitRequest::default(), Mono(0)).is_ok());
 /// ```
 #[derive(Debug)]
 pub struct CellBulkhead {
@@ -74,19 +74,32 @@ impl CellBulkhead {
     ///
     /// # Errors
     /// [`Refused`] if none of the tenant's cells has a permit or room in its queue.
-    pub fn enter(&self, tenant: &[u8], entrant: &Entrant, now: Mono) -> Result<Entry, Refused> {
-        self.enter_hand(&self.hand(tenant), entrant, now)
+    pub fn enter(
+        &self,
+        tenant: &[u8],
+        permit_request: &PermitRequest,
+        now: Mono,
+    ) -> Result<Entry, Refused> {
+        self.enter_hand(&self.hand(tenant), permit_request, now)
     }
 
     /// Like [`CellBulkhead::enter`], for a caller that caches the tenant's hand.
     ///
     /// # Errors
     /// As [`CellBulkhead::enter`].
-    pub fn enter_hand(&self, hand: &Hand, entrant: &Entrant, now: Mono) -> Result<Entry, Refused> {
+    pub fn enter_hand(
+        &self,
+        hand: &Hand,
+        permit_request: &PermitRequest,
+        now: Mono,
+    ) -> Result<Entry, Refused> {
         let Some(emptiest) = self.emptiest(hand, now) else {
-            return Err(Refused { why: super::Why::Full, retry_after: super::RETRY_AFTER_MIN });
+            return Err(Refused {
+                why: super::RefusalReason::Full,
+                retry_after: super::RETRY_AFTER_MIN,
+            });
         };
-        emptiest.enter(entrant, now)
+        emptiest.enter(permit_request, now)
     }
 
     /// The least loaded cell of a hand, for a caller that acquires the permit itself.

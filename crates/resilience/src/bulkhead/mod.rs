@@ -54,7 +54,7 @@ use std::{
 
 /// A call that asks for a permit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Entrant {
+pub struct PermitRequest {
     /// The call's priority.
     pub rank: Rank,
     /// The call's deadline.
@@ -68,18 +68,18 @@ pub struct Entrant {
 ///
 /// ```
 /// use outrigger_kernel::Mono;
-/// use outrigger_resilience::{Bulkhead, BulkheadSettings, Entrant, Entry, Concurrency};
+/// use outrigger_resilience::{Bulkhead, BulkheadSettings, PermitRequest, Entry, Concurrency};
 ///
 /// let bulkhead = Bulkhead::new(BulkheadSettings {
 ///     seats: Concurrency::Fixed(1),
 ///     queue_max: 0,
 ///     ..BulkheadSettings::default()
 /// });
-/// let first = bulkhead.enter(&Entrant::default(), Mono(0))?;
-/// let refused = bulkhead.enter(&Entrant::default(), Mono(0)).unwrap_err();
+/// let first = bulkhead.enter(&PermitRequest::default(), Mono(0))?;
+/// let refused = bulkhead.enter(&PermitRequest::default(), Mono(0)).unwrap_err();
 /// assert_eq!(refused.why.as_str(), "full");
 /// drop(first);
-/// assert!(bulkhead.enter(&Entrant::default(), Mono(0)).is_ok());
+/// assert!(bulkhead.enter(&PermitRequest::default(), Mono(0)).is_ok());
 /// # Ok::<(), outrigger_resilience::Refused>(())
 /// ```
 #[derive(Clone)]
@@ -102,7 +102,7 @@ pub struct BulkheadStatus {
 
 /// Why there was no permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum RefusalReason {
     /// No permit and no room in the queue, or a call of higher rank needed it.
     Full,
     /// The call waited for the maximum time.
@@ -113,7 +113,7 @@ pub enum Why {
     Shed,
 }
 
-impl Why {
+impl RefusalReason {
     /// The reason as a word for metrics.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -131,7 +131,7 @@ impl Why {
 #[error("no room for another call ({}); try again in {retry_after:?}", why.as_str())]
 pub struct Refused {
     /// The reason.
-    pub why: Why,
+    pub why: RefusalReason,
     /// The delay to suggest in `Retry-After`: at least a second, growing with the overload.
     pub retry_after: Duration,
 }
@@ -192,18 +192,18 @@ impl Bulkhead {
     ///
     /// # Errors
     /// [`Refused`] if the call gets no permit and cannot wait for one.
-    pub fn enter(&self, entrant: &Entrant, now: Mono) -> Result<Entry, Refused> {
-        if entrant.exempt {
+    pub fn enter(&self, permit_request: &PermitRequest, now: Mono) -> Result<Entry, Refused> {
+        if permit_request.exempt {
             return Ok(Entry::Seated(self.new_permit(now, false)));
         }
         if let Some(shedder) = &self.0.shedder {
             let busy = self.0.full();
-            if !shedder.keeps(entrant.rank, busy, now) {
-                return Err(self.refused(Why::Shed));
+            if !shedder.keeps(permit_request.rank, busy, now) {
+                return Err(self.refused(RefusalReason::Shed));
             }
         }
-        if self.0.too_late(entrant, now) {
-            return Err(self.refused(Why::TooLate));
+        if self.0.too_late(permit_request, now) {
+            return Err(self.refused(RefusalReason::TooLate));
         }
         if self.0.try_take() {
             if let Some(shedder) = &self.0.shedder {
@@ -211,7 +211,7 @@ impl Bulkhead {
             }
             return Ok(Entry::Seated(self.new_permit(now, true)));
         }
-        self.enqueue(entrant, now)
+        self.enqueue(permit_request, now)
     }
 
     /// Acquires a permit, waiting in the queue if necessary.
@@ -221,9 +221,9 @@ impl Bulkhead {
     pub async fn acquire(
         &self,
         world: &dyn World,
-        entrant: &Entrant,
+        permit_request: &PermitRequest,
     ) -> Result<BulkheadPermit, Refused> {
-        let mut waiter = match self.enter(entrant, world.mono())? {
+        let mut waiter = match self.enter(permit_request, world.mono())? {
             Entry::Seated(permit) => return Ok(permit),
             Entry::Queued(waiter) => waiter,
         };
@@ -278,12 +278,12 @@ impl Bulkhead {
     pub async fn seat(
         &self,
         world: &dyn World,
-        entrant: &Entrant,
+        permit_request: &PermitRequest,
     ) -> Result<BulkheadPermit, Refused> {
-        self.acquire(world, entrant).await
+        self.acquire(world, permit_request).await
     }
 
-    fn refused(&self, why: Why) -> Refused {
+    fn refused(&self, why: RefusalReason) -> Refused {
         let retry_after = self.0.shedder.as_ref().map_or(RETRY_AFTER_MIN, Shedder::retry_after);
         Refused { why, retry_after }
     }
@@ -292,14 +292,14 @@ impl Bulkhead {
         BulkheadPermit { bulkhead: Some(self.clone()), since: now, counted }
     }
 
-    fn enqueue(&self, entrant: &Entrant, now: Mono) -> Result<Entry, Refused> {
+    fn enqueue(&self, permit_request: &PermitRequest, now: Mono) -> Result<Entry, Refused> {
         let core = &self.0;
-        let until = core.wait_until(entrant, now);
+        let until = core.wait_until(permit_request, now);
         let mut queue = core.queue(now);
         // Remove expired waiters before rejecting a call for a full queue.
         core.grant_waiting(&mut queue, now);
         let may_wait = until > now && core.settings.queue_max > 0;
-        let pushed = may_wait.then(|| queue.push(entrant.rank, now, until)).flatten();
+        let pushed = may_wait.then(|| queue.push(permit_request.rank, now, until)).flatten();
         if let Some((answer, evicted)) = pushed {
             core.taken.fetch_add(WAITING, AcqRel);
             core.count_rejected(evicted);
@@ -319,7 +319,7 @@ impl Bulkhead {
         if let Some(shedder) = &core.shedder {
             shedder.refused();
         }
-        Err(self.refused(Why::Full))
+        Err(self.refused(RefusalReason::Full))
     }
 }
 

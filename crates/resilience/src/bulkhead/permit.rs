@@ -1,7 +1,7 @@
 //! Bulkhead permits, and the waiter that is queued for one.
 
 use super::{
-    Bulkhead, Refused, Why,
+    Bulkhead, RefusalReason, Refused,
     queue::Answer,
     shared::{BulkheadCore, WAITING},
 };
@@ -93,12 +93,12 @@ impl Waiter {
         waker: &Waker,
     ) -> Poll<Result<BulkheadPermit, Refused>> {
         let Some(mut answer) = self.answer.take() else {
-            return Poll::Ready(Err(self.bulkhead.refused(Why::Waited)));
+            return Poll::Ready(Err(self.bulkhead.refused(RefusalReason::Waited)));
         };
         let core = &self.bulkhead.0;
         let mut queue = core.queue(now);
         let result = match Pin::new(&mut answer).poll(&mut Context::from_waker(waker)) {
-            Poll::Ready(result) => result.unwrap_or(Err(Why::Waited)),
+            Poll::Ready(result) => result.unwrap_or(Err(RefusalReason::Waited)),
             Poll::Pending if now < self.until => {
                 self.answer = Some(answer);
                 return Poll::Pending;
@@ -106,7 +106,7 @@ impl Waiter {
             Poll::Pending => {
                 queue.left();
                 core.count_rejected(1);
-                Err(Why::Waited)
+                Err(RefusalReason::Waited)
             }
         };
         drop(answer);
@@ -115,7 +115,7 @@ impl Waiter {
             // The permit came too late: pass it on to the next waiter.
             Ok(()) if now > self.until => {
                 core.release();
-                Err(self.bulkhead.refused(Why::Waited))
+                Err(self.bulkhead.refused(RefusalReason::Waited))
             }
             Ok(()) => Ok(self.bulkhead.new_permit(now, true)),
             Err(why) => Err(self.bulkhead.refused(why)),

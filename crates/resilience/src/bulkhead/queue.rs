@@ -17,7 +17,7 @@
 //! Source: CoDel (Nichols and Jacobson 2012) in the form for servers with adaptive last-in-first-out of Maurer, "Fail at
 //! Scale", ACM Queue 2015.
 
-use super::Why;
+use super::RefusalReason;
 use crate::{Criticality, Rank};
 use futures_channel::oneshot::{Receiver, Sender, channel};
 use outrigger_kernel::Mono;
@@ -28,7 +28,7 @@ const LANES_PER_CLASS: usize = 8;
 const LANES: usize = Criticality::COUNT * LANES_PER_CLASS;
 
 /// The result of waiting: a permit, or the reason for the rejection.
-pub(super) type Answer = Result<(), Why>;
+pub(super) type Answer = Result<(), RefusalReason>;
 
 /// A queued call. A cancelled call stays in its lane and is skipped.
 #[derive(Debug)]
@@ -94,7 +94,7 @@ impl Queue {
             let own =
                 if self.under_pressure(now) { lane + 1 } else { lane - lane % LANES_PER_CLASS };
             let victim = self.oldest_below(own)?;
-            self.settle(victim, Err(Why::Full));
+            self.settle(victim, Err(RefusalReason::Full));
             evicted = 1;
         }
         if self.waiting == 0 {
@@ -133,7 +133,7 @@ impl Queue {
                 let is_over = |call: &mut Waiting| !call.is_waiting() || is_late(call);
                 while let Some(call) = self.lanes[lane].pop_front_if(is_over) {
                     refused += usize::from(call.is_waiting());
-                    self.settle(call, Err(Why::Waited));
+                    self.settle(call, Err(RefusalReason::Waited));
                 }
             }
             while let Some(call) = self.take(class, shedding && !exempt, pressure_limit.is_some()) {
@@ -141,7 +141,7 @@ impl Queue {
                     continue;
                 }
                 let late = is_late(&call);
-                self.settle(call, if late { Err(Why::Waited) } else { Ok(()) });
+                self.settle(call, if late { Err(RefusalReason::Waited) } else { Ok(()) });
                 if !late {
                     return (true, refused);
                 }

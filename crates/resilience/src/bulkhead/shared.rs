@@ -1,6 +1,6 @@
 //! The state that the clones of a bulkhead share: permits in use, waiters, and the hand-over of a released permit.
 
-use super::{BulkheadSettings, Entrant, queue::Queue};
+use super::{BulkheadSettings, PermitRequest, queue::Queue};
 use crate::{AdaptiveLimit, Ended, shed::Shedder};
 use outrigger_kernel::Mono;
 use std::{
@@ -71,15 +71,15 @@ impl BulkheadCore {
         self.taken.load(Relaxed) >= u64::from(self.capacity())
     }
 
-    pub(super) fn too_late(&self, entrant: &Entrant, now: Mono) -> bool {
-        entrant.deadline.is_some_and(|deadline| {
+    pub(super) fn too_late(&self, permit_request: &PermitRequest, now: Mono) -> bool {
+        permit_request.deadline.is_some_and(|deadline| {
             deadline.expired(now) || deadline.remaining(now) < self.limit.service(now)
         })
     }
 
-    pub(super) fn wait_until(&self, entrant: &Entrant, now: Mono) -> Mono {
+    pub(super) fn wait_until(&self, permit_request: &PermitRequest, now: Mono) -> Mono {
         let until = now.plus(self.settings.wait_max);
-        let Some(deadline) = entrant.deadline else { return until };
+        let Some(deadline) = permit_request.deadline else { return until };
         let left = deadline.remaining(now);
         let share = now.plus(left / 100 * self.settings.wait_percent);
         let service = self.limit.service(now);

@@ -1,8 +1,8 @@
 //! The bulkhead's permits and queue, step by step and in random histories.
 
 use super::{
-    Bulkhead, BulkheadPermit, BulkheadSettings, Concurrency, Entrant, Entry, Waiter, Why,
-    queue::Queue,
+    Bulkhead, BulkheadPermit, BulkheadSettings, Concurrency, Entry, PermitRequest, RefusalReason,
+    Waiter, queue::Queue,
 };
 use crate::{Criticality, Ended, Rank};
 use outrigger_kernel::{Deadline, Mono, World};
@@ -22,8 +22,8 @@ fn bulkhead(seats: u32, queue_max: u32) -> Bulkhead {
     Bulkhead::new(BulkheadSettings { seats, queue_max, ..BulkheadSettings::default() })
 }
 
-fn of(criticality: Criticality) -> Entrant {
-    Entrant { rank: Rank::new(criticality, 64), ..Entrant::default() }
+fn of(criticality: Criticality) -> PermitRequest {
+    PermitRequest { rank: Rank::new(criticality, 64), ..PermitRequest::default() }
 }
 
 fn permit(entry: Entry) -> BulkheadPermit {
@@ -40,7 +40,7 @@ fn waiter(entry: Entry) -> Waiter {
     }
 }
 
-fn poll(waiter: &mut Waiter, now: Mono) -> Option<Result<BulkheadPermit, Why>> {
+fn poll(waiter: &mut Waiter, now: Mono) -> Option<Result<BulkheadPermit, RefusalReason>> {
     match waiter.poll_acquire(now, Waker::noop()) {
         Poll::Ready(done) => Some(done.map_err(|refused| refused.why)),
         Poll::Pending => None,
@@ -50,9 +50,9 @@ fn poll(waiter: &mut Waiter, now: Mono) -> Option<Result<BulkheadPermit, Why>> {
 #[test]
 fn waiters_are_served_in_order_when_a_permit_is_dropped() {
     let bulkhead = bulkhead(1, 10);
-    let first = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
-    let mut second = waiter(bulkhead.enter(&Entrant::default(), at(1)).unwrap());
-    let mut third = waiter(bulkhead.enter(&Entrant::default(), at(2)).unwrap());
+    let first = permit(bulkhead.enter(&PermitRequest::default(), at(0)).unwrap());
+    let mut second = waiter(bulkhead.enter(&PermitRequest::default(), at(1)).unwrap());
+    let mut third = waiter(bulkhead.enter(&PermitRequest::default(), at(2)).unwrap());
     assert!(poll(&mut second, at(3)).is_none());
     assert!(bulkhead.try_acquire().is_none());
     drop(first);
@@ -69,8 +69,8 @@ fn waiters_are_served_in_order_when_a_permit_is_dropped() {
 #[test]
 fn a_forced_permit_keeps_waiters_out_until_it_is_dropped() {
     let bulkhead = bulkhead(1, 10);
-    let first = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
-    let mut second = waiter(bulkhead.enter(&Entrant::default(), at(1)).unwrap());
+    let first = permit(bulkhead.enter(&PermitRequest::default(), at(0)).unwrap());
+    let mut second = waiter(bulkhead.enter(&PermitRequest::default(), at(1)).unwrap());
     let kept = bulkhead.force_acquire();
     first.finish(Ended::Answered, at(2));
     assert!(poll(&mut second, at(3)).is_none());
@@ -81,10 +81,10 @@ fn a_forced_permit_keeps_waiters_out_until_it_is_dropped() {
 #[test]
 fn cancelled_waiters_leave_the_queue_and_pass_on_their_permit() {
     let bulkhead = bulkhead(1, 10);
-    let first = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
-    let second = waiter(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
-    let third = waiter(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
-    let mut fourth = waiter(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
+    let first = permit(bulkhead.enter(&PermitRequest::default(), at(0)).unwrap());
+    let second = waiter(bulkhead.enter(&PermitRequest::default(), at(0)).unwrap());
+    let third = waiter(bulkhead.enter(&PermitRequest::default(), at(0)).unwrap());
+    let mut fourth = waiter(bulkhead.enter(&PermitRequest::default(), at(0)).unwrap());
     drop(second);
     assert_eq!(bulkhead.status(at(0)).waiting, 2);
     drop(first);
@@ -97,16 +97,17 @@ fn cancelled_waiters_leave_the_queue_and_pass_on_their_permit() {
 #[test]
 fn no_call_waits_longer_than_allowed() {
     let bulkhead = bulkhead(1, 10);
-    let _first = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
-    let mut queued = waiter(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
+    let _first = permit(bulkhead.enter(&PermitRequest::default(), at(0)).unwrap());
+    let mut queued = waiter(bulkhead.enter(&PermitRequest::default(), at(0)).unwrap());
     assert_eq!(queued.until(), at(50));
     let deadline = Some(Deadline(at(100)));
-    let mut hurried =
-        waiter(bulkhead.enter(&Entrant { deadline, ..Entrant::default() }, at(0)).unwrap());
+    let mut hurried = waiter(
+        bulkhead.enter(&PermitRequest { deadline, ..PermitRequest::default() }, at(0)).unwrap(),
+    );
     assert_eq!(hurried.until(), at(10), "a tenth of what is left");
     assert!(poll(&mut hurried, at(9)).is_none());
-    assert_eq!(poll(&mut hurried, at(10)).unwrap().unwrap_err(), Why::Waited);
-    assert_eq!(poll(&mut queued, at(50)).unwrap().unwrap_err(), Why::Waited);
+    assert_eq!(poll(&mut hurried, at(10)).unwrap().unwrap_err(), RefusalReason::Waited);
+    assert_eq!(poll(&mut queued, at(50)).unwrap().unwrap_err(), RefusalReason::Waited);
     assert_eq!(bulkhead.status(at(50)).waiting, 0);
 }
 
@@ -114,21 +115,21 @@ fn no_call_waits_longer_than_allowed() {
 fn a_call_that_cannot_meet_its_deadline_is_refused() {
     let bulkhead = bulkhead(10, 10);
     for n in 0..100 {
-        let permit = permit(bulkhead.enter(&Entrant::default(), at(n * 20)).unwrap());
+        let permit = permit(bulkhead.enter(&PermitRequest::default(), at(n * 20)).unwrap());
         permit.finish(Ended::Answered, at(n * 20 + 20));
     }
     let now = at(2_000);
     assert_eq!(bulkhead.status(now).service, Duration::from_millis(20));
-    let by = |ms| Entrant {
+    let by = |ms| PermitRequest {
         deadline: Some(Deadline(now.plus(Duration::from_millis(ms)))),
-        ..Entrant::default()
+        ..PermitRequest::default()
     };
-    assert_eq!(bulkhead.enter(&by(19), now).unwrap_err().why, Why::TooLate);
+    assert_eq!(bulkhead.enter(&by(19), now).unwrap_err().why, RefusalReason::TooLate);
     assert!(bulkhead.enter(&by(21), now).is_ok());
     let later = at(9_000);
-    let tight = Entrant {
+    let tight = PermitRequest {
         deadline: Some(Deadline(later.plus(Duration::from_millis(1)))),
-        ..Entrant::default()
+        ..PermitRequest::default()
     };
     assert!(bulkhead.enter(&tight, later).is_ok(), "what was long ago keeps no call out for ever");
 }
@@ -136,24 +137,32 @@ fn a_call_that_cannot_meet_its_deadline_is_refused() {
 #[test]
 fn under_pressure_the_newest_waiter_is_served_and_the_oldest_evicted() {
     let bulkhead = bulkhead(1, 3);
-    let mut seated = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
-    let mut oldest = waiter(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
+    let mut seated = permit(bulkhead.enter(&PermitRequest::default(), at(0)).unwrap());
+    let mut oldest = waiter(bulkhead.enter(&PermitRequest::default(), at(0)).unwrap());
     // The queue is never empty, although each call waits only 19 ms.
     for n in 1..6_u64 {
-        let next = waiter(bulkhead.enter(&Entrant::default(), at(n * 19)).unwrap());
+        let next = waiter(bulkhead.enter(&PermitRequest::default(), at(n * 19)).unwrap());
         drop(seated);
         seated = poll(&mut oldest, at(n * 19)).unwrap().unwrap();
         oldest = next;
     }
-    let mut newer = waiter(bulkhead.enter(&Entrant::default(), at(101)).unwrap());
-    let mut newest = waiter(bulkhead.enter(&Entrant::default(), at(102)).unwrap());
-    let mut one_more = waiter(bulkhead.enter(&Entrant::default(), at(102)).unwrap());
-    assert_eq!(poll(&mut oldest, at(103)).unwrap().unwrap_err(), Why::Full, "it made room");
+    let mut newer = waiter(bulkhead.enter(&PermitRequest::default(), at(101)).unwrap());
+    let mut newest = waiter(bulkhead.enter(&PermitRequest::default(), at(102)).unwrap());
+    let mut one_more = waiter(bulkhead.enter(&PermitRequest::default(), at(102)).unwrap());
+    assert_eq!(
+        poll(&mut oldest, at(103)).unwrap().unwrap_err(),
+        RefusalReason::Full,
+        "it made room"
+    );
     seated.finish(Ended::Answered, at(104));
     assert!(poll(&mut newest, at(104)).is_none());
     let seated = poll(&mut one_more, at(104)).unwrap().unwrap();
     seated.finish(Ended::Answered, at(106));
-    assert_eq!(poll(&mut newer, at(106)).unwrap().unwrap_err(), Why::Waited, "5 ms are over");
+    assert_eq!(
+        poll(&mut newer, at(106)).unwrap().unwrap_err(),
+        RefusalReason::Waited,
+        "5 ms are over"
+    );
     assert!(matches!(poll(&mut newest, at(106)), Some(Ok(_))));
 }
 
@@ -171,12 +180,15 @@ fn while_shedding_the_oldest_waiter_is_served_unless_critical_plus() {
 #[test]
 fn higher_criticality_is_served_first_and_evicts_lower() {
     let bulkhead = bulkhead(1, 2);
-    let seated = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
+    let seated = permit(bulkhead.enter(&PermitRequest::default(), at(0)).unwrap());
     let mut crawl = waiter(bulkhead.enter(&of(Criticality::Sheddable), at(0)).unwrap());
     let mut page = waiter(bulkhead.enter(&of(Criticality::Critical), at(1)).unwrap());
-    assert_eq!(bulkhead.enter(&of(Criticality::Sheddable), at(1)).unwrap_err().why, Why::Full);
+    assert_eq!(
+        bulkhead.enter(&of(Criticality::Sheddable), at(1)).unwrap_err().why,
+        RefusalReason::Full
+    );
     let mut payment = waiter(bulkhead.enter(&of(Criticality::CriticalPlus), at(2)).unwrap());
-    assert_eq!(poll(&mut crawl, at(2)).unwrap().unwrap_err(), Why::Full);
+    assert_eq!(poll(&mut crawl, at(2)).unwrap().unwrap_err(), RefusalReason::Full);
     drop(seated);
     let seated = poll(&mut payment, at(3)).unwrap().unwrap();
     assert!(poll(&mut page, at(3)).is_none());
@@ -187,8 +199,8 @@ fn higher_criticality_is_served_first_and_evicts_lower() {
 #[test]
 fn exempt_calls_are_always_admitted() {
     let bulkhead = bulkhead(1, 0);
-    let _permit = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
-    let exempt = Entrant { exempt: true, ..Entrant::default() };
+    let _permit = permit(bulkhead.enter(&PermitRequest::default(), at(0)).unwrap());
+    let exempt = PermitRequest { exempt: true, ..PermitRequest::default() };
     let health: Vec<_> =
         (0..100).map(|_| permit(bulkhead.enter(&exempt, at(0)).unwrap())).collect();
     assert_eq!(bulkhead.status(at(0)).seated, 1);
@@ -200,14 +212,14 @@ fn exempt_calls_are_always_admitted() {
 async fn acquire_waits_and_times_out() {
     let world: Arc<dyn World> = outrigger_sim::SimWorld::new(1);
     let bulkhead = bulkhead(1, 10);
-    let first = bulkhead.acquire(&*world, &Entrant::default()).await.unwrap();
+    let first = bulkhead.acquire(&*world, &PermitRequest::default()).await.unwrap();
     let started = world.mono();
-    let refused = bulkhead.acquire(&*world, &Entrant::default()).await.unwrap_err();
-    assert_eq!(refused.why, Why::Waited);
+    let refused = bulkhead.acquire(&*world, &PermitRequest::default()).await.unwrap_err();
+    assert_eq!(refused.why, RefusalReason::Waited);
     let waited = world.mono().since(started).as_millis();
     assert!((50..=52).contains(&waited), "{waited} ms");
-    let entrant = Entrant::default();
-    let waiting = bulkhead.acquire(&*world, &entrant);
+    let permit_request = PermitRequest::default();
+    let waiting = bulkhead.acquire(&*world, &permit_request);
     let release = async {
         world.sleep(Duration::from_millis(10)).await;
         drop(first);
@@ -227,7 +239,7 @@ fn threads_never_exceed_the_permits_and_leak_none() {
         for _ in 0..4 {
             scope.spawn(|| {
                 for n in 0..5_000_u64 {
-                    let held = match bulkhead.enter(&Entrant::default(), at(n / 100)) {
+                    let held = match bulkhead.enter(&PermitRequest::default(), at(n / 100)) {
                         Ok(Entry::Seated(permit)) => Some(permit),
                         Ok(Entry::Queued(mut waiter)) => {
                             let looked = (0..20).find_map(|_| poll(&mut waiter, at(n / 100)));
@@ -284,8 +296,8 @@ proptest! {
             match step {
                 Step::Enter { class, deadline_ms } => {
                     let deadline = deadline_ms.map(|ms| Deadline(now.plus(Duration::from_millis(ms))));
-                    let entrant = Entrant { deadline, ..of(Criticality::ALL[class]) };
-                    match bulkhead.enter(&entrant, now) {
+                    let permit_request = PermitRequest { deadline, ..of(Criticality::ALL[class]) };
+                    match bulkhead.enter(&permit_request, now) {
                         Ok(Entry::Seated(permit)) => seated.push(permit),
                         Ok(Entry::Queued(waiter)) => waiting.push(waiter),
                         Err(_) => {}

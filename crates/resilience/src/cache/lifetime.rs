@@ -50,7 +50,7 @@ pub struct Lifetime {
 
 /// The freshness of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum EntryState {
     /// Usable.
     Fresh,
     /// Usable, and this reader should start an early refresh.
@@ -74,16 +74,16 @@ impl Lifetime {
 
     /// The entry's freshness at `now`, given random bits.
     #[must_use]
-    pub fn standing(&self, now: Mono, early: Early, random: u64) -> Standing {
+    pub fn state(&self, now: Mono, early: Early, random: u64) -> EntryState {
         let age = now.since(self.stored);
         let Some(left) = self.fresh_for.checked_sub(age).filter(|left| !left.is_zero()) else {
             let staleness = age.saturating_sub(self.fresh_for);
             return if staleness < self.stale_for {
-                Standing::Stale
+                EntryState::Stale
             } else if staleness < self.on_error_for {
-                Standing::OnError
+                EntryState::OnError
             } else {
-                Standing::Gone
+                EntryState::Gone
             };
         };
         let is_early = match early {
@@ -95,7 +95,14 @@ impl Lifetime {
                     && scaled(self.load_took, -beta * unit(random).max(1e-18).ln()) >= left
             }
         };
-        if is_early { Standing::Early } else { Standing::Fresh }
+        if is_early { EntryState::Early } else { EntryState::Fresh }
+    }
+
+    /// The old name of [`Self::state`].
+    #[deprecated(note = "renamed to `state`")]
+    #[must_use]
+    pub fn standing(&self, now: Mono, early: Early, random: u64) -> EntryState {
+        self.state(now, early, random)
     }
 
     /// How long after expiry the entry may still be served in any way.
@@ -111,7 +118,7 @@ fn scaled(duration: Duration, by: f64) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use super::{Early, Lifetime, Standing};
+    use super::{Early, EntryState, Lifetime};
     use outrigger_kernel::Mono;
     use proptest::prelude::*;
     use std::time::Duration;
@@ -130,12 +137,12 @@ mod tests {
     fn an_entry_goes_from_fresh_to_stale_to_gone() {
         let at = |ms| {
             let now = Mono(7).plus(Duration::from_millis(ms));
-            lifetime().standing(now, Early::Off, 1)
+            lifetime().state(now, Early::Off, 1)
         };
-        assert_eq!([at(0), at(9_999)], [Standing::Fresh; 2]);
-        assert_eq!([at(10_000), at(14_999)], [Standing::Stale; 2]);
-        assert_eq!([at(15_000), at(69_999)], [Standing::OnError; 2]);
-        assert_eq!([at(70_000), at(u64::MAX / 2_000_000)], [Standing::Gone; 2]);
+        assert_eq!([at(0), at(9_999)], [EntryState::Fresh; 2]);
+        assert_eq!([at(10_000), at(14_999)], [EntryState::Stale; 2]);
+        assert_eq!([at(15_000), at(69_999)], [EntryState::OnError; 2]);
+        assert_eq!([at(70_000), at(u64::MAX / 2_000_000)], [EntryState::Gone; 2]);
     }
 
     #[test]
@@ -143,8 +150,8 @@ mod tests {
         let early = |ms: u64| {
             let now = Mono(7).plus(Duration::from_millis(ms));
             let draw = |n: u64| n.wrapping_mul(u64::MAX / 1_000);
-            let standing = |n| lifetime().standing(now, Early::Chance { beta: 1.0 }, draw(n));
-            (0..1_000).filter(|n| standing(*n) == Standing::Early).count()
+            let entry_state = |n| lifetime().state(now, Early::Chance { beta: 1.0 }, draw(n));
+            (0..1_000).filter(|n| entry_state(*n) == EntryState::Early).count()
         };
         assert_eq!(early(5_000), 0);
         let counts = [early(9_000), early(9_800), early(9_900), early(9_990)];
@@ -153,8 +160,8 @@ mod tests {
             "{counts:?}"
         );
         let share =
-            |ms| lifetime().standing(Mono(7).plus(Duration::from_millis(ms)), Early::Share(0.8), 0);
-        assert_eq!((share(7_999), share(8_000)), (Standing::Fresh, Standing::Early));
+            |ms| lifetime().state(Mono(7).plus(Duration::from_millis(ms)), Early::Share(0.8), 0);
+        assert_eq!((share(7_999), share(8_000)), (EntryState::Fresh, EntryState::Early));
     }
 
     proptest! {

@@ -24,10 +24,14 @@ mod rules;
 mod store;
 
 pub use directives::Directives;
-pub use lifetime::{Early, Lifetime, Standing};
+pub use lifetime::{Early, EntryState, Lifetime};
 pub use read_through::{Freshness, Loaded, Missed, ReadThrough, ReadThroughSettings, Served};
 pub use response::{
     CacheSettings, Hit, Lookup, RequestHead, ResponseCache, ResponseHead, Stored, Times,
     Uncacheable, VARIANTS_MAX,
 };
 pub use store::{Store, StoreBounds};
+
+/// The old name of [`EntryState`].
+#[deprecated(note = "renamed to `EntryState`")]
+pub use lifetime::EntryState as Standing;

@@ -18,7 +18,7 @@
 //! Errors are cached for `errors_for` (100 ms), so that a failing target is called ten times a second and not by every
 //! reader. A load has its own deadline, `load_within` (30 s), independent of its waiters.
 
-use super::{Early, Lifetime, Standing, Store, StoreBounds};
+use super::{Early, EntryState, Lifetime, Store, StoreBounds};
 use crate::{SingleFlight, SingleFlightSettings};
 use outrigger_kernel::{Deadline, Mono, World, within};
 use std::{
@@ -113,7 +113,7 @@ pub enum Missed<E> {
     Unfinished,
     /// Too many readers already wait for the load.
     #[error(transparent)]
-    Crowded(#[from] crate::Crowded),
+    Crowded(#[from] crate::TooManyWaiters),
 }
 
 type LoadResult<V, E> = Result<Served<V>, Missed<E>>;
@@ -216,7 +216,7 @@ where
         world: &Arc<dyn World>,
         key: K,
         load: L,
-    ) -> Result<crate::Joined<K, LoadResult<V, E>>, crate::Crowded>
+    ) -> Result<crate::Joined<K, LoadResult<V, E>>, crate::TooManyWaiters>
     where
         L: FnOnce() -> F + Send + 'static,
         F: Future<Output = Result<Loaded<V>, E>> + Send + 'static,
@@ -256,13 +256,13 @@ where
     ) -> Option<(LoadResult<V, E>, bool)> {
         match entry {
             CacheEntry::Value(CachedValue { value, lifetime, .. }) => {
-                let standing = lifetime.standing(now, self.settings.early, random);
+                let entry_state = lifetime.state(now, self.settings.early, random);
                 let staleness = now.since(lifetime.stored).saturating_sub(lifetime.fresh_for);
-                let (freshness, is_due) = match standing {
-                    Standing::Fresh => (Freshness::Fresh, false),
-                    Standing::Early => (Freshness::Fresh, true),
-                    Standing::Stale => (Freshness::Stale(staleness), true),
-                    Standing::OnError | Standing::Gone => return None,
+                let (freshness, is_due) = match entry_state {
+                    EntryState::Fresh => (Freshness::Fresh, false),
+                    EntryState::Early => (Freshness::Fresh, true),
+                    EntryState::Stale => (Freshness::Stale(staleness), true),
+                    EntryState::OnError | EntryState::Gone => return None,
                 };
                 Some((Ok(Served { value: value.clone(), freshness }), is_due))
             }

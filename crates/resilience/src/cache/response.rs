@@ -2,11 +2,11 @@
 //! RFC 5861.
 //!
 //! ```text
-//!   look(request) --> Miss ---------------- send, then keep(request, response)
-//!                 --> Hit ----------------- answer; if refresh is due, revalidate in the background
-//!                 --> Ask ----------------- send conditionally: 304 -> confirm(), 5xx -> rescue(), else keep()
-//!                 --> Bypass -------------- send, then after(request, status)
-//!                 --> NotCached ----------- 504: the request says only-if-cached
+//!   lookup(request) --> Miss ---------------- send, then keep(request, response)
+//!                   --> Hit ----------------- answer; if refresh is due, revalidate in the background
+//!                   --> Ask ----------------- send conditionally: 304 -> confirm(), 5xx -> stale_if_error(), else keep()
+//!                   --> Bypass -------------- send, then after(request, status)
+//!                   --> NotCached ----------- 504: the request says only-if-cached
 //! ```
 //!
 //! The cache decides but sends nothing: the caller sends through a [`crate::SingleFlight`] keyed by
@@ -195,7 +195,7 @@ impl<B: Clone> ResponseCache<B> {
 
     /// Looks a request up at `now`, given random bits.
     #[must_use]
-    pub fn look(&self, request: &RequestHead<'_>, now: Mono, random: u64) -> Lookup<B> {
+    pub fn lookup(&self, request: &RequestHead<'_>, now: Mono, random: u64) -> Lookup<B> {
         if request.method != Method::GET || request.headers.contains_key(header::RANGE) {
             return Lookup::Bypass;
         }
@@ -208,6 +208,13 @@ impl<B: Clone> ResponseCache<B> {
             None if directives.only_if_cached => Lookup::NotCached,
             None => Lookup::Ask(stored),
         }
+    }
+
+    /// The old name of [`Self::lookup`].
+    #[deprecated(note = "renamed to `lookup`")]
+    #[must_use]
+    pub fn look(&self, request: &RequestHead<'_>, now: Mono, random: u64) -> Lookup<B> {
+        self.lookup(request, now, random)
     }
 
     /// Stores a response; `times` says when it was requested and when it arrived.
@@ -308,13 +315,20 @@ impl<B: Clone> ResponseCache<B> {
 
     /// The stored response, if it may be served after the origin failed (`stale-if-error`).
     #[must_use]
-    pub fn rescue(&self, request: &RequestHead<'_>, now: Mono) -> Option<Hit<B>> {
+    pub fn stale_if_error(&self, request: &RequestHead<'_>, now: Mono) -> Option<Hit<B>> {
         let directives = Directives::of(request.headers);
         let stored = self.variant(request).filter(|stored| !stored.never_stale)?;
         let late = stored.late(now);
         let allowed =
             stored.lifetime.useful_after().max(directives.stale_if_error.unwrap_or_default());
         (late < allowed || late.is_zero()).then(|| stored.hit(request, now, false))
+    }
+
+    /// The old name of [`Self::stale_if_error`].
+    #[deprecated(note = "renamed to `stale_if_error`")]
+    #[must_use]
+    pub fn rescue(&self, request: &RequestHead<'_>, now: Mono) -> Option<Hit<B>> {
+        self.stale_if_error(request, now)
     }
 
     /// Invalidates the responses that a request may have changed, after it bypassed the cache and got `status` at `now`

@@ -1,6 +1,6 @@
 //! Tests of single flight in simulated time: sharing, cancellation, wake-ups, limits and panics.
 
-use super::{Crowded, Lost, SingleFlight, SingleFlightSettings};
+use super::{Lost, SingleFlight, SingleFlightSettings, TooManyWaiters};
 use outrigger_kernel::{Deadline, Mono, World, within};
 use outrigger_sim::SimWorld;
 use std::{
@@ -136,9 +136,9 @@ async fn the_load_is_dropped_when_the_last_waiter_leaves() {
     world.sleep(Duration::from_millis(100)).await;
     assert_eq!(read(&counts), (1, 0));
 
-    // A keeper drives the load to its end.
+    // `keep_running` drives the load to its end.
     let joined = join();
-    drop(world.spawn("keeper", Box::pin(joined.keeper())));
+    drop(world.spawn("keeper", Box::pin(joined.keep_running())));
     drop(joined);
     world.sleep(Duration::from_millis(100)).await;
     assert_eq!(read(&counts), (2, 1));
@@ -170,7 +170,7 @@ fn waiters_beyond_the_limit_are_rejected() {
     let flights: Table = SingleFlight::new(settings);
     let join = || flights.join(7, Mono(0), std::future::pending);
     let held = [join().unwrap(), join().unwrap()];
-    assert_eq!(join().unwrap_err(), Crowded);
+    assert_eq!(join().unwrap_err(), TooManyWaiters);
     drop(held);
     assert!(join().unwrap().is_first());
 }

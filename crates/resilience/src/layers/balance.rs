@@ -4,7 +4,7 @@ use super::{
     Denied,
     guard::{GuardedFuture, Observer},
 };
-use crate::{Ask, Balancer, NoEndpoint, Pick, Verdict};
+use crate::{Balancer, NoEndpoint, Pick, PickConstraints, Verdict};
 use outrigger_kernel::World;
 use pin_project_lite::pin_project;
 use std::{
@@ -56,8 +56,8 @@ where
     }
 
     fn call(&mut self, request: R) -> Self::Future {
-        let ask = Ask { tried: &[], key: (self.key)(&request) };
-        let pick = self.balancer.pick(ask, self.world.mono(), self.world.random());
+        let constraints = PickConstraints { tried: &[], key: (self.key)(&request) };
+        let pick = self.balancer.pick(constraints, self.world.mono(), self.world.random());
         let service = pick.as_ref().ok().map(|pick| pick.value().clone());
         let observer = pick.map(|pick| BalanceObserver {
             pick: Some(pick),

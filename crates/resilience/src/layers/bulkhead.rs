@@ -1,7 +1,7 @@
 //! A [`Bulkhead`] as a layer: fixed or adaptive permits, a bounded queue, shedding by rank, whatever it was made with.
 
 use super::{Denied, With};
-use crate::{Bulkhead, BulkheadPermit, Ended, Entrant, Entry, Refused, Waiter, timer::Timer};
+use crate::{Bulkhead, BulkheadPermit, Ended, Entry, PermitRequest, Refused, Waiter, timer::Timer};
 use outrigger_kernel::World;
 use pin_project_lite::pin_project;
 use std::{
@@ -13,20 +13,20 @@ use std::{
 };
 use tower_service::Service;
 
-/// Puts a bulkhead around a service. `entrant` returns a request's rank and deadline; `ended` classifies a result for
+/// Puts a bulkhead around a service. `permit_request` returns a request's rank and deadline; `ended` classifies a result for
 /// an adaptive bulkhead.
 #[derive(Clone)]
 pub struct BulkheadLayer<A, C> {
     world: Arc<dyn World>,
     bulkhead: Bulkhead,
-    entrant: A,
+    permit_request: A,
     ended: C,
 }
 
 impl<A, C> BulkheadLayer<A, C> {
     /// A layer over this bulkhead, which may be shared with other layers.
-    pub fn new(world: Arc<dyn World>, bulkhead: Bulkhead, entrant: A, ended: C) -> Self {
-        Self { world, bulkhead, entrant, ended }
+    pub fn new(world: Arc<dyn World>, bulkhead: Bulkhead, permit_request: A, ended: C) -> Self {
+        Self { world, bulkhead, permit_request, ended }
     }
 }
 
@@ -38,7 +38,7 @@ pub type WithBulkhead<S, A, C> = With<S, BulkheadLayer<A, C>>;
 impl<S, A, C, Request> Service<Request> for WithBulkhead<S, A, C>
 where
     S: Service<Request> + Clone,
-    A: Fn(&Request) -> Entrant,
+    A: Fn(&Request) -> PermitRequest,
     C: Fn(&Result<S::Response, S::Error>) -> Ended + Clone,
 {
     type Response = S::Response;
@@ -50,9 +50,9 @@ where
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        let BulkheadLayer { world, bulkhead, entrant, ended } = &self.layer;
+        let BulkheadLayer { world, bulkhead, permit_request, ended } = &self.layer;
         let (world, ended) = (world.clone(), ended.clone());
-        let stage = match bulkhead.enter(&entrant(&request), world.mono()) {
+        let stage = match bulkhead.enter(&permit_request(&request), world.mono()) {
             Ok(Entry::Seated(permit)) => {
                 BulkheadStage::Running { call: self.inner.call(request), permit: Some(permit) }
             }

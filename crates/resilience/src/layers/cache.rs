@@ -128,7 +128,7 @@ where
 {
     let request_copy = RequestCopy::new(&shared, &request);
     let now = shared.world.mono();
-    match shared.cache.look(&request_copy.head(), now, shared.world.random()) {
+    match shared.cache.lookup(&request_copy.head(), now, shared.world.random()) {
         Lookup::Bypass => {
             let response = inner.call(request).await?;
             shared.cache.after(&request_copy.head(), response.status(), shared.world.mono());
@@ -252,7 +252,7 @@ where
     let asked_at = shared.world.mono();
     // Another flight may have ended between the first lookup and the joining. A random value of 0 makes a refresh due
     // whenever one can be, because this load may be such a refresh.
-    let cached = match shared.cache.look(&request_copy.head(), asked_at, 0) {
+    let cached = match shared.cache.lookup(&request_copy.head(), asked_at, 0) {
         Lookup::Hit(hit) if unshared.is_some() || !hit.is_due => {
             return Fetched::Cached(hit.stored);
         }
@@ -277,7 +277,7 @@ where
         }
         Err(error) => Err(error),
     };
-    if let Some(hit) = shared.cache.rescue(&request_copy.head(), now) {
+    if let Some(hit) = shared.cache.stale_if_error(&request_copy.head(), now) {
         return Fetched::StaleOnError(hit.stored);
     }
     match response {

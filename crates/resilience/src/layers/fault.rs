@@ -61,7 +61,7 @@ where
         if faults.on_until(now).is_some() {
             plan = faults.plan(now, world.random(), |name| header(&request, name));
         }
-        if plan.is_nothing() {
+        if plan.is_empty() {
             return FaultFuture { stage: FaultStage::Normal { call: self.inner.call(request) } };
         }
         let (world, answer) = (Arc::clone(world), answer.clone());

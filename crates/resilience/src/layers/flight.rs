@@ -1,7 +1,7 @@
 //! [`SingleFlight`] as a layer: concurrent equal requests share one call.
 
 use super::{Denied, With};
-use crate::{Crowded, Joined, Lost, SingleFlight};
+use crate::{Joined, Lost, SingleFlight, TooManyWaiters};
 use outrigger_kernel::World;
 use pin_project_lite::pin_project;
 use std::{
@@ -27,7 +27,7 @@ pub struct SingleFlightLayer<K, A, F> {
 pub enum NotShared {
     /// The flight has the maximum number of waiters.
     #[error(transparent)]
-    Crowded(#[from] Crowded),
+    Crowded(#[from] TooManyWaiters),
     /// The call panicked.
     #[error(transparent)]
     Lost(#[from] Lost),
@@ -113,7 +113,7 @@ pin_project! {
         K: Hash,
     {
         Alone { #[pin] call: F },
-        Shared { joined: Result<Joined<K, Result<T, E>>, Crowded> },
+        Shared { joined: Result<Joined<K, Result<T, E>>, TooManyWaiters> },
     }
 }
 

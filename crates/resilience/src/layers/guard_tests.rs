@@ -3,8 +3,8 @@
 use super::{BreakerLayer, BulkheadLayer, Denied, RateLimitLayer, ThrottleLayer};
 use crate::{
     Algorithm, Breaker, BreakerSettings, Bulkhead, BulkheadSettings, Concurrency, Decision, Ended,
-    Entrant, KeyedRateLimiter, Open, Outcome, Phase, Quota, Rank, Refused, Throttle,
-    ThrottleSettings, Throttled, Why,
+    KeyedRateLimiter, Open, Outcome, PermitRequest, Phase, Quota, Rank, RefusalReason, Refused,
+    Throttle, ThrottleSettings, Throttled,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use std::{
@@ -98,20 +98,20 @@ async fn a_bulkhead_queues_admits_and_refuses() {
         ..BulkheadSettings::default()
     };
     let bulkhead = Bulkhead::new(settings);
-    let entrant = |_: &Request| Entrant::default();
+    let permit_request = |_: &Request| PermitRequest::default();
     let ended = |_: &Result<u16, u16>| Ended::Answered;
-    let layer = BulkheadLayer::new(world.clone(), bulkhead.clone(), entrant, ended);
+    let layer = BulkheadLayer::new(world.clone(), bulkhead.clone(), permit_request, ended);
     let mut service = layer.layer(backend.clone());
     let slow = Request { ms: 20, status: 200 };
     let (first, second, third) = (service.call(slow), service.call(slow), service.call(slow));
     let (first, second, third) = tokio::join!(first, second, third);
     assert_eq!((first, second), (Ok(200), Ok(200)));
-    assert!(matches!(third, Err(Denied::Refused(Refused { why: Why::Full, .. }))));
+    assert!(matches!(third, Err(Denied::Refused(Refused { why: RefusalReason::Full, .. }))));
     assert_eq!(backend.calls.load(SeqCst), 2);
     // A waiter is refused when its wait times out, and a dropped call frees its permit.
     let hanging = service.call(Request { ms: 60_000, status: 200 });
     let waits = service.call(slow).await;
-    assert!(matches!(waits, Err(Denied::Refused(Refused { why: Why::Waited, .. }))));
+    assert!(matches!(waits, Err(Denied::Refused(Refused { why: RefusalReason::Waited, .. }))));
     drop(hanging);
     let status = bulkhead.status(world.mono());
     assert_eq!((status.seated, status.waiting), (0, 0));

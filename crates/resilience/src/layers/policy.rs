@@ -70,8 +70,15 @@ impl<X, C> PolicyLayer<X, C> {
 
     /// Uses a state that is kept elsewhere, for instance in [`crate::PolicyStates`].
     #[must_use]
-    pub fn remembering(self, state: PolicyState) -> Self {
+    pub fn with_state(self, state: PolicyState) -> Self {
         Self { state, ..self }
+    }
+
+    /// The old name of [`Self::with_state`].
+    #[deprecated(note = "renamed to `with_state`")]
+    #[must_use]
+    pub fn remembering(self, state: PolicyState) -> Self {
+        self.with_state(state)
     }
 
     /// The target's state.

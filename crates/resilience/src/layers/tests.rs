@@ -81,7 +81,7 @@ async fn the_policy_layer_retries_only_idempotent_calls() {
         let layer = PolicyLayer::new(world.clone(), policy, within(idempotency), class);
         let echo = echo(&world, 1, Duration::from_millis(1));
         let counter = echo.calls.clone();
-        let mut service = layer.remembering(state).layer(echo);
+        let mut service = layer.with_state(state).layer(echo);
         assert_eq!(service.call(200).await, Ok(answer));
         assert_eq!(counter.load(Relaxed), calls);
     }

@@ -117,8 +117,15 @@ impl KeyedRateLimiter {
 
     /// The fixed number of slots in the table.
     #[must_use]
-    pub fn places(&self) -> usize {
+    pub fn capacity(&self) -> usize {
         self.sets * SET * SHARDS
+    }
+
+    /// The old name of [`Self::capacity`].
+    #[deprecated(note = "renamed to `capacity`")]
+    #[must_use]
+    pub fn places(&self) -> usize {
+        self.capacity()
     }
 
     fn hashed(&self, key: &[&str]) -> u64 {
@@ -175,6 +182,6 @@ impl KeyedRateLimiter {
 
 impl fmt::Debug for KeyedRateLimiter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "KeyedRateLimiter({:?}, {} slots)", self.quota, self.places())
+        write!(f, "KeyedRateLimiter({:?}, {} slots)", self.quota, self.capacity())
     }
 }

@@ -117,7 +117,7 @@ fn a_million_keys_stay_within_their_slots() {
     for algorithm in [Algorithm::Gcra, Algorithm::SlidingWindow] {
         let quota = Quota::new(5, Duration::from_secs(60));
         let limiter = KeyedRateLimiter::new(algorithm, quota, 1_000, 1);
-        assert!(limiter.places() <= 2_048);
+        assert!(limiter.capacity() <= 2_048);
         for _ in 0..5 {
             assert!(limiter.decide(&["victim"], 1, at(60_000)).allowed);
         }

@@ -2,9 +2,9 @@
 
 use super::{CallState, Stack, Target};
 use crate::{
-    Attempt, BreakerWatch, BulkheadPermit, BulkheadPermitRef, Class, Ended, Entrant, Entry, Extra,
-    GaveUp, Outcome, Pass, Phase, Policy, Rank, Refused, Report, Trip, Verdict, Waiter, Why,
-    reason, share_of,
+    Attempt, BreakerWatch, BudgetPermit, BulkheadPermit, BulkheadPermitRef, Class, Ended, Entry,
+    GaveUp, Outcome, Pass, PermitRequest, Phase, Policy, Rank, RefusalReason, Refused, Report,
+    Trip, Verdict, Waiter, reason, share_of,
 };
 use outrigger_kernel::{Deadline, Mono};
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(super) struct RunningAttempt<'a, T: Target> {
     pass: Option<Pass<'a>>,
     watched: Option<BreakerWatch<'a>>,
     /// The attempt's withdrawals from the common and the hedge budget; none for a first attempt.
-    extra: [Option<Extra<'a>>; 2],
+    extra: [Option<BudgetPermit<'a>>; 2],
     /// The attempt's endpoint; `None` before it has begun, and once it is settled.
     endpoint: Option<T::Place>,
     attempt: Attempt,
@@ -109,7 +109,7 @@ impl<'a, T: Target> RunningAttempt<'a, T> {
         let health = match end {
             AttemptEnd::Report(Report {
                 class: class @ (Class::Http(_) | Class::Grpc(_)), ..
-            }) => Some(!class.is_trouble()),
+            }) => Some(!class.is_server_fault()),
             _ => verdict,
         };
         report_to_endpoint::<T>(endpoint, end, (health, self.attempt.hedge), now);
@@ -178,7 +178,7 @@ impl<'a, T: Target> CallState<'a, T> {
             return Err(open.into());
         }
         let deadline = Some(self.context.deadline);
-        match bulkhead.enter(&Entrant { rank: self.rank, deadline, exempt: false }, now) {
+        match bulkhead.enter(&PermitRequest { rank: self.rank, deadline, exempt: false }, now) {
             Ok(Entry::Seated(permit)) => {
                 held.permit = HeldPermit::Owned(permit);
                 Ok(None)
@@ -191,10 +191,10 @@ impl<'a, T: Target> CallState<'a, T> {
     #[cold]
     pub(super) fn bulkhead_refused(&self, Refused { why, retry_after }: Refused) -> GaveUp {
         let reason = match why {
-            Why::Full => reason::BULKHEAD_FULL,
-            Why::Waited => reason::BULKHEAD_WAITED,
-            Why::TooLate => reason::BULKHEAD_TOO_LATE,
-            Why::Shed => reason::BULKHEAD_SHED,
+            RefusalReason::Full => reason::BULKHEAD_FULL,
+            RefusalReason::Waited => reason::BULKHEAD_WAITED,
+            RefusalReason::TooLate => reason::BULKHEAD_TOO_LATE,
+            RefusalReason::Shed => reason::BULKHEAD_SHED,
         };
         self.stack.report_decision(reason);
         GaveUp::NotAdmitted { reason, retry_after: Some(retry_after) }
@@ -294,14 +294,17 @@ impl<'a, T: Target> CallState<'a, T> {
         now: Mono,
     ) {
         if let Some(id) = T::id(&endpoint) {
-            self.attempts.went_to(id);
+            self.attempts.record_endpoint(id);
         }
         held.more_time = attempt.deadline < self.context.deadline;
         (held.endpoint, held.attempt, held.started) = (Some(endpoint), attempt, now);
     }
 
     /// Withdraws a token from the hedges' own budget and one from the common budget.
-    fn pay_for_hedge(&self, now: Mono) -> Result<[Option<Extra<'a>>; 2], crate::Spent> {
+    fn pay_for_hedge(
+        &self,
+        now: Mono,
+    ) -> Result<[Option<BudgetPermit<'a>>; 2], crate::BudgetExhausted> {
         let state = self.stack.state;
         let own = state.hedges().map(|hedges| hedges.withdraw(now)).transpose()?;
         match state.budget().map(|budget| budget.withdraw(now)).transpose() {
@@ -314,7 +317,7 @@ impl<'a, T: Target> CallState<'a, T> {
     }
 
     /// Refunds the tokens of an attempt that is not made.
-    pub(super) fn put_back(&self, [common, own]: [Option<Extra<'a>>; 2]) {
+    pub(super) fn put_back(&self, [common, own]: [Option<BudgetPermit<'a>>; 2]) {
         let state = self.stack.state;
         if let Some((budget, extra)) = state.budget().zip(common) {
             budget.put_back(extra);
@@ -349,7 +352,7 @@ fn verdict(policy: &Policy, class: Class) -> Option<bool> {
         Class::Http(_) | Class::Grpc(_) => Some(match (&policy.retry, &policy.breaker) {
             (Some(retry), _) => !retry.matching.has(class),
             (None, Some(breaker)) if !matches!(breaker.trip, Trip::Rates(_)) => false,
-            (None, _) => !class.is_trouble(),
+            (None, _) => !class.is_server_fault(),
         }),
         Class::Ignored => None,
     }

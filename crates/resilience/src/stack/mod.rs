@@ -47,8 +47,9 @@ mod target;
 pub use target::{Balanced, Target};
 
 use crate::{
-    After, Attempt, Attempts, BreakerWatch, CallContext, Class, Extra, GaveUp, Part, Policy,
-    PolicyState, Pushback, Rank, Report, Rules, Spent, UnderWay, reason, timer::Timer, watch,
+    After, Attempt, Attempts, BreakerWatch, BudgetExhausted, BudgetPermit, CallContext, Class,
+    GaveUp, InFlightGuard, Part, Policy, PolicyState, Pushback, Rank, Report, Rules, reason,
+    timer::Timer, watch,
 };
 use call::Call;
 use outrigger_kernel::{Deadline, Mono, World};
@@ -91,9 +92,9 @@ struct CallState<'a, T: Target> {
     attempts: Attempts,
     timer: Timer,
     /// Counts the call as in flight in the budget.
-    in_flight: Option<UnderWay<'a>>,
+    in_flight: Option<InFlightGuard<'a>>,
     /// The budget withdrawal for the next attempt.
-    extra: Option<Extra<'a>>,
+    extra: Option<BudgetPermit<'a>>,
 }
 
 impl<'a> Stack<'a> {
@@ -283,8 +284,8 @@ impl<'a, T: Target> CallState<'a, T> {
         self.extra = match state.budget().map(|budget| budget.withdraw(now)) {
             None => None,
             Some(Ok(extra)) => Some(extra),
-            Some(Err(Spent::Rate)) => return Err(reason::RETRY_BUDGET),
-            Some(Err(Spent::Concurrency)) => return Err(reason::RETRY_BUSY),
+            Some(Err(BudgetExhausted::Rate)) => return Err(reason::RETRY_BUDGET),
+            Some(Err(BudgetExhausted::Concurrency)) => return Err(reason::RETRY_BUSY),
         };
         Ok(())
     }

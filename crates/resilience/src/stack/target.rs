@@ -1,6 +1,6 @@
 //! The target of a call's attempts: a single endpoint, or those of a load balancer.
 
-use crate::{Ask, Balancer, Pick, Tried, Verdict};
+use crate::{Balancer, Pick, PickConstraints, Tried, Verdict};
 use outrigger_kernel::{Mono, World};
 
 /// Where the attempts of a call go. Each picks anew, so that a retry and a hedge go elsewhere.
@@ -56,7 +56,9 @@ impl<T: Send + Sync> Target for Balanced<'_, T> {
     type Place = Pick<T>;
 
     fn pick(&self, tried: &Tried, now: Mono, world: &dyn World) -> Option<Pick<T>> {
-        self.balancer.pick(Ask { tried: tried.ids(), key: self.key }, now, world.random()).ok()
+        self.balancer
+            .pick(PickConstraints { tried: tried.ids(), key: self.key }, now, world.random())
+            .ok()
     }
 
     fn id(endpoint: &Pick<T>) -> Option<u64> {

@@ -189,9 +189,9 @@ impl SettingsTable for RetryPolicy {
         unused.iter().for_each(|key| given.no_effect(report, key, why));
         if RULES.iter().any(|key| given.has(key)) {
             self.rules();
-            let (own, trouble) = (&mut self.retry.matching, Matching::trouble());
-            own.http = own.http.take().or(trouble.http);
-            own.grpc = own.grpc.take().or(trouble.grpc);
+            let (own, faults) = (&mut self.retry.matching, Matching::server_faults());
+            own.http = own.http.take().or(faults.http);
+            own.grpc = own.grpc.take().or(faults.grpc);
         }
         self.retry.backoff = self.backoff();
         self.retry.max_retries = u32::try_from(self.max_retries).ok();

@@ -1,7 +1,7 @@
 //! A cached HTTP response: its freshness, the requests it matches (`Vary`), and the response that is served from it.
 
 use super::RequestHead;
-use crate::cache::{Directives, Early, Lifetime, Standing, rules};
+use crate::cache::{Directives, Early, EntryState, Lifetime, rules};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use outrigger_kernel::Mono;
 use std::{sync::Arc, time::Duration};
@@ -108,11 +108,11 @@ impl<B> Stored<B> {
         if directives.min_fresh.is_some_and(|min| left < min) {
             return None;
         }
-        match self.lifetime.standing(now, early, random) {
-            Standing::Fresh => Some(false),
-            Standing::Early => Some(true),
-            Standing::Stale => Some(true),
-            Standing::OnError | Standing::Gone => {
+        match self.lifetime.state(now, early, random) {
+            EntryState::Fresh => Some(false),
+            EntryState::Early => Some(true),
+            EntryState::Stale => Some(true),
+            EntryState::OnError | EntryState::Gone => {
                 let late = self.late(now);
                 let tolerated = directives.max_stale.is_some_and(|max| late <= max);
                 (tolerated && !self.never_stale).then_some(true)

@@ -64,7 +64,7 @@ fn keep(
 
 /// The lookup result as text: `fresh age`, `late seconds`, `ask`, `miss`, ...
 fn look(cache: &ResponseCache<&'static str>, request_headers: &[&str], seconds: u64) -> String {
-    match cache.look(&get(&headers(request_headers)), at(seconds), 1) {
+    match cache.lookup(&get(&headers(request_headers)), at(seconds), 1) {
         Lookup::Bypass => "bypass".to_owned(),
         Lookup::Miss => "miss".to_owned(),
         Lookup::Ask(_) => "ask".to_owned(),
@@ -257,26 +257,27 @@ fn stale_responses_are_served_only_where_allowed() {
     assert_eq!(found, ["fresh 9", "late 1", "late 4", "ask"]);
     let request_headers = headers(&[]);
     assert!(
-        matches!(cache.look(&get(&request_headers), at(12), 1), Lookup::Hit(hit) if hit.is_due)
+        matches!(cache.lookup(&get(&request_headers), at(12), 1), Lookup::Hit(hit) if hit.is_due)
     );
-    let rescued =
-        |seconds| cache.rescue(&get(&request_headers), at(seconds)).map(|hit| hit.late.as_secs());
+    let rescued = |seconds| {
+        cache.stale_if_error(&get(&request_headers), at(seconds)).map(|hit| hit.late.as_secs())
+    };
     assert_eq!((rescued(15), rescued(69), rescued(70)), (Some(5), Some(59), None));
     let lenient = headers(&["cache-control: stale-if-error=600"]);
-    assert!(cache.rescue(&get(&lenient), at(600)).is_some());
+    assert!(cache.stale_if_error(&get(&lenient), at(600)).is_some());
 
     for strict in ["must-revalidate", "proxy-revalidate", "s-maxage=10"] {
         let response_headers = format!("{generous}, {strict}");
         keep(&cache, &[], 200, &[&response_headers]).unwrap();
         assert_eq!(look(&cache, &[], 10), "ask", "{strict}");
         assert_eq!(look(&cache, &["cache-control: max-stale"], 10), "ask", "{strict}");
-        assert!(cache.rescue(&get(&lenient), at(10)).is_none(), "{strict}");
+        assert!(cache.stale_if_error(&get(&lenient), at(10)).is_none(), "{strict}");
     }
     let response_headers =
         ["cache-control: no-cache, max-age=60, stale-if-error=60", "etag: \"1\""];
     keep(&cache, &[], 200, &response_headers).unwrap();
     assert_eq!(look(&cache, &[], 0), "ask");
-    assert!(cache.rescue(&get(&lenient), at(1)).is_none(), "it was not confirmed");
+    assert!(cache.stale_if_error(&get(&lenient), at(1)).is_none(), "it was not confirmed");
 }
 
 #[test]
@@ -296,7 +297,7 @@ fn a_304_refreshes_the_stored_response() {
         ["cache-control: max-age=10", "etag: \"1\"", "content-type: a/b", "age: 3", "x: old"];
     keep(&cache, &[], 200, &response_headers).unwrap();
     let request_headers = headers(&[]);
-    let Lookup::Ask(stored) = cache.look(&get(&request_headers), at(20), 1) else {
+    let Lookup::Ask(stored) = cache.lookup(&get(&request_headers), at(20), 1) else {
         panic!("not stale")
     };
     let conditions: Vec<_> = stored.conditions().collect();
@@ -330,7 +331,9 @@ fn variants_are_kept_apart_and_bounded() {
     assert_eq!(look(&cache, &[], 1), "miss");
     assert_eq!(cache.len(), 1);
     let request_headers = headers(&["accept-language: de"]);
-    let Lookup::Hit(hit) = cache.look(&get(&request_headers), at(1), 1) else { panic!("not kept") };
+    let Lookup::Hit(hit) = cache.lookup(&get(&request_headers), at(1), 1) else {
+        panic!("not kept")
+    };
     assert!(!hit.stored.headers.contains_key("x-hop"));
     for n in 0..2 * VARIANTS_MAX {
         keep(&cache, &[&format!("accept-language: x{n}")], 200, &response_headers).unwrap();
@@ -351,8 +354,8 @@ fn scopes_do_not_see_each_other() {
     let response = ResponseHead { status: StatusCode::OK, headers: &response_headers };
     let of = |scope| RequestHead { scope, ..get(&request_headers) };
     cache.keep(&of("alice"), &response, "hers", 4, times(0)).unwrap();
-    assert!(matches!(cache.look(&of("alice"), at(1), 1), Lookup::Hit(_)));
-    assert!(matches!(cache.look(&of("bob"), at(1), 1), Lookup::Miss));
+    assert!(matches!(cache.lookup(&of("alice"), at(1), 1), Lookup::Hit(_)));
+    assert!(matches!(cache.lookup(&of("bob"), at(1), 1), Lookup::Miss));
     cache.remove("alice", "http://shop/items?page=1", at(2));
     assert!(cache.is_empty());
 }
@@ -361,7 +364,7 @@ fn scopes_do_not_see_each_other() {
 fn a_successful_write_invalidates_the_uri() {
     let (cache, request_headers) = (shared(), headers(&[]));
     let post = RequestHead { method: &Method::POST, ..get(&request_headers) };
-    assert!(matches!(cache.look(&post, at(0), 1), Lookup::Bypass));
+    assert!(matches!(cache.lookup(&post, at(0), 1), Lookup::Bypass));
     for (method, status, found) in [
         (Method::POST, 500, "fresh 1"),
         (Method::HEAD, 200, "fresh 1"),
