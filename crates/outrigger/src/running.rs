@@ -3,7 +3,7 @@
 //! Every runtime keeps one small file with its apps and ports; each reader of the folder removes files whose process is
 //! gone. A file names the start time of its process beside the id, because ids are reused.
 
-use crate::{procfs, settings::Environment};
+use crate::{client::Address, procfs, settings::Environment};
 use serde::{Deserialize, Serialize};
 use std::{
     fs, io,
@@ -51,6 +51,9 @@ pub(crate) struct RunningApp {
     pub http_port: u16,
     /// Port of its gRPC API.
     pub grpc_port: u16,
+    /// The canonical path of the Unix socket of its HTTP API, if it has sockets instead of ports.
+    #[serde(default)]
+    pub http_socket: Option<PathBuf>,
     /// Port of its metrics; 0 for none.
     pub metrics_port: u16,
     /// Port it listens on; 0 for none.
@@ -68,6 +71,13 @@ pub(crate) struct RunningApp {
     /// Where its resources are; none for the default components.
     #[serde(default)]
     pub resources: Vec<PathBuf>,
+}
+
+impl RunningApp {
+    /// Where its HTTP API is served.
+    pub(crate) fn address(&self) -> Address {
+        self.http_socket.clone().map_or(Address::Port(self.http_port), Address::Socket)
+    }
 }
 
 /// Where the files are: `$XDG_RUNTIME_DIR`, else the state folder of the user, else the folder for temporary files.

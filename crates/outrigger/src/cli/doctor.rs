@@ -178,12 +178,12 @@ async fn workflows(context: &Context, findings: &mut Vec<Finding>) {
         let store = runtime.data_dir.ok_or(runtime.pid);
         runtime.apps.into_iter().map(move |app| (store.clone(), app))
     }) {
-        let (port, app) = (app.http_port, app.app_id);
         // Processes that share a store have the same instances.
-        if !seen.insert((store, app.clone())) {
+        if !seen.insert((store, app.app_id.clone())) {
             continue;
         }
-        let reported = registry::query(port, "workflows/stuck", WORKFLOWS_TIMEOUT, context).await;
+        let reported = registry::query(&app, "workflows/stuck", WORKFLOWS_TIMEOUT, context).await;
+        let app = app.app_id;
         let Some(stuck) = reported["workflows"].as_array() else { continue };
         if stuck.is_empty() {
             findings.push(passed(group, format!("the instances of {app} make progress")));

@@ -1,7 +1,7 @@
 //! Queries each running runtime for its view of the registry, for `list` and `doctor`.
 
-use super::{Context, output::items, target::PortArgs};
-use crate::running::Running;
+use super::{Context, output::items, target::client_at};
+use crate::running::{Running, RunningApp};
 use futures_util::future::join_all;
 use http::Method;
 use serde_json::Value;
@@ -22,8 +22,8 @@ pub(super) struct RegistryReport {
 }
 
 pub(super) async fn query_all(running: &[Running], context: &Context) -> RegistryReport {
-    let ports = running.iter().filter_map(|runtime| Some(runtime.apps.first()?.http_port));
-    let responses = join_all(ports.map(|port| query(port, "registry", TIMEOUT, context))).await;
+    let apps = running.iter().filter_map(|runtime| runtime.apps.first());
+    let responses = join_all(apps.map(|app| query(app, "registry", TIMEOUT, context))).await;
     let mut instances: HashMap<i64, Vec<Value>> = HashMap::new();
     for own in [false, true] {
         for response in &responses {
@@ -41,10 +41,13 @@ pub(super) async fn query_all(running: &[Running], context: &Context) -> Registr
 }
 
 /// Queries one runtime. Returns null if it is stopped, of another release, or requires a token that was not given.
-pub(super) async fn query(port: u16, what: &str, timeout: Duration, context: &Context) -> Value {
-    let target = PortArgs { http_port: Some(port), timeout, sockets: None };
-    let Ok(client) = target.client(None, context) else { return Value::Null };
-    client
+pub(super) async fn query(
+    app: &RunningApp,
+    what: &str,
+    timeout: Duration,
+    context: &Context,
+) -> Value {
+    client_at(app.address(), timeout, context)
         .request_json(Method::GET, &format!("/v1.0-alpha1/{what}"), "", "")
         .await
         .unwrap_or_default()

@@ -107,23 +107,26 @@ impl PortArgs {
         app_id: Option<&str>,
         context: &Context,
     ) -> Result<Client, Failure> {
-        let token = context.environment.get("DAPR_API_TOKEN").map(ToOwned::to_owned);
-        let client =
-            |address| Client::new(address, token, self.timeout, Arc::clone(&context.world) as _);
-        if let Some(folder) = &self.sockets {
-            return Ok(client(Address::Socket(socket(folder, app_id)?)));
-        }
-        let port = match (self.http_port, app_id) {
-            (_, Some(id)) => find(context, id)?.http_port,
-            (Some(port), None) => port,
-            (None, None) => context.running_apps().next().map_or(3500, |app| app.http_port),
+        let address = match (&self.sockets, app_id, self.http_port) {
+            (Some(folder), _, _) => Address::Socket(socket(folder, app_id)?),
+            (None, Some(id), _) => find(context, id)?.address(),
+            (None, None, Some(port)) => Address::Port(port),
+            (None, None, None) => {
+                context.running_apps().next().map_or(Address::Port(3500), |app| app.address())
+            }
         };
-        Ok(client(Address::Port(port)))
+        Ok(client_at(address, self.timeout, context))
     }
 }
 
+/// A client for the runtime at `address`, with the API token of the environment.
+pub(super) fn client_at(address: Address, timeout: Duration, context: &Context) -> Client {
+    let token = context.environment.get("DAPR_API_TOKEN").map(ToOwned::to_owned);
+    Client::new(address, token, timeout, Arc::clone(&context.world) as _)
+}
+
 /// The socket in `folder` of the runtime of `app_id`, or without an id the only HTTP socket there.
-fn socket(folder: &Path, app_id: Option<&str>) -> Result<PathBuf, Failure> {
+pub(super) fn socket(folder: &Path, app_id: Option<&str>) -> Result<PathBuf, Failure> {
     if let Some(id) = app_id {
         return Ok(folder.join(socket_name(id, "http")));
     }

@@ -4,13 +4,13 @@
 use super::{
     Context, Outcome,
     output::{self, Column, OutputArgs, OutputFormat},
-    target::{TargetArgs, find},
+    target::{self, TargetArgs, find},
 };
 use crate::{
     client::segment,
     failure::{Exit, Failure},
     node::peers::connect,
-    running,
+    running::{self, Running, RunningApp},
     topic_tail::{self, PROTOCOL, TailRequest},
 };
 use http::Method;
@@ -182,6 +182,28 @@ async fn pause(
     Ok(())
 }
 
+/// The running app that `args` select, as [`TargetArgs::client`] does, and its runtime.
+fn selected(args: &TargetArgs, context: &Context) -> Result<(Running, RunningApp), Failure> {
+    let TargetArgs { app_id, port } = args;
+    let socket = port.sockets.as_ref().map(|folder| target::socket(folder, app_id.as_deref()));
+    let socket = socket.transpose()?.map(|path| path.canonicalize().unwrap_or(path));
+    let is_selected = |app: &&RunningApp| match (&socket, app_id) {
+        (Some(_), _) => app.http_socket == socket,
+        (None, Some(id)) => app.app_id == *id,
+        (None, None) => port.http_port.is_none_or(|port| app.http_port == port),
+    };
+    for runtime in context.running() {
+        if let Some(app) = runtime.apps.iter().find(is_selected) {
+            return Ok((runtime.clone(), app.clone()));
+        }
+    }
+    if let Some(id) = app_id {
+        find(context, id)?;
+    }
+    Err(Failure::new("OUTR-0020", Exit::Unavailable, "no such runtime is running here")
+        .help("start one with `outrigger run`; `outrigger list` shows what runs"))
+}
+
 async fn tail(
     (pubsub, topic): (String, String),
     count: Option<u64>,
@@ -189,25 +211,7 @@ async fn tail(
     output: OutputArgs,
     context: Context,
 ) -> Outcome {
-    let TargetArgs { app_id, port } = target;
-    let all = context.running();
-    let serves = |runtime: &&running::Running| {
-        runtime.apps.iter().any(|app| match (&app_id, port.http_port) {
-            (Some(id), _) => app.app_id == *id,
-            (None, port) => port.is_none_or(|port| app.http_port == port),
-        })
-    };
-    let Some(runtime) = all.iter().find(serves) else {
-        if let Some(id) = &app_id {
-            find(&context, id)?;
-        }
-        return Err(Failure::new(
-            "OUTR-0020",
-            Exit::Unavailable,
-            "no such runtime is running here",
-        )
-        .help("start one with `outrigger run`; `outrigger list` shows what runs"));
-    };
+    let (runtime, app) = selected(&target, &context)?;
     let lost = |reason: &dyn std::fmt::Display| {
         Failure::new(
             "OUTR-0020",
@@ -217,7 +221,7 @@ async fn tail(
         .why(reason)
     };
     let socket = topic_tail::socket(&running::folder(&context.environment), runtime.pid);
-    let deadline = Deadline::after(&*context.world, port.timeout);
+    let deadline = Deadline::after(&*context.world, target.port.timeout);
     let connected = within(&*context.world, deadline, connect(&socket, PROTOCOL)).await;
     let connected = connected.map_err(|_| lost(&"it took too long"))?;
     let stream = connected.map_err(|error| {
@@ -230,7 +234,7 @@ async fn tail(
             .help("follow the topic with the program that it was started with, or start it again with this one")
     })?;
     let (read, mut write) = tokio::io::split(stream);
-    let tail_request = TailRequest { app: app_id, pubsub, topic };
+    let tail_request = TailRequest { app: Some(app.app_id), pubsub, topic };
     let mut tail_request = serde_json::to_string(&tail_request).map_err(|e| lost(&e))?;
     tail_request.push('\n');
     write.write_all(tail_request.as_bytes()).await.map_err(|e| lost(&e))?;

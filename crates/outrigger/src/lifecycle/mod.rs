@@ -23,7 +23,7 @@ use crate::{
     failure::{Exit, Failure},
     launch::Launch,
     logging::NOTICE,
-    node::{Node, Ports, Sidecar},
+    node::{Node, Ports, Sidecar, socket_name},
     ports::WhenTaken,
     procfs,
     running::{self, Announcement, Running, RunningApp},
@@ -320,6 +320,9 @@ fn announce(
         app_id: app.settings.id.clone(),
         http_port: sidecar.ports().http,
         grpc_port: sidecar.ports().grpc,
+        http_socket: app.settings.ports.sockets.as_ref().and_then(|folder| {
+            folder.join(socket_name(&app.settings.id, "http")).canonicalize().ok()
+        }),
         metrics_port: sidecar.ports().metrics.unwrap_or_default(),
         app_port: app.settings.channel.as_ref().and_then(|app| app.port).unwrap_or_default(),
         app_pid: 0,

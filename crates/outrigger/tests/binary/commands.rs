@@ -196,6 +196,26 @@ fn doctor_reports_an_invalid_resource() {
 }
 
 #[test]
+fn commands_reach_a_runtime_that_has_sockets_instead_of_ports() {
+    let sandbox = Sandbox::new();
+    let (_first, _) = sandbox.sidecar(&["--ephemeral"]);
+    let sockets = ["--unix-domain-socket", "sockets"];
+    let sidecar = ["sidecar", "--app-id", "other", "--ephemeral", "--metrics-port", "0"];
+    let mut second = sandbox.start(&[&sidecar[..], &sockets[..]].concat());
+    second.until("dapr initialized. Status: Running.");
+    for app in ["app", "other"] {
+        let event = format!(r#"{{"of":"{app}"}}"#);
+        let published = sandbox.output(&["publish", "pubsub", "orders", &event, "--app-id", app]);
+        assert_eq!(published.status.code(), Some(0), "{}", stderr(&published));
+    }
+    let tail = ["topic", "tail", "pubsub", "orders", "-n", "1"];
+    let tail = sandbox.output(&[&tail[..], &sockets[..]].concat());
+    assert_eq!(tail.status.code(), Some(0), "{}", stderr(&tail));
+    let event: serde_json::Value = serde_json::from_str(&stdout(&tail)).unwrap();
+    assert_eq!(event["data"]["of"], "other");
+}
+
+#[test]
 fn topic_tail_consumes_nothing() {
     let sandbox = Sandbox::new();
     let (_running, _) = sandbox.sidecar(&["--ephemeral"]);
