@@ -121,10 +121,10 @@ impl HttpCache {
         self.len() == 0
     }
 
-    /// Removes everything.
-    pub fn clear(&self) {
+    /// Removes everything. Responses that are in flight at `now` are not stored.
+    pub fn clear(&self, now: Mono) {
         if let Some(state) = self.state.get() {
-            state.cache.clear();
+            state.cache.clear_at(now);
         }
     }
 

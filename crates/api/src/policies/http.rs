@@ -48,7 +48,7 @@ async fn apply_verb(x: &Exchange<'_>) -> Result<Reply, Fault> {
         "clear-cache" => policy
             .calls()
             .and_then(|calls| calls.options().cache.as_ref())
-            .map(|cache| cache.clear()),
+            .map(|cache| cache.clear(now)),
         other => {
             let message = format!(
                 "{other:?} cannot be done to a policy: open, close, auto, stop-faults or clear-cache"

@@ -285,11 +285,11 @@ async fn a_response_without_a_lifetime_is_cached_as_configured_unless_there_is_a
     for asks in [&[] as Headers, &[("cookie", "sid=1")], &[("authorization", "me")]] {
         let before = stage.requests();
         stage.get(&policy, asks).await;
-        policy.options().cache.as_ref().unwrap().clear();
+        policy.options().cache.as_ref().unwrap().clear(stage.world.mono());
         stage.get(&policy, asks).await;
         let again = stage.get(&policy, asks).await.2;
         assert_eq!(again.contains("hit"), asks.is_empty(), "{asks:?} {again}");
-        policy.options().cache.as_ref().unwrap().clear();
+        policy.options().cache.as_ref().unwrap().clear(stage.world.mono());
         assert!(stage.requests() > before);
     }
 }
@@ -417,7 +417,7 @@ async fn memory_is_bounded_and_a_reload_keeps_the_entries() {
     let other = with_state_of(settings()).with_state_of(&after);
     assert!(stage.get(&other, &[]).await.2.contains("fwd=miss"), "other bounds, another cache");
     assert_eq!((after.options().cache.as_ref().unwrap().len(), stage.requests()), (1, 2));
-    after.options().cache.as_ref().unwrap().clear();
+    after.options().cache.as_ref().unwrap().clear(stage.world.mono());
     assert!(policy.options().cache.as_ref().unwrap().is_empty());
 }
 

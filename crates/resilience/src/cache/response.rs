@@ -341,9 +341,19 @@ impl<B: Clone> ResponseCache<B> {
         &self.0.removed[self.0.hasher.hash_one(key) as usize % REMOVALS]
     }
 
-    /// Removes everything.
+    /// Removes everything that is stored. Responses in flight are still stored when they arrive; [`Self::clear_at`]
+    /// rejects them.
     pub fn clear(&self) {
         self.0.store.clear();
+    }
+
+    /// Removes everything, as a write to every URI at `now` would: a response requested until then is not stored, and
+    /// no later request joins an earlier flight.
+    pub fn clear_at(&self, now: Mono) {
+        for removed in &self.0.removed {
+            removed.fetch_max(now.0, SeqCst);
+        }
+        self.clear();
     }
 
     /// The number of URIs in the cache.

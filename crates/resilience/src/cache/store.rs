@@ -128,6 +128,7 @@ impl<K: Clone + Eq + Hash, V: Clone> Store<K, V> {
 
     /// Removes everything.
     pub fn clear(&self) {
+        let _changing = self.changing();
         self.cache.clear();
     }
 

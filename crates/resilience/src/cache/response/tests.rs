@@ -392,6 +392,20 @@ fn a_response_requested_before_a_write_is_not_stored() {
 }
 
 #[test]
+fn a_response_requested_before_a_clear_is_not_stored() {
+    let (cache, request_headers) = (shared(), headers(&[]));
+    keep(&cache, &[], 200, &["cache-control: max-age=60"]).unwrap();
+    let before = cache.flight_key(&get(&request_headers));
+    cache.clear_at(at(5));
+    assert_ne!(cache.flight_key(&get(&request_headers)), before);
+    assert_eq!(keep(&cache, &[], 200, &["cache-control: max-age=60"]), Err(Uncacheable::Outdated));
+    assert_eq!(look(&cache, &[], 6), "miss");
+    let response_headers = headers(&["cache-control: max-age=60"]);
+    let response = ResponseHead { status: StatusCode::OK, headers: &response_headers };
+    assert!(cache.keep(&get(&request_headers), &response, "new", 3, times(6)).is_ok());
+}
+
+#[test]
 fn bodies_and_bytes_are_bounded() {
     let bounds = StoreBounds { entries_max: 100, bytes_max: 10_000 };
     let cache = cache(CacheSettings { bounds, body_max: 4_000, ..CacheSettings::default() });
