@@ -23,6 +23,6 @@ mod tables;
 #[cfg(test)]
 mod tests;
 
-pub use operations::{JobError, Jobs, NewJob};
+pub use operations::{JobError, JobPage, Jobs, NewJob};
 pub use runner::{CallFailure, Handler};
 pub use tables::{FailurePolicy, Job, Missed};

@@ -8,7 +8,7 @@ use std::{fmt, time::Duration};
 
 /// The maximum length of a job name, in bytes.
 const NAME_BYTES_MAX: usize = 512;
-/// The number of jobs after which a listing stops.
+/// The maximum number of jobs in a page.
 const LIST_MAX: usize = 10_000;
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 /// The default failure policy.
@@ -40,6 +40,15 @@ pub struct NewJob {
     pub failure_policy: Option<FailurePolicy>,
     /// Which missed runs are caught up on after no process of the app was running; by default one.
     pub missed: Option<Missed>,
+}
+
+/// Up to 10,000 jobs, by name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobPage {
+    /// The jobs with their names.
+    pub jobs: Vec<(String, Job)>,
+    /// If there are more jobs, the name to continue after.
+    pub next: Option<String>,
 }
 
 /// The error of an operation on a job.
@@ -159,14 +168,17 @@ impl Jobs {
         Ok(JOBS.decode(found.bytes)?)
     }
 
-    /// All jobs whose names begin with `prefix`, by name.
+    /// The first page of the jobs whose names begin with `prefix` and sort after `after`.
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub async fn list(&self, prefix: &str) -> Result<Vec<(String, Job)>, JobError> {
+    pub async fn list(&self, prefix: &str, after: Option<&str>) -> Result<JobPage, JobError> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let mut range = JOBS.range(&(self.app.clone(),));
-        let mut jobs = Vec::new();
+        if let Some(after) = after {
+            range = range.after(&JOBS.key(&self.key(after)));
+        }
+        let mut jobs: Vec<(String, Job)> = Vec::new();
         loop {
             let page = snapshot.scan(&range, usize::MAX, Direction::Forward).await?;
             if let Some(last) = page.entries.last() {
@@ -174,12 +186,17 @@ impl Jobs {
             }
             for entry in page.entries {
                 let (_, name) = JOBS.decode_key(&entry.key)?;
-                if name.starts_with(prefix) {
-                    jobs.push((name, JOBS.decode(entry.value.bytes)?));
+                if !name.starts_with(prefix) {
+                    continue;
                 }
+                if jobs.len() == LIST_MAX {
+                    let next = jobs.last().map(|(last, _)| last.clone());
+                    return Ok(JobPage { jobs, next });
+                }
+                jobs.push((name, JOBS.decode(entry.value.bytes)?));
             }
-            if !page.more || jobs.len() >= LIST_MAX {
-                return Ok(jobs);
+            if !page.more {
+                return Ok(JobPage { jobs, next: None });
             }
         }
     }
@@ -206,11 +223,11 @@ impl Jobs {
     pub async fn delete_all(&self, prefix: &str) -> Result<usize, JobError> {
         let mut count = 0;
         loop {
-            let jobs = self.list(prefix).await?;
+            let JobPage { jobs, next } = self.list(prefix, None).await?;
             for (name, _) in &jobs {
                 count += usize::from(self.delete(name).await?);
             }
-            if jobs.len() < LIST_MAX {
+            if next.is_none() {
                 return Ok(count);
             }
         }

@@ -82,7 +82,7 @@ async fn only_one_of_several_processes_calls_the_app() {
     first.cancel();
     setup.pass(60).await;
     assert_eq!(setup.calls().len(), 3);
-    assert_eq!(setup.jobs.list("").await.unwrap(), []);
+    assert_eq!(setup.jobs.list("", None).await.unwrap().jobs, []);
 }
 
 #[tokio::test(start_paused = true)]
@@ -119,7 +119,7 @@ async fn failed_calls_follow_the_failure_policy() {
     setup.jobs.add("c", once, false).await.unwrap();
     setup.pass(5).await;
     assert_eq!(setup.calls().len(), 1);
-    assert_eq!(setup.jobs.list("").await.unwrap(), []);
+    assert_eq!(setup.jobs.list("", None).await.unwrap().jobs, []);
 }
 
 #[tokio::test(start_paused = true)]
@@ -158,5 +158,21 @@ async fn a_job_that_is_deleted_replaced_or_expired_is_not_called() {
     assert!(setup.calls().len() > 10);
     setup.pass(60).await;
     assert_eq!(setup.calls(), [0; 0]);
-    assert_eq!(setup.jobs.list("").await.unwrap().len(), 1);
+    assert_eq!(setup.jobs.list("", None).await.unwrap().jobs.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_that_is_not_whole_says_where_it_continues() {
+    let Setup { jobs, .. } = Setup::new();
+    let once = NewJob { due: Some(Wall(1)), ..NewJob::default() };
+    for number in 0..=10_000 {
+        jobs.add(&format!("{number:05}"), once.clone(), false).await.unwrap();
+    }
+    let first = jobs.list("", None).await.unwrap();
+    assert_eq!((first.jobs.len(), first.next.as_deref()), (10_000, Some("09999")));
+    let rest = jobs.list("", first.next.as_deref()).await.unwrap();
+    assert_eq!((rest.jobs.len(), rest.jobs[0].0.as_str()), (1, "10000"));
+    assert_eq!(rest.next, None);
+    let full = jobs.list("0", None).await.unwrap();
+    assert_eq!((full.jobs.len(), full.next), (10_000, None));
 }

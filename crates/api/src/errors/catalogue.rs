@@ -235,6 +235,8 @@ catalogue! {
         "Give the job a schedule such as @every 5m or 0 30 8 * * 1-5, or a dueTime.";
     JOB_NOT_FOUND = "DAPR_SCHEDULER_GET_JOB", "", 404, NotFound,
         "See with outrigger job list which jobs there are.";
+    JOB_TOO_MANY = "ERR_JOB_LIST_TOO_LARGE", "", 413, ResourceExhausted,
+        "List the jobs in pages over HTTP, or with outrigger job list.";
     SCHEMA_STORE = "ERR_SCHEMA_STORE", "", 503, Unavailable,
         "Ask again when the store answers; without a data folder there are no schemas.";
     JOB_SCHEDULE = "DAPR_SCHEDULER_SCHEDULE_JOB", "", 500, Internal, "";

@@ -115,8 +115,14 @@ async fn delete_all_alpha(
 }
 
 async fn all(host: &Host) -> Result<Vec<pb::Job>, Fault> {
-    let jobs = find(host)?.list("").await.map_err(|error| fault(&error))?;
-    Ok(jobs.into_iter().map(|(name, job)| to_proto(name, job)).collect())
+    let page = find(host)?.list("", None).await.map_err(|error| fault(&error))?;
+    // The response has no field that could say that it is not whole.
+    if page.next.is_some() {
+        let message =
+            format!("the app has more than the {} jobs that fit in one list", page.jobs.len());
+        return Err(Fault::new(&catalogue::JOB_TOO_MANY, message));
+    }
+    Ok(page.jobs.into_iter().map(|(name, job)| to_proto(name, job)).collect())
 }
 
 async fn list(x: Call, _: Request<pb::ListJobsRequest>) -> Answer<pb::ListJobsResponse> {

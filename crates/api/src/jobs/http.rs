@@ -131,9 +131,11 @@ async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
 
 async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let prefix = x.query.get("prefix").unwrap_or_default();
-    let jobs = find(x.host)?.list(&prefix).await.map_err(|error| fault(&error))?;
-    let shown: Vec<Value> = jobs.iter().map(|(name, job)| to_json(name, job)).collect();
-    json(&json!({ "jobs": shown }))
+    let after = x.query.get("after");
+    let page =
+        find(x.host)?.list(&prefix, after.as_deref()).await.map_err(|error| fault(&error))?;
+    let shown: Vec<Value> = page.jobs.iter().map(|(name, job)| to_json(name, job)).collect();
+    json(&json!({ "jobs": shown, "next": page.next }))
 }
 
 async fn delete(x: &Exchange<'_>) -> Result<Reply, Fault> {

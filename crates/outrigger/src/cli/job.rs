@@ -5,7 +5,10 @@ use super::{
     output::{self, Column},
     target::{ClientArgs, data},
 };
-use crate::client::segment;
+use crate::{
+    client::{Client, segment},
+    failure::Failure,
+};
 use http::Method;
 use serde_json::{Value, json};
 use std::process::ExitCode;
@@ -75,17 +78,24 @@ const JOBS: [Column; 4] = [
     Column("REPEATS", "repeats"),
 ];
 
+/// All jobs whose names begin with `prefix`, read page by page.
+async fn list(client: &Client, prefix: &str) -> Result<Vec<Value>, Failure> {
+    let first = format!("/v1.0-alpha1/jobs?prefix={}", segment(prefix));
+    let (mut jobs, mut uri) = (Vec::new(), first.clone());
+    loop {
+        let page = client.request_json(Method::GET, &uri, "", "jobs").await?;
+        jobs.extend_from_slice(output::items(&page["jobs"]));
+        let Some(next) = page["next"].as_str() else { return Ok(jobs) };
+        uri = format!("{first}&after={}", segment(next));
+    }
+}
+
 pub(super) async fn run(args: JobArgs, context: Context) -> Outcome {
     let path = |name: &str| format!("/v1.0/jobs/{}", segment(name));
     match args.subcommand {
         JobCommand::List { prefix, client_args } => {
-            let uri = format!("/v1.0-alpha1/jobs?prefix={}", segment(&prefix));
-            let reply = client_args
-                .runtime
-                .client(&context)?
-                .request_json(Method::GET, &uri, "", "jobs")
-                .await?;
-            output::rows(client_args.output.format(), &JOBS, output::items(&reply["jobs"]));
+            let jobs = list(&client_args.runtime.client(&context)?, &prefix).await?;
+            output::rows(client_args.output.format(), &JOBS, &jobs);
         }
         JobCommand::Show { name, client_args } => {
             let (client, what) = (client_args.runtime.client(&context)?, format!("job {name}"));
