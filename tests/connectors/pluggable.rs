@@ -55,6 +55,11 @@ fn state() -> Result<()> {
     ] });
     let refused = node.post("/v1.0/state/store/transaction", &steps)?;
     ensure!(refused.status == 409, "{} {}", refused.status, refused.text());
+    let both =
+        json!([{ "key": "b", "value": 3, "etag": "2" }, { "key": "a", "value": 3, "etag": "0" }]);
+    let refused = node.post("/v1.0/state/store", &both)?;
+    let text = refused.text();
+    ensure!(refused.status == 409 && text.contains("does not say which"), "{text}");
     ensure!(node.get("/v1.0/state/store/b")?.status == 200, "a transaction happened by half");
     let removed = node.send("DELETE", "/v1.0/state/store/b", &[], b"")?;
     ensure!(removed.status == 204 && node.get("/v1.0/state/store/b")?.status == 204);

@@ -84,6 +84,12 @@ pub enum ApplyError {
         /// The malformed etag.
         etag: String,
     },
+    /// As [`Self::EtagMismatch`], from an external store that does not name the key.
+    #[error("possible etag mismatch for one of the keys; the store does not say which")]
+    SomeEtagMismatch,
+    /// As [`Self::EtagMalformed`], from an external store that does not name the key.
+    #[error("invalid etag value for one of the keys; the store does not say which")]
+    SomeEtagMalformed,
     /// An invalid key.
     #[error(transparent)]
     Key(#[from] IllegalKey),

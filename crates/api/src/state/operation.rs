@@ -382,7 +382,10 @@ impl StateStore<'_> {
             ApplyError::Fenced { .. } => {
                 Fault::new(&catalogue::STATE_FENCED, format!("{what}: {error}"))
             }
-            ApplyError::FenceElsewhere { .. } => {
+            ApplyError::SomeEtagMismatch => {
+                fault(&error).status(StatusCode::CONFLICT, Code::Aborted)
+            }
+            ApplyError::SomeEtagMalformed | ApplyError::FenceElsewhere { .. } => {
                 fault(&error).status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
             }
             ApplyError::Key(key) => self.illegal_key("", &key),

@@ -73,8 +73,9 @@ impl PluggableStore {
         Deadline::after(&**self.0.world(), READ_TIMEOUT)
     }
 
-    async fn apply_all(&self, changes: Vec<Change>, due: Deadline) -> Result<(), CallFailure> {
+    async fn apply_all(&self, changes: Vec<Change>, due: Deadline) -> Result<(), ApplyError> {
         if changes.len() > 1 && self.has_transactions() {
+            let suspect = only_suspect(&changes);
             let step = |change| match change {
                 Change::Set(set) => Step::Set(set_request(set)),
                 Change::Delete(delete) => Step::Delete(delete_request(delete)),
@@ -89,22 +90,26 @@ impl PluggableStore {
             let work = |channel| async move {
                 TransactionalStateStoreClient::new(channel).transact(request).await
             };
-            return self.0.call(due, work).await.map(drop);
+            let result = self.0.call(due, work).await.map(drop);
+            return result.map_err(|failed| apply_error(&failed, suspect, false));
         }
         // Without transactions, the changes are applied one by one in request order.
+        let partly = changes.len() > 1;
         for change in changes {
-            match change {
+            let suspect = Some(key_and_etag(&change));
+            let result = match change {
                 Change::Set(set) => {
                     let request = set_request(set);
                     let work = |channel| async move { client(channel).set(request).await };
-                    self.0.call(due, work).await.map(drop)?;
+                    self.0.call(due, work).await.map(drop)
                 }
                 Change::Delete(delete) => {
                     let request = delete_request(delete);
                     let work = |channel| async move { client(channel).delete(request).await };
-                    self.0.call(due, work).await.map(drop)?;
+                    self.0.call(due, work).await.map(drop)
                 }
-            }
+            };
+            result.map_err(|failed| apply_error(&failed, suspect, partly))?;
         }
         Ok(())
     }
@@ -132,31 +137,7 @@ impl ExternalStore for PluggableStore {
     }
 
     fn apply(&self, changes: Vec<Change>, due: Deadline) -> BoxFuture<'_, Result<(), ApplyError>> {
-        Box::pin(async move {
-            let named = |change: &Change| {
-                let etag = match change {
-                    Change::Set(set) => &set.etag,
-                    Change::Delete(delete) => &delete.etag,
-                };
-                Some((change.key().to_owned(), etag.clone()?))
-            };
-            let conditional = changes.iter().find_map(named);
-            let first = changes.first().map(|change| change.key().to_owned()).unwrap_or_default();
-            let partly = changes.len() > 1 && !self.has_transactions();
-            self.apply_all(changes, due).await.map_err(|failed| {
-                let (key, etag) = conditional.unwrap_or((first, String::new()));
-                match &failed {
-                    CallFailure::Refused(status) if is_about_etag(status) => match status.code() {
-                        Code::InvalidArgument => ApplyError::EtagMalformed { key, etag },
-                        _ => ApplyError::EtagMismatch { key },
-                    },
-                    failed if failed.did_nothing() && !partly => {
-                        ApplyError::Store(StoreFault::Unavailable(failed.to_string()))
-                    }
-                    failed => ApplyError::Store(StoreFault::Unknown(failed.to_string())),
-                }
-            })
-        })
+        Box::pin(self.apply_all(changes, due))
     }
 
     fn list<'a>(
@@ -171,6 +152,43 @@ impl ExternalStore for PluggableStore {
 
     fn capabilities(&self) -> &'static [&'static str] {
         self.0.features()
+    }
+}
+
+fn key_and_etag(change: &Change) -> (String, String) {
+    (change.key().to_owned(), change.etag().unwrap_or_default().to_owned())
+}
+
+/// The key and etag that an etag error of a transaction is about. The protocol does not name them, so they are known
+/// only if one change alone has a condition.
+fn only_suspect(changes: &[Change]) -> Option<(String, String)> {
+    let mut conditional = changes.iter().filter(|change| {
+        change.etag().is_some() || change.concurrency() == Concurrency::FirstWrite
+    });
+    match (conditional.next(), conditional.next()) {
+        (Some(only), None) => Some(key_and_etag(only)),
+        _ => None,
+    }
+}
+
+/// The error for a failed write. `suspect` is the key and etag that an etag error is about; with `partly`, other changes
+/// of the request may have happened.
+fn apply_error(
+    failed: &CallFailure,
+    suspect: Option<(String, String)>,
+    partly: bool,
+) -> ApplyError {
+    match failed {
+        CallFailure::Refused(status) if is_about_etag(status) => match (status.code(), suspect) {
+            (Code::InvalidArgument, Some((key, etag))) => ApplyError::EtagMalformed { key, etag },
+            (Code::InvalidArgument, None) => ApplyError::SomeEtagMalformed,
+            (_, Some((key, _))) => ApplyError::EtagMismatch { key },
+            (_, None) => ApplyError::SomeEtagMismatch,
+        },
+        failed if failed.did_nothing() && !partly => {
+            ApplyError::Store(StoreFault::Unavailable(failed.to_string()))
+        }
+        failed => ApplyError::Store(StoreFault::Unknown(failed.to_string())),
     }
 }
 
@@ -246,4 +264,21 @@ fn is_about_etag(status: &tonic::Status) -> bool {
     };
     matches!(status.code(), Code::InvalidArgument | Code::FailedPrecondition)
         && rich.details.iter().any(about)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::only_suspect;
+    use outrigger_state::{Change, Delete, Set};
+
+    #[test]
+    fn a_key_is_blamed_only_if_no_other_has_a_condition() {
+        let plain = || Change::Set(Set::new("plain", "1"));
+        let tagged = |key: &str| Change::Delete(Delete::new(key).if_match("7"));
+        let first = || Change::Set(Set::new("first", "1").first_write());
+        assert_eq!(only_suspect(&[plain(), tagged("a")]), Some(("a".to_owned(), "7".to_owned())));
+        assert_eq!(only_suspect(&[plain(), first()]), Some(("first".to_owned(), String::new())));
+        assert_eq!(only_suspect(&[tagged("a"), tagged("b")]), None);
+        assert_eq!(only_suspect(&[tagged("a"), first()]), None);
+    }
 }

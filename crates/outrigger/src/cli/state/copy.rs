@@ -170,7 +170,7 @@ impl Copy<'_> {
             if !changes.is_empty() && !self.args.dry_run {
                 let due = Deadline::after(&*self.world, WRITE_TIMEOUT);
                 match self.target.apply(changes, Vec::new(), due).await {
-                    Err(ApplyError::EtagMismatch { .. }) => continue,
+                    Err(ApplyError::EtagMismatch { .. } | ApplyError::SomeEtagMismatch) => continue,
                     outcome => outcome.map_err(|error| failed(to, "written", &error))?,
                 }
             }
