@@ -139,9 +139,9 @@ impl Settings {
     /// Whether these headers carry the API token, or no token is required.
     pub(crate) fn admits(&self, headers: &HeaderMap) -> bool {
         let expected = self.api_token.as_deref().unwrap_or_default();
-        let given = headers.get(names::API_TOKEN).map(http::HeaderValue::as_bytes);
-        expected.is_empty()
-            || given.is_some_and(|given| constant_time_eq(given, expected.as_bytes()))
+        let is_expected =
+            |given: &http::HeaderValue| constant_time_eq(given.as_bytes(), expected.as_bytes());
+        expected.is_empty() || headers.get(names::API_TOKEN).is_some_and(is_expected)
     }
 }
 

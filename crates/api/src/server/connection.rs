@@ -8,6 +8,7 @@ use super::{
 };
 use crate::host::Host;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use hyper::{
@@ -132,11 +133,11 @@ where
     B: ResponseBody,
 {
     service_fn(move |request: Request<Incoming>| {
-        let (in_flight, response_future) = (requests.begin(), handler(request));
-        async move {
-            let response = response_future.await;
+        let in_flight = requests.begin();
+        // Not an `async` block, which would hold the handler's future twice, and copy it.
+        handler(request).map(|response| {
             Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, in_flight)))
-        }
+        })
     })
 }
 

@@ -273,6 +273,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // A plain write is cheaper in the kernel.
+        if let [only] = slices {
+            return self.poll_write(cx, only);
+        }
         let this = self.get_mut();
         let first = slices.first().map_or(&[][..], |slice| slice);
         let outcome = match this.poll_refusal(cx, first) {

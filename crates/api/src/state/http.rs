@@ -271,7 +271,9 @@ fn concurrency(word: Option<&str>) -> Result<Option<Concurrency>, Fault> {
 /// `reply` with the revision that was read or written.
 fn with_revision(mut reply: Reply, store: &StateStore<'_>) -> Reply {
     if let Some(revision) = store.revision() {
-        reply.headers_mut().insert(HeaderName::from_static(names::REVISION), revision.into());
+        reply
+            .headers_mut()
+            .insert(const { HeaderName::from_static(names::REVISION) }, revision.into());
     }
     reply
 }

@@ -273,11 +273,11 @@ impl StateStore<'_> {
             store.apply_with(changes, fences.clone(), also, deadline)
         };
         let WriteKind(operation, entry, what) = kind;
-        let what = format!("could not {what} {}", self.component.name);
+        let what = || format!("could not {what} {}", self.component.name);
         let result = self.run(operation, deadline, apply_class, applying).await;
-        let fault = |gave_up: &GaveUp| Fault::new(entry, format!("{what}: {gave_up}"));
+        let fault = |gave_up: &GaveUp| Fault::new(entry, format!("{}: {gave_up}", what()));
         let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
-        let revision = result.map_err(|error| self.apply_fault(error, entry, &what))?;
+        let revision = result.map_err(|error| self.apply_fault(error, entry, &what()))?;
         self.revision.store(revision, Ordering::Relaxed);
         Ok(())
     }

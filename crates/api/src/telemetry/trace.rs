@@ -19,6 +19,7 @@ use std::{
 const TRACEPARENT: HeaderName = HeaderName::from_static(names::TRACEPARENT);
 const TRACESTATE: HeaderName = HeaderName::from_static(names::TRACESTATE);
 const BAGGAGE: HeaderName = HeaderName::from_static(names::BAGGAGE);
+const GRPC_TRACE_BIN: HeaderName = HeaderName::from_static(names::GRPC_TRACE_BIN);
 
 /// Receives spans as they end. Must not block: it is called on the request's own task.
 pub trait TelemetrySink: Send + Sync + 'static {
@@ -190,19 +191,19 @@ impl Trace {
     ) -> Self {
         let sampling = sampling.into();
         let parent = headers
-            .get(names::TRACEPARENT)
+            .get(TRACEPARENT)
             .and_then(|value| TraceContext::parse(value.to_str().ok()?))
-            .or_else(|| headers.get(names::GRPC_TRACE_BIN).and_then(from_binary_header));
+            .or_else(|| headers.get(GRPC_TRACE_BIN).and_then(from_binary_header));
         let Some(parent) = parent else {
             // State without a parent means nothing; baggage does not depend on one.
-            let baggage = joined(headers, names::BAGGAGE);
+            let baggage = joined(headers, BAGGAGE);
             return Self { baggage, ..Self::root(world, sampling) };
         };
         Self {
             context: sampling.continued(parent.child(world)),
             parent: Some(parent.span_id),
-            state: joined(headers, names::TRACESTATE),
-            baggage: joined(headers, names::BAGGAGE),
+            state: joined(headers, TRACESTATE),
+            baggage: joined(headers, BAGGAGE),
         }
     }
 
@@ -258,10 +259,10 @@ impl Trace {
     pub(crate) fn answer(&self, headers: &mut HeaderMap) {
         let of_interest = self.parent.is_some() || self.context.sampled;
         if of_interest
-            && !headers.contains_key(names::TRACEPARENT)
+            && !headers.contains_key(TRACEPARENT)
             && let Ok(value) = HeaderValue::try_from(self.context.to_string())
         {
-            headers.insert(names::TRACEPARENT, value);
+            headers.insert(TRACEPARENT, value);
         }
     }
 
@@ -285,7 +286,7 @@ impl Trace {
 }
 
 /// The values of a repeated header, joined with commas.
-fn joined(headers: &HeaderMap, name: &str) -> Option<HeaderValue> {
+fn joined(headers: &HeaderMap, name: HeaderName) -> Option<HeaderValue> {
     let mut lines = headers.get_all(name).iter();
     let first = lines.next()?;
     let rest: Vec<&[u8]> = lines.map(HeaderValue::as_bytes).collect();
@@ -326,7 +327,7 @@ impl Started {
 /// Adds the trace context of `headers` in binary form too, the only form that some gRPC clients know.
 pub(crate) fn add_binary(headers: &mut HeaderMap) {
     use base64::{Engine, engine::general_purpose};
-    let parent = headers.get(names::TRACEPARENT).and_then(|value| value.to_str().ok());
+    let parent = headers.get(TRACEPARENT).and_then(|value| value.to_str().ok());
     let Some(TraceContext { trace_id, span_id, sampled }) = parent.and_then(TraceContext::parse)
     else {
         return;
@@ -335,7 +336,7 @@ pub(crate) fn add_binary(headers: &mut HeaderMap) {
     let bytes = [&[0, 0], &trace_id[..], &[1], &span_id[..], &[2, u8::from(sampled)]].concat();
     let encoded = general_purpose::STANDARD_NO_PAD.encode(bytes);
     if let Ok(value) = HeaderValue::try_from(encoded) {
-        headers.insert(names::GRPC_TRACE_BIN, value);
+        headers.insert(GRPC_TRACE_BIN, value);
     }
 }
 

@@ -21,7 +21,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// nearly all are.
 pub(super) fn clean(path: &str) -> Cow<'_, str> {
     let segments = path.strip_prefix('/');
-    let is_clean = |path: &str| path.split('/').all(|s| !matches!(s, "" | "." | ".."));
+    let is_clean = |path: &str| {
+        path.as_bytes().split(|byte| *byte == b'/').all(|s| !matches!(s, b"" | b"." | b".."))
+    };
     if segments.is_some_and(|path| path.is_empty() || is_clean(path)) {
         return Cow::Borrowed(path);
     }

@@ -29,7 +29,8 @@ use crate::{
 use bytes::Bytes;
 use cross_origin::{allow_origin, preflight};
 use http::{
-    HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header, request::Parts,
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header,
+    request::Parts,
 };
 use http_body::Body as _;
 use message::{clean, decode};
@@ -249,8 +250,10 @@ fn has_one_host(parts: &Parts) -> bool {
 
 /// The timeout that the client set in a header, in seconds. Capped at a day, so that arithmetic on it is safe.
 fn header_timeout(headers: &HeaderMap) -> Option<Duration> {
-    ["request-timeout", "x-request-timeout"]
-        .into_iter()
+    static NAMES: [HeaderName; 2] =
+        [HeaderName::from_static("request-timeout"), HeaderName::from_static("x-request-timeout")];
+    NAMES
+        .iter()
         .find_map(|name| headers.get(name)?.to_str().ok()?.trim().parse::<f64>().ok())
         .filter(|seconds| seconds.is_finite() && *seconds > 0.0)
         .map(|seconds| Duration::from_secs_f64(seconds.min(86_400.0)))

@@ -183,7 +183,9 @@ fn placeholders<'a>(mut template: &str, mut path: &'a str) -> Option<[&'a str; 2
 
 /// Splits off the first segment.
 fn cut(path: &str) -> (&str, &str) {
-    path.split_once('/').unwrap_or((path, ""))
+    // For a few bytes, a loop is much faster than `split_once`.
+    let end = path.bytes().position(|byte| byte == b'/');
+    end.map_or((path, ""), |end| (&path[..end], &path[end + 1..]))
 }
 
 /// Splits off at least one segment, up to the first that equals `word`; all of them if `word` is empty.
