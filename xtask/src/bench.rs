@@ -3,7 +3,7 @@
 
 use crate::{shell, tools};
 use anyhow::{Context, Result};
-use std::fs;
+use std::{fs, process::Command};
 
 const PAGE: &str = "benches/README.md";
 const OPENING: &str = "<!-- results -->\n";
@@ -32,7 +32,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         .map(|(_, package)| *package)
         .collect();
     tools::debian(&missing)?;
-    build()?;
+    shell::run(&mut build())?;
     let (flags, names): (Vec<String>, Vec<String>) =
         arguments.iter().cloned().partition(|argument| argument == "--save");
     let others: Vec<String> = names.iter().filter(|name| *name != POLICIES).cloned().collect();
@@ -103,12 +103,17 @@ fn policies() -> Result<Vec<String>> {
 
 /// Compares the figures that do not depend on the machine's mood with `benches/ranges.json`.
 pub(crate) fn check() -> Result<()> {
-    build()?;
+    build_for_check()?;
     shell::run(&mut bench_command(&["--check".to_owned()])?)
 }
 
-/// Builds the binary and the benchmarks as they are released.
-pub(crate) fn build() -> Result<()> {
+/// Builds the binary as it is released, and the benchmarks unoptimised: the stable figures are counts, not times.
+pub(crate) fn build_for_check() -> Result<()> {
+    shell::run(build().args(["--config", "profile.release.package.outrigger-benches.opt-level=0"]))
+}
+
+/// The command that builds the binary and the benchmarks as they are released.
+fn build() -> Command {
     let arguments = [
         "build",
         "--release",
@@ -118,10 +123,10 @@ pub(crate) fn build() -> Result<()> {
         "--package",
         "outrigger-benches",
     ];
-    shell::run(&mut shell::cargo(&arguments))
+    shell::cargo(&arguments)
 }
 
-fn bench_command(arguments: &[String]) -> Result<std::process::Command> {
+fn bench_command(arguments: &[String]) -> Result<Command> {
     let release = shell::target()?.join("release");
     let program = release.join("outrigger-benches");
     let mut command = shell::command(&program.to_string_lossy(), arguments);

@@ -11,7 +11,8 @@ use std::{
     env,
     ffi::OsString,
     fs,
-    process::{Command, ExitCode},
+    path::{Path, PathBuf},
+    process::{Command, ExitCode, Stdio},
 };
 
 /// Set for the `rustdoc` that cargo starts: the folder that the documentation is written to.
@@ -26,9 +27,64 @@ const OPTIMISED: [&str; 4] =
 const TEST_VALUES: [&str; 4] =
     ["--test-run-directory", "--test-args", "--test-runtool", "--test-runtool-arg"];
 
-/// `cargo test` of the tested packages, all warnings being errors.
-pub(crate) fn test(arguments: &[&str]) -> Result<Command> {
-    cargo(&[&["test", "--no-fail-fast"], &TESTED[..], arguments].concat())
+/// A compiled test program.
+pub(crate) struct TestProgram {
+    path: PathBuf,
+    /// The folder of its package.
+    package: PathBuf,
+}
+
+impl TestProgram {
+    /// Runs it as `cargo test` would.
+    pub(crate) fn command(&self) -> Command {
+        let mut command = shell::command(&self.path.to_string_lossy(), &["--quiet"]);
+        command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
+        command
+    }
+
+    /// Whether it belongs to the package `tests`, and so needs the release build.
+    pub(crate) fn is_end_to_end(&self) -> bool {
+        shell::root().is_ok_and(|root| self.package == root.join("tests"))
+    }
+}
+
+/// Compiles and lints the tests of all tested packages.
+pub(crate) fn test_programs() -> Result<Vec<TestProgram>> {
+    compile(cargo(&[&["test"], &TESTED[..]].concat())?)
+}
+
+/// Compiles the tests that crash the store at every step, with the planted bugs that they must find. Optimised as for a
+/// release, because they recover half a million times.
+pub(crate) fn recovery_program() -> Result<TestProgram> {
+    let planted = ["--test", "recovery", "--features", "outrigger-engine-local/planted"];
+    let mut programs = compile(linted(&[&["test"], &TESTED[..], &planted].concat())?)?;
+    programs.pop().context("there is no test program `recovery`")
+}
+
+/// Runs the doc tests and checks the doc links.
+pub(crate) fn doc_tests() -> Result<Command> {
+    cargo(&[&["test", "--doc", "--no-fail-fast"], &TESTED[..]].concat())
+}
+
+/// The folder of the programs that are built here, so that they do not replace those of the release build.
+pub(crate) fn folder() -> Result<PathBuf> {
+    Ok(shell::target()?.join("checked"))
+}
+
+/// The test programs that this `cargo test` would run.
+fn compile(mut command: Command) -> Result<Vec<TestProgram>> {
+    command.args(["--no-run", "--message-format", "json-render-diagnostics"]);
+    let messages = shell::output(command.stderr(Stdio::inherit()))?;
+    let program = |line: &str| {
+        let message: Value = serde_json::from_str(line).ok()?;
+        let path = message["executable"].as_str().filter(|_| message["profile"]["test"] == true)?;
+        let package = Path::new(message["manifest_path"].as_str()?).parent()?;
+        Some(TestProgram { path: path.into(), package: package.into() })
+    };
+    let mut programs: Vec<TestProgram> = messages.lines().filter_map(program).collect();
+    ensure!(!programs.is_empty(), "cargo named no test program");
+    programs.sort_by(|a, b| (&a.package, &a.path).cmp(&(&b.package, &b.path)));
+    Ok(programs)
 }
 
 /// Cargo with `arguments`, all warnings being errors.
@@ -41,20 +97,19 @@ pub(crate) fn cargo(arguments: &[&str]) -> Result<Command> {
         ));
     }
     let file = shell::target()?.join("checked.toml");
-    fs::write(&file, profile)?;
+    // Steps overlap, so another cargo may be reading it.
+    if fs::read_to_string(&file).ok().as_ref() != Some(&profile) {
+        fs::write(&file, profile)?;
+    }
     let mut command = linted(arguments)?;
     command.arg("--config").arg(file);
     Ok(command)
 }
 
-/// `cargo test` of the tested packages as they are released, all warnings being errors.
-pub(crate) fn test_released(arguments: &[&str]) -> Result<Command> {
-    linted(&[&["test", "--no-fail-fast"], &TESTED[..], arguments].concat())
-}
-
 fn linted(arguments: &[&str]) -> Result<Command> {
     let mut command = shell::cargo(arguments);
     command.args(["--release", "--locked", "--quiet"]);
+    command.env("CARGO_TARGET_DIR", folder()?).env("CARGO_BUILD_BUILD_DIR", shell::target()?);
     // As `cargo clippy -- -D warnings` passes them on.
     let deny = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
     command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").env("CLIPPY_ARGS", deny);

@@ -4,7 +4,7 @@
 //! The expected lines must appear on standard output in order, each within a line; standard error must show no error. A
 //! command that exits must succeed; a server is interrupted once it has printed every expected line.
 
-use crate::shell;
+use crate::{shell, tools::GO_UNOPTIMISED};
 use anyhow::{Context, Result, bail, ensure};
 use std::{
     fs,
@@ -41,7 +41,8 @@ fn check(folder: &Path) -> Result<()> {
     let (line, promise) = session(&readme).context("the README has no `console` block")?;
     if folder.join("go.mod").is_file() {
         // Build before the timeout starts: the first build takes half a minute.
-        let mut go = shell::command("go", &["build", "-o", "component", "."]);
+        let mut go =
+            shell::command("go", &[&["build"], GO_UNOPTIMISED, &["-o", "component", "."]].concat());
         shell::run(go.current_dir(folder)).context("the example needs Go 1.26 or later")?;
     }
     let release = shell::target()?.join("release");

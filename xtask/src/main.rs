@@ -24,7 +24,7 @@ const USAGE: &str = "\
 usage: cargo xtask VERB
 
   tidy            rules that need no compiler: layers, names, file heads, sizes
-  test            everything a change must pass, cheapest first; installs what the tests need
+  test            everything a change must pass; installs what the tests need
   test --fast     the same without the release build and what needs it
   ci              another name for `test`, with the environment made as strict as it gets
   docs            write the generated reference pages

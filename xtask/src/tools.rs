@@ -25,6 +25,10 @@ const NODE_MAJOR_MIN: u32 = 20;
 /// NATS from its makers' module: what Debian has is too old for JetStream's clients.
 const NATS: &str = "github.com/nats-io/nats-server/v2@v2.14.2";
 
+/// Go flags for programs that only tests run: without optimisation and debug information they compile in two thirds of
+/// the time.
+pub(crate) const GO_UNOPTIMISED: &[&str] = &["-gcflags=all=-N -l -dwarf=false", "-ldflags=-w"];
+
 /// For x86-64.
 const MICROMAMBA: &str =
     "https://conda.anaconda.org/conda-forge/linux-64/micromamba-2.0.5-0.tar.bz2";
@@ -32,18 +36,13 @@ const MICROMAMBA: &str =
 /// Installs everything the tests need.
 pub(crate) fn install() -> Result<()> {
     system_packages()?;
-    download()
-}
-
-/// Fills `.tools/`, with the programs that [`system_packages`] installs.
-pub(crate) fn download() -> Result<()> {
     fs::create_dir_all(TOOLS)?;
     python()?;
     let node = node()?;
     javascript(&node, "node", NODE_PINS)?;
     nats()?;
-    go_program("dapr-state", "tests/apps/go", "state")?;
-    go_program("dapr-workflow", "tests/apps/go/client", "workflow")?;
+    go_program("dapr-state", "tests/apps/go", "state", GO_UNOPTIMISED)?;
+    go_program("dapr-workflow", "tests/apps/go/client", "workflow", GO_UNOPTIMISED)?;
     kafka::install()?;
     conda("valkey", &["valkey-server=9.1.0"])?;
     conda("vault", &["vault=2.0.1"])?;
@@ -54,7 +53,7 @@ pub(crate) fn download() -> Result<()> {
 }
 
 /// Debian packages for the programs that are missing.
-pub(crate) fn system_packages() -> Result<()> {
+fn system_packages() -> Result<()> {
     let programs = [
         ("curl", "curl"),
         ("mkfs.xfs", "xfsprogs"),
@@ -162,7 +161,7 @@ pub(crate) fn restate() -> Result<(PathBuf, Option<PathBuf>)> {
 /// Temporal's dev server, and our program for it.
 pub(crate) fn temporal() -> Result<()> {
     conda("temporal", &["temporalio-cli=1.7.0"])?;
-    go_program("temporal-load", "benches/temporal", "load")
+    go_program("temporal-load", "benches/temporal", "load", &[])
 }
 
 /// The npm packages of the lock file in `folder`, under `name`.
@@ -242,7 +241,7 @@ fn conda(tool: &str, packages: &[&str]) -> Result<()> {
 }
 
 /// Builds a program of ours around Dapr's own Go modules, from the folder `module`.
-fn go_program(tool: &str, module: &str, program: &str) -> Result<()> {
+fn go_program(tool: &str, module: &str, program: &str, flags: &[&str]) -> Result<()> {
     let source = fs::read_to_string(format!("{module}/go.sum"))?
         + &fs::read_to_string(format!("{module}/{program}/main.go"))?;
     if installed(tool, &source) {
@@ -254,9 +253,7 @@ fn go_program(tool: &str, module: &str, program: &str) -> Result<()> {
     let folder = format!("{TOOLS}/{tool}");
     fs::create_dir_all(&folder)?;
     let folder = fs::canonicalize(&folder)?;
-    // Dapr's components link the large SDK of AWS, which no test runs: optimising it is wasted time.
-    let mut go =
-        shell::command("go", &["build", "-gcflags=github.com/aws/...=-N -l -dwarf=false", "-o"]);
+    let mut go = shell::command("go", &[&["build"], flags, &["-o"]].concat());
     shell::run(go.arg(folder.join(program)).arg(format!("./{program}")).current_dir(module))
         .with_context(|| format!("{module} could not be built from the Go module proxy"))?;
     record(tool, &source)

@@ -36,8 +36,9 @@ pub(crate) use response::{PolledFrame, observed};
 
 use crate::{
     Alternates, Body, CallError, Instances, OutboundClient, Target, Timeouts,
-    http_client::{Outgoing, is_grpc},
+    http_client::{Outgoing, correct_length, is_grpc},
     peers::CallInfo,
+    strip_hop_by_hop,
 };
 use http::{
     HeaderMap, Method, Response, StatusCode, Uri,
