@@ -113,7 +113,7 @@ fn linted(arguments: &[&str]) -> Result<Command> {
     // As `cargo clippy -- -D warnings` passes them on.
     let deny = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
     command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").env("CLIPPY_ARGS", deny);
-    command.env("RUSTDOC", env::current_exe()?).env(AS_RUSTDOC, shell::target()?.join("doc"));
+    command.env("RUSTDOC", env::current_exe()?).env(AS_RUSTDOC, folder()?.join("doc"));
     Ok(command)
 }
 
@@ -158,6 +158,9 @@ fn links(tested: &[OsString], folder: OsString) -> Vec<OsString> {
     // Private items are documented too, so links to them lead somewhere.
     let strict = ["--document-private-items", "-Dwarnings", "-Arustdoc::private_intra_doc_links"];
     arguments.extend(strict.map(OsString::from));
-    arguments.extend(["--out-dir".into(), folder]);
+    // A folder for each crate: in a shared one, `rustdoc` would rewrite the search index of all of them every time.
+    let name = tested.iter().skip_while(|argument| *argument != "--crate-name").nth(1);
+    let folder = Path::new(&folder).join(name.cloned().unwrap_or_default());
+    arguments.extend(["--out-dir".into(), folder.into()]);
     arguments
 }

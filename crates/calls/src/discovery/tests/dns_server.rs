@@ -92,7 +92,7 @@ impl Zone {
         }
         let mut soa = [name_bytes("ns"), name_bytes("host")].concat();
         soa.extend([1_u32, 2, 3, 4, 7].iter().flat_map(|number| number.to_be_bytes()));
-        let authority = answers.is_empty().then(|| record(&[0], 6, 60, &soa));
+        let authority = (answers.is_empty() && !cut).then(|| record(&[0], 6, 60, &soa));
         let counts = [1, if cut { 0 } else { answers.len() as u8 }, u8::from(authority.is_some())];
         let mut bytes = question[..2].to_vec();
         let code = match name == self.breaks_at {
@@ -148,11 +148,16 @@ impl Server {
         let tcp = async move {
             loop {
                 let (mut stream, _) = listener.accept().await.unwrap();
-                let mut bytes = vec![0; usize::from(stream.read_u16().await.unwrap())];
-                stream.read_exact(&mut bytes).await.unwrap();
-                let (_, answer) = tcp_zone.lock().unwrap().answer(&bytes, false);
-                stream.write_all(&(answer.len() as u16).to_be_bytes()).await.unwrap();
-                stream.write_all(&answer).await.unwrap();
+                let zone = Arc::clone(&tcp_zone);
+                spawn(async move {
+                    while let Ok(length) = stream.read_u16().await {
+                        let mut bytes = vec![0; usize::from(length)];
+                        stream.read_exact(&mut bytes).await.unwrap();
+                        let (_, answer) = zone.lock().unwrap().answer(&bytes, false);
+                        stream.write_all(&(answer.len() as u16).to_be_bytes()).await.unwrap();
+                        stream.write_all(&answer).await.unwrap();
+                    }
+                });
             }
         };
         let tasks = [spawn(udp), spawn(tcp)];

@@ -3,7 +3,7 @@
 //! Plain retries multiply: three attempts at each of three hops are 27. Here each hop retries within a budget, obeys a
 //! callee's "do not retry", and has a breaker.
 
-use crate::{
+use super::{
     load::{Tally, offer},
     server::Server,
 };

@@ -5,13 +5,8 @@
 //! the client alone can do. Calls arrive at instants fixed in advance (open loop), not when the previous call has
 //! ended. Each scenario has its ablation, which must fail.
 
-#[cfg(test)]
 mod chain;
-#[cfg(test)]
 mod hedging;
-#[cfg(test)]
 mod load;
-#[cfg(test)]
 mod metastable;
-#[cfg(test)]
 mod server;

@@ -4,7 +4,7 @@
 //! to callers that have left, and so everything times out. Only removing the load would end that (Bronson et al.,
 //! "Metastable failures in distributed systems", 2021).
 
-use crate::{
+use super::{
     load::{Tally, offer},
     server::Server,
 };

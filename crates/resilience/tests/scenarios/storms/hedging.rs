@@ -3,7 +3,7 @@
 //! A fixed delay that was right before is too short now for half of the calls; each of them gets a copy, and the copies
 //! are more than there is room for. With the percentile as the delay and a budget, hedging adds 5 % and no more.
 
-use crate::{
+use super::{
     load::{Second, Tally, offer},
     server::Server,
 };
