@@ -90,7 +90,8 @@ fn compile(mut command: Command) -> Result<Vec<TestProgram>> {
 /// Cargo with `arguments`, all warnings being errors.
 pub(crate) fn cargo(arguments: &[&str]) -> Result<Command> {
     let mut profile = String::new();
-    for package in packages()? {
+    // With its assertions, clap checks the definition of our commands, such as that no two options have one name.
+    for package in packages()?.into_iter().chain(["clap_builder".to_owned()]) {
         let level = if OPTIMISED.contains(&package.as_str()) { 1 } else { 0 };
         profile.push_str(&format!(
             "[profile.release.package.{package}]\nopt-level = {level}\ndebug-assertions = true\noverflow-checks = true\n"

@@ -3,7 +3,7 @@
 use super::{
     Context, Outcome,
     output::{self, Column},
-    target::{ClientArgs, data},
+    target::{ClientArgs, data, without_from_alias},
 };
 use crate::client::segment;
 use http::Method;
@@ -59,6 +59,7 @@ impl Selection {
 #[derive(Clone, Debug, clap::Subcommand)]
 enum DeadLetterCommand {
     /// Print dead letters, the oldest first.
+    #[command(mut_arg("app_id", without_from_alias))]
     List {
         #[command(flatten)]
         at: TopicName,
@@ -83,6 +84,7 @@ enum DeadLetterCommand {
         client_args: ClientArgs,
     },
     /// Redeliver dead letters, only to the consumer group that failed to handle them.
+    #[command(mut_arg("app_id", without_from_alias))]
     Redrive {
         #[command(flatten)]
         at: TopicName,
@@ -103,6 +105,7 @@ enum DeadLetterCommand {
         client_args: ClientArgs,
     },
     /// Delete dead letters.
+    #[command(mut_arg("app_id", without_from_alias))]
     Discard {
         #[command(flatten)]
         at: TopicName,

@@ -36,6 +36,11 @@ pub(super) struct TargetArgs {
     pub(super) port: PortArgs,
 }
 
+/// `--app-id` for commands that have an option `--from` of their own.
+pub(super) fn without_from_alias(app_id: clap::Arg) -> clap::Arg {
+    app_id.visible_alias(None)
+}
+
 /// The address of the runtime, and the timeout.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct PortArgs {

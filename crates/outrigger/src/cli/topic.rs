@@ -4,7 +4,7 @@
 use super::{
     Context, Outcome,
     output::{self, Column, OutputArgs, OutputFormat},
-    target::{self, TargetArgs, find},
+    target::{self, TargetArgs, find, without_from_alias},
 };
 use crate::{
     client::segment,
@@ -49,6 +49,7 @@ enum TopicCommand {
         output: OutputArgs,
     },
     /// Move a group to another position, while its consumers run.
+    #[command(mut_arg("app_id", without_from_alias))]
     Replay {
         /// The broker.
         pubsub: String,

@@ -3,7 +3,7 @@
 use super::{
     Context, Outcome,
     output::{self, Column, OutputFormat},
-    target::{ClientArgs, TargetArgs, data},
+    target::{ClientArgs, TargetArgs, data, without_from_alias},
 };
 use crate::{
     client::{Client, segment},
@@ -159,6 +159,7 @@ enum WorkflowCommand {
         client_args: ClientArgs,
     },
     /// Start a copy of a finished instance that continues from one of its activities, timers or child workflows.
+    #[command(mut_arg("app_id", without_from_alias))]
     Rerun {
         /// The instance.
         id: String,
