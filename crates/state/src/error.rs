@@ -53,7 +53,7 @@ impl<T: Into<StoreFault>> From<T> for GetError {
 }
 
 /// Why a change set was not applied. Unless the store's fault [`is_uncertain`](StoreFault::is_uncertain), nothing
-/// changed.
+/// changed; but an external store without transactions keeps the changes before the one that failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     /// A condition did not hold: the key has another etag, is absent, or (first write) is present.

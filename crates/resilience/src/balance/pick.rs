@@ -147,7 +147,7 @@ impl<T> Clone for EndpointHandle<T> {
 
 impl<T> fmt::Debug for EndpointHandle<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Answerer({})", self.set.members[self.index].endpoint.name)
+        write!(f, "EndpointHandle({})", self.set.members[self.index].endpoint.name)
     }
 }
 
