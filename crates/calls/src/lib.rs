@@ -17,7 +17,7 @@
 //! | `peers/` | apps that another process or another host runs |
 //! | `discovery/` | [`discovery`]: the endpoints behind a name, from lists, DNS and the directory |
 //! | `http_client/` | connections |
-//! | `polling.rs` | [`DeferredWaker`], [`LazyTimer`]: poll a connection without needless wake-ups and timers |
+//! | `http_client/polling.rs` | [`DeferredWaker`], [`LazyTimer`]: poll a connection without needless wake-ups and timers |
 //! | `outbound.rs`, `external.rs` | external services, and the instances they have |
 //! | `service_url.rs` | [`ServiceUrl`]: a client for external services that the runtime itself uses |
 //! | `response_cache.rs` | HTTP response cache (RFC 9111) with single flight |
@@ -47,7 +47,6 @@ mod invoke;
 mod opaque;
 mod outbound;
 mod peers;
-mod polling;
 mod response_cache;
 mod service_url;
 
@@ -69,7 +68,8 @@ pub use fallback::{
 };
 pub use fault_injection::{FaultInjection, FaultSettings};
 pub use http_client::{
-    BodyError, IDLE_DEFAULT, REPLAY_BYTES_MAX, STREAM_IDLE_DEFAULT, Timeouts, strip_hop_by_hop,
+    BodyError, DeferredWaker, IDLE_DEFAULT, LazyTimer, REPLAY_BYTES_MAX, STREAM_IDLE_DEFAULT,
+    Timeouts, strip_hop_by_hop,
 };
 pub use invoke::{
     AccessList, BadPath, CallOptions, CallPolicy, Caller, CanonicalPath, FAILURES, Forwarding,
@@ -83,6 +83,5 @@ pub use outbound::{
 pub use peers::{
     AppDescription, PeerAddress, PeerApp, PeerConnector, PeerCredentials, PeerIdentity, Relay,
 };
-pub use polling::{DeferredWaker, LazyTimer};
 pub use response_cache::{HttpCache, HttpCacheSettings};
 pub use service_url::ServiceUrl;

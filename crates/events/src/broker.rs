@@ -101,7 +101,7 @@ pub(crate) struct Shared {
     pub(crate) space: Space,
     pub(crate) name: Arc<str>,
     pub(crate) settings: BrokerSettings,
-    /// The topics for which a sweep was requested; at most those that have groups.
+    /// The topics for which a sweep was requested. The sweeper takes them within `sweep_pause`.
     pub(crate) to_sweep: watch::Sender<BTreeSet<Arc<str>>>,
     peers: Option<Arc<dyn Peers>>,
     groups: Mutex<HashMap<GroupName, RunningDispatcher>>,

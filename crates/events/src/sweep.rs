@@ -45,6 +45,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let round = (settings.retention / 10).clamp(ROUND_MIN, ROUND);
     // The first round comes soon after the start, to finish deletions that a crash interrupted.
     let mut next_round = world.sleep(settings.sweep_pause);
+    // Requests from before this line signal nothing; the first round takes them.
     let mut requested = shared.to_sweep.subscribe();
     let (mut left, mut rest) = (None, world.sleep(Duration::ZERO));
     loop {

@@ -22,6 +22,7 @@ mod http1;
 mod http2;
 mod idle_timeout;
 mod keep_alive;
+mod polling;
 mod pool;
 mod request;
 mod stream;
@@ -35,6 +36,7 @@ pub(crate) use connector::{Address, Protocol};
 pub(crate) use host::Host;
 #[cfg(test)]
 pub(crate) use keep_alive::KeepAlive;
+pub use polling::{DeferredWaker, LazyTimer};
 pub(crate) use pool::{Pool, PoolSettings};
 pub(crate) use request::{Outgoing, Upload, correct_length, is_grpc};
 pub use request::{REPLAY_BYTES_MAX, strip_hop_by_hop};

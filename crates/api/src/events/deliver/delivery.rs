@@ -106,7 +106,9 @@ impl Consumer for TopicConsumer {
             };
             let subject = checker.subject(&self.key.1).await.transpose();
             let failure = subject.and_then(|subject| {
-                batch.iter_mut().enumerate().find_map(|(index, delivery)| {
+                let mut versioned =
+                    batch.iter_mut().enumerate().filter(|(_, one)| has_version(one));
+                versioned.find_map(|(index, delivery)| {
                     Some((index, upcast(subject.as_deref(), delivery).err()?))
                 })
             });
