@@ -3,8 +3,6 @@
 //! `cargo xtask VERB` runs this program. There are no shell scripts beside it, so that a task is read, reviewed and
 //! type-checked like the rest. A verb either checks and never writes to the tree (`tidy`, `ci`, `test`, `bench
 //! --check`, `examples`) or writes files and lists them (`docs`, `bench --save`).
-//!
-//! Steps are ordered by cost, so fast checks fail before slow ones start.
 
 mod bench;
 mod checked;

@@ -11,7 +11,7 @@
 //! | examples, stable figures | broken promises, slow growth |
 //!
 //! Tests often wait and large crates compile on one core, so steps overlap. Tests that depend on real time have the
-//! highest priority, and steps that no other waits for have the lowest:
+//! highest priority, and steps whose result no other step needs have the lowest:
 //!
 //! ```text
 //!   lints ------+-- tests of the crates -----------+-- end to end, examples --+-- stable figures
@@ -28,7 +28,7 @@ use crate::{
     shell::{self, Tally, step},
     tidy, tools,
 };
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail};
 use std::thread::{self, Scope, ScopedJoinHandle};
 
 /// The niceness of builds that run beside tests.
@@ -121,7 +121,7 @@ fn clients() -> Result<()> {
 
 fn end_to_end(programs: &[TestProgram]) -> Result<Tally> {
     // They wait for processes to start and for time to pass more than they calculate.
-    let at_once = 2 * thread::available_parallelism().context("no number of cores")?.get();
+    let at_once = 2 * thread::available_parallelism()?.get();
     let mut tally = Tally::default();
     for program in programs.iter().filter(|program| program.is_end_to_end()) {
         let mut command = program.command();

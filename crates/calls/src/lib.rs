@@ -16,7 +16,7 @@
 //! | `directory/` | which apps and endpoints exist, and the channel to each instance |
 //! | `peers/` | apps that another process or another host runs |
 //! | `discovery/` | [`discovery`]: the endpoints behind a name, from lists, DNS and the directory |
-//! | `http_client/` | connections |
+//! | `http_client/` | connections, the outgoing request and its timeouts |
 //! | `http_client/polling.rs` | [`DeferredWaker`], [`LazyTimer`]: poll a connection without needless wake-ups and timers |
 //! | `outbound.rs`, `external.rs` | external services, and the instances they have |
 //! | `service_url.rs` | [`ServiceUrl`]: a client for external services that the runtime itself uses |

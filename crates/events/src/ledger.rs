@@ -11,7 +11,7 @@
 //!
 //! Messages with a key pass a [lane](crate::lanes) before they wait: one at a time, in the order of the log.
 //!
-//! This file has the way of a message that is acknowledged at its first attempt. `parking.rs` handles failed messages,
+//! This file handles a message that is acknowledged at its first attempt. `parking.rs` handles failed messages,
 //! `urgent.rs` those that overtake a backlog, and `changes.rs` queues the writes of both.
 
 mod changes;
@@ -132,7 +132,7 @@ pub(crate) struct Ledger {
     deferred: (usize, usize),
     /// The number of the last verdict.
     verdict_count: u64,
-    /// `None` until a verdict has writes of its own, which an acknowledgement in the log has not.
+    /// `None` until the first verdict that does more than move the cursor.
     changes: Option<Changes>,
     cursor_dirty: bool,
     /// Whether the running commit has the cursor, which must be written again if the commit is refused.

@@ -226,19 +226,19 @@ impl Engines {
             failed: status.failed.is_some(),
             disk_bytes: status.disk_bytes,
             engine: local.upgrade().map(|local| {
-                let figures = local.stats();
+                let stats = local.stats();
                 EngineReport {
-                    commits: figures.commits,
-                    flushes: figures.flushes,
-                    log_bytes_written: figures.log_bytes_written,
-                    log_bytes_prepared: figures.log_bytes_prepared,
-                    index_bytes_written: figures.index_bytes_written,
-                    checkpoints: figures.checkpoints,
-                    log_bytes: figures.log_bytes,
-                    index_bytes: figures.index_bytes,
-                    recent_bytes: figures.layer_bytes + figures.sealed_bytes,
-                    queued_bytes: figures.queued_bytes,
-                    checkpoint_age: figures.checkpoint_age,
+                    commits: stats.commits,
+                    flushes: stats.flushes,
+                    log_bytes_written: stats.log_bytes_written,
+                    log_bytes_prepared: stats.log_bytes_prepared,
+                    index_bytes_written: stats.index_bytes_written,
+                    checkpoints: stats.checkpoints,
+                    log_bytes: stats.log_bytes,
+                    index_bytes: stats.index_bytes,
+                    recent_bytes: stats.layer_bytes + stats.sealed_bytes,
+                    queued_bytes: stats.queued_bytes,
+                    checkpoint_age: stats.checkpoint_age,
                 }
             }),
         })
