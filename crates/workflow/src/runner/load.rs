@@ -1,6 +1,6 @@
 //! Loads a workflow instance and its inbox from the key space.
 
-use super::{NewEvent, Runner, StartRequest};
+use super::{NewEvent, Runner, StartRequest, activity_of};
 use crate::{
     tables::{Batch, HISTORY, INBOX, INSTANCES, Instance, Message, PendingTimer, START_TIMER},
     time::micros,
@@ -115,7 +115,12 @@ impl Runner {
         };
         let missing = record.activities.iter();
         let missing = missing.filter(|id| !self.in_flight.contains(&(record.run.clone(), **id)));
-        let missing: Vec<i32> = missing.copied().collect();
+        // An activity whose result waits for the next turn has run, although the record still lists it.
+        let has_result = |id: i32| {
+            let mut results = self.unprocessed.iter().filter(|new| new.run == record.run);
+            results.any(|new| activity_of(&new.event) == Some(id))
+        };
+        let missing: Vec<i32> = missing.copied().filter(|id| !has_result(*id)).collect();
         let loaded = Loaded {
             revision: value.revision,
             listed: record.indexed_status(),

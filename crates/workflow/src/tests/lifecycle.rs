@@ -30,6 +30,19 @@ async fn every_kind_of_workflow_completes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_activity_runs_once_however_long_it_takes() {
+    for duration_ms in [999, 1_100, 70_000, 3_600_000] {
+        let setup = Setup::new();
+        let workflows = setup.process(i64::MAX);
+        setup.log.duration_ms.store(duration_ms, Ordering::SeqCst);
+        workflows.start(start("a", "sequence", "1")).await.unwrap();
+        assert_eq!(end(&workflows, "a").await.1.as_deref(), Some("4"));
+        setup.pass(duration_ms / 500).await;
+        assert_eq!(*setup.log.runs.lock().unwrap(), 3, "{duration_ms} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_turn_takes_one_commit() {
     let setup = Setup::new();
     let workflows = setup.process(i64::MAX);
