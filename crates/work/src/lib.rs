@@ -1,0 +1,54 @@
+//! # Work: what every block does in the background
+//!
+//! Jobs, workflows, delayed events, the outbox and input bindings all wait for a time, have one process do the work, and
+//! call an app. The parts that they share exist here once.
+//!
+//! | file | what |
+//! |---|---|
+//! | `slots.rs` | [`Slots`]: gives each slot of a group to one task of one process, with the fence for its commits |
+//! | `timers.rs` | [`Timers`]: waits for the rows of a table that is ordered by due time |
+//! | `scan.rs` | [`Scan`]: reads a range of a table, within a limit of rows and bytes |
+//! | `planted.rs` | bugs that tests switch on, to show that they find them |
+//!
+//! **Work outlasts ownership.** Slots move whenever a process joins, and a handler may run for days. So an owner does not
+//! wait for its handlers before it hands a slot over. It stores a *claim* before it starts one: the name of its
+//! [session](Slot::session), in a commit that carries the slot's fence. A later owner leaves claimed work alone until
+//! that session [has ended](Slots::session_ended). Without a failure, work therefore starts once.
+//!
+//! **Waiting costs nothing.** What waits for a time or a retry is a row in the store. It holds no task, permit or memory.
+#![forbid(unsafe_code)]
+
+pub mod planted;
+mod scan;
+mod slots;
+#[cfg(test)]
+mod tests;
+mod timers;
+
+pub use scan::{Limit, Row, Scan};
+pub use slots::{LEASE, Slot, Slots};
+pub use timers::{TimeUnit, Timers};
+
+use outrigger_kernel::World;
+use std::{fmt::Display, time::Duration};
+
+/// The pause before an operation is repeated after a store error.
+pub const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// Repeats `operation` until it succeeds. The first error is logged, with `what` as the name of the work.
+pub async fn until_done<T, E: Display, F: Future<Output = Result<T, E>>>(
+    world: &dyn World,
+    what: &str,
+    mut operation: impl FnMut() -> F,
+) -> T {
+    let mut is_logged = false;
+    loop {
+        match operation().await {
+            Ok(done) => return done,
+            Err(_) if is_logged => {}
+            Err(error) => tracing::warn!(what, %error, "the store failed; retrying"),
+        }
+        is_logged = true;
+        world.sleep(RETRY_DELAY).await;
+    }
+}

@@ -1,0 +1,40 @@
+//! Planted bugs of the blocks that do background work: mistakes that the model test must find.
+//!
+//! They work like those of [`outrigger_keyspace::planted`]. Without the feature `planted` they are compiled out.
+
+/// A planted bug. `docs/reference/planted-bugs.md` describes each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bug {
+    /// An activity whose result waits for a turn is started again.
+    RepeatFinishedActivity,
+    /// The new owner of a slot starts activities that another process is running.
+    IgnoreActivityClaims,
+    /// The queued activities of an instance start after it has ended.
+    StartActivitiesAfterEnd,
+    /// An instance that is resumed without a worker gets no turn.
+    ForgetTurnAfterResume,
+    /// Any instance with the id of a child counts as that child.
+    ChildrenById,
+    /// A turn is offered to one worker only.
+    AskOneWorker,
+    /// The id of an instance that ended with an activity in flight cannot be used again.
+    RefuseIdAfterEnd,
+}
+
+#[cfg(feature = "planted")]
+thread_local! {
+    /// The bug that is planted on this thread.
+    pub static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+}
+
+impl Bug {
+    /// Whether this bug is planted: never, in a release.
+    #[inline]
+    #[must_use]
+    pub fn is_planted(self) -> bool {
+        #[cfg(feature = "planted")]
+        return PLANTED.get() == Some(self);
+        #[cfg(not(feature = "planted"))]
+        false
+    }
+}

@@ -1,0 +1,205 @@
+//! Ownership: a process joins a group, and runs one task for each slot that it owns.
+
+use crate::{RETRY_DELAY, until_done};
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use outrigger_coordination::{Assignment, Fence, Groups, Joining, Running, Sessions};
+use outrigger_kernel::{Deadline, TaskHandle};
+use outrigger_keyspace::Space;
+use std::{collections::BTreeMap, fmt, pin::pin, time::Duration};
+use tokio::sync::{oneshot, watch};
+use tokio_util::sync::CancellationToken;
+
+/// How long an unresponsive process keeps its slots and its claims, by default.
+pub const LEASE: Duration = Duration::from_secs(4);
+/// How long a slot's task may take to end when the slot is to move.
+const DRAIN: Duration = Duration::from_secs(10);
+/// The timeout of a request to the store.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The slots of one group, as one process sees them.
+pub struct Slots {
+    space: Space,
+    groups: Groups,
+    sessions: Sessions,
+    joining: Joining,
+    session: watch::Sender<Option<String>>,
+}
+
+/// A slot that this process owns.
+#[derive(Clone, Debug)]
+pub struct Slot {
+    /// Its number, from 0.
+    pub number: u32,
+    /// The condition for the owner's commits.
+    pub fence: Fence,
+    /// The owner's session, which is alive while the fence holds. It is the name for claims.
+    pub session: String,
+    /// Cancelled when the slot is to move, and when it is lost. The slot moves as soon as its task has ended.
+    pub draining: CancellationToken,
+}
+
+/// The task of a slot; aborted on drop.
+struct Task {
+    epoch: u64,
+    draining: CancellationToken,
+    handle: Option<TaskHandle>,
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.draining.cancel();
+        self.handle.take().into_iter().for_each(TaskHandle::abort);
+    }
+}
+
+impl Slots {
+    /// The `count` slots of `group`, among the groups of the lock store `store`.
+    #[must_use]
+    pub fn new(space: &Space, store: &str, group: &str, count: u32) -> Self {
+        let member = format!("{:016x}{:016x}", space.world().random(), space.world().random());
+        let joining = Joining::new(group, &member);
+        Self {
+            space: space.clone(),
+            groups: Groups::new(space.clone(), store),
+            sessions: Sessions::new(space.clone(), store),
+            joining: Joining { slots: count, lifetime: LEASE, drain: DRAIN, ..joining },
+            session: watch::Sender::new(None),
+        }
+    }
+
+    /// Sets how long an unresponsive process keeps its slots and claims. It renews them twice in that time.
+    #[must_use]
+    pub fn with_lease(mut self, lease: Duration) -> Self {
+        self.joining.lifetime = lease;
+        self
+    }
+
+    /// The session of this process; `None` while it is not a member.
+    #[must_use]
+    pub fn session(&self) -> watch::Receiver<Option<String>> {
+        self.session.subscribe()
+    }
+
+    /// Is a member of the group until `stop`, and spawns `task` for each slot that it gets. A task is aborted when its
+    /// slot is lost. One that ends while its slot is not draining is started again.
+    ///
+    /// At `stop` all tasks are aborted, and the slots and claims pass to the other members at once.
+    pub async fn run<F>(&self, stop: impl Future<Output = ()>, task: impl Fn(Slot) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (world, mut stop) = (&**self.space.world(), pin!(stop));
+        let mut joining = self.joining.clone();
+        let (mut tasks, mut ends) = (BTreeMap::<u32, Task>::new(), FuturesUnordered::new());
+        let mut is_failing = false;
+        loop {
+            let running =
+                tasks.iter().map(|(slot, task)| Running { slot: *slot, epoch: task.epoch });
+            joining.running = running.collect();
+            let draining = tasks.iter().filter(|(_, task)| task.draining.is_cancelled());
+            joining.draining = draining.map(|(slot, _)| *slot).collect();
+            // The first request is not interrupted: its session would be unknown, and keep slots until it expires.
+            let is_member = joining.session.is_some();
+            let wait = if is_member { joining.lifetime } else { Duration::ZERO };
+            let joined = async {
+                if is_failing {
+                    world.sleep(RETRY_DELAY).await;
+                }
+                self.groups.join(&joining, wait, Deadline::after(world, wait / 2 + TIMEOUT)).await
+            };
+            let joined = tokio::select! {
+                biased;
+                () = &mut stop, if is_member || is_failing => break,
+                Some(Running { slot, epoch }) = ends.next() => {
+                    tasks.retain(|number, task| (*number, task.epoch) != (slot, epoch));
+                    continue;
+                }
+                joined = joined => joined,
+            };
+            let Assignment { session, start, drain, stop: lost, .. } = match joined {
+                Ok(assignment) => assignment,
+                Err(error) => {
+                    if !std::mem::replace(&mut is_failing, true) {
+                        tracing::warn!(group = joining.group, %error, "the store failed; retrying");
+                    }
+                    // The session is kept: if it outlasts the failure, so do its claims.
+                    tasks.clear();
+                    continue;
+                }
+            };
+            is_failing = false;
+            if joining.session.as_ref() != Some(&session) {
+                joining.session = Some(session.clone());
+                self.session.send_replace(joining.session.clone());
+            }
+            lost.iter().for_each(|running| drop(tasks.remove(&running.slot)));
+            let drained = drain.iter().filter_map(|owned| tasks.get(&owned.slot));
+            drained.for_each(|task| task.draining.cancel());
+            for owned in start {
+                let running = Running { slot: owned.slot, epoch: owned.epoch };
+                let (started, ended) = self.start(running, &session, &task);
+                tasks.insert(owned.slot, started);
+                ends.push(async move { ended.await.map_or(running, |()| running) });
+            }
+        }
+        drop(tasks);
+        self.leave().await;
+    }
+
+    /// Spawns the task of a slot. The receiver is closed when the task has ended, in whatever way.
+    fn start<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        Running { slot: number, epoch }: Running,
+        session: &str,
+        task: impl Fn(Slot) -> F,
+    ) -> (Task, oneshot::Receiver<()>) {
+        let fence = Fence::slot(self.groups.clone(), &self.joining.group, number, epoch);
+        let (draining, session) = (CancellationToken::new(), session.to_owned());
+        let work = task(Slot { number, fence, session, draining: draining.clone() });
+        let (alive, ended) = oneshot::channel();
+        let work = async move {
+            work.await;
+            drop(alive);
+        };
+        let handle = Some(self.space.world().spawn("slot", Box::pin(work)));
+        (Task { epoch, draining, handle }, ended)
+    }
+
+    async fn leave(&self) {
+        let Some(session) = self.session.send_replace(None) else { return };
+        let (group, deadline) = (&self.joining.group, self.deadline());
+        if let Err(error) = self.groups.leave(group, &session, deadline).await {
+            tracing::debug!(group, %error, "could not leave the group; the membership will expire");
+        }
+    }
+
+    /// The sessions of the group's store, to check a claim within a transaction.
+    #[must_use]
+    pub fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    /// Waits until the session of a claim has ended, so that its work must be started again.
+    pub async fn session_ended(&self, session: &str) {
+        let (world, mut changes) = (&**self.space.world(), self.sessions.watch(session));
+        let status = || self.sessions.status(session, self.deadline());
+        while let Some(status) = until_done(world, &self.joining.group, status).await {
+            let left = status.alive.expires_at.since(self.space.now());
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                () = world.sleep(left.max(Duration::from_millis(50))) => {}
+            }
+        }
+    }
+
+    fn deadline(&self) -> Deadline {
+        Deadline::after(&**self.space.world(), TIMEOUT)
+    }
+}
+
+impl fmt::Debug for Slots {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Slots({})", self.joining.group)
+    }
+}

@@ -1,0 +1,153 @@
+//! Tests of slots, timers and scans on the memory engine, with a simulated clock.
+
+use crate::{Limit, Scan, Slot, Slots, TimeUnit, Timers};
+use outrigger_kernel::{Deadline, World, within};
+use outrigger_keyspace::{Level, Record, Space, Table, TransactError, Tx, Write, memory::Memory};
+use outrigger_sim::SimWorld;
+use std::{
+    future::pending,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use tokio_util::sync::CancellationToken;
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Payload {
+    #[prost(bytes = "vec", tag = "1")]
+    bytes: Vec<u8>,
+}
+
+const DUE: Table<(String, u64, u32), Payload> = Table::new(0xff00);
+const ONE: Limit = Limit { rows: 1, bytes: usize::MAX };
+const SECOND: Duration = Duration::from_secs(1);
+
+fn setup() -> (Arc<SimWorld>, Space) {
+    let world = SimWorld::new(1);
+    let space = Space::new(Memory::new(Arc::clone(&world) as _), Arc::clone(&world) as _);
+    (world, space)
+}
+
+fn prefix() -> (String,) {
+    ("app".to_owned(),)
+}
+
+async fn set(space: &Space, at_ms: u64, number: u32, bytes: usize) {
+    let key = DUE.key(&(prefix().0, at_ms, number));
+    let value = Payload { bytes: vec![0; bytes] }.encode_record();
+    space.write(vec![Write::Put { key, value, expires_at: None }]).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scan_crosses_pages_and_ends_at_either_limit() {
+    let (_, space) = setup();
+    for number in 0..12 {
+        set(&space, 1, number, 1 << 20).await;
+    }
+    let snapshot = space.snapshot(Level::Linearizable).await.unwrap();
+    let scan = |limit| Scan::new(&*snapshot, &DUE, DUE.range(&prefix())).limit(limit);
+    for (mut scan, numbers, has_more) in [
+        (scan(Limit::NONE), (0..12).collect::<Vec<_>>(), false),
+        (scan(Limit::NONE).backward(), (0..12).rev().collect(), false),
+        (scan(Limit { rows: 7, ..Limit::NONE }), (0..7).collect(), true),
+        (scan(Limit { rows: 12, ..Limit::NONE }), (0..12).collect(), false),
+        (scan(Limit { bytes: 6 << 20, ..Limit::NONE }), (0..6).collect(), true),
+        (scan(Limit { bytes: 1, ..Limit::NONE }).backward(), vec![11], true),
+    ] {
+        let found: Vec<u32> = scan.rows().await.unwrap().iter().map(|row| row.key.2).collect();
+        assert_eq!((found, scan.has_more()), (numbers, has_more));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn timers_are_due_on_time_and_busy_ones_delay_no_others() {
+    let (world, space) = setup();
+    let (start, day_ms) = (world.wall().0, 86_400_000);
+    for number in 0..200 {
+        set(&space, start + 5, number, 0).await;
+    }
+    set(&space, start + day_ms, 200, 0).await;
+    let mut timers = Timers::new(&space, &DUE, &prefix(), TimeUnit::Millis);
+    assert_eq!(timers.due(ONE, |key| key.2 < 150).await[0].key.2, 150);
+    assert_eq!(world.wall().0, start + 5);
+    assert_eq!(timers.due(ONE, |key| key.2 < 200).await[0].key.2, 200);
+    assert_eq!(world.wall().0, start + day_ms);
+}
+
+#[tokio::test(start_paused = true)]
+async fn newly_due_timers_are_returned_once_unless_the_clock_is_set_back() {
+    let (world, space) = setup();
+    let start = world.wall().0;
+    set(&space, start, 0, 0).await;
+    set(&space, start, 1, 0).await;
+    let mut timers = Timers::new(&space, &DUE, &prefix(), TimeUnit::Millis);
+    assert_eq!(timers.newly_due(ONE).await[0].key.2, 0);
+    assert_eq!(timers.newly_due(ONE).await[0].key.2, 1);
+    let soon = Deadline::after(&*world, 100 * SECOND);
+    assert!(within(&*world, soon, timers.newly_due(ONE)).await.is_err());
+    world.jump_wall(-3_600_000);
+    set(&space, world.wall().0 + 1_000, 2, 0).await;
+    assert_eq!(timers.newly_due(ONE).await[0].key.2, 2);
+}
+
+/// A member whose tasks take two seconds to drain. Returns the slots that it has been given, and its stop.
+fn member(space: &Space) -> (Arc<Mutex<Vec<Slot>>>, CancellationToken) {
+    let (given, stop) = (Arc::<Mutex<Vec<Slot>>>::default(), CancellationToken::new());
+    let (slots, world) = (Slots::new(space, "store", "app", 4), Arc::clone(space.world()));
+    let (log, stopped) = (Arc::clone(&given), stop.clone());
+    let task = move |slot: Slot| {
+        log.lock().unwrap().push(slot.clone());
+        let world = Arc::clone(&world);
+        async move {
+            slot.draining.cancelled().await;
+            world.sleep(2 * SECOND).await;
+        }
+    };
+    let run = async move { slots.run(stopped.cancelled(), task).await };
+    drop(space.world().spawn("member", Box::pin(run)));
+    (given, stop)
+}
+
+async fn held(space: &Space, slots: &Mutex<Vec<Slot>>) -> usize {
+    let (slots, mut held) = (slots.lock().unwrap().clone(), 0);
+    for slot in slots {
+        let holds = async |tx: Tx| Ok::<_, TransactError<()>>(slot.fence.holds(&tx).await?);
+        let deadline = Deadline::after(&**space.world(), SECOND);
+        held += usize::from(space.transact(deadline, holds).await.unwrap().0);
+    }
+    held
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slot_moves_after_its_task_and_a_claim_lasts_until_its_member_leaves() {
+    let (world, space) = setup();
+    let (first, stop) = member(&space);
+    world.sleep(SECOND).await;
+    let (second, _stop) = member(&space);
+    world.sleep(2 * SECOND).await;
+    assert_eq!((held(&space, &first).await, held(&space, &second).await), (4, 0));
+    world.sleep(2 * SECOND).await;
+    assert_eq!((held(&space, &first).await, held(&space, &second).await), (2, 2));
+
+    let session = first.lock().unwrap()[0].session.clone();
+    let observer = Slots::new(&space, "store", "app", 4);
+    let ends_within = async |time| {
+        let deadline = Deadline::after(&*world, time);
+        within(&*world, deadline, observer.session_ended(&session)).await.is_ok()
+    };
+    assert!(!ends_within(60 * SECOND).await);
+    stop.cancel();
+    assert!(ends_within(SECOND).await);
+    world.sleep(SECOND).await;
+    assert_eq!((held(&space, &first).await, held(&space, &second).await), (0, 4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_claims_of_a_process_that_vanishes_end_with_its_lease() {
+    let (world, space) = setup();
+    let slots = Slots::new(&space, "store", "app", 1);
+    let soon = |seconds| Deadline::after(&*world, seconds * SECOND);
+    assert!(within(&*world, soon(9), slots.run(pending(), |_| pending())).await.is_err());
+    let session = slots.session().borrow().clone().unwrap();
+    assert!(within(&*world, soon(1), slots.session_ended(&session)).await.is_err());
+    assert!(within(&*world, soon(4), slots.session_ended(&session)).await.is_ok());
+}
