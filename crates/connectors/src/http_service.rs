@@ -210,15 +210,7 @@ fn failed(error: &CallError) -> BindingError {
 /// Splits a URL into origin and request target, and escapes illegal characters.
 fn address(url: &str) -> Result<(Base, Uri), CallError> {
     let url = url.split('#').next().unwrap_or_default();
-    let mut escaped = String::with_capacity(url.len());
-    for byte in url.bytes() {
-        match byte {
-            b'"' | b'<' | b'>' | b'\\' | b'^' | b'`' | b'{' | b'|' | b'}' | ..=b' ' | 0x7f.. => {
-                escaped.push_str(&format!("%{byte:02X}"));
-            }
-            byte => escaped.push(char::from(byte)),
-        }
-    }
+    let escaped = outrigger_resources::spellings::url::legal(url);
     let bad = |reason| CallError::BadTarget { target: url.to_owned(), reason };
     let start =
         escaped.find("://").map(|at| at + 3).ok_or_else(|| bad("it has no http:// or https://"))?;

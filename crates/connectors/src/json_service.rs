@@ -84,21 +84,10 @@ fn with_remedy(error: &str) -> String {
     format!("{error}{remedy}")
 }
 
-/// Escapes `text` for a URL path: everything but letters, digits, slashes and `-._~`. `None` if it has a `.` or `..`
-/// segment.
+/// Escapes `text` for a URL path, and keeps its slashes. `None` if it has a `.` or `..` segment.
 pub(crate) fn path(text: &str) -> Option<String> {
-    if text.split('/').any(|segment| matches!(segment, "." | "..")) {
-        return None;
-    }
-    let mut escaped = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte) {
-            escaped.push(char::from(byte));
-        } else {
-            escaped.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    Some(escaped)
+    let has_dots = text.split('/').any(|segment| matches!(segment, "." | ".."));
+    (!has_dots).then(|| outrigger_resources::spellings::url::segments(text))
 }
 
 #[cfg(test)]

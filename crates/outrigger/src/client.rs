@@ -15,13 +15,10 @@ use hyper_util::{
 };
 use outrigger_calls::{Body, BoxError, body::streamed};
 use outrigger_kernel::{Deadline, World, within};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use outrigger_resources::spellings::url;
 use serde_json::Value;
 use std::{error::Error, fmt, path::PathBuf, sync::Arc, time::Duration};
 use tokio::net::UnixStream;
-
-/// The characters that are percent-encoded in a path segment.
-const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Where a runtime of this machine serves its HTTP API.
 #[derive(Clone, Debug)]
@@ -219,7 +216,7 @@ impl ApiResponse {
     }
 }
 
-/// One segment of a path, percent-encoded.
+/// A name for a request to the runtime: one segment of the path, or a value in the query.
 pub(crate) fn segment(text: &str) -> String {
-    utf8_percent_encode(text, SEGMENT).to_string()
+    url::query_value(text)
 }

@@ -14,7 +14,7 @@ use outrigger_calls::{AppChannel, CallError, body};
 use outrigger_configuration::{AnyFollower, Version};
 use outrigger_kernel::{Deadline, World};
 use outrigger_resilience::Backoff;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use outrigger_resources::spellings::url::segment;
 use serde_json::json;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,8 +23,6 @@ const CALLBACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The backoff between retries of a callback.
 const RETRY_BACKOFF: Backoff =
     Backoff::EqualJitter { base: Duration::from_millis(100), max: Duration::from_secs(10) };
-/// The characters that are percent-encoded in a path segment.
-const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 pub(super) struct AppCaller {
     pub(super) world: Arc<dyn World>,
@@ -85,7 +83,6 @@ impl AppCaller {
     async fn call(&self, id: &str, key: &str, version: &Version) -> Result<StatusCode, CallError> {
         let items = BTreeMap::from([(key, Item::from(version.clone()))]);
         let content = json!({ "id": id, "items": items }).to_string();
-        let segment = |text| utf8_percent_encode(text, ENCODED);
         let path = format!("/configuration/{}/{}", segment(&self.store), segment(key));
         let (started, sent) = (Started::now(&*self.world), content.len());
         let mut request = Request::new(body::full(content));

@@ -4,7 +4,8 @@ use super::{HandlerSettings, refused};
 use crate::errors::Fault;
 use http::{StatusCode, Uri, request::Parts, uri::PathAndQuery};
 use matchit::Router;
-use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use outrigger_resources::spellings::url;
+use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
 pub(super) struct RouterAlias(Router<String>);
@@ -39,7 +40,7 @@ impl RouterAlias {
         let Ok(found) = self.0.at(head.uri.path()) else { return Ok(()) };
         let parameters = found.params.iter().map(|(name, value)| {
             let value = percent_decode_str(value).decode_utf8_lossy();
-            format!("{name}={}", utf8_percent_encode(&value, NON_ALPHANUMERIC))
+            format!("{name}={}", url::query_value(&value))
         });
         let query: Vec<String> =
             parameters.chain(head.uri.query().map(ToOwned::to_owned)).collect();

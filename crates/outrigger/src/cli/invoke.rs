@@ -88,7 +88,8 @@ pub(super) async fn run(args: InvokeArgs, context: Context) -> Outcome {
     let verb = Method::from_bytes(args.verb.to_ascii_uppercase().as_bytes()).map_err(|_| {
         Failure::new("OUTR-0001", Exit::Usage, format!("{:?} is not an HTTP verb", args.verb))
     })?;
-    let path = format!("/v1.0/invoke/{}/method/{}", segment(&app), method.trim_start_matches('/'));
+    let method = outrigger_resources::spellings::url::legal(method.trim_start_matches('/'));
+    let path = format!("/v1.0/invoke/{}/method/{method}", segment(&app));
     let response = client.send(verb, &path, &headers, body).await?;
     let response_body = response.success(&format!("{app} answered {method}"))?;
     if context.name != ProgramName::Dapr {

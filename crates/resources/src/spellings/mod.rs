@@ -15,6 +15,7 @@ mod encoding;
 mod schedule;
 mod size;
 mod typo;
+pub mod url;
 
 pub use duration::{duration, duration_or};
 pub(crate) use encoding::hidden_character;
