@@ -99,7 +99,8 @@ pub struct Topic {
 
 /// Delivers events to the app.
 pub trait Handler: Send + Sync + 'static {
-    /// Delivers `event` to the app. Returns the app's response, which the source of the event may use.
+    /// Delivers `event` to the app, and waits for an app that is away. Returns the app's response, which the source of
+    /// the event may use.
     ///
     /// # Errors
     /// Why the app did not handle the event. The source redelivers it, if it can.
@@ -113,6 +114,16 @@ pub trait Handler: Send + Sync + 'static {
         drop(event);
         let why = format!("the topic {} cannot be published to from here", topic.name);
         Box::pin(async move { Err(why) })
+    }
+
+    /// Waits until the app takes events.
+    fn until_ready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Waits until the app no longer takes events, so that a source can leave them to other instances.
+    fn until_unready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
     }
 }
 

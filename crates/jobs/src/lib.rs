@@ -1,28 +1,34 @@
 //! # Jobs: a durable scheduler that calls an app at set times
 //!
 //! ```text
-//!   add, delete --> JOBS, DUE                         one process of the app at a time:
-//!                     '--- due jobs ---------------->  Runner --> Handler (the app)
-//!                          the next run <------------- one commit, after the call
+//!   add --> waiting --due: the slot's owner stores a claim--> running --> Handler (the app)
+//!              ^                                                 |
+//!              '-- the next run or a retry: one commit, if the claim still stands
 //! ```
 //!
 //! | file | what |
 //! |---|---|
 //! | `tables.rs` | the stored tables and records |
 //! | `operations.rs` | [`Jobs`]: adding, reading and removing jobs |
-//! | `runner.rs` | [`Jobs::run`]: leader election and the scheduler loop |
+//! | `progress.rs` | what becomes of a job when it is due, and after a call: pure |
+//! | `claims.rs` | the commits that claim jobs and end claims |
+//! | `runner.rs` | [`Jobs::run`]: owning the jobs while the app is there, and calling it |
 //!
-//! **Guarantees.** The app is called at least once for a due job, by only one of its processes; after a crash during
-//! the call it is called again. Runs that were missed while no process of the app was running are caught up on
-//! according to the job's [`Missed`] policy.
+//! **Guarantees.** Without a failure the app is called once for each time of a job, however long the call takes and
+//! whichever processes come and go. After a crash during the call it is called again. A job whose app is away waits, and
+//! catches up according to its [`Missed`] policy. Deleting or replacing a job removes its claim, so a call in flight
+//! changes nothing afterwards.
 #![forbid(unsafe_code)]
 
+mod claims;
 mod operations;
+mod progress;
 mod runner;
 mod tables;
 #[cfg(test)]
 mod tests;
 
 pub use operations::{JobError, JobPage, Jobs, NewJob};
-pub use runner::{CallFailure, Handler};
-pub use tables::{FailurePolicy, Job, Missed};
+pub use progress::CallFailure;
+pub use runner::Handler;
+pub use tables::{Claim, FailurePolicy, Job, LastCall, Missed, Run, WrittenTimes};

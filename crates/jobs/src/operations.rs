@@ -1,15 +1,18 @@
 //! Adding, reading and removing jobs.
 
-use crate::tables::{DUE, Due, FailurePolicy, JOBS, Job, Missed};
+use crate::tables::{DUE, Due, FailurePolicy, JOBS, Job, Missed, RUNNING, WrittenTimes};
 use outrigger_kernel::{Deadline, Wall};
-use outrigger_keyspace::{Direction, Level, Space, StoreFault, TransactError, Tx};
+use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
 use outrigger_resources::spellings::Schedule;
+use outrigger_work::{LEASE, Scan};
 use std::{fmt, time::Duration};
 
 /// The maximum length of a job name, in bytes.
 const NAME_BYTES_MAX: usize = 512;
 /// The maximum number of jobs in a page.
 const LIST_MAX: usize = 10_000;
+/// The size at which a page ends.
+const LIST_BYTES_MAX: usize = 64 << 20;
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 /// The default failure policy.
 const DEFAULT_FAILURE_POLICY: FailurePolicy = FailurePolicy { retries: Some(3), pause_ms: 1_000 };
@@ -19,6 +22,7 @@ const DEFAULT_FAILURE_POLICY: FailurePolicy = FailurePolicy { retries: Some(3), 
 pub struct Jobs {
     pub(crate) space: Space,
     pub(crate) app: String,
+    pub(crate) lease: Duration,
 }
 
 /// A job that is to be added.
@@ -36,13 +40,17 @@ pub struct NewJob {
     pub data_type: String,
     /// The payload that the app receives.
     pub data: Vec<u8>,
+    /// Whether the payload is JSON text without a type.
+    pub is_json: bool,
+    /// `due` and `ends` as the client wrote them.
+    pub written: Option<WrittenTimes>,
     /// How failed calls are retried; by default 3 times, a second apart.
     pub failure_policy: Option<FailurePolicy>,
-    /// Which missed runs are caught up on after no process of the app was running; by default one.
+    /// Which missed runs are caught up on; by default one.
     pub missed: Option<Missed>,
 }
 
-/// Up to 10,000 jobs, by name.
+/// Up to 10,000 jobs or 64 MiB, by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobPage {
     /// The jobs with their names.
@@ -60,6 +68,9 @@ pub enum JobError {
     /// The job has neither a schedule nor a due time.
     #[error("the job has neither a schedule nor a time at which it is due")]
     Never,
+    /// The job expires before it is due.
+    #[error("the job expires before the time at which it is due")]
+    EndsTooEarly,
     /// The schedule is invalid.
     #[error("{schedule:?} is not a valid schedule: {why}")]
     Schedule {
@@ -89,22 +100,33 @@ impl Jobs {
     /// The jobs of `app` in `space`. Processes that use the same space and name share them.
     #[must_use]
     pub fn new(space: Space, app: &str) -> Self {
-        Self { space, app: app.to_owned() }
+        Self { space, app: app.to_owned(), lease: LEASE }
+    }
+
+    /// Sets how long the jobs and calls of an unresponsive process wait for it.
+    #[must_use]
+    pub fn with_lease(self, lease: Duration) -> Self {
+        Self { lease, ..self }
     }
 
     pub(crate) fn key(&self, name: &str) -> (String, String) {
         (self.app.clone(), name.to_owned())
     }
 
-    /// Writes a job and its entry in the index of due times.
+    /// Writes a job and its timer.
     pub(crate) fn put(&self, tx: &Tx, name: &str, job: &Job) {
         tx.put(&JOBS, &self.key(name), job, None);
-        tx.put(&DUE, &(self.app.clone(), job.next_ms, name.to_owned()), &Due {}, None);
+        let timer = (self.app.clone(), job.timer_ms(), name.to_owned());
+        tx.put(&DUE, &timer, &Due { claim: job.claim.clone() }, None);
     }
 
     pub(crate) fn remove(&self, tx: &Tx, name: &str, job: &Job) {
         tx.delete(&JOBS, &self.key(name));
-        tx.delete(&DUE, &(self.app.clone(), job.next_ms, name.to_owned()));
+        tx.delete(&DUE, &(self.app.clone(), job.timer_ms(), name.to_owned()));
+    }
+
+    pub(crate) fn deadline(&self) -> Deadline {
+        Deadline::after(&**self.space.world(), COMMIT_WITHIN)
     }
 
     /// Adds a job; with `overwrite` it replaces one of the same name.
@@ -126,8 +148,7 @@ impl Jobs {
             self.put(&tx, name, &job);
             Ok(())
         };
-        let deadline = Deadline::after(&**self.space.world(), COMMIT_WITHIN);
-        self.space.transact(deadline, body).await.map_err(TransactError::into_error)?;
+        self.space.transact(self.deadline(), body).await.map_err(TransactError::into_error)?;
         Ok(())
     }
 
@@ -138,22 +159,33 @@ impl Jobs {
             Some(text) => {
                 let refused = |why| JobError::Schedule { schedule: text.clone(), why };
                 let schedule = Schedule::parse(text).map_err(refused)?;
+                if schedule.has_no_pause() && new.repeats.unwrap_or(0) == 0 && new.ends.is_none() {
+                    return Err(refused("it has no pause, so the job needs an end".into()));
+                }
                 let next = schedule.after(now);
                 Some(next.ok_or_else(|| refused("it has no occurrence in the future".into()))?)
             }
         };
         let next = new.due.or(first).ok_or(JobError::Never)?;
+        if new.due.zip(new.ends).is_some_and(|(due, ends)| due > ends) {
+            return Err(JobError::EndsTooEarly);
+        }
+        // 0 is stored for no end.
+        let ends_ms = new.ends.map(|ends| ends.0.max(1));
         Ok(Job {
             // Without a schedule the job runs once, whatever `repeats` is.
             schedule: new.schedule.unwrap_or_default(),
             repeats: new.repeats.unwrap_or_default(),
-            called: 0,
-            ends_ms: new.ends.map_or(0, |ends| ends.0),
-            next_ms: next.0,
+            ends_ms: ends_ms.unwrap_or(0),
+            // A job that expires before its first run is due for its removal.
+            next_ms: next.0.min(ends_ms.unwrap_or(u64::MAX).min(RUNNING - 2) + 1),
             data_type: new.data_type,
             data: new.data,
             failure_policy: Some(new.failure_policy.unwrap_or(DEFAULT_FAILURE_POLICY)),
             missed: new.missed.unwrap_or(Missed::Once).into(),
+            is_json: new.is_json,
+            written: new.written,
+            ..Job::default()
         })
     }
 
@@ -175,30 +207,21 @@ impl Jobs {
     pub async fn list(&self, prefix: &str, after: Option<&str>) -> Result<JobPage, JobError> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let mut range = JOBS.range(&(self.app.clone(),));
-        if let Some(after) = after {
+        range.start = JOBS.key(&self.key(prefix));
+        if let Some(after) = after.filter(|after| *after >= prefix) {
             range = range.after(&JOBS.key(&self.key(after)));
         }
-        let mut jobs: Vec<(String, Job)> = Vec::new();
-        loop {
-            let page = snapshot.scan(&range, usize::MAX, Direction::Forward).await?;
-            if let Some(last) = page.entries.last() {
-                range = range.after(&last.key);
+        let mut scan = Scan::new(&*snapshot, &JOBS, range);
+        let (mut jobs, mut bytes) = (Vec::<(String, Job)>::new(), 0);
+        while let Some(row) = scan.next().await?.filter(|row| row.key.1.starts_with(prefix)) {
+            if jobs.len() == LIST_MAX || bytes >= LIST_BYTES_MAX {
+                let next = jobs.last().map(|(last, _)| last.clone());
+                return Ok(JobPage { jobs, next });
             }
-            for entry in page.entries {
-                let (_, name) = JOBS.decode_key(&entry.key)?;
-                if !name.starts_with(prefix) {
-                    continue;
-                }
-                if jobs.len() == LIST_MAX {
-                    let next = jobs.last().map(|(last, _)| last.clone());
-                    return Ok(JobPage { jobs, next });
-                }
-                jobs.push((name, JOBS.decode(entry.value.bytes)?));
-            }
-            if !page.more {
-                return Ok(JobPage { jobs, next: None });
-            }
+            bytes += row.bytes;
+            jobs.push((row.key.1, row.value));
         }
+        Ok(JobPage { jobs, next: None })
     }
 
     /// Removes a job; `false` if there is none.
@@ -211,8 +234,7 @@ impl Jobs {
             self.remove(&tx, name, &job);
             Ok::<_, TransactError<JobError>>(true)
         };
-        let deadline = Deadline::after(&**self.space.world(), COMMIT_WITHIN);
-        let deleted = self.space.transact(deadline, body).await;
+        let deleted = self.space.transact(self.deadline(), body).await;
         Ok(deleted.map_err(TransactError::into_error)?.0)
     }
 

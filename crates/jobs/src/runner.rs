@@ -1,235 +1,325 @@
-//! The scheduler loop: elects one process of the app, which calls the app for due jobs and reschedules them.
+//! Runs the jobs of an app in one process: owns them, claims those that are due, and calls the app.
 //!
-//! The election is a group with one slot. Without jobs there is no election, so apps without jobs cost nothing.
+//! The processes of an app form a group with one slot. A process is a member while there are jobs and its app is there,
+//! so apps without jobs cost nothing, and jobs go to an instance that can run them. Claims name a session of their own,
+//! not the member's: a process leaves the group at once, and keeps its claims until its calls have ended.
 
 use crate::{
-    operations::{JobError, Jobs},
-    tables::{DUE, JOBS, Job, Missed},
+    claims::Claiming,
+    operations::Jobs,
+    progress::CallFailure,
+    tables::{Claim, DUE, Due, Job},
 };
-use futures_util::{StreamExt, stream::FuturesUnordered};
-use outrigger_coordination::{GroupError, Groups, Joining, Running};
-use outrigger_kernel::{BoxFuture, Deadline, Wall};
-use outrigger_keyspace::{Direction, Level, StoreFault, TransactError, Tx};
-use outrigger_resources::spellings::Schedule;
-use std::{collections::HashSet, sync::Arc, time::Duration};
-use tokio_util::sync::CancellationToken;
+use futures_util::future::join_all;
+use outrigger_coordination::SessionError;
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_work::{Limit, RETRY_DELAY, Slot, Slots, TimeUnit, Timers, planted::Bug, until_done};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::{pending, ready},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::sync::watch;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// The name of the lock store that holds the groups of jobs.
+/// The name of the lock store that holds the groups and sessions of jobs.
 const STORE: &str = "jobs";
-/// The lease of the elected process.
-const LIFETIME: Duration = Duration::from_secs(4);
-/// The delay before a retry after a store error.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The maximum number of concurrent calls to the app.
-const CONCURRENCY: usize = 64;
-/// A run that is later than this counts as missed.
-const MISSED_AFTER: Duration = Duration::from_secs(30);
-/// The longest sleep between scans for due jobs, since the wall clock may be changed.
-const SCAN_INTERVAL: Duration = Duration::from_secs(10);
-const COMMIT_WITHIN: Duration = Duration::from_secs(10);
-
-/// Why the call of a job failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CallFailure {
-    /// Whether the failure is permanent, so that the call is not retried.
-    pub is_final: bool,
-    /// The reason.
-    pub why: String,
-}
+/// The maximum number of calls in flight.
+const CALLS_MAX: usize = 1_024;
+/// The size of the payloads in flight at which no more calls start.
+const CALLS_BYTES_MAX: usize = 256 << 20;
+/// The maximum number of jobs that one commit claims.
+const CLAIMS_MAX: usize = 64;
+/// How long a process stays a member after the last job, so that jobs in quick succession share an election.
+const LINGER: Duration = Duration::from_secs(5);
 
 /// Calls the app for its jobs.
 pub trait Handler: Send + Sync + 'static {
     /// Calls the app for the job `name`.
     fn call<'a>(&'a self, name: &'a str, job: &'a Job) -> BoxFuture<'a, Result<(), CallFailure>>;
+
+    /// Waits until the app can be called.
+    fn until_ready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(ready(()))
+    }
+
+    /// Waits until the app can no longer be called.
+    fn until_unready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(pending())
+    }
+
+    /// How many calls the app takes at once, if it has a limit. Further jobs wait in the store.
+    fn calls_max(&self) -> Option<usize> {
+        None
+    }
+}
+
+/// The calls in flight in this process.
+#[derive(Default)]
+struct InFlight {
+    /// The id of each claim, and the job's name.
+    claims: BTreeSet<(u64, String)>,
+    bytes: usize,
+}
+
+/// What the tasks of one [`Jobs::run`] share.
+struct Runner {
+    jobs: Jobs,
+    handler: Arc<dyn Handler>,
+    slots: Slots,
+    in_flight: watch::Sender<InFlight>,
+    tasks: TaskTracker,
+    abort: CancellationToken,
+}
+
+/// One session of the slot's owner.
+struct Owner {
+    slot: Slot,
+    session: String,
+    /// Cancelled to leave the group.
+    leave: CancellationToken,
+    /// The calls whose claims name the session.
+    calls: TaskTracker,
 }
 
 impl Jobs {
-    /// Calls the app for its jobs until `stop`, while this process is the elected one. After `stop` another takes over at
-    /// once.
+    /// Calls the app for its jobs whenever this process owns them. At `stop` another process takes over at once, and
+    /// this returns when the calls in flight have ended and are recorded. Dropping the future cancels them; they are
+    /// repeated after the lease.
     pub async fn run(&self, handler: Arc<dyn Handler>, stop: CancellationToken) {
-        let (groups, world) = (Groups::new(self.space.clone(), STORE), self.space.world());
-        let (high, low) = (world.random(), world.random());
-        let member = format!("{high:016x}{low:016x}");
-        let mut joining = Joining { lifetime: LIFETIME, ..Joining::new(&self.app, &member) };
-        tokio::select! {
-            () = stop.cancelled() => {}
-            () = self.run_membership(&groups, &mut joining, &*handler) => {}
-        }
-        if let Err(error) = self.leave(&groups, &mut joining).await {
-            tracing::debug!(app = self.app, %error, "could not leave the job group; another process takes over when the membership expires");
-        }
-    }
-
-    async fn run_membership(&self, groups: &Groups, joining: &mut Joining, handler: &dyn Handler) {
+        let runner = Arc::new(Runner {
+            jobs: self.clone(),
+            handler,
+            slots: Slots::new(&self.space, STORE, &self.app, 1).with_lease(self.lease),
+            in_flight: watch::Sender::default(),
+            tasks: TaskTracker::new(),
+            abort: CancellationToken::new(),
+        });
+        let _aborts_when_dropped = runner.abort.clone().drop_guard();
+        let mut timers = runner.timers();
         loop {
-            self.wait_for_jobs().await;
-            if let Err(error) = self.serve(groups, joining, handler).await {
-                tracing::warn!(app = self.app, %error, "the job store failed; retrying");
-                (joining.session, joining.running) = (None, Vec::new());
-                self.space.world().sleep(RETRY_DELAY).await;
-            }
-        }
-    }
-
-    async fn leave(&self, groups: &Groups, joining: &mut Joining) -> Result<(), GroupError> {
-        joining.running.clear();
-        let Some(session) = joining.session.take() else { return Ok(()) };
-        let deadline = Deadline::after(&**self.space.world(), LIFETIME);
-        groups.leave(&self.app, &session, deadline).await.map(drop)
-    }
-
-    async fn wait_for_jobs(&self) {
-        let range = JOBS.range(&(self.app.clone(),));
-        let mut changes = self.space.watch(range.clone());
-        loop {
-            let found = async {
-                let snapshot = self.space.snapshot(Level::Linearizable).await?;
-                snapshot.scan(&range, 1, Direction::Forward).await
+            let is_needed = async {
+                timers.until_any().await;
+                runner.handler.until_ready().await;
             };
-            match found.await {
-                Ok(page) if page.entries.is_empty() => drop(changes.changed().await),
-                Ok(_) => return,
-                Err(_) => self.space.world().sleep(RETRY_DELAY).await,
-            }
-        }
-    }
-
-    /// Stays in the election until there are no jobs, and calls the app while this process is elected.
-    async fn serve(
-        &self,
-        groups: &Groups,
-        joining: &mut Joining,
-        handler: &dyn Handler,
-    ) -> Result<(), GroupError> {
-        let world = &**self.space.world();
-        let mut calling: Option<BoxFuture<'_, ()>> = None;
-        loop {
-            let joined = groups.join(joining, LIFETIME, Deadline::after(world, LIFETIME));
-            let assignment = match &mut calling {
-                None => joined.await?,
-                Some(calling) => tokio::select! {
-                    joined = joined => joined?,
-                    // No jobs are left.
-                    () = calling => return self.leave(groups, joining).await,
-                },
-            };
-            joining.session = Some(assignment.session);
-            if !assignment.stop.is_empty() || !assignment.drain.is_empty() {
-                joining.running.clear();
-                calling = None;
-            }
-            for owned in assignment.start {
-                joining.running.push(Running { slot: owned.slot, epoch: owned.epoch });
-                calling = Some(Box::pin(self.call_all(handler)));
-            }
-        }
-    }
-
-    /// Calls the app for each job as it becomes due. Returns when there are no jobs.
-    async fn call_all(&self, handler: &dyn Handler) {
-        let world = &**self.space.world();
-        let range = DUE.range(&(self.app.clone(),));
-        let mut changes = self.space.watch(range.clone());
-        let mut calls = FuturesUnordered::new();
-        let mut in_flight = HashSet::new();
-        loop {
-            let due = async {
-                let snapshot = self.space.snapshot(Level::Linearizable).await?;
-                let page = snapshot.scan(&range, 2 * CONCURRENCY, Direction::Forward).await?;
-                let keys = page.entries.iter().map(|entry| DUE.decode_key(&entry.key));
-                Ok::<_, StoreFault>(keys.collect::<Result<Vec<_>, _>>()?)
-            };
-            let due = match due.await {
-                Ok(due) => due,
-                Err(fault) => {
-                    tracing::warn!(app = self.app, %fault, "the job store failed; retrying");
-                    world.sleep(RETRY_DELAY).await;
-                    continue;
-                }
-            };
-            if due.is_empty() && calls.is_empty() {
-                return;
-            }
-            let mut pause = SCAN_INTERVAL;
-            for (_, at_ms, name) in due {
-                let (now, at) = (world.wall(), Wall(at_ms));
-                if at > now {
-                    pause = pause.min(at.since(now));
-                    break;
-                }
-                if calls.len() < CONCURRENCY && in_flight.insert((at_ms, name.clone())) {
-                    calls.push(async move {
-                        self.call(handler, &name, at).await;
-                        (at_ms, name)
-                    });
-                }
-            }
-            tokio::select! {
-                Some(done) = calls.next() => drop(in_flight.remove(&done)),
-                _ = changes.changed() => {}
-                () = world.sleep(pause) => {}
-            }
-        }
-    }
-
-    /// Calls the app for one job, and reschedules the job.
-    async fn call(&self, handler: &dyn Handler, name: &str, at: Wall) {
-        let world = self.space.world();
-        let Ok(job) = self.get(name).await else {
-            // The job was removed meanwhile, or the store cannot be read: the next scan decides.
-            return world.sleep(RETRY_DELAY).await;
-        };
-        if job.next_ms != at.0 {
-            // The job was replaced meanwhile by one with another due time.
-            return;
-        }
-        let is_expired = job.ends_ms > 0 && job.next_ms > job.ends_ms;
-        let is_late = world.wall().since(at) > MISSED_AFTER;
-        let failure_policy = job.failure_policy.unwrap_or_default();
-        let mut left = failure_policy.retries;
-        while !(is_expired || is_late && job.missed() == Missed::None) {
-            let Err(CallFailure { is_final, why }) = handler.call(name, &job).await else { break };
-            if is_final || left == Some(0) {
-                tracing::warn!(job = name, why, "the app failed to run a job");
+            if unless(&stop, is_needed).await.is_none() {
                 break;
             }
-            left = left.map(|left| left - 1);
-            world.sleep(Duration::from_millis(failure_policy.pause_ms)).await;
-            match self.get(name).await {
-                Ok(current) if current != job => return,
-                Err(JobError::NotFound(_)) => return,
-                _ => {}
-            }
+            runner.take_part(&stop.child_token(), &mut timers).await;
+            // If the app is away, another process gets the slot meanwhile.
+            unless(&stop, runner.world().sleep(RETRY_DELAY)).await;
         }
-        while let Err(fault) = self.reschedule(name, &job).await {
-            tracing::warn!(job = name, %fault, "a job could not be rescheduled in its store; retrying");
-            world.sleep(RETRY_DELAY).await;
+        runner.tasks.close();
+        if !Bug::CancelJobsAtStop.is_planted() {
+            runner.tasks.wait().await;
+        }
+    }
+}
+
+type JobTimers = Timers<(String, u64, String), Due>;
+
+impl Runner {
+    fn world(&self) -> &dyn World {
+        &**self.jobs.space.world()
+    }
+
+    fn timers(&self) -> JobTimers {
+        Timers::new(&self.jobs.space, &DUE, &(self.jobs.app.clone(),), TimeUnit::Millis)
+    }
+
+    fn spawn(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+        let abort = self.abort.clone();
+        let task = self.tasks.track_future(async move {
+            unless(&abort, work).await;
+        });
+        drop(self.world().spawn(name, Box::pin(task)));
+    }
+
+    /// Is a member of the group until `leave`, or until the app is away or has no jobs.
+    async fn take_part(self: &Arc<Self>, leave: &CancellationToken, timers: &mut JobTimers) {
+        let is_idle = async {
+            loop {
+                timers.until_none().await;
+                let linger = Deadline::after(self.world(), LINGER);
+                if within(self.world(), linger, timers.until_any()).await.is_err() {
+                    return;
+                }
+            }
+        };
+        let end = async {
+            tokio::select! {
+                biased;
+                () = leave.cancelled() => {}
+                () = self.handler.until_unready() => {}
+                () = is_idle => {}
+            }
+            leave.cancel();
+        };
+        // The owner has a task of its own: aborted during a commit, it could leave claims that nobody calls.
+        let own = |slot: Slot| {
+            let draining = slot.draining.clone();
+            self.spawn("job owner", Arc::clone(self).own(slot, leave.clone()));
+            draining.cancelled_owned()
+        };
+        self.slots.run(end, own).await;
+    }
+
+    /// Owns the jobs until the slot drains.
+    async fn own(self: Arc<Self>, slot: Slot, leave: CancellationToken) {
+        let (jobs, sessions) = (&self.jobs, self.slots.sessions());
+        let open = || sessions.open(STORE, jobs.lease, jobs.deadline());
+        while let Some(opened) = unless(&slot.draining, until_done(self.world(), STORE, open)).await
+        {
+            let (slot, leave, calls) = (slot.clone(), leave.clone(), TaskTracker::new());
+            let owner = Arc::new(Owner { slot, session: opened.id, leave, calls });
+            self.spawn("job session", Arc::clone(&self).keep_session(Arc::clone(&owner)));
+            let recover = async {
+                self.recover(&owner).await;
+                pending().await
+            };
+            tokio::select! {
+                biased;
+                () = recover => {}
+                () = self.dispatch(&owner) => {}
+            }
+            owner.calls.close();
+            unless(&owner.slot.draining, self.world().sleep(RETRY_DELAY)).await;
         }
     }
 
-    /// Stores the next run of a job that was called, or removes the job if it has none. Does nothing if the job was
-    /// replaced.
-    async fn reschedule(&self, name: &str, called: &Job) -> Result<(), StoreFault> {
-        let now = self.space.world().wall();
-        let from = if called.missed() == Missed::All { Wall(called.next_ms) } else { now };
-        let mut next = called.clone();
-        next.called = next.called.saturating_add(1);
-        let time = Schedule::parse(&called.schedule).ok().and_then(|schedule| schedule.after(from));
-        let time = time.filter(|time| called.ends_ms == 0 || time.0 < called.ends_ms);
-        let time = time.filter(|_| called.repeats == 0 || next.called < called.repeats);
-        let body = async |tx: Tx| {
-            let known = tx.get(&JOBS, &self.key(name)).await?.map(|(job, _)| job);
-            if known.as_ref() != Some(called) {
-                return Ok(());
+    /// Renews the owner's session until its last call has ended.
+    async fn keep_session(self: Arc<Self>, owner: Arc<Owner>) {
+        let (world, sessions, lease) = (self.world(), self.slots.sessions(), self.jobs.lease);
+        let mut pause = lease / 3;
+        while within(world, Deadline::after(world, pause), owner.calls.wait()).await.is_err() {
+            pause = match sessions.renew(&owner.session, Deadline::after(world, lease / 3)).await {
+                Ok(_) => lease / 3,
+                Err(SessionError::Gone) => return,
+                Err(_) => RETRY_DELAY.min(lease / 10),
+            };
+        }
+        // If this fails, the session expires.
+        drop(sessions.close(&owner.session, self.jobs.deadline()).await);
+    }
+
+    /// Makes the jobs that earlier owners have claimed due again, when their sessions end without a result.
+    async fn recover(&self, owner: &Owner) {
+        let mut by_session = BTreeMap::<String, Vec<_>>::new();
+        for (name, claim) in until_done(self.world(), STORE, || self.jobs.claims()).await {
+            by_session.entry(claim.session.clone()).or_default().push((name, claim));
+        }
+        by_session.remove(&owner.session);
+        let recoveries = by_session.into_iter().map(|(session, claims)| async move {
+            if !Bug::IgnoreJobClaims.is_planted() {
+                self.slots.session_ended(&session).await;
             }
-            self.remove(&tx, name, called);
-            if let Some(time) = time {
-                self.put(&tx, name, &Job { next_ms: time.0, ..next.clone() });
+            for (name, claim) in claims {
+                // A session also ends when the store is away. This process knows which of its calls go on.
+                let is_here = self.in_flight.borrow().claims.contains(&(claim.id, name.clone()));
+                if !is_here {
+                    let revoke = || self.jobs.revoke(&name, &claim, &owner.slot.fence);
+                    until_done(self.world(), STORE, revoke).await;
+                }
             }
-            Ok::<_, TransactError<StoreFault>>(())
-        };
-        let deadline = Deadline::after(&**self.space.world(), COMMIT_WITHIN);
-        self.space.transact(deadline, body).await.map_err(TransactError::into_error)?;
-        Ok(())
+        });
+        join_all(recoveries.collect::<Vec<_>>()).await;
+    }
+
+    /// Claims jobs as they become due, and starts their calls. Returns when the slot drains or the session is lost.
+    async fn dispatch(self: &Arc<Self>, owner: &Arc<Owner>) {
+        let (world, mut timers, mut is_first) = (self.world(), self.timers(), true);
+        loop {
+            let due = async {
+                let rows = self.room().await.min(CLAIMS_MAX);
+                timers.due(Limit { rows, ..Limit::NONE }, |_| false).await
+            };
+            let due = unless(&owner.slot.draining, unless(&owner.leave, due)).await;
+            let Some(due) = due.flatten() else { return };
+            let (session, fence) = (owner.session.clone(), &owner.slot.fence);
+            let claim = Claim { session, id: world.random(), since_ms: world.wall().0 };
+            let (sessions, is_first) = (self.slots.sessions(), std::mem::take(&mut is_first));
+            let claiming = Claiming { due: &due, claim: &claim, fence, sessions, is_first };
+            let mut is_repeat = false;
+            let commit = || self.jobs.claim(claiming, std::mem::replace(&mut is_repeat, true));
+            let Some(claimed) = until_done(world, STORE, commit).await else { return };
+            for (name, job) in claimed {
+                self.in_flight.send_modify(|in_flight| {
+                    in_flight.claims.insert((claim.id, name.clone()));
+                    in_flight.bytes += job.data.len();
+                });
+                let call = Arc::clone(self).call(Arc::clone(owner), name, job, claim.clone());
+                self.spawn("job", owner.calls.track_future(call));
+            }
+        }
+    }
+
+    /// Waits until more calls may start, and returns how many.
+    async fn room(&self) -> usize {
+        let max =
+            if Bug::RetryHoldsCall.is_planted() { Some(64) } else { self.handler.calls_max() };
+        let max = max.unwrap_or(CALLS_MAX).clamp(1, CALLS_MAX);
+        let mut in_flight = self.in_flight.subscribe();
+        let has_room = |now: &InFlight| now.claims.len() < max && now.bytes < CALLS_BYTES_MAX;
+        in_flight.wait_for(has_room).await.map_or(1, |now| max - now.claims.len())
+    }
+
+    /// Calls the app for a claimed job, and records the result.
+    async fn call(self: Arc<Self>, owner: Arc<Owner>, name: String, job: Job, claim: Claim) {
+        let mut result = Err(CallFailure::Away("this process is leaving".to_owned()));
+        if !owner.leave.is_cancelled() {
+            result = self.handler.call(&name, &job).await;
+        }
+        let result = self.with_planted_bugs(&job, result).await;
+        let attempt = job.run.map_or(0, |run| run.failures).saturating_add(1);
+        match &result {
+            Ok(()) => {}
+            Err(CallFailure::Away(why)) => {
+                if !owner.leave.is_cancelled() {
+                    tracing::info!(job = name, why, "the app is away; its jobs wait for it");
+                }
+                owner.leave.cancel();
+            }
+            Err(CallFailure::Failed(why) | CallFailure::Final(why)) => {
+                let retries = job.failure_policy.unwrap_or_default().retries;
+                // Retries may be endless, so ever fewer of them are logged.
+                if attempt.is_power_of_two() || retries.is_some_and(|retries| attempt > retries) {
+                    tracing::warn!(job = name, attempt, why, "the app failed to run a job");
+                }
+            }
+        }
+        let now = self.world().wall();
+        until_done(self.world(), STORE, || self.jobs.finish(&name, &claim, &result, now)).await;
+        self.in_flight.send_modify(|in_flight| {
+            in_flight.claims.remove(&(claim.id, name));
+            in_flight.bytes -= job.data.len();
+        });
+    }
+
+    async fn with_planted_bugs(
+        &self,
+        job: &Job,
+        result: Result<(), CallFailure>,
+    ) -> Result<(), CallFailure> {
+        match result {
+            Err(CallFailure::Away(why)) if Bug::AwayCountsAsFailure.is_planted() => {
+                Err(CallFailure::Failed(why))
+            }
+            Err(CallFailure::Failed(why)) if Bug::RetryHoldsCall.is_planted() => {
+                let pause_ms = job.failure_policy.unwrap_or_default().pause_ms;
+                self.world().sleep(Duration::from_millis(pause_ms)).await;
+                Err(CallFailure::Failed(why))
+            }
+            result => result,
+        }
+    }
+}
+
+/// The result of `work`; `None` if `token` is cancelled first.
+async fn unless<T>(token: &CancellationToken, work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        () = token.cancelled() => None,
+        done = work => Some(done),
     }
 }

@@ -4,12 +4,15 @@
 //! | number | key | value |
 //! |---|---|---|
 //! | `0x0700` | app, job | [`Job`] |
-//! | `0x0701` | app, time, job | [`Due`]: the job is due then |
+//! | `0x0701` | app, time, job | [`Due`]: the job is due then; at the time [`RUNNING`], it is being called |
 
 use outrigger_keyspace::Table;
 
 pub(crate) const JOBS: Table<(String, String), Job> = Table::new(0x0700);
 pub(crate) const DUE: Table<(String, u64, String), Due> = Table::new(0x0701);
+
+/// The time in [`DUE`] of a job that is being called. It never comes.
+pub(crate) const RUNNING: u64 = u64::MAX;
 
 /// A stored job. Times are milliseconds since 1970.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -26,7 +29,7 @@ pub struct Job {
     /// When the job expires; 0 for never.
     #[prost(uint64, tag = "4")]
     pub ends_ms: u64,
-    /// When it is due next.
+    /// When it is due next, for a run or a retry. While it is being called, when that call was due.
     #[prost(uint64, tag = "5")]
     pub next_ms: u64,
     /// The type of the payload, as the client that added the job named it.
@@ -41,6 +44,74 @@ pub struct Job {
     /// Which missed runs are caught up on.
     #[prost(enumeration = "Missed", tag = "9")]
     pub missed: i32,
+    /// Whether the payload is JSON text without a type.
+    #[prost(bool, tag = "10")]
+    pub is_json: bool,
+    /// Its times as the client wrote them, if they were kept.
+    #[prost(message, optional, tag = "11")]
+    pub written: Option<WrittenTimes>,
+    /// The call that is in flight.
+    #[prost(message, optional, tag = "12")]
+    pub claim: Option<Claim>,
+    /// The current run, if an attempt of it has failed or was interrupted.
+    #[prost(message, optional, tag = "13")]
+    pub run: Option<Run>,
+    /// The result of the last call.
+    #[prost(message, optional, tag = "14")]
+    pub last: Option<LastCall>,
+}
+
+/// The times of a job as the client wrote them.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct WrittenTimes {
+    /// The time of the first run.
+    #[prost(string, optional, tag = "1")]
+    pub due: Option<String>,
+    /// The time at which the job expires.
+    #[prost(string, optional, tag = "2")]
+    pub ends: Option<String>,
+}
+
+/// A process's right to make one call. It is stored before the call, and ends with its result or with the session.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Claim {
+    /// The session that the process keeps alive.
+    #[prost(string, tag = "1")]
+    pub session: String,
+    /// A random number that tells it from the job's other claims.
+    #[prost(fixed64, tag = "2")]
+    pub id: u64,
+    /// When the call began.
+    #[prost(uint64, tag = "3")]
+    pub since_ms: u64,
+}
+
+/// A run: the attempts for one time of the schedule.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Run {
+    /// When it was due.
+    #[prost(uint64, tag = "1")]
+    pub due_ms: u64,
+    /// When its first attempt began.
+    #[prost(uint64, tag = "2")]
+    pub started_ms: u64,
+    /// The number of attempts that have failed.
+    #[prost(uint32, tag = "3")]
+    pub failures: u32,
+}
+
+/// The result of a call.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct LastCall {
+    /// When it ended.
+    #[prost(uint64, tag = "1")]
+    pub ended_ms: u64,
+    /// Which attempt of its run it was, from 1.
+    #[prost(uint32, tag = "2")]
+    pub attempt: u32,
+    /// Why it failed; `None` if it succeeded.
+    #[prost(string, optional, tag = "3")]
+    pub failure: Option<String>,
 }
 
 /// How failed calls are retried.
@@ -54,7 +125,7 @@ pub struct FailurePolicy {
     pub pause_ms: u64,
 }
 
-/// Which missed runs are caught up on after no process of the app was running.
+/// Which missed runs are caught up on after the app was away or busy with an earlier run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum Missed {
@@ -66,5 +137,9 @@ pub enum Missed {
     None = 2,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(crate) struct Due {}
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Due {
+    /// A copy of the job's claim.
+    #[prost(message, optional, tag = "1")]
+    pub(crate) claim: Option<Claim>,
+}

@@ -1,30 +1,67 @@
 //! Job tests on the memory engine, with a simulated clock.
 
+mod running;
+
 use crate::{CallFailure, FailurePolicy, Handler, Job, JobError, Jobs, Missed, NewJob};
-use outrigger_kernel::{BoxFuture, Wall, World};
+use outrigger_kernel::{BoxFuture, TaskHandle, Wall, World};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_sim::SimWorld;
 use std::{
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+/// One instance of the app.
 struct App {
     world: Arc<SimWorld>,
     calls: Mutex<Vec<(String, u64)>>,
     /// How many of the next calls fail, and whether permanently.
     fails: Mutex<(usize, bool)>,
+    /// How many seconds a call takes.
+    takes: AtomicU64,
+    is_away: AtomicBool,
+    is_healthy: watch::Sender<bool>,
+}
+
+impl App {
+    fn new(world: &Arc<SimWorld>) -> Arc<Self> {
+        let (calls, fails, takes, is_away) = Default::default();
+        let (world, is_healthy) = (Arc::clone(world), watch::Sender::new(true));
+        Arc::new(Self { world, calls, fails, takes, is_away, is_healthy })
+    }
+
+    async fn until_healthy(&self, wanted: bool) {
+        self.is_healthy.subscribe().wait_for(|now| *now == wanted).await.unwrap();
+    }
 }
 
 impl Handler for App {
     fn call<'a>(&'a self, name: &'a str, _: &'a Job) -> BoxFuture<'a, Result<(), CallFailure>> {
+        if self.is_away.load(Relaxed) {
+            return Box::pin(std::future::ready(Err(CallFailure::Away("refused".to_owned()))));
+        }
         self.calls.lock().unwrap().push((name.to_owned(), self.world.wall().0 / 1_000));
         let (left, is_final) = &mut *self.fails.lock().unwrap();
-        let fails = *left > 0;
+        let failure = if *is_final { CallFailure::Final } else { CallFailure::Failed };
+        let result = if *left > 0 { Err(failure("no".to_owned())) } else { Ok(()) };
         *left = left.saturating_sub(1);
-        let refusal = CallFailure { is_final: *is_final, why: "no".to_owned() };
-        Box::pin(std::future::ready(if fails { Err(refusal) } else { Ok(()) }))
+        Box::pin(async move {
+            self.world.sleep(Duration::from_secs(self.takes.load(Relaxed))).await;
+            result
+        })
+    }
+
+    fn until_ready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.until_healthy(true))
+    }
+
+    fn until_unready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.until_healthy(false))
     }
 }
 
@@ -39,21 +76,19 @@ impl Setup {
         let world = SimWorld::new(1);
         let engine = Memory::new(Arc::clone(&world) as _);
         let jobs = Jobs::new(Space::new(engine, Arc::clone(&world) as _), "shop");
-        let start = world.wall().0 / 1_000;
-        Self {
-            jobs,
-            app: Arc::new(App { world, calls: Mutex::default(), fails: Mutex::default() }),
-            start,
-        }
+        Self { jobs, app: App::new(&world), start: world.wall().0 / 1_000 }
     }
 
     /// Starts a process of the app, which runs until the returned token is cancelled.
     fn process(&self) -> CancellationToken {
+        self.process_of(&self.app).0
+    }
+
+    fn process_of(&self, app: &Arc<App>) -> (CancellationToken, TaskHandle) {
         let stop = CancellationToken::new();
-        let (jobs, app, token) = (self.jobs.clone(), Arc::clone(&self.app), stop.clone());
+        let (jobs, app, token) = (self.jobs.clone(), Arc::clone(app), stop.clone());
         let running = async move { jobs.run(app, token).await };
-        drop(self.app.world.spawn("jobs", Box::pin(running)));
-        stop
+        (stop, self.app.world.spawn("jobs", Box::pin(running)))
     }
 
     async fn pass(&self, seconds: u64) {
@@ -62,8 +97,29 @@ impl Setup {
 
     /// Takes the times of the calls so far, in seconds since the start.
     fn calls(&self) -> Vec<u64> {
-        let calls = std::mem::take(&mut *self.app.calls.lock().unwrap());
+        self.calls_of(&self.app)
+    }
+
+    fn calls_of(&self, app: &App) -> Vec<u64> {
+        let calls = std::mem::take(&mut *app.calls.lock().unwrap());
         calls.into_iter().map(|(_, at)| at - self.start).collect()
+    }
+
+    fn time(&self, second: u64) -> Option<Wall> {
+        Some(Wall((self.start + second) * 1_000))
+    }
+
+    /// A job that runs once.
+    fn at(&self, second: u64) -> NewJob {
+        NewJob { due: self.time(second), ..NewJob::default() }
+    }
+
+    async fn add(&self, name: &str, job: NewJob) {
+        self.jobs.add(name, job, true).await.unwrap();
+    }
+
+    async fn count(&self) -> usize {
+        self.jobs.list("", None).await.unwrap().jobs.len()
     }
 }
 
@@ -137,8 +193,12 @@ async fn jobs_are_kept_by_name() {
     assert_eq!(jobs.delete("a1").await, Ok(false));
     assert_eq!(jobs.add("", every("@daily"), false).await, Err(JobError::Name(0)));
     assert_eq!(jobs.add("c", NewJob::default(), false).await, Err(JobError::Never));
-    let wrong = jobs.add("c", every("now and then"), false).await;
-    assert!(matches!(wrong, Err(JobError::Schedule { .. })), "{wrong:?}");
+    for schedule in ["now and then", "@every 0s", "0 0 30 2 *"] {
+        let wrong = jobs.add("c", every(schedule), false).await;
+        assert!(matches!(wrong, Err(JobError::Schedule { .. })), "{wrong:?}");
+    }
+    let too_late = NewJob { ends: setup.time(1), ..setup.at(2) };
+    assert_eq!(jobs.add("c", too_late, false).await, Err(JobError::EndsTooEarly));
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,6 +8,8 @@
 //! | `slots.rs` | [`Slots`]: gives each slot of a group to one task of one process, with the fence for its commits |
 //! | `timers.rs` | [`Timers`]: waits for the rows of a table that is ordered by due time |
 //! | `scan.rs` | [`Scan`]: reads a range of a table, within a limit of rows and bytes |
+//! | `caller.rs` | [`Caller`]: calls the app under a policy, and tells an app that is away from one that fails |
+//! | `drain.rs` | [`Drain`]: gives tasks a grace period at a stop |
 //! | `planted.rs` | bugs that tests switch on, to show that they find them |
 //!
 //! **Work outlasts ownership.** Slots move whenever a process joins, and a handler may run for days. So an owner does not
@@ -18,6 +20,8 @@
 //! **Waiting costs nothing.** What waits for a time or a retry is a row in the store. It holds no task, permit or memory.
 #![forbid(unsafe_code)]
 
+mod caller;
+mod drain;
 pub mod planted;
 mod scan;
 mod slots;
@@ -25,6 +29,8 @@ mod slots;
 mod tests;
 mod timers;
 
+pub use caller::{Away, Caller, NoAnswer};
+pub use drain::Drain;
 pub use scan::{Limit, Row, Scan};
 pub use slots::{LEASE, Slot, Slots};
 pub use timers::{TimeUnit, Timers};

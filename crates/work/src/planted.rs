@@ -19,6 +19,22 @@ pub enum Bug {
     AskOneWorker,
     /// The id of an instance that ended with an activity in flight cannot be used again.
     RefuseIdAfterEnd,
+    /// A call of a job that did not reach the app counts as a failed attempt.
+    AwayCountsAsFailure,
+    /// A job that waits for a retry holds one of 64 places for calls.
+    RetryHoldsCall,
+    /// The failed attempts of a job are forgotten at a restart.
+    ForgetJobAttempts,
+    /// The interval of a job counts from the end of its last call.
+    IntervalFromEnd,
+    /// Running jobs are cancelled at a graceful stop.
+    CancelJobsAtStop,
+    /// The new owner of the jobs starts those that another process is running.
+    IgnoreJobClaims,
+    /// The result of a call is recorded for the job that has replaced the called one.
+    FinishReplacedJob,
+    /// A job is not called at the time at which it expires.
+    DropLastJobCall,
 }
 
 #[cfg(feature = "planted")]

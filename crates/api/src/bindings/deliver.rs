@@ -10,7 +10,10 @@
 
 use super::operation::{BindingComponent, invoke};
 use crate::{
-    calls::app_grpc::{AppService, call_error},
+    calls::{
+        app_grpc::{AppService, call_error},
+        presence::Presence,
+    },
     errors::Fault,
     events::attach,
     host::Host,
@@ -24,7 +27,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header::CONTENT_TYPE};
 use outrigger_bindings::{Event, Request as Outgoing};
-use outrigger_calls::{AppChannel, Timeouts, body};
+use outrigger_calls::{AppChannel, CallError, Timeouts, body};
 use outrigger_kernel::{Deadline, within};
 use outrigger_proto::{
     common::v1::StateItem,
@@ -34,8 +37,11 @@ use outrigger_proto::{
     },
 };
 use outrigger_resilience::Class;
+use outrigger_resources::spellings::url;
+use outrigger_work::{Away, Caller};
 use serde_json::value::RawValue;
 use std::{sync::Arc, time::Duration};
+use tokio_util::task::TaskTracker;
 use tonic::{Code, metadata::MetadataMap};
 
 /// The timeout for asking the app whether it subscribes to a binding.
@@ -69,11 +75,14 @@ pub(super) async fn subscribes(host: &Host, component: &BindingComponent) -> Res
     Ok(status.is_success() || status == StatusCode::METHOD_NOT_ALLOWED)
 }
 
-/// Delivers `event` to the app. Returns the app's response, or the reason why it did not handle the event.
+/// Delivers `event` to the app, and waits for it while it is away. `requests` tracks the times at which the app has the
+/// event. Returns the app's response, or the reason why it did not handle the event.
 pub(super) async fn deliver(
     host: &Arc<Host>,
     component: &BindingComponent,
     event: Event,
+    presence: &Presence,
+    requests: &TaskTracker,
 ) -> Result<Option<Bytes>, String> {
     let (Some(channel), Some(input)) = (&host.app, &component.input) else {
         return Err("the app has no port".to_owned());
@@ -86,13 +95,13 @@ pub(super) async fn deliver(
     let mut headers = HeaderMap::new();
     attach(&mut headers, &event.metadata);
     trace.write(&mut headers, host.telemetry.exports());
-    let call =
-        BindingCall { host, channel, name, route: &input.route, event: &event, headers: &headers };
+    let (route, event, headers) = (&*input.route, &event, &headers);
+    let call = BindingCall { host, channel, presence, name, route, event, headers };
     let deadline = Deadline::after(world, host.settings.call_timeout);
-    let labels = ("Binding", &**name);
-    let attempt = |due| call.send(due);
-    let response = input.inbound.run_in(Direction::Inbound, host, labels, deadline, class, attempt);
-    let response = response.await.map_err(|gave_up| gave_up.to_string());
+    let (policy, state) = input.inbound.watched(Direction::Inbound, host, ("Binding", name));
+    let caller = Caller { world, policy, state: &state, leaving: &presence.leaving };
+    let response = caller.call(deadline, class, |due| requests.track_future(call.send(due)));
+    let response = response.await.map_err(|missing| missing.to_string());
     let response = response.and_then(|response| response.map_err(|failure| failure.1));
     host.metrics.input_binding_called(name, response.is_ok(), started.elapsed(world));
     if trace.context.sampled {
@@ -123,7 +132,7 @@ pub(super) async fn deliver(
 
 /// The path of a route.
 fn path(route: &str) -> String {
-    format!("/{}", route.trim_start_matches('/'))
+    format!("/{}", url::legal(route.trim_start_matches('/')))
 }
 
 /// Why the app did not handle an event: the failure class for the policy, and a message.
@@ -140,6 +149,7 @@ type DeliveryResult = Result<(Bytes, Option<ResponseActions>), DeliveryFailure>;
 struct BindingCall<'a> {
     host: &'a Host,
     channel: &'a Arc<AppChannel>,
+    presence: &'a Presence,
     name: &'a str,
     route: &'a str,
     event: &'a Event,
@@ -147,29 +157,39 @@ struct BindingCall<'a> {
 }
 
 impl BindingCall<'_> {
-    async fn send(self, due: Deadline) -> DeliveryResult {
-        if self.channel.target().protocol.is_grpc() {
-            self.grpc(due).await
-        } else {
-            self.http(due).await
-        }
+    async fn send(self, due: Deadline) -> Result<DeliveryResult, Away> {
+        self.presence.check_health()?;
+        if self.channel.protocol().is_grpc() { self.grpc(due).await } else { self.http(due).await }
     }
 
-    async fn http(self, due: Deadline) -> DeliveryResult {
-        let failed = |reason: String| DeliveryFailure(Class::Failure, reason);
+    fn without_response(self, error: &CallError) -> Result<DeliveryResult, Away> {
+        self.presence.check_error(error)?;
+        Ok(Err(DeliveryFailure(Class::Failure, error.to_string())))
+    }
+
+    async fn http(self, due: Deadline) -> Result<DeliveryResult, Away> {
+        let failed = |class, reason: String| Ok(Err(DeliveryFailure(class, reason)));
         let data = self.event.data.clone();
         let (world, length) = (&*self.host.world, data.len());
         let started = Started::now(world);
-        let request = Request::post(path(self.route)).body(body::full(data));
-        let mut request =
-            request.map_err(|error| DeliveryFailure(Class::Permanent, error.to_string()))?;
+        let mut request = match Request::post(path(self.route)).body(body::full(data)) {
+            Ok(request) => request,
+            Err(error) => return failed(Class::Permanent, error.to_string()),
+        };
         *request.headers_mut() = self.headers.clone();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(names::JSON));
-        let response = self.channel.send_with(request, Timeouts::until(due).end_by(due)).await;
-        let response = response.map_err(|error| failed(error.to_string()))?;
+        let (withdrawn, timeouts) = (self.presence.leaving.cancelled(), Timeouts::until(due));
+        let response =
+            match self.channel.send_unless(withdrawn, request, timeouts.end_by(due)).await {
+                Ok(response) => response,
+                Err(error) => return self.without_response(&error),
+            };
         let status = response.status();
         let content = body::collect(response.into_body(), self.host.settings.max_body_bytes).await;
-        let content = content.map_err(|error| failed(error.to_string()))?;
+        let content = match content {
+            Ok(content) => content,
+            Err(error) => return failed(Class::Failure, error.to_string()),
+        };
         self.host.metrics.app_called(&Served {
             method: &Method::POST,
             path: ROUTE,
@@ -179,14 +199,13 @@ impl BindingCall<'_> {
             took: started.elapsed(world),
         });
         if !status.is_success() {
-            let reason = format!("the app answered {status}");
-            return Err(DeliveryFailure(Class::Http(status.as_u16()), reason));
+            return failed(Class::Http(status.as_u16()), format!("the app answered {status}"));
         }
         let actions = ResponseActions::of_json(&content);
-        Ok((content, actions))
+        Ok(Ok((content, actions)))
     }
 
-    async fn grpc(self, due: Deadline) -> DeliveryResult {
+    async fn grpc(self, due: Deadline) -> Result<DeliveryResult, Away> {
         let (world, event) = (&*self.host.world, self.event);
         let mut request = tonic::Request::new(pb::BindingEventRequest {
             name: self.name.to_owned(),
@@ -198,23 +217,23 @@ impl BindingCall<'_> {
         *request.metadata_mut() = MetadataMap::from_headers(headers);
         let started = Started::now(world);
         let limit = self.host.settings.max_body_bytes;
-        let mut client = AppCallbackClient::new(AppService::new(self.channel, due))
+        let service = AppService::new(self.channel, due).unless(&self.presence.leaving);
+        let mut client = AppCallbackClient::new(service)
             .max_decoding_message_size(limit)
             .max_encoding_message_size(usize::MAX);
         let response = client.on_binding_event(request).await;
         let code = response.as_ref().map_or_else(tonic::Status::code, |_| Code::Ok);
         self.host.metrics.grpc_called("OnBindingEvent", code, started.elapsed(world));
-        match response {
-            Ok(response) => Ok(ResponseActions::of_grpc(response.into_inner())),
-            Err(status) => Err(match call_error(&status) {
-                Some(error) => DeliveryFailure(Class::Failure, error.to_string()),
-                None => {
-                    let code = u16::try_from(i32::from(code)).unwrap_or_default();
-                    let reason = format!("the app answered {code:?}: {}", status.message());
-                    DeliveryFailure(Class::Grpc(code), reason)
-                }
-            }),
+        let status = match response {
+            Ok(response) => return Ok(Ok(ResponseActions::of_grpc(response.into_inner()))),
+            Err(status) => status,
+        };
+        if let Some(error) = call_error(&status) {
+            return self.without_response(error);
         }
+        let reason = format!("the app answered {code:?}: {}", status.message());
+        let code = u16::try_from(i32::from(code)).unwrap_or_default();
+        Ok(Err(DeliveryFailure(Class::Grpc(code), reason)))
     }
 }
 

@@ -8,15 +8,19 @@ use super::{
     deliver::{deliver, subscribes},
     operation::BindingComponent,
 };
-use crate::{events::publish, host::Host};
+use crate::{
+    calls::presence::{HealthWatch, Presence, until_health},
+    events::publish,
+    host::Host,
+};
 use bytes::Bytes;
 use outrigger_bindings::{Event, Handler, Topic};
 use outrigger_calls::Health;
-use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_kernel::{BoxFuture, Mono, World};
 use outrigger_resilience::Backoff;
+use outrigger_work::Drain;
 use std::{
     collections::BTreeMap,
-    future::pending,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
@@ -27,14 +31,14 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 const ACK_GRACE: Duration = Duration::from_millis(200);
 /// The initial and maximum backoff for asking an unresponsive app whether it subscribes.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
-
-type HealthWatch = Option<watch::Receiver<Health>>;
+/// What a source is told about an event that comes after the binding has stopped.
+const CLOSED: &str = "input binding is closed";
 
 /// The input bindings of one app.
 #[derive(Debug, Default)]
 pub struct InputBindings {
     state: Mutex<State>,
-    tasks: TaskTracker,
+    tasks: Drain,
 }
 
 #[derive(Debug, Default)]
@@ -49,8 +53,6 @@ struct RunningInput {
     component: Arc<BindingComponent>,
     /// Stops the binding gracefully.
     stop: CancellationToken,
-    /// Aborts the binding at once.
-    abort: CancellationToken,
 }
 
 impl InputBindings {
@@ -78,41 +80,31 @@ impl InputBindings {
             if state.serving.contains_key(name) {
                 continue;
             }
-            let (stop, abort) = (CancellationToken::new(), CancellationToken::new());
-            let feed = InputTask {
+            let stop = CancellationToken::new();
+            let task = InputTask {
                 host: Arc::downgrade(host),
                 world: Arc::clone(&host.world),
                 component: Arc::clone(component),
+                health: health.clone().filter(|_| !input.source.publishes()),
                 stop: stop.clone(),
             };
-            let health = health.clone().filter(|_| !input.source.publishes());
-            let end = abort.clone();
-            let task = self.tasks.track_future(async move {
-                tokio::select! {
-                    () = feed.run(health) => {}
-                    () = end.cancelled() => {}
-                }
-            });
-            drop(host.world.spawn("input binding", Box::pin(task)));
+            self.tasks.spawn(&*host.world, "input binding", async move { task.run().await });
             let component = Arc::clone(component);
-            state.serving.insert(name.clone(), RunningInput { component, stop, abort });
+            state.serving.insert(name.clone(), RunningInput { component, stop });
         }
+    }
+
+    /// Takes no more events. Those in flight go on.
+    pub fn leave(&self) {
+        let mut state = self.state();
+        state.attached = None;
+        std::mem::take(&mut state.serving).values().for_each(|one| one.stop.cancel());
     }
 
     /// Stops all bindings; the app has `grace` to finish the events in flight.
     pub async fn stop(&self, world: &dyn World, grace: Duration) {
-        let serving = {
-            let mut state = self.state();
-            state.attached = None;
-            std::mem::take(&mut state.serving)
-        };
-        serving.values().for_each(|one| one.stop.cancel());
-        self.tasks.close();
-        let ended = within(world, Deadline::after(world, grace), self.tasks.wait()).await;
-        if ended.is_err() {
-            serving.values().for_each(|one| one.abort.cancel());
-        }
-        self.tasks.reopen();
+        self.leave();
+        self.tasks.finish(world, grace).await;
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -132,15 +124,16 @@ struct InputTask {
     host: Weak<Host>,
     world: Arc<dyn World>,
     component: Arc<BindingComponent>,
+    health: HealthWatch,
     stop: CancellationToken,
 }
 
 impl InputTask {
-    async fn run(&self, mut health: HealthWatch) {
+    async fn run(&self) {
         let name = &self.component.name;
         loop {
             tokio::select! {
-                () = until(&mut health, true) => {}
+                () = until_health(&self.health, Health::Healthy) => {}
                 () = self.stop.cancelled() => return,
             }
             let wanted = tokio::select! {
@@ -148,7 +141,7 @@ impl InputTask {
                 () = self.stop.cancelled() => return,
             };
             if wanted {
-                if let Some(reason) = self.deliver_events(&mut health).await {
+                if let Some(reason) = self.deliver_events().await {
                     tracing::error!(binding = %name, reason, "an input binding has ended");
                     return;
                 }
@@ -158,7 +151,7 @@ impl InputTask {
                     "app has not subscribed to binding {name}."
                 );
                 tokio::select! {
-                    () = until(&mut health, false) => {}
+                    () = until_health(&self.health, Health::Unhealthy) => {}
                     () = self.stop.cancelled() => {}
                 }
             }
@@ -188,40 +181,50 @@ impl InputTask {
 
     /// Delivers events until the app is unhealthy or the binding is stopped. Returns the reason if the source ended by
     /// itself.
-    async fn deliver_events(&self, health: &mut HealthWatch) -> Option<String> {
+    async fn deliver_events(&self) -> Option<String> {
         let input = self.component.input.as_ref()?;
-        let calls = TaskTracker::new();
-        let (host, component) = (self.host.clone(), Arc::clone(&self.component));
-        let app = AppHandler { host, component, calls: calls.clone() };
-        let mut source = input.source.run(Arc::new(app));
+        let (channel, leaving) = (self.host.upgrade()?.app.clone(), self.stop.child_token());
+        let app = Arc::new(AppHandler {
+            host: self.host.clone(),
+            component: Arc::clone(&self.component),
+            presence: Presence::new(channel, self.health.clone(), leaving),
+            events: TaskTracker::new(),
+            requests: TaskTracker::new(),
+            last_ended: Mutex::default(),
+        });
+        let mut source = input.source.run(Arc::clone(&app) as _);
         tokio::select! {
             reason = &mut source => return Some(reason),
-            () = until(health, false) => {}
+            () = self.until_unhealthy_and_idle(&app.requests) => {}
             () = self.stop.cancelled() => {}
         }
-        calls.close();
-        if !calls.is_empty() {
-            let finished = async {
-                calls.wait().await;
-                self.world.sleep(ACK_GRACE).await;
-            };
-            tokio::select! {
-                _ = &mut source => {}
-                () = finished => {}
+        app.presence.leaving.cancel();
+        app.events.close();
+        let acknowledged = async {
+            app.events.wait().await;
+            let last_ended = *app.last_ended();
+            if let Some(ended) = last_ended {
+                self.world.sleep(ended.plus(ACK_GRACE).since(self.world.mono())).await;
             }
+        };
+        tokio::select! {
+            _ = &mut source => {}
+            () = acknowledged => {}
         }
         None
     }
-}
 
-/// Waits until the app is healthy, or unhealthy; without a health check it is always healthy.
-async fn until(health: &mut HealthWatch, healthy: bool) {
-    let changed = match health {
-        None => healthy,
-        Some(health) => health.wait_for(|now| (*now == Health::Healthy) == healthy).await.is_ok(),
-    };
-    if !changed {
-        pending().await
+    /// While an unhealthy app has requests, the source stays open for their acknowledgements, and new events wait. So a
+    /// slow handler holds up no other event once the app has recovered.
+    async fn until_unhealthy_and_idle(&self, requests: &TaskTracker) {
+        requests.close();
+        loop {
+            until_health(&self.health, Health::Unhealthy).await;
+            tokio::select! {
+                () = requests.wait() => return,
+                () = until_health(&self.health, Health::Healthy) => {}
+            }
+        }
     }
 }
 
@@ -229,27 +232,51 @@ async fn until(health: &mut HealthWatch, healthy: bool) {
 struct AppHandler {
     host: Weak<Host>,
     component: Arc<BindingComponent>,
-    calls: TaskTracker,
+    presence: Presence,
+    /// The events in flight, with those that wait for the app.
+    events: TaskTracker,
+    /// The requests that the app has.
+    requests: TaskTracker,
+    last_ended: Mutex<Option<Mono>>,
+}
+
+impl AppHandler {
+    fn host(&self) -> Result<Arc<Host>, &'static str> {
+        self.host.upgrade().filter(|_| !self.presence.leaving.is_cancelled()).ok_or(CLOSED)
+    }
+
+    fn last_ended(&self) -> MutexGuard<'_, Option<Mono>> {
+        self.last_ended.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Handler for AppHandler {
     fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
         Box::pin(async move {
-            let _in_flight = self.calls.token();
-            let host = self.host.upgrade().filter(|_| !self.calls.is_closed());
-            let host = host.ok_or("the app has stopped or is unhealthy")?;
+            let (_in_flight, host) = (self.events.token(), self.host()?);
             // Use the current component: its policy may have changed since the source started.
             let now = host.components.load().bindings.get(&*self.component.name).cloned();
-            deliver(&host, now.as_ref().unwrap_or(&self.component), event).await
+            let component = now.as_ref().unwrap_or(&self.component);
+            let result = deliver(&host, component, event, &self.presence, &self.requests).await;
+            *self.last_ended() = Some(host.world.mono());
+            result
         })
     }
 
     fn publish(&self, topic: Topic, event: Event) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
-            let _in_flight = self.calls.token();
-            let host = self.host.upgrade().filter(|_| !self.calls.is_closed());
-            let host = host.ok_or("the runtime is shutting down")?;
-            publish(&host, topic, event).await.map_err(|fault| fault.to_string())
+            let (_in_flight, host) = (self.events.token(), self.host()?);
+            let result = publish(&host, topic, event).await.map_err(|fault| fault.to_string());
+            *self.last_ended() = Some(host.world.mono());
+            result
         })
+    }
+
+    fn until_ready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.presence.until_ready())
+    }
+
+    fn until_unready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.presence.until_unready())
     }
 }

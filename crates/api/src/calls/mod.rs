@@ -4,6 +4,7 @@ pub(crate) mod app_grpc;
 mod grpc;
 mod http;
 mod operation;
+pub(crate) mod presence;
 
 pub(crate) use grpc::{RPCS, proxy};
 pub(crate) use http::{BY_HEADER, NOT_FOUND, ROUTES};

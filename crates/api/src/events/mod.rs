@@ -9,8 +9,8 @@ mod pull;
 mod topics;
 
 pub(crate) use dead_letters::DEAD_LETTER_ROUTES;
+pub(crate) use deliver::attach;
 pub use deliver::{DeliveryTarget, Subscriptions};
-pub(crate) use deliver::{attach, convert};
 pub(crate) use grpc::RPCS;
 pub(crate) use http::ROUTES;
 pub use operation::{CAPABILITIES as PUBSUB_CAPABILITIES, PubsubComponent};

@@ -3,11 +3,20 @@
 //! | app protocol | call | success |
 //! |---|---|---|
 //! | HTTP | `POST /job/{name}` with the data | 2xx; 404 is not retried |
-//! | gRPC | `OnJobEvent` | status OK; `Unimplemented` is not retried |
+//! | gRPC | `OnJobEvent` | status OK; `NotFound` and `Unimplemented` are not retried |
 
-use crate::{calls::app_grpc::AppService, host::Host, names};
+use super::data;
+use crate::{
+    calls::{
+        app_grpc::{AppService, call_error},
+        presence::Presence,
+    },
+    host::Host,
+    names,
+};
 use http::{HeaderValue, Request, StatusCode, header::CONTENT_TYPE};
-use outrigger_calls::{AppChannel, body};
+use http_body_util::BodyExt;
+use outrigger_calls::{AppChannel, CallError, Health, Timeouts, body};
 use outrigger_jobs::{CallFailure, Handler, Job};
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::{
@@ -17,78 +26,117 @@ use outrigger_proto::{
         app_callback_client::AppCallbackClient,
     },
 };
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use prost::Message;
-use prost_types::{Value, value::Kind};
+use outrigger_resilience::{Class, Policy, PolicyState};
+use outrigger_resources::spellings::url;
+use outrigger_work::{Away, Caller, NoAnswer};
 use std::sync::Arc;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-/// The type URL of JSON data.
-pub(super) const VALUE: &str = "type.googleapis.com/google.protobuf.Value";
-
-/// Runs the job scheduler for the app of `host` until `stop`.
-pub async fn run_jobs(host: Arc<Host>, stop: CancellationToken) {
+/// Calls the app of `host` for its jobs, while it is healthy. After `stop`, returns when the calls in flight have ended.
+pub async fn run_jobs(
+    host: Arc<Host>,
+    health: Option<watch::Receiver<Health>>,
+    stop: CancellationToken,
+) {
     let (Some(jobs), Some(channel)) = (host.jobs.get().cloned(), host.app.clone()) else { return };
-    jobs.run(Arc::new(AppJobHandler { host, channel }), stop).await;
+    let presence = Presence::new(host.app.clone(), health, stop.clone());
+    jobs.run(Arc::new(AppJobHandler { host, channel, presence }), stop).await;
 }
 
 struct AppJobHandler {
     host: Arc<Host>,
     channel: Arc<AppChannel>,
+    presence: Presence,
 }
+
+type Attempt = Result<Result<(), CallFailure>, Away>;
 
 impl Handler for AppJobHandler {
     fn call<'a>(&'a self, name: &'a str, job: &'a Job) -> BoxFuture<'a, Result<(), CallFailure>> {
         Box::pin(async move {
-            let started = self.host.world.mono();
-            let due = Deadline::after(&*self.host.world, self.host.settings.call_timeout);
-            let done = if self.channel.target().protocol.is_grpc() {
-                self.grpc(name, job, due).await
-            } else {
-                self.http(name, job, due).await
+            let (world, leaving) = (&*self.host.world, &self.presence.leaving);
+            let (started, due) =
+                (world.mono(), Deadline::after(world, self.host.settings.call_timeout));
+            // Only the deadline applies here. Retries are the job's own, and wait in the store.
+            let (policy, state) = (&Policy::default(), &PolicyState::default());
+            let attempt = |due| self.send(name, job, due);
+            let caller = Caller { world, policy, state, leaving };
+            let done = match caller.try_call(due, |_| Class::Ignored, attempt).await {
+                Ok(done) => done,
+                Err(NoAnswer::Failed(why)) => Err(CallFailure::Failed(why.to_string())),
+                Err(away) => return Err(CallFailure::Away(away.to_string())),
             };
-            let took = self.host.world.mono().since(started);
-            self.host.metrics.job_done(done.is_ok(), took);
+            self.host.metrics.job_done(done.is_ok(), world.mono().since(started));
             done
         })
+    }
+
+    fn until_ready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.presence.until_ready())
+    }
+
+    fn until_unready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.presence.until_unready())
+    }
+
+    fn calls_max(&self) -> Option<usize> {
+        self.host.settings.app.max_concurrency.map(|max| max as usize)
     }
 }
 
 impl AppJobHandler {
-    async fn http(&self, name: &str, job: &Job, due: Deadline) -> Result<(), CallFailure> {
-        let retryable = |why: String| CallFailure { is_final: false, why };
-        let path = format!("/job/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
-        let data = json_data(job).map_or_else(|| job.data.clone(), |json| json.to_string().into());
-        let request = Request::post(path)
-            .header(CONTENT_TYPE, HeaderValue::from_static(names::JSON))
-            .body(body::full(data));
-        let request =
-            request.map_err(|error| CallFailure { is_final: true, why: error.to_string() })?;
-        let response = self.channel.send(request, due).await;
-        let status = response.map_err(|error| retryable(error.to_string()))?.status();
-        if status.is_success() {
-            return Ok(());
+    async fn send(&self, name: &str, job: &Job, due: Deadline) -> Attempt {
+        self.presence.check_health()?;
+        if self.channel.protocol().is_grpc() {
+            self.grpc(name, job, due).await
+        } else {
+            self.http(name, job, due).await
         }
-        let is_final = status == StatusCode::NOT_FOUND;
-        Err(CallFailure { is_final, why: format!("the app answered {status}") })
     }
 
-    async fn grpc(&self, name: &str, job: &Job, due: Deadline) -> Result<(), CallFailure> {
+    fn without_response(&self, error: &CallError) -> Attempt {
+        self.presence.check_error(error)?;
+        Ok(Err(CallFailure::Failed(error.to_string())))
+    }
+
+    async fn http(&self, name: &str, job: &Job, due: Deadline) -> Attempt {
+        let request = Request::post(format!("/job/{}", url::segments(name)))
+            .header(CONTENT_TYPE, HeaderValue::from_static(names::JSON))
+            .body(body::full(data::body(job)));
+        let request = match request {
+            Ok(request) => request,
+            Err(error) => return Ok(Err(CallFailure::Final(error.to_string()))),
+        };
+        let (withdrawn, timeouts) = (self.presence.leaving.cancelled(), Timeouts::until(due));
+        let response = self.channel.send_unless(withdrawn, request, timeouts.end_by(due)).await;
+        let (status, mut rest) = match response {
+            Ok(response) => (response.status(), response.into_body()),
+            Err(error) => return self.without_response(&error),
+        };
+        // The status decides, but a handler that streams its response is still at work until the end of it.
+        while let Some(Ok(_)) = rest.frame().await {}
+        Ok(match status {
+            _ if status.is_success() => Ok(()),
+            StatusCode::NOT_FOUND => Err(CallFailure::Final(format!("the app answered {status}"))),
+            _ => Err(CallFailure::Failed(format!("the app answered {status}"))),
+        })
+    }
+
+    async fn grpc(&self, name: &str, job: &Job, due: Deadline) -> Attempt {
+        let data = data::any(job);
         let event = JobEventRequest {
             name: name.to_owned(),
-            data: Some(prost_types::Any {
-                type_url: job.data_type.clone(),
-                value: job.data.clone(),
-            }),
+            content_type: data.type_url.clone(),
+            data: Some(data),
             method: format!("job/{name}"),
-            content_type: names::JSON.to_owned(),
             http_extension: Some(HttpExtension {
                 verb: Verb::Post.into(),
                 querystring: String::new(),
             }),
         };
-        let service = || AppService::new(&self.channel, due);
+        let service = || AppService::new(&self.channel, due).unless(&self.presence.leaving);
         let response = AppCallbackClient::new(service()).on_job_event(event.clone()).await;
         let response = match response {
             // Fall back to the alpha method for older apps.
@@ -98,45 +146,14 @@ impl AppJobHandler {
             }
             response => response,
         };
-        response.map(drop).map_err(|status| CallFailure {
-            is_final: status.code() == Code::Unimplemented,
-            why: format!("the app answered {:?}: {}", status.code(), status.message()),
-        })
-    }
-}
-
-/// The payload of a job as JSON, if it is JSON text or a `google.protobuf.Value`.
-pub(super) fn json_data(job: &Job) -> Option<serde_json::Value> {
-    if job.data_type != VALUE {
-        return serde_json::from_slice(&job.data).ok();
-    }
-    Some(json(Value::decode(&*job.data).ok()?))
-}
-
-fn json(value: Value) -> serde_json::Value {
-    match value.kind {
-        None | Some(Kind::NullValue(_)) => serde_json::Value::Null,
-        Some(Kind::BoolValue(switch)) => switch.into(),
-        // Whole numbers stay integers.
-        #[expect(clippy::cast_possible_truncation, reason = "it is a whole number that fits")]
-        Some(Kind::NumberValue(number)) if number.fract() == 0.0 && number.abs() < 9e15 => {
-            (number as i64).into()
+        let Err(status) = response else { return Ok(Ok(())) };
+        if let Some(error) = call_error(&status) {
+            return self.without_response(error);
         }
-        Some(Kind::NumberValue(number)) => number.into(),
-        Some(Kind::StringValue(text)) => text.into(),
-        Some(Kind::ListValue(list)) => list.values.into_iter().map(json).collect(),
-        Some(Kind::StructValue(members)) => {
-            let members = members.fields.into_iter().map(|(name, value)| (name, json(value)));
-            serde_json::Value::Object(members.collect())
-        }
+        let why = format!("the app answered {:?}: {}", status.code(), status.message());
+        Ok(Err(match status.code() {
+            Code::NotFound | Code::Unimplemented => CallFailure::Final(why),
+            _ => CallFailure::Failed(why),
+        }))
     }
-}
-
-#[cfg(test)]
-#[test]
-fn json_data_round_trips() {
-    let given = serde_json::json!({ "a": [1, 2.5, "x", null, true], "b": { "c": -7 } });
-    let data = crate::events::convert(given.clone()).encode_to_vec();
-    let job = Job { data_type: VALUE.to_owned(), data, ..Job::default() };
-    assert_eq!(json_data(&job), Some(given));
 }

@@ -1,14 +1,15 @@
 //! Jobs over gRPC.
 
-use super::operation::{fault, find, parse_time};
+use super::{
+    data,
+    operation::{fault, find, timed, written_times},
+};
 use crate::{
-    clock::rfc3339,
     errors::{Fault, catalogue},
     host::Host,
     server::grpc::{Answer, Call, Rpc, rpc},
 };
-use outrigger_jobs::{FailurePolicy, Job, NewJob};
-use outrigger_kernel::Wall;
+use outrigger_jobs::{FailurePolicy, Job, NewJob, WrittenTimes};
 use outrigger_proto::{
     common::v1::{self as common, job_failure_policy::Policy},
     runtime::v1 as pb,
@@ -32,17 +33,14 @@ pub(crate) static RPCS: &[Rpc] = &[
 async fn add(x: Call, request: Request<pb::ScheduleJobRequest>) -> Answer<pb::ScheduleJobResponse> {
     let pb::ScheduleJobRequest { job, overwrite } = request.into_inner();
     let job = job.ok_or_else(|| Fault::new(&catalogue::JOB_TIME, "the request has no job"))?;
-    let world = &*x.host.world;
     let data = job.data.unwrap_or_default();
     let new = NewJob {
         schedule: job.schedule.filter(|text| !text.is_empty()),
-        due: job.due_time.map(|text| parse_time(world, &text)).transpose()?,
         repeats: job.repeats,
-        ends: job.ttl.map(|text| parse_time(world, &text)).transpose()?,
         data_type: data.type_url,
         data: data.value,
         failure_policy: job.failure_policy.map(|policy| failure_policy(&policy)),
-        missed: None,
+        ..timed(x.host.world.wall(), WrittenTimes { due: job.due_time, ends: job.ttl })?
     };
     find(&x.host)?.add(&job.name, new, overwrite).await.map_err(|error| fault(&error))?;
     Ok(Response::new(pb::ScheduleJobResponse {}))
@@ -73,13 +71,14 @@ fn to_proto(name: String, job: Job) -> pb::Job {
             max_retries: failure_policy.retries,
         })
     };
+    let (WrittenTimes { due, ends }, data) = (written_times(&job), data::any(&job));
     pb::Job {
         name,
         schedule: Some(job.schedule).filter(|text| !text.is_empty()),
         repeats: Some(job.repeats).filter(|count| *count > 0),
-        due_time: Some(rfc3339(Wall(job.next_ms))),
-        ttl: (job.ends_ms > 0).then(|| rfc3339(Wall(job.ends_ms))),
-        data: Some(prost_types::Any { type_url: job.data_type, value: job.data }),
+        due_time: due,
+        ttl: ends,
+        data: Some(data),
         failure_policy: Some(common::JobFailurePolicy { policy: Some(policy) }),
     }
 }

@@ -1,13 +1,12 @@
 //! Jobs over HTTP.
 
 use super::{
-    deliver::{VALUE, json_data},
-    operation::{fault, find, parse_time},
+    data,
+    operation::{fault, find, timed, written_times},
 };
 use crate::{
     clock::rfc3339,
     errors::{Fault, catalogue, malformed},
-    events::convert,
     server::http::{
         Exchange, Reply, empty,
         json::{any_case, json, parse},
@@ -15,11 +14,11 @@ use crate::{
     },
 };
 use outrigger_calls::Body;
-use outrigger_jobs::{FailurePolicy, Job, Missed, NewJob};
+use outrigger_jobs::{FailurePolicy, Job, Missed, NewJob, WrittenTimes};
 use outrigger_kernel::Wall;
 use outrigger_resources::spellings;
-use prost::Message;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::{Value, json, value::RawValue};
 
 pub(crate) static ROUTES: &[Route] = &[
     route(WRITE, V1_AND_ALPHA1, "jobs/{name+}", "ScheduleJob", |x, body| Box::pin(add(x, body))),
@@ -33,13 +32,27 @@ any_case! {
     JobBody<'a> besides ["@type"] {
         name: String = "name",
         schedule: String = "schedule",
-        due: String = "dueTime",
-        repeats: u32 = "repeats",
+        due: String = "dueTime" | "due_time",
+        repeats: Value = "repeats",
         ends: String = "ttl",
-        content: Value = "data",
+        content: &'a RawValue = "data",
         overwrite: bool = "overwrite",
-        failure_policy: Value = "failurePolicy",
+        failure_policy: PolicyBody<'a> = "failurePolicy" | "failure_policy",
         missed: String = "missed",
+    }
+}
+
+any_case! {
+    PolicyBody<'a> besides [] {
+        drop: serde_json::Map<String, Value> = "drop",
+        constant: ConstantBody<'a> = "constant",
+    }
+}
+
+any_case! {
+    ConstantBody<'a> besides [] {
+        interval: Value = "interval",
+        retries: Value = "maxRetries" | "max_retries",
     }
 }
 
@@ -51,7 +64,6 @@ async fn add(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         let message = "the job name in the body differs from the one in the path";
         return Err(Fault::new(&catalogue::JOB_NAME, message));
     }
-    let world = &*x.host.world;
     let missed = match parsed.missed.as_deref().map(str::to_ascii_lowercase).as_deref() {
         None => None,
         Some("once") => Some(Missed::Once),
@@ -61,66 +73,97 @@ async fn add(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
             return Err(malformed(&format!("missed is once, all or none, not {other:?}")));
         }
     };
+    let data = data::stored(parsed.content)
+        .map_err(|error| malformed(&format!("could not read the job's data: {error}")))?;
     let new = NewJob {
         schedule: parsed.schedule.filter(|text| !text.is_empty()),
-        due: parsed.due.map(|text| parse_time(world, &text)).transpose()?,
-        repeats: parsed.repeats,
-        ends: parsed.ends.map(|text| parse_time(world, &text)).transpose()?,
-        data_type: VALUE.to_owned(),
-        data: convert(parsed.content.unwrap_or_default()).encode_to_vec(),
-        failure_policy: parsed.failure_policy.as_ref().map(failure_policy).transpose()?,
+        repeats: count("repeats", parsed.repeats)?,
+        data,
+        is_json: true,
+        failure_policy: parsed.failure_policy.map(failure_policy).transpose()?,
         missed,
+        ..timed(x.host.world.wall(), WrittenTimes { due: parsed.due, ends: parsed.ends })?
     };
     let added = find(x.host)?.add(&name, new, parsed.overwrite.unwrap_or_default()).await;
     added.map_err(|error| fault(&error))?;
     Ok(empty())
 }
 
-fn failure_policy(given: &Value) -> Result<FailurePolicy, Fault> {
-    let constant = &given["constant"];
-    if !constant.is_object() {
-        return if given["drop"].is_object()
-            || given.as_object().is_some_and(serde_json::Map::is_empty)
-        {
-            Ok(FailurePolicy { retries: Some(0), pause_ms: 0 })
-        } else {
-            Err(malformed("failurePolicy has drop, or constant with interval and maxRetries"))
-        };
-    }
-    let pause = match &constant["interval"] {
-        Value::Null => 0,
-        given => {
-            let text = given.as_str().map_or_else(|| given.to_string(), ToOwned::to_owned);
-            let pause =
-                spellings::duration(&text).map_err(|error| malformed(&error.to_string()))?;
-            u64::try_from(pause.as_millis()).unwrap_or(u64::MAX)
+/// A string without its quotes, or any other value as JSON.
+fn unquoted(given: &Value) -> String {
+    given.as_str().map_or_else(|| given.to_string(), ToOwned::to_owned)
+}
+
+/// Reads a count, which may be in quotes, as in Protobuf's JSON.
+fn count(field: &str, given: Option<Value>) -> Result<Option<u32>, Fault> {
+    let wrong = |given| format!("{field} is a whole number from 0 to {}, not {given}", u32::MAX);
+    given.map(|given| unquoted(&given).parse().map_err(|_| malformed(&wrong(given)))).transpose()
+}
+
+fn failure_policy(given: PolicyBody<'_>) -> Result<FailurePolicy, Fault> {
+    let constant = match (given.constant, given.drop) {
+        (None, _) => return Ok(FailurePolicy { retries: Some(0), pause_ms: 0 }),
+        (Some(constant), None) => constant,
+        (Some(_), Some(_)) => {
+            return Err(malformed("failurePolicy has drop or constant, not both"));
         }
     };
-    let retries = constant["maxRetries"].as_u64().and_then(|count| u32::try_from(count).ok());
-    Ok(FailurePolicy { retries, pause_ms: pause })
+    let pause = constant.interval.map(|given| spellings::duration(&unquoted(&given))).transpose();
+    let pause = pause.map_err(|error| malformed(&error.to_string()))?.unwrap_or_default();
+    let pause_ms = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
+    Ok(FailurePolicy { retries: count("maxRetries", constant.retries)?, pause_ms })
 }
 
 /// A job in its wire form.
-fn to_json(name: &str, job: &Job) -> Value {
-    let mut out = json!({ "name": name, "dueTime": rfc3339(Wall(job.next_ms)) });
-    if !job.schedule.is_empty() {
-        out["schedule"] = job.schedule.as_str().into();
-    }
-    if job.repeats > 0 {
-        out["repeats"] = job.repeats.into();
-    }
-    if job.ends_ms > 0 {
-        out["ttl"] = rfc3339(Wall(job.ends_ms)).into();
-    }
-    let failure_policy = job.failure_policy.unwrap_or_default();
-    out["failurePolicy"] = if failure_policy.retries == Some(0) {
+#[derive(Serialize)]
+struct ShownJob {
+    #[serde(flatten)]
+    fields: Value,
+    data: Option<Box<RawValue>>,
+}
+
+#[derive(Serialize)]
+struct ShownPage {
+    jobs: Vec<ShownJob>,
+    next: Option<String>,
+}
+
+fn to_json(name: &str, job: &Job) -> ShownJob {
+    let policy = job.failure_policy.unwrap_or_default();
+    let policy = if policy.retries == Some(0) {
         json!({ "drop": {} })
     } else {
-        let interval = format!("{}s", failure_policy.pause_ms as f64 / 1_000.0);
-        json!({ "constant": { "interval": interval, "maxRetries": failure_policy.retries } })
+        let interval = format!("{}s", policy.pause_ms as f64 / 1_000.0);
+        json!({ "constant": { "interval": interval, "maxRetries": policy.retries } })
     };
-    out["data"] = json_data(job).unwrap_or_default();
-    out
+    let last = job.last.as_ref().map(|last| {
+        without_nulls(json!({
+            "time": rfc3339(Wall(last.ended_ms)),
+            "status": if last.failure.is_some() { "failed" } else { "succeeded" },
+            "error": last.failure,
+            "attempt": last.attempt,
+        }))
+    });
+    let WrittenTimes { due, ends } = written_times(job);
+    let fields = json!({
+        "name": name,
+        "schedule": Some(&job.schedule).filter(|text| !text.is_empty()),
+        "dueTime": due,
+        "repeats": Some(job.repeats).filter(|count| *count > 0),
+        "ttl": ends,
+        "failurePolicy": policy,
+        "nextTime": job.next_time().map(rfc3339),
+        "runningSince": job.claim.as_ref().map(|claim| rfc3339(Wall(claim.since_ms))),
+        "lastResult": last,
+    });
+    ShownJob { fields: without_nulls(fields), data: data::shown(job) }
+}
+
+fn without_nulls(mut object: Value) -> Value {
+    if let Some(members) = object.as_object_mut() {
+        members.retain(|_, value| !value.is_null());
+    }
+    object
 }
 
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
@@ -134,8 +177,8 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let after = x.query.get("after");
     let page =
         find(x.host)?.list(&prefix, after.as_deref()).await.map_err(|error| fault(&error))?;
-    let shown: Vec<Value> = page.jobs.iter().map(|(name, job)| to_json(name, job)).collect();
-    json(&json!({ "jobs": shown, "next": page.next }))
+    let jobs = page.jobs.iter().map(|(name, job)| to_json(name, job)).collect();
+    json(&ShownPage { jobs, next: page.next })
 }
 
 async fn delete(x: &Exchange<'_>) -> Result<Reply, Fault> {

@@ -1,5 +1,6 @@
 //! Jobs API over HTTP and gRPC: scheduling jobs, and calling the app when they are due.
 
+mod data;
 mod deliver;
 mod grpc;
 mod http;

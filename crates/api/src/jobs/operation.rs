@@ -1,13 +1,14 @@
 //! Job operations shared by HTTP and gRPC: finding the app's scheduler, parsing times, mapping errors.
 
 use crate::{
-    clock::instant,
+    clock::{instant, rfc3339},
     errors::{Fault, catalogue},
     host::Host,
 };
 use http::StatusCode;
-use outrigger_jobs::{JobError, Jobs};
-use outrigger_kernel::{Wall, World};
+use jiff::{Span, Timestamp, tz::TimeZone};
+use outrigger_jobs::{Job, JobError, Jobs, NewJob, WrittenTimes};
+use outrigger_kernel::Wall;
 use outrigger_keyspace::StoreFault;
 use outrigger_resources::spellings;
 use tonic::Code;
@@ -23,7 +24,9 @@ pub(super) fn fault(error: &JobError) -> Fault {
     let fault_of = |entry| Fault::new(entry, error.to_string());
     match error {
         JobError::Name(_) => fault_of(&catalogue::JOB_NAME),
-        JobError::Never | JobError::Schedule { .. } => fault_of(&catalogue::JOB_TIME),
+        JobError::Never | JobError::EndsTooEarly | JobError::Schedule { .. } => {
+            fault_of(&catalogue::JOB_TIME)
+        }
         JobError::Exists(_) => {
             fault_of(&catalogue::JOB_SCHEDULE).status(StatusCode::CONFLICT, Code::AlreadyExists)
         }
@@ -36,15 +39,60 @@ pub(super) fn fault(error: &JobError) -> Fault {
     }
 }
 
-/// Parses a time: an instant, or a duration from now.
-pub(super) fn parse_time(world: &dyn World, text: &str) -> Result<Wall, Fault> {
-    if let Some(time) = instant(text) {
-        return Ok(time);
-    }
-    let wait = spellings::duration(text).map_err(|_| {
+/// A job that has only its times. A `ttl` that is a duration counts from the first call.
+pub(super) fn timed(now: Wall, written: WrittenTimes) -> Result<NewJob, Fault> {
+    let due = written.due.as_deref().map(|text| parse_time(now, text)).transpose()?;
+    let start = due.unwrap_or(now).max(now);
+    let ends = written.ends.as_deref().map(|text| parse_time(start, text)).transpose()?;
+    Ok(NewJob { due, ends, written: Some(written), ..NewJob::default() })
+}
+
+/// The `dueTime` and `ttl` of a job as they were written, or else as instants.
+pub(super) fn written_times(job: &Job) -> WrittenTimes {
+    job.written.clone().unwrap_or_else(|| WrittenTimes {
+        due: Some(rfc3339(Wall(job.next_ms))),
+        ends: (job.ends_ms > 0).then(|| rfc3339(Wall(job.ends_ms))),
+    })
+}
+
+/// Parses a time: an instant, or a duration from `start`.
+fn parse_time(start: Wall, text: &str) -> Result<Wall, Fault> {
+    let after_duration = || {
+        let wait = u64::try_from(spellings::duration(text).ok()?.as_millis()).ok()?;
+        Some(Wall(start.0.saturating_add(wait)))
+    };
+    // Months, years and negative durations.
+    let after_span = || {
+        let start = Timestamp::from_millisecond(i64::try_from(start.0).ok()?).ok()?;
+        let time = start.to_zoned(TimeZone::UTC).checked_add(text.parse::<Span>().ok()?).ok()?;
+        Some(Wall(u64::try_from(time.timestamp().as_millisecond()).unwrap_or(0)))
+    };
+    // A time of day, such as 08:30:00, would pass for a span.
+    let after_span = || if text.contains(':') { None } else { after_span() };
+    instant(text).or_else(after_duration).or_else(after_span).ok_or_else(|| {
         let wanted =
             "a time such as 2026-01-31T12:00:00Z, or how long it is until then, such as 1h30m";
         Fault::new(&catalogue::JOB_TIME, format!("{text:?} is not {wanted}"))
-    })?;
-    Ok(Wall(world.wall().0.saturating_add(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX))))
+    })
+}
+
+#[cfg(test)]
+#[test]
+fn times_as_clients_write_them() {
+    let times = |due: &str, ends: &str| {
+        let written = WrittenTimes { due: Some(due.into()), ends: Some(ends.into()) };
+        let job = timed(instant("2027-01-31T00:00:00Z")?, written).ok()?;
+        Some(format!("{} {}", rfc3339(job.due?), rfc3339(job.ends?)))
+    };
+    for (due, ends, expected) in [
+        ("1h", "10s", "2027-01-31T01:00:00Z 2027-01-31T01:00:10Z"),
+        ("-1s", "PT5S", "2027-01-30T23:59:59Z 2027-01-31T00:00:05Z"),
+        ("P1M", "P1Y", "2027-02-28T00:00:00Z 2028-02-28T00:00:00Z"),
+        ("0", "2027-03-01T01:00:00+01:00", "2027-01-31T00:00:00Z 2027-03-01T00:00:00Z"),
+    ] {
+        assert_eq!(times(due, ends).as_deref(), Some(expected));
+    }
+    for wrong in ["", "5", "08:30:00", "R4/PT1S", "P99999Y", "9999999999999999999h", "2027-01-01"] {
+        assert_eq!(times(wrong, "1s"), None, "{wrong}");
+    }
 }

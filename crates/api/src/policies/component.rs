@@ -61,22 +61,6 @@ impl ComponentPolicy {
         target: (&'static str, &str),
         deadline: Deadline,
         class: fn(&Result<T, E>) -> Class,
-        attempt: impl FnMut(Deadline) -> F,
-    ) -> Result<Result<T, E>, GaveUp>
-    where
-        F: Future<Output = Result<T, E>>,
-    {
-        self.run_in(Direction::Outbound, host, target, deadline, class, attempt).await
-    }
-
-    /// Like `run`, for either direction.
-    pub(crate) async fn run_in<T, E, F>(
-        &self,
-        direction: Direction,
-        host: &Host,
-        (kind, name): (&'static str, &str),
-        deadline: Deadline,
-        class: fn(&Result<T, E>) -> Class,
         mut attempt: impl FnMut(Deadline) -> F,
     ) -> Result<Result<T, E>, GaveUp>
     where
@@ -85,16 +69,28 @@ impl ComponentPolicy {
         if self.is_idle() {
             return Ok(attempt(deadline).await);
         }
+        let (policy, state) = self.watched(Direction::Outbound, host, target);
+        let attempt = |made: Attempt| attempt(made.deadline);
+        let world = &*host.world;
+        // Boxed, to keep the future small for components without a policy, which are most.
+        Box::pin(outrigger_resilience::run(world, policy, &state, deadline, class, attempt)).await
+    }
+
+    /// The policy, and its state with the metrics of the component `name`.
+    pub(crate) fn watched(
+        &self,
+        direction: Direction,
+        host: &Host,
+        (kind, name): (&'static str, &str),
+    ) -> (&Policy, PolicyState) {
+        if self.is_idle() {
+            return (&self.policy, self.state.clone());
+        }
         let watch = self.watch.get_or_init(|| {
             let names = &host.components.load().resiliencies;
             host.metrics.policy_watch(names, format!("{kind}_{name}"), direction)
         });
-        let state = self.state.clone().watched_by(Arc::clone(watch));
-        let attempt = |made: Attempt| attempt(made.deadline);
-        let world = &*host.world;
-        // Boxed, to keep the future small for components without a policy, which are most.
-        Box::pin(outrigger_resilience::run(world, &self.policy, &state, deadline, class, attempt))
-            .await
+        (&self.policy, self.state.clone().watched_by(Arc::clone(watch)))
     }
 }
 

@@ -28,6 +28,7 @@ use outrigger_jobs::Jobs;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_resources::{AccessControl, Action, Configuration, Issue, Severity, Subscription};
 use outrigger_schemas::{Checker, Registry};
+use outrigger_work::Drain;
 use outrigger_workflow::{Limit, Limits, Retention, Workflows};
 use std::{
     collections::BTreeMap,
@@ -57,6 +58,8 @@ pub(crate) struct Sidecar {
     /// Stops the listeners.
     stop: CancellationToken,
     serving: TaskTracker,
+    /// The tasks that call the app for its jobs.
+    jobs: Drain,
     ready: watch::Sender<bool>,
     state: Mutex<State>,
     /// Notified when the app becomes callable or stops being callable.
@@ -76,7 +79,7 @@ struct State {
     default_resources: bool,
     /// Whether a drain has begun; the app is not attached again after that.
     leaving: bool,
-    /// Jobs are delivered to the app until this is dropped.
+    /// Jobs start until this is dropped.
     jobs: Option<DropGuard>,
 }
 
@@ -144,6 +147,7 @@ impl Sidecar {
             world: Arc::clone(&node.world),
             stop: CancellationToken::new(),
             serving: TaskTracker::new(),
+            jobs: Drain::default(),
             ready: watch::Sender::new(false),
             state: Mutex::new(state),
             changed: node.engines.peers().map(|peers| peers.apps_changed()),
@@ -288,10 +292,10 @@ impl Sidecar {
     fn start_bindings(&self, verdicts: Option<watch::Receiver<Health>>) {
         let mut state = self.state();
         if state.attached && !state.leaving {
-            self.host.bindings.start(&self.host, verdicts);
+            self.host.bindings.start(&self.host, verdicts.clone());
             let stop = CancellationToken::new();
-            let jobs = run_jobs(Arc::clone(&self.host), stop.clone());
-            drop(self.world.spawn("jobs", Box::pin(jobs)));
+            let jobs = run_jobs(Arc::clone(&self.host), verdicts, stop.clone());
+            self.jobs.spawn(&*self.world, "jobs", jobs);
             state.jobs = Some(stop.drop_guard());
         }
     }
@@ -299,7 +303,8 @@ impl Sidecar {
     /// Stops new deliveries to the app, and lets the ones in flight finish within `grace`.
     pub(super) async fn stop_intake(&self, grace: Duration) {
         let bindings = self.host.bindings.stop(&*self.world, grace);
-        tokio::join!(self.host.subscriptions.stop(grace), bindings);
+        let jobs = self.jobs.finish(&*self.world, grace);
+        tokio::join!(self.host.subscriptions.stop(grace), bindings, jobs);
     }
 
     /// The app's registry entry; `None` once it is draining.
@@ -443,6 +448,7 @@ impl Sidecar {
         let mut state = self.state();
         state.leaving = true;
         state.jobs = None;
+        self.host.bindings.leave();
         let (app, namespace) = (&self.settings.id, &self.settings.namespace);
         state.registration = self.host.directory.register_leaving(app, namespace);
         self.host.health.set_ready(false);

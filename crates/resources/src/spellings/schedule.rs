@@ -14,9 +14,6 @@ use jiff::{Timestamp, Zoned, tz::TimeZone};
 use outrigger_kernel::Wall;
 use std::{fmt, time::Duration};
 
-/// The shortest interval of `@every`.
-const INTERVAL_MIN: Duration = Duration::from_millis(1);
-
 /// A recurring schedule.
 #[derive(Clone)]
 pub enum Schedule {
@@ -46,11 +43,9 @@ impl Schedule {
             if zoned.is_some() {
                 return Err("@every is an interval, so it takes no time zone".to_owned());
             }
-            let interval = duration(interval.trim()).ok();
-            let interval = interval.filter(|interval| *interval >= INTERVAL_MIN);
-            return interval
+            return duration(interval)
                 .map(Self::Every)
-                .ok_or_else(|| "@every takes a time such as 30s or 1h30m".to_owned());
+                .map_err(|_| "@every takes a time such as 30s or 1h30m".to_owned());
         }
         let text = if text.eq_ignore_ascii_case("@midnight") { "@daily" } else { text };
         let named = text.starts_with('@');
@@ -78,6 +73,21 @@ impl Schedule {
         }
     }
 
+    /// The first time after `now` that follows `previous`. An interval counts from `previous`, so that it does not drift.
+    #[must_use]
+    pub fn following(&self, previous: Wall, now: Wall) -> Option<Wall> {
+        let now = now.max(previous);
+        let Self::Every(interval) = self else { return self.after(now) };
+        let late = (now.0 - previous.0).checked_rem(u64::try_from(interval.as_millis()).ok()?);
+        self.after(Wall(now.0 - late.unwrap_or(0)))
+    }
+
+    /// Whether it is always due, as `@every 0s` is.
+    #[must_use]
+    pub fn has_no_pause(&self) -> bool {
+        matches!(self, Self::Every(interval) if interval.as_millis() == 0)
+    }
+
     /// The IANA name of the schedule's time zone, or `Local`.
     #[must_use]
     pub fn zone(&self) -> &str {
@@ -102,6 +112,53 @@ mod tests {
     use super::Schedule;
     use jiff::Timestamp;
     use outrigger_kernel::Wall;
+
+    /// The next `count` times of a schedule, each found from a moment after the one before.
+    fn times(text: &str, from: &str, count: usize) -> Vec<String> {
+        let schedule = Schedule::parse(text).unwrap();
+        let from = Wall(from.parse::<Timestamp>().unwrap().as_millisecond().cast_unsigned());
+        let next = |time: &Wall| schedule.following(*time, Wall(time.0 + 7));
+        let times = std::iter::successors(next(&from), next).take(count);
+        let time = |time: Wall| Timestamp::from_millisecond(time.0.cast_signed()).unwrap();
+        times.map(|at| time(at).strftime("%m-%d %H:%M:%S%.f").to_string()).collect()
+    }
+
+    #[test]
+    fn a_change_of_the_clocks_neither_skips_nor_repeats_a_time_of_day() {
+        let berlin = |text, from| times(&format!("TZ=Europe/Berlin {text}"), from, 3);
+        let (spring, autumn) = ("2027-03-27T23:45:00Z", "2027-10-30T23:45:00Z");
+        let nightly = "30 2 * * *";
+        assert_eq!(berlin(nightly, spring), ["03-28 01:00:00", "03-29 00:30:00", "03-30 00:30:00"]);
+        assert_eq!(berlin(nightly, autumn), ["10-31 00:30:00", "11-01 01:30:00", "11-02 01:30:00"]);
+        assert_eq!(
+            berlin("@hourly", spring),
+            ["03-28 00:00:00", "03-28 01:00:00", "03-28 02:00:00"]
+        );
+        assert_eq!(
+            berlin("@hourly", autumn),
+            ["10-31 00:00:00", "10-31 01:00:00", "10-31 02:00:00"]
+        );
+        // That day has no midnight.
+        let santiago = times("TZ=America/Santiago @daily", "2025-09-06T12:00:00Z", 2);
+        assert_eq!(santiago, ["09-07 04:00:00", "09-08 03:00:00"]);
+    }
+
+    #[test]
+    fn rare_and_impossible_dates() {
+        let from = "2027-01-01T00:00:00Z";
+        assert_eq!(times("TZ=UTC 0 0 29 2 *", from, 2), ["02-29 00:00:00"; 2]);
+        assert_eq!(times("TZ=UTC 0 0 31 * *", from, 2), ["01-31 00:00:00", "03-31 00:00:00"]);
+        assert_eq!(times("TZ=UTC 0 0 30 2 *", from, 1), [""; 0]);
+    }
+
+    #[test]
+    fn an_interval_keeps_its_phase() {
+        let next = |text, now| Schedule::parse(text).unwrap().following(Wall(100), Wall(now));
+        for (now, expected) in [(0, 2_100), (100, 2_100), (1_100, 2_100), (8_100, 10_100)] {
+            assert_eq!(next("@every 2s", now), Some(Wall(expected)));
+        }
+        assert_eq!(next("@every 0s", 500), Some(Wall(500)));
+    }
 
     #[test]
     fn schedules_as_people_write_them() {
@@ -133,7 +190,8 @@ mod tests {
             "61 * * * *",
             "@every",
             "@every x",
-            "@every 0s",
+            "@every -1s",
+            "R4/PT1S",
             "@sometimes",
             "TZ=UTC",
             "TZ=Nowhere * * * * *",

@@ -11,10 +11,8 @@
 //!
 //! Unless the policy has a timeout, the app may take any time while its connection stays open.
 //!
-//! Two cases do not count as failed attempts, and are waited out within the delivery: an *open circuit breaker*, and an
-//! *unreachable app*. A restarting app refuses connections for a moment; if each refusal counted, one second of restart
-//! would exhaust the retries of every message in flight and fill the dead-letter topic. Waiting messages fill the
-//! subscription's in-flight limit, so no new deliveries start meanwhile.
+//! An open circuit breaker and an unreachable app are no failed attempts: the [`Caller`] waits them out within the
+//! delivery. Waiting messages fill the subscription's in-flight limit, so no new deliveries start meanwhile.
 
 use super::{
     event::{Event, EventReader, attach},
@@ -22,6 +20,7 @@ use super::{
     stream::StreamingSubscriptions,
     subscription::{Key, Subscription},
 };
+pub(super) use crate::calls::presence::is_unreachable;
 use crate::{
     events::PubsubComponent,
     metrics::{AppMetrics, Outcome, policies::Direction},
@@ -37,7 +36,8 @@ use memchr::memmem;
 use outrigger_calls::{AppChannel, CallError};
 use outrigger_events::{Consumer, Delivery, Verdict, deliver_until};
 use outrigger_kernel::{BoxFuture, Deadline, Kind, Mono, TraceContext, World};
-use outrigger_resilience::{Class, GaveUp, Matching, Open, Part, Policy, PolicyState, Watch};
+use outrigger_resilience::{Class, Matching, Part, Policy, PolicyState, Watch};
+use outrigger_work::{Away, Caller, NoAnswer};
 use std::{
     collections::BTreeMap,
     fmt,
@@ -52,11 +52,6 @@ const MARGIN_MAX: Duration = Duration::from_millis(100);
 const ENDLESS: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 /// The least time between two log lines about an app's failures.
 const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// How often to check whether a half-open breaker admits another request.
-const PROBING_PAUSE: Duration = Duration::from_millis(100);
-/// First and longest backoff before an unreachable app is called again.
-const UNREACHABLE_BACKOFF: (Duration, Duration) =
-    (Duration::from_millis(50), Duration::from_secs(1));
 
 /// The app that events are delivered to.
 #[derive(Clone)]
@@ -268,44 +263,30 @@ impl Context {
         };
         let (world, due) = (self.world(), self.due(deadline));
         let all = |reason: &str| vec![Verdict::retry(reason); events.len()];
-        let mut pause = UNREACHABLE_BACKOFF.0;
-        let (span, verdicts) = loop {
-            let span = self.begin(events);
-            let headers =
-                &if T::HAS_HEADERS { self.headers(&span, events) } else { HeaderMap::new() };
-            let attempt = |_| async move {
-                let sent = transport.send(self, events, headers, due).await;
-                // The remaining time must cover the backoff and an attempt, or a timeout would hide the reason.
-                let last = self.leaving.is_cancelled() || due.remaining(world.mono()) <= pause * 2;
-                match sent {
-                    Err(unreachable) if last => Ok(vec![Verdict::retry(unreachable); events.len()]),
-                    sent => sent,
-                }
-            };
-            let (policy, state) = (&self.policy, &self.state);
-            let class = |sent: &Result<Vec<Verdict>, String>| self.class(sent);
-            let called = outrigger_resilience::run(world, policy, state, due, class, attempt).await;
-            let (reason, wait) = match called {
-                Ok(Ok(verdicts)) => break (span, verdicts),
-                Ok(Err(unreachable)) => {
-                    let wait = pause;
-                    pause = (pause * 2).min(UNREACHABLE_BACKOFF.1);
-                    (unreachable, wait)
-                }
-                Err(GaveUp::Open(open @ Open::Tripped { wait })) => (open.to_string(), wait),
-                Err(GaveUp::Open(open)) => (open.to_string(), PROBING_PAUSE),
-                Err(_) => {
-                    self.activated(Part::Timeout, self.policy.timeout.is_some());
-                    break (span, all("the app did not answer in time"));
-                }
-            };
-            tokio::select! {
-                () = world.sleep(wait.min(due.remaining(world.mono()))) => {}
-                () = self.leaving.cancelled() => return all(&reason),
+        let mut span = self.begin(events);
+        let headers = &if T::HAS_HEADERS { self.headers(&span, events) } else { HeaderMap::new() };
+        let mut is_repeat = false;
+        let attempt = |_| {
+            // The wait for the app is not part of the request's duration.
+            if std::mem::replace(&mut is_repeat, true) {
+                span.started = Started::now(world);
             }
-            if due.expired(world.mono()) {
-                return all(&reason);
+            async move { transport.send(self, events, headers, due).await.map_err(Away) }
+        };
+        // A failure is never retried at once, since the group redelivers.
+        let class = |verdicts: &Vec<Verdict>| {
+            if verdicts.iter().any(Verdict::is_failure) { Class::Permanent } else { Class::Success }
+        };
+        let Self { policy, state, leaving, .. } = self;
+        let caller = Caller { world, policy, state, leaving };
+        let verdicts = match caller.call(due, class, attempt).await {
+            Ok(verdicts) => verdicts,
+            Err(NoAnswer::Away(reason)) if !leaving.is_cancelled() => all(&reason),
+            Err(NoAnswer::Failed(_)) => {
+                self.activated(Part::Timeout, policy.timeout.is_some());
+                all("the app did not answer in time")
             }
+            Err(not_sent) => return all(&not_sent.to_string()),
         };
         self.activated(
             Part::Retry,
@@ -314,20 +295,6 @@ impl Context {
         self.log_failure(events, &verdicts);
         self.end(span, &verdicts);
         verdicts
-    }
-
-    /// Classifies an attempt for the policy stack. A failure is never retried at once, since the group redelivers.
-    fn class(&self, sent: &Result<Vec<Verdict>, String>) -> Class {
-        match sent {
-            Ok(verdicts) if !self.leaving.is_cancelled() => {
-                if verdicts.iter().any(Verdict::is_failure) {
-                    Class::Permanent
-                } else {
-                    Class::Success
-                }
-            }
-            _ => Class::Ignored,
-        }
     }
 
     fn activated(&self, part: Part, applies: bool) {
@@ -430,15 +397,6 @@ struct Span {
     trace: Trace,
     started: Started,
     links: Vec<TraceContext>,
-}
-
-/// Whether the app received nothing of the call, and a retry may help.
-pub(super) fn is_unreachable(error: &CallError) -> bool {
-    let transient = matches!(
-        error.kind(),
-        Kind::Unavailable | Kind::Exhausted | Kind::Timeout | Kind::NotConfigured
-    );
-    error.nothing_sent() && transient
 }
 
 /// The verdict for a call that ended without a response. If the connection was lost after the event was sent, the event

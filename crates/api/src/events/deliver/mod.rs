@@ -47,7 +47,6 @@ mod tests;
 
 pub use delivery::DeliveryTarget;
 pub(crate) use event::attach;
-pub(crate) use grpc_app::convert;
 pub(crate) use stream::{StreamOpening, StreamRefused};
 pub(crate) use stream_channel::{Events, Verdicts};
 pub(crate) use subscription::retry;

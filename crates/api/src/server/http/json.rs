@@ -19,9 +19,9 @@ use std::{borrow::Cow, collections::BTreeMap, fmt::Display};
 /// Declares a struct that is read from a JSON object as existing clients expect: field names are case-insensitive (one
 /// SDK writes `entryID`, another `entryId`), null counts as absent, unknown fields are ignored. Types are strict: a
 /// field of the wrong type is an error, and an array is not accepted as an object. With `besides` and a list of names,
-/// only those are ignored and other unknown fields are errors.
+/// only those are ignored and other unknown fields are errors. A field may have a second name after `|`.
 macro_rules! any_case {
-    ($(#[$doc:meta])* $name:ident<$a:lifetime> $(besides [$($ignored:literal),*])? { $($(#[$field_doc:meta])* $field:ident: $type:ty = $json:literal,)* }) => {
+    ($(#[$doc:meta])* $name:ident<$a:lifetime> $(besides [$($ignored:literal),*])? { $($(#[$field_doc:meta])* $field:ident: $type:ty = $json:literal $(| $alias:literal)?,)* }) => {
         $(#[$doc])*
         #[derive(Debug, Default)]
         struct $name<$a> {
@@ -47,7 +47,7 @@ macro_rules! any_case {
                     ) -> Result<$name<'de>, A::Error> {
                         let mut read = $name::default();
                         while let Some(name) = map.next_key::<std::borrow::Cow<'_, str>>()? {
-                            $(if name.eq_ignore_ascii_case($json) {
+                            $(if name.eq_ignore_ascii_case($json) $(|| name.eq_ignore_ascii_case($alias))? {
                                 read.$field = map.next_value()?;
                                 continue;
                             })*

@@ -323,7 +323,11 @@ impl AppMetrics {
 
     pub(crate) fn job_done(&self, ok: bool, took: Duration) {
         let families = &self.node.families;
-        self.timed(&families.job, &families.job_latency, [ok.into()], took);
+        let (app, operation) = (&self.app, "job_trigger_op");
+        families.job.of(app, [ok.into()]).add(1);
+        let by_result = if ok { &families.job_success } else { &families.job_failure };
+        by_result.of(app, [operation.into()]).add(1);
+        families.job_latency.of(app, [operation.into(), ok.into()]).observe(took);
     }
 
     pub(crate) fn workflow_ended(&self, name: &str, status: &'static str, took: Duration) {

@@ -3,7 +3,7 @@
 //! Each binding is a [job](outrigger_jobs): only one of several instances of an app is called, and `@every 24h` fires
 //! after a day even if the runtime restarts in between.
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use jiff::Timestamp;
 use outrigger_bindings::{Event, Handler, Input, Metadata};
 use outrigger_jobs::{CallFailure, FailurePolicy, Job, JobError, Jobs, Missed, NewJob};
@@ -34,7 +34,11 @@ impl Cron {
     /// # Errors
     /// When the schedule is invalid.
     pub(super) fn new(jobs: Jobs, schedule: &str, world: Arc<dyn World>) -> Result<Self, String> {
-        let zone = Schedule::parse(schedule)?.zone().to_owned();
+        let parsed = Schedule::parse(schedule)?;
+        if parsed.has_no_pause() {
+            return Err("@every takes a time of at least 1ms".to_owned());
+        }
+        let zone = parsed.zone().to_owned();
         Ok(Self { jobs, schedule: schedule.to_owned(), zone, world })
     }
 
@@ -76,7 +80,8 @@ impl Input for Cron {
             let stop = CancellationToken::new();
             let _stops_when_dropped = stop.clone().drop_guard();
             let jobs = self.jobs.clone();
-            let run = async move { jobs.run(Arc::new(Ticks(ticks)), stop).await };
+            let ticks = Arc::new(Ticks { ticks, app: Arc::clone(&handler) });
+            let run = async move { jobs.run(ticks, stop).await };
             drop(self.world.spawn("clock", Box::pin(run)));
             // A slow call does not delay the next one.
             let mut calls = FuturesUnordered::new();
@@ -93,18 +98,32 @@ impl Input for Cron {
     }
 }
 
-/// Forwards each run of the job as a tick.
-struct Ticks(mpsc::Sender<()>);
+/// Forwards each run of the job as a tick, while the app takes events.
+struct Ticks {
+    ticks: mpsc::Sender<()>,
+    app: Arc<dyn Handler>,
+}
 
 impl outrigger_jobs::Handler for Ticks {
     fn call<'a>(&'a self, _: &'a str, _: &'a Job) -> BoxFuture<'a, Result<(), CallFailure>> {
-        if self.0.try_send(()).is_err() {
+        if self.ticks.is_closed() || self.app.until_unready().now_or_never().is_some() {
+            return Box::pin(ready(Err(CallFailure::Away("the app takes no events".to_owned()))));
+        }
+        if self.ticks.try_send(()).is_err() {
             tracing::warn!(
                 calls = CALLS_MAX,
                 "a cron binding skipped a call: the app is still busy with earlier calls"
             );
         }
         Box::pin(ready(Ok(())))
+    }
+
+    fn until_ready(&self) -> BoxFuture<'_, ()> {
+        self.app.until_ready()
+    }
+
+    fn until_unready(&self) -> BoxFuture<'_, ()> {
+        self.app.until_unready()
     }
 }
 

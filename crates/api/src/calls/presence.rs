@@ -1,0 +1,91 @@
+//! Whether the sidecar's own app is there for background work: it is healthy, and accepts connections.
+
+use outrigger_calls::{AppChannel, CallError, Health};
+use outrigger_kernel::Kind;
+use outrigger_work::Away;
+use std::{future::pending, sync::Arc, time::Duration};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// How often the port of an app that refuses connections is tried.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The app's health, if it is checked.
+pub(crate) type HealthWatch = Option<watch::Receiver<Health>>;
+
+/// What one kind of work knows of the app.
+pub(crate) struct Presence {
+    channel: Option<Arc<AppChannel>>,
+    health: HealthWatch,
+    is_unreachable: watch::Sender<bool>,
+    /// Cancelled when the work drains: no more calls start.
+    pub(crate) leaving: CancellationToken,
+}
+
+impl Presence {
+    pub(crate) fn new(
+        channel: Option<Arc<AppChannel>>,
+        health: HealthWatch,
+        leaving: CancellationToken,
+    ) -> Self {
+        Self { channel, health, is_unreachable: watch::Sender::new(false), leaving }
+    }
+
+    /// Fails if the app is unhealthy.
+    pub(crate) fn check_health(&self) -> Result<(), Away> {
+        let is_healthy = self.health.as_ref().is_none_or(|now| *now.borrow() == Health::Healthy);
+        if is_healthy { Ok(()) } else { Err(Away("the app is unhealthy".to_owned())) }
+    }
+
+    /// Fails if `error` means that the app is away, and remembers that.
+    pub(crate) fn check_error(&self, error: &CallError) -> Result<(), Away> {
+        if !is_unreachable(error) {
+            return Ok(());
+        }
+        self.is_unreachable.send_replace(true);
+        Err(Away(error.to_string()))
+    }
+
+    /// Waits until the app can be called.
+    pub(crate) async fn until_ready(&self) {
+        if let Some(channel) = self.channel.as_ref().filter(|_| *self.is_unreachable.borrow()) {
+            channel.wait_until_open(PROBE_INTERVAL).await;
+            self.is_unreachable.send_replace(false);
+        }
+        until_health(&self.health, Health::Healthy).await;
+        if self.leaving.is_cancelled() {
+            pending().await
+        }
+    }
+
+    /// Waits until the app can no longer be called.
+    pub(crate) async fn until_unready(&self) {
+        let mut is_unreachable = self.is_unreachable.subscribe();
+        tokio::select! {
+            biased;
+            () = self.leaving.cancelled() => {}
+            () = until_health(&self.health, Health::Unhealthy) => {}
+            _ = is_unreachable.wait_for(|is_unreachable| *is_unreachable) => {}
+        }
+    }
+}
+
+/// Waits until the app's health is `wanted`. Without a health check it is always healthy.
+pub(crate) async fn until_health(health: &HealthWatch, wanted: Health) {
+    let is_reached = match health.clone() {
+        None => wanted == Health::Healthy,
+        Some(mut health) => health.wait_for(|now| *now == wanted).await.is_ok(),
+    };
+    if !is_reached {
+        pending().await
+    }
+}
+
+/// Whether the app received nothing of the call, and a retry may help.
+pub(crate) fn is_unreachable(error: &CallError) -> bool {
+    let transient = matches!(
+        error.kind(),
+        Kind::Unavailable | Kind::Exhausted | Kind::Timeout | Kind::NotConfigured
+    );
+    error.nothing_sent() && transient
+}

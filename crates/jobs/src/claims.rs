@@ -1,0 +1,141 @@
+//! The commits that claim jobs and end claims. Each can be repeated when its outcome is unknown.
+//!
+//! A claim is made and taken away under the fence of the slot. Its own process ends it under the condition that the claim
+//! still stands, since the slot may have moved during the call.
+
+use crate::{
+    operations::Jobs,
+    progress::CallFailure,
+    tables::{Claim, DUE, Due, JOBS, Job, RUNNING},
+};
+use outrigger_coordination::{Fence, Sessions};
+use outrigger_kernel::Wall;
+use outrigger_keyspace::{Level, StoreFault, TransactError, Tx};
+use outrigger_work::{Row, Scan, planted::Bug};
+
+/// The size of the jobs after which a commit claims no more.
+const COMMIT_BYTES: usize = 1 << 20;
+
+pub(crate) type Timer = Row<(String, u64, String), Due>;
+type Failed = TransactError<StoreFault>;
+
+/// Due jobs, and the claim that they are to get.
+#[derive(Clone, Copy)]
+pub(crate) struct Claiming<'a> {
+    pub(crate) due: &'a [Timer],
+    pub(crate) claim: &'a Claim,
+    pub(crate) fence: &'a Fence,
+    pub(crate) sessions: &'a Sessions,
+    /// Whether these are the owner's first claims.
+    pub(crate) is_first: bool,
+}
+
+impl Jobs {
+    /// Claims the first of the due jobs, and returns them; `None` if the slot or the session is lost. With `is_repeat`,
+    /// an earlier commit may have claimed some.
+    pub(crate) async fn claim(
+        &self,
+        Claiming { due, claim, fence, sessions, is_first }: Claiming<'_>,
+        is_repeat: bool,
+    ) -> Result<Option<Vec<(String, Job)>>, StoreFault> {
+        let body = async |tx: Tx| {
+            let is_owner =
+                fence.holds(&tx).await? && sessions.read(&tx, &claim.session).await?.is_some();
+            let (mut claimed, mut bytes) = (Vec::new(), 0);
+            for Row { key: timer @ (_, time_ms, name), .. } in due {
+                let may_claim = is_owner && bytes < COMMIT_BYTES;
+                if !may_claim && !is_repeat {
+                    break;
+                }
+                let job = self.read(&tx, name).await?;
+                bytes += job.as_ref().map_or(0, |job| job.data.len());
+                let job = match job {
+                    Some(job) if job.claim.as_ref() == Some(claim) => Some(job),
+                    _ if !may_claim => None,
+                    Some(mut job) if job.timer_ms() == *time_ms => {
+                        job.run.take_if(|_| is_first && Bug::ForgetJobAttempts.is_planted());
+                        self.change(&tx, name, job, |job| job.when_due(claim))
+                    }
+                    _ => {
+                        tx.delete(&DUE, timer);
+                        None
+                    }
+                };
+                claimed
+                    .extend(job.filter(|job| job.claim.is_some()).map(|job| (name.clone(), job)));
+            }
+            Ok::<_, Failed>((is_owner || !claimed.is_empty()).then_some(claimed))
+        };
+        Ok(self.space.transact(self.deadline(), body).await.map_err(Failed::into_error)?.0)
+    }
+
+    /// Records the result of a call that ended at `now`, unless its claim is gone.
+    pub(crate) async fn finish(
+        &self,
+        name: &str,
+        claim: &Claim,
+        result: &Result<(), CallFailure>,
+        now: Wall,
+    ) -> Result<(), StoreFault> {
+        let is_called =
+            |job: &Job| job.claim.as_ref() == Some(claim) || Bug::FinishReplacedJob.is_planted();
+        let body = async |tx: Tx| {
+            if let Some(job) = self.read(&tx, name).await?.filter(is_called) {
+                self.change(&tx, name, job, |job| job.after_call(result, now));
+            }
+            Ok::<_, Failed>(())
+        };
+        self.space.transact(self.deadline(), body).await.map(drop).map_err(Failed::into_error)
+    }
+
+    /// The names and claims of the jobs that are being called.
+    pub(crate) async fn claims(&self) -> Result<Vec<(String, Claim)>, StoreFault> {
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let range = DUE.range(&(self.app.clone(), RUNNING));
+        let rows = Scan::new(&*snapshot, &DUE, range).rows().await?;
+        Ok(rows.into_iter().filter_map(|row| Some((row.key.2, row.value.claim?))).collect())
+    }
+
+    /// Takes away a claim whose session has ended, so that the job is due again.
+    pub(crate) async fn revoke(
+        &self,
+        name: &str,
+        claim: &Claim,
+        fence: &Fence,
+    ) -> Result<(), StoreFault> {
+        let body = async |tx: Tx| {
+            if !fence.holds(&tx).await? {
+                return Ok(());
+            }
+            match self.read(&tx, name).await?.filter(|job| job.claim.is_some()) {
+                Some(job) if job.claim.as_ref() == Some(claim) => {
+                    self.change(&tx, name, job, |job| Some(job.interrupted()));
+                }
+                Some(_) => {}
+                None => tx.delete(&DUE, &(self.app.clone(), RUNNING, name.to_owned())),
+            }
+            Ok::<_, Failed>(())
+        };
+        self.space.transact(self.deadline(), body).await.map(drop).map_err(Failed::into_error)
+    }
+
+    /// Reads a job. A damaged one counts as absent, so that it does not hold up the others.
+    async fn read(&self, tx: &Tx, name: &str) -> Result<Option<Job>, Failed> {
+        let found = tx.get_raw(&JOBS.key(&self.key(name))).await?;
+        let job = found.map(|found| JOBS.decode(found.bytes)).transpose();
+        let job = job.inspect_err(|error| tracing::error!(job = name, %error, "a job is damaged"));
+        Ok(job.unwrap_or_default())
+    }
+
+    /// Replaces a job with what `step` makes of it, and returns that.
+    fn change(
+        &self,
+        tx: &Tx,
+        name: &str,
+        job: Job,
+        step: impl FnOnce(Job) -> Option<Job>,
+    ) -> Option<Job> {
+        self.remove(tx, name, &job);
+        step(job).inspect(|job| self.put(tx, name, job))
+    }
+}

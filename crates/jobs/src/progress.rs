@@ -1,0 +1,109 @@
+//! What becomes of a job when it is due, and after a call. A result of `None` means that the job has ended.
+
+use crate::tables::{Claim, Job, LastCall, Missed, RUNNING, Run};
+use outrigger_kernel::Wall;
+use outrigger_resources::spellings::Schedule;
+use outrigger_work::planted::Bug;
+
+/// A run that is later than this counts as missed.
+const MISSED_AFTER_MS: u64 = 30_000;
+/// How long after a job's end a call may start that was due by then. No call starts at its very time.
+const END_TOLERANCE_MS: u64 = 1_000;
+/// The most that is stored of the reason for a failure.
+const REASON_CHARS_MAX: usize = 1_000;
+
+/// Why the call of a job did not succeed, with the reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CallFailure {
+    /// The app received nothing. It is no attempt: the job stays due.
+    Away(String),
+    /// The call failed, and is retried as the job's failure policy says.
+    Failed(String),
+    /// The call failed, and a retry would be useless.
+    Final(String),
+}
+
+impl Job {
+    /// When the next call is due, which may be in the past; `None` if there is none. During a call it is the time that
+    /// follows if the call succeeds.
+    #[must_use]
+    pub fn next_time(&self) -> Option<Wall> {
+        let next_ms = match self.claim {
+            None => self.next_ms,
+            Some(_) => self.next_run(self.current_run(), self.called.saturating_add(1))?,
+        };
+        self.lasts_until(next_ms).then_some(Wall(next_ms))
+    }
+
+    /// The time of its row in the table of timers.
+    pub(crate) fn timer_ms(&self) -> u64 {
+        if self.claim.is_some() { RUNNING } else { self.next_ms }
+    }
+
+    /// The job when it is due: with `claim` if it is to be called.
+    pub(crate) fn when_due(self, claim: &Claim) -> Option<Self> {
+        let now = claim.since_ms;
+        if !self.lasts_until(self.next_ms.max(now.saturating_sub(END_TOLERANCE_MS))) {
+            return None;
+        }
+        let is_missed = self.run.is_none() && now.saturating_sub(self.next_ms) > MISSED_AFTER_MS;
+        if is_missed && self.missed() == Missed::None {
+            let skipped = Run { due_ms: self.next_ms, started_ms: now, failures: 0 };
+            return Some(Self { next_ms: self.next_run(skipped, self.called)?, ..self });
+        }
+        Some(Self { claim: Some(claim.clone()), ..self })
+    }
+
+    /// The job after the process that called it has vanished. The call is repeated, and counts as no failure.
+    pub(crate) fn interrupted(self) -> Self {
+        Self { run: Some(self.current_run()), claim: None, ..self }
+    }
+
+    /// The job after a call that ended at `now`.
+    pub(crate) fn after_call(self, result: &Result<(), CallFailure>, now: Wall) -> Option<Self> {
+        let (failure, may_retry) = match result {
+            Ok(()) => (None, false),
+            Err(CallFailure::Away(_)) => return Some(Self { claim: None, ..self }),
+            Err(CallFailure::Failed(why)) => (Some(why), true),
+            Err(CallFailure::Final(why)) => (Some(why), false),
+        };
+        let (mut run, policy) = (self.current_run(), self.failure_policy.unwrap_or_default());
+        let attempt = run.failures.saturating_add(1);
+        let failure = failure.map(|why| why.chars().take(REASON_CHARS_MAX).collect());
+        let last = Some(LastCall { ended_ms: now.0, attempt, failure });
+        let job = Self { claim: None, last, ..self };
+        let retry_ms = now.0.saturating_add(policy.pause_ms.max(1)).min(RUNNING - 1);
+        let has_retries = policy.retries.is_none_or(|retries| attempt <= retries);
+        if may_retry && has_retries && job.lasts_until(retry_ms) {
+            let run = Some(Run { failures: attempt, ..run });
+            return Some(Self { next_ms: retry_ms, run, ..job });
+        }
+        if Bug::IntervalFromEnd.is_planted() {
+            (run.due_ms, run.started_ms) = (now.0, now.0);
+        }
+        let called = job.called.saturating_add(1);
+        Some(Self { next_ms: job.next_run(run, called)?, called, run: None, ..job })
+    }
+
+    fn current_run(&self) -> Run {
+        let started_ms = self.claim.as_ref().map_or(self.next_ms, |claim| claim.since_ms);
+        self.run.unwrap_or(Run { due_ms: self.next_ms, started_ms, failures: 0 })
+    }
+
+    /// The time of the run after `run`, when there have been `called` runs. A run stands for all times up to its start,
+    /// unless each missed one is to be caught up on.
+    fn next_run(&self, run: Run, called: u32) -> Option<u64> {
+        if self.repeats > 0 && called >= self.repeats {
+            return None;
+        }
+        let covered = if self.missed() == Missed::All { run.due_ms } else { run.started_ms };
+        let schedule = Schedule::parse(&self.schedule).ok()?;
+        let Wall(next_ms) = schedule.following(Wall(run.due_ms), Wall(covered))?;
+        let is_dropped = Bug::DropLastJobCall.is_planted() && next_ms == self.ends_ms;
+        (self.lasts_until(next_ms) && !is_dropped).then_some(next_ms)
+    }
+
+    fn lasts_until(&self, time_ms: u64) -> bool {
+        self.ends_ms == 0 || time_ms <= self.ends_ms
+    }
+}

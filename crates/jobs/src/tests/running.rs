@@ -1,0 +1,184 @@
+//! Jobs whose calls take time, while apps and processes come and go.
+
+use super::{App, Setup, every};
+use crate::{FailurePolicy, LastCall, Missed, NewJob};
+use outrigger_keyspace::Level;
+use std::sync::atomic::Ordering::Relaxed;
+
+const NO_CALLS: [u64; 0] = [];
+
+#[tokio::test(start_paused = true)]
+async fn an_interval_does_not_drift_and_calls_do_not_overlap() {
+    for (takes, expected) in [(1, [2, 4, 6, 8]), (3, [2, 5, 8, 11])] {
+        let setup = Setup::new();
+        setup.app.takes.store(takes, Relaxed);
+        let _process = setup.process();
+        setup.add("a", NewJob { repeats: Some(4), ..every("@every 2s") }).await;
+        setup.pass(20).await;
+        assert_eq!(setup.calls(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_ends_with_its_repeats_or_its_lifetime() {
+    let setup = Setup::new();
+    let _process = setup.process();
+    setup.add("a", NewJob { ends: setup.time(3), ..every("@every 1s") }).await;
+    setup.add("never", NewJob { ends: setup.time(3), ..every("@every 1h") }).await;
+    setup.pass(5).await;
+    assert_eq!((setup.calls(), setup.count().await), (vec![1, 2, 3], 0));
+    setup.add("b", NewJob { repeats: Some(3), ..every("@every 0s") }).await;
+    setup.pass(5).await;
+    assert_eq!(setup.calls(), [5, 5, 5]);
+
+    // Neither a retry nor a late call starts after the end.
+    *setup.app.fails.lock().unwrap() = (9, false);
+    let failure_policy = Some(FailurePolicy { retries: None, pause_ms: 2_000 });
+    setup.add("c", NewJob { ends: setup.time(15), failure_policy, ..setup.at(10) }).await;
+    setup.pass(10).await;
+    assert_eq!(setup.calls(), [10, 12, 14]);
+    setup.app.is_away.store(true, Relaxed);
+    setup.add("d", NewJob { ends: setup.time(25), ..setup.at(20) }).await;
+    setup.pass(10).await;
+    setup.app.is_away.store(false, Relaxed);
+    setup.pass(10).await;
+    assert_eq!((setup.calls(), setup.count().await), (vec![], 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_waits_for_an_app_that_is_away_or_unhealthy() {
+    let setup = Setup::new();
+    let _process = setup.process();
+    let failure_policy = Some(FailurePolicy { retries: Some(0), pause_ms: 0 });
+    setup.app.is_away.store(true, Relaxed);
+    setup.add("a", NewJob { failure_policy, ..setup.at(1) }).await;
+    setup.pass(20).await;
+    setup.app.is_healthy.send_replace(false);
+    setup.app.is_away.store(false, Relaxed);
+    setup.pass(20).await;
+    assert_eq!(setup.jobs.get("a").await.unwrap().last, None);
+    setup.app.is_healthy.send_replace(true);
+    setup.pass(20).await;
+    assert_eq!(setup.calls(), [40]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_move_to_another_instance_while_a_long_call_goes_on() {
+    for trouble in ["away", "unhealthy", "stopping"] {
+        let setup = Setup::new();
+        setup.app.takes.store(100, Relaxed);
+        let (first, other) = (setup.process(), App::new(&setup.app.world));
+        setup.add("long", setup.at(1)).await;
+        setup.add("later", setup.at(10)).await;
+        setup.pass(2).await;
+        let _second = setup.process_of(&other);
+        match trouble {
+            "away" => setup.app.is_away.store(true, Relaxed),
+            "unhealthy" => drop(setup.app.is_healthy.send_replace(false)),
+            _ => first.cancel(),
+        }
+        setup.pass(120).await;
+        assert_eq!((setup.calls(), setup.calls_of(&other)), (vec![1], vec![10]), "{trouble}");
+        assert_eq!(setup.count().await, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_is_repeated_once_after_a_crash() {
+    let setup = Setup::new();
+    setup.app.takes.store(100, Relaxed);
+    let (_, first) = setup.process_of(&setup.app);
+    setup.add("a", NewJob { missed: Some(Missed::None), ..setup.at(1) }).await;
+    setup.pass(60).await;
+    first.abort();
+    let _second = setup.process();
+    setup.pass(200).await;
+    let calls = setup.calls();
+    assert!(matches!(calls[..], [1, 60..=65]), "{calls:?}");
+    assert_eq!(setup.count().await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_outlives_the_session_of_its_only_process() {
+    let setup = Setup::new();
+    setup.app.takes.store(100, Relaxed);
+    let _process = setup.process();
+    setup.add("a", setup.at(1)).await;
+    setup.pass(10).await;
+    setup.app.world.jump_wall(60_000);
+    setup.pass(120).await;
+    assert_eq!((setup.calls(), setup.count().await), (vec![1], 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn failing_and_hanging_jobs_delay_no_other() {
+    for (fails, takes) in [(200, 0), (0, 1_000)] {
+        let setup = Setup::new();
+        let _process = setup.process();
+        *setup.app.fails.lock().unwrap() = (fails, false);
+        setup.app.takes.store(takes, Relaxed);
+        let failure_policy = Some(FailurePolicy { retries: None, pause_ms: 600_000 });
+        for number in 0..200 {
+            setup.add(&number.to_string(), NewJob { failure_policy, ..setup.at(1) }).await;
+        }
+        setup.add("other", setup.at(5)).await;
+        setup.pass(10).await;
+        assert_eq!(setup.calls(), [vec![1; 200], vec![5]].concat());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn attempts_are_counted_across_restarts_and_the_last_is_shown() {
+    let setup = Setup::new();
+    *setup.app.fails.lock().unwrap() = (3, false);
+    let failure_policy = Some(FailurePolicy { retries: Some(2), pause_ms: 10_000 });
+    setup.add("a", NewJob { failure_policy, due: setup.time(5), ..every("@every 40s") }).await;
+    let failed = |attempt, next| (attempt, Some("no"), next);
+    let expected = [failed(1, 15), failed(2, 25), failed(3, 45), failed(3, 45), (1, None, 85)];
+    for expected in expected {
+        let process = setup.process();
+        setup.pass(10).await;
+        process.cancel();
+        let job = setup.jobs.get("a").await.unwrap();
+        let next = job.next_time().unwrap().0 / 1_000 - setup.start;
+        let LastCall { attempt, failure, .. } = job.last.unwrap();
+        assert_eq!((attempt, failure.as_deref(), next), expected);
+    }
+    assert_eq!(setup.calls(), [5, 15, 25, 45]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_does_not_touch_the_job_that_replaces_its_own() {
+    for is_deleted_first in [false, true] {
+        let setup = Setup::new();
+        setup.app.takes.store(10, Relaxed);
+        let _process = setup.process();
+        setup.add("a", setup.at(1)).await;
+        setup.pass(5).await;
+        if is_deleted_first {
+            setup.jobs.delete("a").await.unwrap();
+        }
+        setup.add("a", setup.at(1)).await;
+        setup.pass(8).await;
+        assert_eq!((setup.calls(), setup.count().await), (vec![1, 5], 1));
+        setup.add("a", every("@every 1s")).await;
+        setup.jobs.delete("a").await.unwrap();
+        setup.pass(20).await;
+        assert_eq!((setup.calls(), setup.count().await), (vec![], 0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_app_without_jobs_commits_nothing() {
+    let setup = Setup::new();
+    let _process = setup.process();
+    setup.add("a", setup.at(1)).await;
+    setup.pass(20).await;
+    assert_eq!(setup.calls(), [1]);
+    let revision =
+        async || setup.jobs.space.snapshot(Level::Linearizable).await.unwrap().revision();
+    let before = revision().await;
+    setup.pass(600).await;
+    assert_eq!(revision().await, before);
+    assert_eq!(setup.calls(), NO_CALLS);
+}

@@ -1,0 +1,148 @@
+//! Calls an app through the policy stack, and tells an app that is *away* from one that *failed*.
+//!
+//! An app is away if it certainly received nothing: it refuses connections, as during a restart, or is unhealthy. That
+//! is no attempt. If it counted, a restart of a few seconds would use up the retries of all work that is due. The same
+//! holds for a call that an open circuit breaker keeps from the app.
+
+use outrigger_kernel::{Deadline, World};
+use outrigger_resilience::{Class, GaveUp, Open, Policy, PolicyState};
+use std::{fmt, time::Duration};
+use tokio_util::sync::CancellationToken;
+
+/// How often to check whether a half-open breaker admits another request.
+const PROBING_PAUSE: Duration = Duration::from_millis(100);
+/// The first and the longest backoff before an app that is away is called again.
+const AWAY_BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+
+/// The app certainly received nothing, and may be back later. Holds the reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Away(pub String);
+
+/// Why a call has no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoAnswer {
+    /// The app is away. Holds the reason.
+    #[error("{0}")]
+    Away(String),
+    /// The circuit breaker is open, so nothing was sent.
+    #[error(transparent)]
+    Open(Open),
+    /// The policy gave the call up, as at a timeout. It counts as failed.
+    #[error(transparent)]
+    Failed(GaveUp),
+}
+
+/// Calls an app.
+#[derive(Clone, Copy)]
+pub struct Caller<'a> {
+    /// Clocks and randomness.
+    pub world: &'a dyn World,
+    /// The policy around the attempts.
+    pub policy: &'a Policy,
+    /// The policy's state.
+    pub state: &'a PolicyState,
+    /// Cancelled when a drain begins. Attempts in flight go on, but the app is no longer waited for.
+    pub leaving: &'a CancellationToken,
+}
+
+impl Caller<'_> {
+    /// Calls the app, and does not wait if it is away: for work that can wait in the store. `class` classifies an
+    /// answer for the policy, and `attempt` is given its deadline.
+    ///
+    /// # Errors
+    /// See [`NoAnswer`].
+    pub async fn try_call<T, F: Future<Output = Result<T, Away>>>(
+        self,
+        due: Deadline,
+        class: impl Fn(&T) -> Class,
+        mut attempt: impl FnMut(Deadline) -> F,
+    ) -> Result<T, NoAnswer> {
+        let Self { world, policy, state, leaving } = self;
+        let class = |sent: &Result<T, Away>| match sent {
+            Ok(answer) if !leaving.is_cancelled() => class(answer),
+            _ => Class::Ignored,
+        };
+        let attempt = |made: outrigger_resilience::Attempt| attempt(made.deadline);
+        match outrigger_resilience::run(world, policy, state, due, class, attempt).await {
+            Ok(sent) => sent.map_err(|Away(reason)| NoAnswer::Away(reason)),
+            Err(GaveUp::Open(open)) => Err(NoAnswer::Open(open)),
+            Err(gave_up) => Err(NoAnswer::Failed(gave_up)),
+        }
+    }
+
+    /// Like [`Caller::try_call`], but waits while the app is away or the breaker is open, until `due` or a drain.
+    ///
+    /// # Errors
+    /// See [`NoAnswer`].
+    pub async fn call<T, F: Future<Output = Result<T, Away>>>(
+        self,
+        due: Deadline,
+        class: impl Fn(&T) -> Class,
+        mut attempt: impl FnMut(Deadline) -> F,
+    ) -> Result<T, NoAnswer> {
+        let mut backoff = AWAY_BACKOFF.0;
+        let left = || due.remaining(self.world.mono());
+        loop {
+            let missing = match self.try_call(due, &class, &mut attempt).await {
+                Ok(answer) => return Ok(answer),
+                Err(missing) => missing,
+            };
+            let pause = match missing {
+                NoAnswer::Failed(_) => return Err(missing),
+                // The remaining time must cover the backoff and an attempt, or a timeout would hide the reason.
+                NoAnswer::Away(_) if left() <= backoff * 2 => return Err(missing),
+                NoAnswer::Away(_) => {
+                    let next = (backoff * 2).min(AWAY_BACKOFF.1);
+                    std::mem::replace(&mut backoff, next)
+                }
+                NoAnswer::Open(Open::Tripped { wait }) => wait,
+                NoAnswer::Open(_) => PROBING_PAUSE,
+            };
+            tokio::select! {
+                biased;
+                () = self.leaving.cancelled() => return Err(missing),
+                () = self.world.sleep(pause.min(left())) => {}
+            }
+            if left().is_zero() {
+                return Err(missing);
+            }
+        }
+    }
+}
+
+impl fmt::Debug for Caller<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Caller({:?})", self.policy)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Away, Caller, NoAnswer};
+    use outrigger_kernel::{Deadline, World};
+    use outrigger_resilience::{BreakerSettings, Class, Policy, PolicyState};
+    use outrigger_sim::SimWorld;
+    use std::{future::ready, time::Duration};
+    use tokio_util::sync::CancellationToken;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_app_that_is_away_is_waited_for_until_the_deadline_or_a_drain() {
+        let (world, leaving) = (SimWorld::new(1), CancellationToken::new());
+        let policy = Policy { breaker: Some(BreakerSettings::default()), ..Policy::default() };
+        let state = PolicyState::new(&policy);
+        let caller = Caller { world: &*world, policy: &policy, state: &state, leaving: &leaving };
+        // Calls an app that is away for a minute. Returns the result and the seconds that it took.
+        let call = async |seconds| {
+            let start = world.mono();
+            let passed = || world.mono().since(start).as_secs();
+            let attempt = |_| ready(if passed() < 60 { Err(Away("down".into())) } else { Ok(()) });
+            let due = Deadline::after(&*world, Duration::from_secs(seconds));
+            (caller.call(due, |()| Class::Success, attempt).await, passed())
+        };
+        let away = Err(NoAnswer::Away("down".into()));
+        assert_eq!(call(100).await, (Ok(()), 60));
+        assert_eq!(call(10).await, (away.clone(), 8));
+        leaving.cancel();
+        assert_eq!(call(100).await, (away, 0));
+    }
+}
