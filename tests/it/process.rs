@@ -162,24 +162,38 @@ fn completions_are_written() -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn the_demo_loses_and_duplicates_nothing_under_kills() -> Result<()> {
+/// Runs the demo, which must succeed; returns all that it printed.
+fn demo(arguments: &[&str]) -> Result<String> {
     let node = Start::sidecar("beside-the-demo").ready()?;
     let output = Command::new(tools::binary()?)
-        .args(["demo", "--chaos", "--seconds", "12"])
+        .arg("demo")
+        .args(arguments)
         .env_clear()
         .env("HOME", node.home.path())
         .env("PATH", "/usr/bin:/bin")
         .stdin(Stdio::null())
         .output()?;
-    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "ended with {}\n{stdout}{complaint}", output.status);
+    let printed = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+    ensure!(output.status.success(), "ended with {}\n{printed}", output.status);
+    ensure!(printed.lines().all(|line| line.len() <= 80), "wider than 80 columns\n{printed}");
     ensure!(
-        stdout.contains("killed") || complaint.contains("killed"),
-        "no process was killed\n{stdout}"
+        printed.contains("orders lost: 0") && printed.contains("charged twice: 0"),
+        "{printed}"
     );
-    ensure!(stdout.contains("orders lost: 0") && stdout.contains("charged twice: 0"), "{stdout}");
+    Ok(printed)
+}
+
+#[test]
+fn the_demo_runs_every_step_once() -> Result<()> {
+    let printed = demo(&["--seconds", "1"])?;
+    ensure!(printed.contains("every step ran once") && !printed.contains(" 0 steps"), "{printed}");
+    Ok(())
+}
+
+#[test]
+fn the_demo_loses_and_duplicates_nothing_under_kills() -> Result<()> {
+    let printed = demo(&["--chaos", "--seconds", "9"])?;
+    ensure!(printed.contains("killed"), "no process was killed\n{printed}");
     Ok(())
 }
 

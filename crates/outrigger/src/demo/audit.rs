@@ -1,18 +1,21 @@
-//! The demo's audit: checks its guarantees against what is in the store.
+//! The demo's audit: checks its guarantees against what is in the store, and against the services' record of starts.
 //!
 //! - every accepted order is there, and shipped, or cancelled if it could not be paid: nothing was lost;
 //! - a cancelled order is not charged and holds no stock;
 //! - charges on the ledger are as many as charge records, and their sums agree: no order was charged twice;
-//! - what left the stock is what was reserved: nothing was taken twice.
+//! - what left the stock is what was reserved: nothing was taken twice;
+//! - every step of an order started once, and at most once more for each kill while it was under way.
 
 use super::{
     ACCOUNTS, ITEMS, STOCK_AT_START,
     load::{Load, Order},
+    steps::Executions,
     web::Dapr,
 };
 use anyhow::Result;
+use outrigger_kernel::Wall;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 /// How many keys one bulk read asks for.
 const BULK: usize = 500;
@@ -34,6 +37,7 @@ pub(super) struct AuditReport {
     wrong_amounts: usize,
     reserved: i64,
     stock_taken: i64,
+    executions: Executions,
 }
 
 impl AuditReport {
@@ -46,6 +50,8 @@ impl AuditReport {
             && self.charged_cents == self.ledger_cents
             && self.wrong_amounts == 0
             && self.reserved == self.stock_taken
+            && self.executions.too_often.is_empty()
+            && self.executions.misplaced.is_empty()
     }
 
     /// Prints the audit, on standard output: it is the demo's result.
@@ -75,7 +81,13 @@ impl AuditReport {
             format!("money: charged {charged_cents} cents, on the ledger {ledger_cents} cents"),
         );
         line(reserved == stock_taken, format!("stock: reserved {reserved}, taken {stock_taken}"));
-        for id in self.lost.iter().chain(&self.unfinished).take(10) {
+        let Executions { too_often, misplaced, .. } = &self.executions;
+        println!("\n{}\n", self.executions.table());
+        line(misplaced.is_empty(), format!("steps left out or out of place: {}", misplaced.len()));
+        line(too_often.is_empty(), self.executions.summary());
+        for id in
+            [&self.lost, &self.unfinished, too_often, misplaced].into_iter().flatten().take(10)
+        {
             println!("      order {id}");
         }
         let kept = self.clean();
@@ -83,11 +95,20 @@ impl AuditReport {
     }
 }
 
-/// Reads the orders, charges, ledger and stock from the store, and compares them with what was sent.
-pub(super) async fn run(load: &Load, dapr: &Dapr) -> Result<AuditReport> {
+/// Reads the orders, charges, ledger and stock from the store, and compares them with what was sent. Counts the
+/// starts that are recorded in the demo's `folder`.
+pub(super) async fn run(
+    load: &Load,
+    dapr: &Dapr,
+    folder: &Path,
+    kills: &[Wall],
+) -> Result<AuditReport> {
     let orders = load.orders();
     let mut report = AuditReport { sent: orders.len(), ..AuditReport::default() };
-    report.accepted = orders.values().filter(|order| order.accepted).count();
+    let accepted = orders.iter().filter(|(_, order)| order.accepted);
+    let outcomes: BTreeMap<_, _> = accepted.map(|(id, order)| (&**id, order.outcome())).collect();
+    report.accepted = outcomes.len();
+    report.executions = Executions::read(folder, &outcomes, kills)?;
     let keys = |kind: &str| orders.keys().map(|id| format!("{kind}-{id}")).collect::<Vec<_>>();
     let placed = read(dapr, &keys("order")).await?;
     let charges = read(dapr, &keys("charge")).await?;
@@ -176,6 +197,13 @@ mod tests {
         let fair = AuditReport { charges: 3, ledger_lines: 3, ..AuditReport::default() };
         assert!(fair.clean());
         assert!(!AuditReport { ledger_lines: 4, ..fair }.clean());
+    }
+
+    #[test]
+    fn a_repeated_step_is_found_although_it_had_no_effect() {
+        let mut report = AuditReport::default();
+        report.executions.too_often.push("1".to_owned());
+        assert!(!report.clean());
     }
 
     #[test]

@@ -21,7 +21,7 @@ const IN_FLIGHT_MAX: usize = 512;
 /// How long an order is retried. Longer than any outage of the demo.
 const RETRY_FOR: Duration = Duration::from_secs(45);
 /// How many unfinished orders are looked up at once.
-const LOOK_UP_MAX: usize = 200;
+const LOOK_UP_MAX: usize = 500;
 
 /// An order that was sent.
 #[derive(Clone, Debug)]

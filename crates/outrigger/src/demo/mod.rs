@@ -4,7 +4,8 @@
 //! it can be killed with `kill -9` like anything else. Orders come at a steady rate ([`load`]); a screen shows what
 //! happens ([`screen`]); at the end every order that was accepted is looked up and every cent is counted ([`audit`]).
 //!
-//! An order is a workflow ([`order`]). One in twenty is paid with an expired card, and its steps are compensated.
+//! An order is a workflow ([`order`]). One in twenty is paid with an expired card, and its steps are compensated. Two steps
+//! take seconds, and every start of a step is counted ([`steps`]).
 //!
 //! The services know nothing of Outrigger but its HTTP API and the workflow SDK. What the demo proves is therefore what a user gets.
 
@@ -14,6 +15,7 @@ mod order;
 mod runtime;
 mod screen;
 mod services;
+mod steps;
 mod web;
 
 pub(crate) use services::run as service;
@@ -46,7 +48,7 @@ pub(crate) struct DemoArgs {
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=500))]
     pub rate: u32,
     /// How many seconds orders are sent, before the audit.
-    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(long, default_value_t = 26, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub seconds: u64,
     /// Kill a service or the runtime automatically, every few seconds.
     #[arg(long)]
@@ -118,6 +120,7 @@ async fn play(
     let load = Load::start(runtime.gateway_port(), args.rate, world.clone());
     let end = world.mono().plus(Duration::from_secs(args.seconds));
     let mut next_kill = world.mono().plus(CHAOS_EVERY);
+    let mut kills = Vec::new();
     while world.mono() < end {
         screen.show(&load.stats(), end.since(world.mono()));
         let key = tokio::select! {
@@ -130,9 +133,17 @@ async fn play(
         } else {
             key
         };
+        let now = world.wall();
         match action {
-            Some(Key::KillService) => screen.note(&runtime.kill_a_service(&**world)),
+            Some(Key::KillService) => match runtime.kill_a_service(&**world) {
+                Ok(killed) => {
+                    kills.push(now);
+                    screen.note(&killed);
+                }
+                Err(spared) => screen.note(&spared),
+            },
             Some(Key::KillRuntime) => {
+                kills.push(now);
                 screen.note("runtime killed with SIGKILL, and all services with it");
                 let down_since = world.mono();
                 runtime.kill_and_restart().await.context("the runtime did not come back")?;
@@ -148,7 +159,9 @@ async fn play(
     settle(&load, screen, &**world, world.mono().plus(SETTLE_MAX)).await;
     screen.show(&load.stats(), Duration::ZERO);
     let dapr = web::Dapr::new(runtime.gateway_port(), world.clone());
-    audit::run(&load, &dapr).await.context("the audit could not be finished")
+    audit::run(&load, &dapr, runtime.folder(), &kills)
+        .await
+        .context("the audit could not be finished")
 }
 
 /// Waits until every accepted order has reached its final status, or until `limit`.

@@ -3,7 +3,10 @@
 //!
 //! Each step calls a service and is retried until it succeeds, since a killed service restarts soon.
 
-use super::web::Dapr;
+use super::{
+    steps::{EVENT, STEPS, Step},
+    web::Dapr,
+};
 use anyhow::{Context, Result};
 use dapr_durabletask::{
     api::{DurableTaskError, RetryPolicy},
@@ -16,14 +19,6 @@ use tokio_util::sync::CancellationToken;
 
 /// The name of the workflow.
 pub(super) const WORKFLOW: &str = "order";
-/// The steps: activity name, service and method.
-const STEPS: [(&str, &str, &str); 5] = [
-    ("reserve stock", "inventory", "reserve"),
-    ("charge the card", "payments", "charge"),
-    ("give back the stock", "inventory", "release"),
-    ("cancel the order", "orders", "cancel"),
-    ("order shipping", "orders", "ship"),
-];
 
 async fn order(context: OrchestrationContext) -> OrchestratorResult {
     let order: Value = context.input()?;
@@ -51,9 +46,10 @@ pub(super) async fn work(grpc_port: u16, dapr: Dapr) -> Result<()> {
     let mut worker =
         TaskHubGrpcWorker::with_options(&format!("http://127.0.0.1:{grpc_port}"), options);
     worker.registry_mut().add_named_orchestrator(WORKFLOW, order);
-    for (activity, service, method) in STEPS {
+    for Step { name, service, method, .. } in STEPS.into_iter().filter(|step| step.method != EVENT)
+    {
         let dapr = dapr.clone();
-        worker.registry_mut().add_named_activity(activity, move |_, input| {
+        worker.registry_mut().add_named_activity(name, move |_, input| {
             let dapr = dapr.clone();
             async move {
                 let order = serde_json::from_str(input.as_deref().unwrap_or_default())?;

@@ -60,8 +60,8 @@ impl ChildRuntime {
         self.ports[0].http
     }
 
-    /// Kills a random service with SIGKILL; returns a line for the screen.
-    pub(super) fn kill_a_service(&self, world: &dyn World) -> String {
+    /// Kills a random service with SIGKILL; returns a line for the screen, as an error if none was killed.
+    pub(super) fn kill_a_service(&self, world: &dyn World) -> Result<String, String> {
         let index = usize::try_from(world.random() % 5).unwrap_or(0);
         let name = services::NAMES[index];
         let pid = fs::read_to_string(self.folder.join(format!("{name}.pid")))
@@ -71,11 +71,11 @@ impl ChildRuntime {
             Some(pid) if self.is_service(pid, name) => {
                 let target = nix::unistd::Pid::from_raw(pid);
                 match nix::sys::signal::kill(target, nix::sys::signal::Signal::SIGKILL) {
-                    Ok(()) => format!("{name} (pid {pid}) killed with SIGKILL"),
-                    Err(error) => format!("{name} (pid {pid}) could not be killed: {error}"),
+                    Ok(()) => Ok(format!("{name} (pid {pid}) killed with SIGKILL")),
+                    Err(error) => Err(format!("{name} (pid {pid}) could not be killed: {error}")),
                 }
             }
-            _ => format!("{name} is down already"),
+            _ => Err(format!("{name} is down already")),
         }
     }
 

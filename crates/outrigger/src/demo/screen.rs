@@ -13,7 +13,10 @@ use tokio::io::AsyncReadExt;
 /// How many events stay on the screen.
 const NOTES_MAX: usize = 6;
 /// Lines of the frame without the notes.
-const FRAME_LINES: usize = 7;
+const FRAME_LINES: usize = 9;
+/// The headings of the lines that are printed where there is no terminal.
+const HEADINGS: &str =
+    "   sent  accepted  shipped  cancelled  resent   accept p50/p99   ship p50/p99";
 
 /// A keyboard command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +45,7 @@ impl Screen {
     pub(super) fn new(args: &DemoArgs, folder: &Path) -> Self {
         let terminal = std::io::stderr().is_terminal();
         let title = format!(
-            "Outrigger demo: {} orders/s for {} s{}, data in {}",
+            "Outrigger demo: {} orders/s for {} s{}\n  data in {}",
             args.rate,
             args.seconds,
             if args.chaos { ", under chaos" } else { "" },
@@ -51,7 +54,7 @@ impl Screen {
         let saved = (terminal && std::io::stdin().is_terminal()).then(unbuffered_keys).flatten();
         let input = saved.is_some().then(tokio::io::stdin);
         if !terminal {
-            eprintln!("{title}");
+            eprintln!("{title}\n{HEADINGS}");
         }
         Self {
             terminal,
@@ -98,13 +101,13 @@ impl Screen {
     }
 
     fn frame(&self, stats: &Stats, left: Duration) -> String {
-        let share = (stats.shipped + stats.cancelled) * 30 / stats.sent.max(1);
-        let bar = format!("{}{}", "#".repeat(share), ".".repeat(30 - share));
+        let share = (stats.shipped + stats.cancelled) * 60 / stats.sent.max(1);
+        let bar = format!("{}{}", "#".repeat(share), ".".repeat(60 - share));
         let (accept_50, accept_99) = percentiles(&stats.accept_ms);
         let (ship_50, ship_99) = percentiles(&stats.ship_ms);
         let mut text = format!(
-            "{}\n\n  sent {:>6}   accepted {:>6}   shipped {:>6}   cancelled {:>4}   [{bar}]\n  \
-             accepted within   p50 {accept_50:>5} ms   p99 {accept_99:>5} ms   repeated {}\n  \
+            "{}\n\n  sent {:>6}   accepted {:>6}   shipped {:>6}   cancelled {:>4}\n  [{bar}]\n  \
+             accepted within   p50 {accept_50:>5} ms   p99 {accept_99:>5} ms   resent {}\n  \
              shipped within    p50 {ship_50:>5} ms   p99 {ship_99:>5} ms   skipped {}\n  \
              {} s left   k kills a service, r kills the runtime, q ends\n\n",
             self.title,
@@ -173,11 +176,9 @@ fn unbuffered_keys() -> Option<nix::sys::termios::Termios> {
 fn plain_line(stats: &Stats) -> String {
     let (accept_50, accept_99) = percentiles(&stats.accept_ms);
     let (ship_50, ship_99) = percentiles(&stats.ship_ms);
-    format!(
-        "sent {} accepted {} shipped {} cancelled {} repeated {} | accept p50 {accept_50} p99 {accept_99} ms | \
-         ship p50 {ship_50} p99 {ship_99} ms",
-        stats.sent, stats.accepted, stats.shipped, stats.cancelled, stats.repeated
-    )
+    let Stats { sent, accepted, shipped, cancelled, repeated, .. } = stats;
+    let (accept, ship) = (format!("{accept_50}/{accept_99} ms"), format!("{ship_50}/{ship_99} ms"));
+    format!("{sent:>7}{accepted:>10}{shipped:>9}{cancelled:>11}{repeated:>8}{accept:>17}{ship:>15}")
 }
 
 fn percentiles(measurements: &[u64]) -> (u64, u64) {

@@ -11,27 +11,29 @@
 
 use super::{
     STOCK_AT_START, ledger_key, order,
+    steps::{EVENT, STEPS, StartLog, Step},
     web::{Dapr, StateWrite, serve},
 };
 use anyhow::{Context, Result, bail};
 use http::StatusCode;
 use outrigger_kernel::World;
 use serde_json::{Value, json};
-use std::sync::Arc;
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 pub(super) const NAMES: [&str; 5] = ["gateway", "orders", "inventory", "payments", "shipping"];
+/// How often a step tries its state transaction, which conflicts with those of other orders.
+const TRIES_MAX: u32 = 50;
 
 /// Runs service `name` until the process is killed. Ports come from the environment the runtime gives its apps.
 pub(crate) async fn run(name: &str, world: Arc<dyn World>) -> Result<()> {
     let Some(name) = NAMES.into_iter().find(|known| *known == name) else {
         bail!("there is no demo service '{name}'; there are {}", NAMES.join(", "));
     };
-    if let Ok(folder) = std::env::var("DEMO_FOLDER") {
-        let file = std::path::Path::new(&folder).join(format!("{name}.pid"));
-        std::fs::write(file, std::process::id().to_string())?;
-    }
+    let folder = PathBuf::from(std::env::var_os("DEMO_FOLDER").context("DEMO_FOLDER is not set")?);
+    std::fs::write(folder.join(format!("{name}.pid")), std::process::id().to_string())?;
+    let starts = StartLog::open(&folder)?;
     let dapr = Dapr::new(port("DAPR_HTTP_PORT")?, world.clone());
-    let service = Arc::new(Service { name, dapr: dapr.clone(), world: world.clone() });
+    let service = Arc::new(Service { name, starts, dapr: dapr.clone(), world: world.clone() });
     let served = serve(port("APP_PORT")?, service, world);
     if name != "orders" {
         return served.await;
@@ -47,6 +49,7 @@ fn port(variable: &str) -> Result<u16> {
 
 pub(super) struct Service {
     name: &'static str,
+    starts: StartLog,
     dapr: Dapr,
     world: Arc<dyn World>,
 }
@@ -59,21 +62,17 @@ impl Service {
             "shipping" => "order-paid",
             _ => "",
         };
-        let response = match (self.name, path) {
+        let method = path.trim_start_matches('/');
+        let step = STEPS.iter().find(|step| (step.service, step.method) == (self.name, method));
+        let response = match (self.name, method, step) {
+            (.., Some(step)) => self.run_step(step, body).await,
             // The gateway is stateless, so killing it loses nothing.
-            ("gateway", "/order") => self.dapr.invoke("orders", "place", body).await,
-            ("orders", "/place") => self.place(body).await,
-            ("orders", "/ship") => self.dapr.publish("order-paid", body).await.map(|()| success()),
-            ("orders", "/cancel") => self.end(body, "cancelled").await,
-            ("inventory", "/reserve") => self.reserve(body).await,
-            ("inventory", "/release") => self.release(body).await,
-            ("payments", "/charge") => self.charge(body).await,
-            (_, "/dapr/subscribe") if !topic.is_empty() => {
+            ("gateway", "order", _) => self.dapr.invoke("orders", "place", body).await,
+            ("orders", "place", _) => self.place(body).await,
+            (_, "dapr/subscribe", _) if !topic.is_empty() => {
                 let topic = json!({ "pubsubname": "events", "topic": topic, "route": "/event" });
                 Ok((StatusCode::OK, json!([topic])))
             }
-            ("orders", "/event") => self.end(&body["data"], "shipped").await,
-            ("shipping", "/event") => self.ship(&body["data"]).await,
             _ => Ok((StatusCode::NOT_FOUND, json!({ "error": "no such method" }))),
         };
         // After an error response, an event is redelivered and a workflow step is retried.
@@ -82,7 +81,38 @@ impl Service {
         response.unwrap_or_else(failed)
     }
 
-    /// Saves the order unless it is saved already, then starts its workflow. The caller may retry until it succeeds.
+    /// Records the start of a step, takes its time, and applies it. A conflict is retried here, so that only the
+    /// runtime decides how often a step starts.
+    async fn run_step(&self, step: &Step, body: &Value) -> Result<Reply> {
+        let (order, event) =
+            if step.method == EVENT { (&body["data"], id(body)?) } else { (body, "") };
+        self.starts.record(self.world.wall(), step, id(order)?, event)?;
+        self.world.sleep(step.takes).await;
+        let mut tries = 1;
+        loop {
+            match self.apply(step, order).await {
+                Err(_) if tries < TRIES_MAX => tries += 1,
+                reply => return reply,
+            }
+            let pause_ms = self.world.random() % (10 * u64::from(tries));
+            self.world.sleep(Duration::from_millis(pause_ms)).await;
+        }
+    }
+
+    async fn apply(&self, step: &Step, order: &Value) -> Result<Reply> {
+        match (step.service, step.method) {
+            ("inventory", "reserve") => self.reserve(order).await,
+            ("inventory", "release") => self.release(order).await,
+            ("payments", "charge") => self.charge(order).await,
+            ("orders", "ship") => self.dapr.publish("order-paid", order).await.map(|()| success()),
+            ("orders", "cancel") => self.end(order, "cancelled").await,
+            ("orders", EVENT) => self.end(order, "shipped").await,
+            ("shipping", EVENT) => self.ship(order).await,
+            _ => bail!("no service has the step '{}'", step.name),
+        }
+    }
+
+    /// Saves the order and starts its workflow, each unless it is done already. The caller may retry until it succeeds.
     async fn place(&self, order: &Value) -> Result<Reply> {
         let key = format!("order-{}", id(order)?);
         if self.dapr.state(&key).await?.is_none() {
@@ -91,8 +121,10 @@ impl Service {
             value["placed_at_ms"] = json!(self.world.wall().0);
             // A conflict can mean that a duplicate of this request won; the retry then finds the order.
             self.write(&[StateWrite::new(&key, value)]).await?;
+        } else if self.dapr.has_workflow(id(order)?).await? {
+            // Starting a workflow that has ended would run it again.
+            return Ok(success());
         }
-        // Started even when it was saved before: the earlier attempt may have been killed in between.
         self.dapr.start_workflow(order::WORKFLOW, id(order)?, order).await?;
         Ok(success())
     }
@@ -185,6 +217,6 @@ fn success() -> Reply {
     (StatusCode::OK, json!({}))
 }
 
-fn id(order: &Value) -> Result<&str> {
-    order["id"].as_str().context("an order needs an id")
+fn id(order_or_event: &Value) -> Result<&str> {
+    order_or_event["id"].as_str().context("the id is missing")
 }

@@ -17,8 +17,8 @@ use tokio::net::TcpListener;
 
 /// No body in the demo is larger.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
-/// Timeout of a call to the runtime.
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout of a call to the runtime; far longer than the slowest step, which a timeout would repeat.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A client of the HTTP API of a service's sidecar.
 #[derive(Clone)]
@@ -96,6 +96,17 @@ impl Dapr {
             bail!("starting the workflow {name} answered {status}: {body}");
         }
         Ok(())
+    }
+
+    /// Whether the workflow instance `id` exists, under way or ended.
+    pub(super) async fn has_workflow(&self, id: &str) -> Result<bool> {
+        let path = format!("/v1.0/workflows/dapr/{id}");
+        let response = self.0.within(CALL_TIMEOUT).send(Method::GET, &path, &[], "").await?;
+        if !response.status.is_success() && response.status != StatusCode::NOT_FOUND {
+            bail!("reading the workflow {id} answered {}", response.status);
+        }
+        let instance: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        Ok(instance["workflowName"].as_str().is_some_and(|name| !name.is_empty()))
     }
 
     /// Calls `method` of another service.
