@@ -46,7 +46,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 30] = [
+const MEASURES: [(&str, Measure); 31] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("idle", measure::idle::run),
@@ -77,6 +77,7 @@ const MEASURES: [(&str, Measure); 30] = [
     ("connectors", measure::connectors::run),
     ("workflows", measure::workflows::run),
     ("instances", measure::instances::run),
+    ("backlog", measure::backlog::run),
 ];
 
 /// The benchmarks that the name `resilience` selects.
@@ -123,7 +124,7 @@ fn all(names: &[String]) -> Result<()> {
     );
     if process::part(1_000_000) != 1_000_000 {
         println!(
-            "only a part of `queue`, `large` and `instances`: to try them out, not to measure\n"
+            "only a part of `queue`, `large`, `instances` and `backlog`: to try them out, not to measure\n"
         );
     }
     report::heading();

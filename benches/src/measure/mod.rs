@@ -1,5 +1,6 @@
 //! One file per question.
 
+pub(crate) mod backlog;
 pub(crate) mod bodies;
 pub(crate) mod chain;
 pub(crate) mod clear;
