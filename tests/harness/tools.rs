@@ -129,6 +129,14 @@ pub fn dapr_workflow() -> Result<PathBuf> {
     installed(".tools/dapr-workflow/workflow")
 }
 
+/// Handlers that record their starts, on the same client.
+///
+/// # Errors
+/// When it is not installed.
+pub fn dapr_once() -> Result<PathBuf> {
+    installed(".tools/dapr-once/once")
+}
+
 fn installed(path: &str) -> Result<PathBuf> {
     let path = root().join(path);
     ensure!(path.exists(), "{} is missing; run `cargo xtask tools`", path.display());

@@ -20,6 +20,7 @@ mod limits;
 mod locks;
 mod nodes;
 mod noisy;
+mod once;
 mod payloads;
 mod policies;
 mod process;

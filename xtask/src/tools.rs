@@ -43,6 +43,7 @@ pub(crate) fn install() -> Result<()> {
     nats()?;
     go_program("dapr-state", "tests/apps/go", "state", GO_UNOPTIMISED)?;
     go_program("dapr-workflow", "tests/apps/go/client", "workflow", GO_UNOPTIMISED)?;
+    go_program("dapr-once", "tests/apps/go/client", "once", GO_UNOPTIMISED)?;
     kafka::install()?;
     conda("valkey", &["valkey-server=9.1.0"])?;
     conda("vault", &["vault=2.0.1"])?;
