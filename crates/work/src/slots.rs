@@ -105,7 +105,8 @@ impl Slots {
                 if is_failing {
                     world.sleep(RETRY_DELAY).await;
                 }
-                self.groups.join(&joining, wait, Deadline::after(world, wait / 2 + TIMEOUT)).await
+                let deadline = Deadline::after(world, wait / 2 + TIMEOUT);
+                Box::pin(self.groups.join(&joining, wait, deadline)).await
             };
             let joined = tokio::select! {
                 biased;

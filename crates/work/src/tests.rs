@@ -74,7 +74,7 @@ async fn timers_are_due_on_time_and_busy_ones_delay_no_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn newly_due_timers_are_returned_once_unless_the_clock_is_set_back() {
+async fn newly_due_timers_are_returned_once_a_minute() {
     let (world, space) = setup();
     let start = world.wall().0;
     set(&space, start, 0, 0).await;
@@ -82,11 +82,9 @@ async fn newly_due_timers_are_returned_once_unless_the_clock_is_set_back() {
     let mut timers = Timers::new(&space, &DUE, &prefix(), TimeUnit::Millis);
     assert_eq!(timers.newly_due(ONE).await[0].key.2, 0);
     assert_eq!(timers.newly_due(ONE).await[0].key.2, 1);
-    let soon = Deadline::after(&*world, 100 * SECOND);
-    assert!(within(&*world, soon, timers.newly_due(ONE)).await.is_err());
-    world.jump_wall(-3_600_000);
-    set(&space, world.wall().0 + 1_000, 2, 0).await;
+    set(&space, start - 1, 2, 0).await;
     assert_eq!(timers.newly_due(ONE).await[0].key.2, 2);
+    assert_eq!(world.wall().0, start + 60_000);
 }
 
 /// A member whose tasks take two seconds to drain. Returns the slots that it has been given, and its stop.

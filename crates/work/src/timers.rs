@@ -5,6 +5,7 @@
 
 use crate::{Limit, Row, Scan, until_done};
 use bytes::Bytes;
+use outrigger_kernel::Deadline;
 use outrigger_keyspace::{
     Direction, KeyRange, KeyReader, KeyTuple, Level, Record, Snapshot, Space, StoreFault, Table,
     Watch,
@@ -30,8 +31,8 @@ pub struct Timers<K: 'static, V: 'static> {
     range: KeyRange,
     unit: TimeUnit,
     changes: Watch,
-    /// The due time and key of the last timer that [`Timers::newly_due`] returned.
-    cursor: Option<(u64, Bytes)>,
+    /// When [`Timers::newly_due`] starts over, and the key of the last timer that it has returned.
+    cursor: Option<(Deadline, Bytes)>,
 }
 
 /// What a look at the timers found.
@@ -62,13 +63,14 @@ impl<K: KeyTuple, V: Record> Timers<K, V> {
         self.wait(limit, is_busy).await
     }
 
-    /// Like [`Timers::due`], but returns only timers after those that it has returned, so that a backlog of due timers
-    /// costs nothing. Whoever sets a timer that is already due must therefore see to it.
+    /// Like [`Timers::due`], but goes on after the timers that it has returned, so that a backlog of due timers costs
+    /// little. It starts over after a minute, for timers that were set in the past or whose clock was set back.
     pub async fn newly_due(&mut self, limit: Limit) -> Vec<Row<K, V>> {
         let due = self.wait(limit, |_| false).await;
         if let Some(last) = due.last() {
-            let time = self.time_of(&last.stored_key).unwrap_or_default();
-            self.cursor = Some((time, last.stored_key.clone()));
+            let until = self.cursor.as_ref().map(|(until, _)| *until);
+            let until = until.unwrap_or_else(|| Deadline::after(&**self.space.world(), SLEEP_MAX));
+            self.cursor = Some((until, last.stored_key.clone()));
         }
         due
     }
@@ -98,15 +100,17 @@ impl<K: KeyTuple, V: Record> Timers<K, V> {
 
     async fn wait(&mut self, limit: Limit, is_busy: impl Fn(&K) -> bool) -> Vec<Row<K, V>> {
         loop {
-            // After the clock was set back, new timers may lie before the cursor.
-            let now = self.now();
-            self.cursor.take_if(|(time, _)| now < *time);
             let world = self.space.world();
             let found = until_done(&**world, "timers", || self.look(limit, &is_busy)).await;
             if !found.due.is_empty() {
                 return found.due;
             }
-            let Some(wait) = found.wait else {
+            let starts_over = self.cursor.as_ref().map(|(until, _)| until.remaining(world.mono()));
+            if starts_over == Some(Duration::ZERO) {
+                self.cursor = None;
+                continue;
+            }
+            let Some(wait) = found.wait.into_iter().chain(starts_over).min() else {
                 self.changes.changed().await;
                 continue;
             };

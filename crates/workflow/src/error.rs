@@ -34,6 +34,12 @@ pub enum WorkflowError {
         /// The event's number.
         event: u32,
     },
+    /// The request names an app of another namespace.
+    #[error("{0:?} is an app of another namespace; workflows reach only those of their own")]
+    Namespace(String),
+    /// The position of a listing is not one that a page has returned.
+    #[error("{0:?} is not a position that a list of workflows has returned")]
+    Position(String),
     /// The store failed.
     #[error(transparent)]
     Store(StoreFault),

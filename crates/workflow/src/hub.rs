@@ -1,17 +1,22 @@
 //! [`Workflows`], the workflow engine of one app in one process, and the state that its tasks share.
 
 use crate::{
+    activity::Activities,
+    admission::{Admission, Budget},
+    error::WorkflowError,
     limits::Limits,
-    ownership,
+    namespace,
+    ownership::{self, Ownership},
     runner::{Runner, Signal},
-    tables::{Instance, Keys, Message, slot_of},
-    workers::{WorkStream, Workers},
+    tables::{Instance, slot_of},
+    work_stream::WorkStream,
+    workers::{Response, Workers},
 };
 use outrigger_coordination::Locks;
-use outrigger_kernel::{TaskHandle, World};
-use outrigger_keyspace::{Space, StoreFault};
-use outrigger_proto::workflows::{self as pb, HistoryEvent, OrchestrationStatus};
-use prost::Message as _;
+use outrigger_kernel::{Deadline, World, within};
+use outrigger_keyspace::Space;
+use outrigger_proto::workflows::{self as pb, OrchestrationStatus};
+use outrigger_work::LEASE;
 use std::{
     collections::BTreeMap,
     fmt,
@@ -21,9 +26,18 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use uuid::Builder;
+
+/// The total size of the waiting instances that stay in memory.
+const CACHE_BYTES: usize = 32 << 20;
+/// How many runners may hold a large history or inbox that no memory budget covers yet.
+const READERS_MAX: usize = 16;
+/// How long closing waits for results to be stored, and for the group to be left.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a drain checks whether the work in flight has ended.
+const DRAIN_POLL: Duration = Duration::from_millis(10);
 
 /// The workflows of one app. Cheap to clone.
 #[derive(Clone)]
@@ -33,24 +47,19 @@ pub(crate) struct Hub {
     pub(crate) space: Space,
     pub(crate) app: String,
     pub(crate) workers: Arc<Workers>,
-    /// The slots that this process owns, each with the task that watches it.
-    pub(crate) owned: Mutex<BTreeMap<u32, TaskHandle>>,
-    /// The mailbox of each active runner, by instance id.
-    running: Mutex<BTreeMap<String, mpsc::UnboundedSender<Box<Signal>>>>,
-    /// Whether this process is a member of the group that shares the app's slots.
-    pub(crate) member: Mutex<bool>,
-    /// Notified when a worker connects or disconnects.
-    pub(crate) workers_changed: Notify,
-    /// Set when a worker connects while there was none, so that the owned slots are scanned again.
-    pub(crate) are_workers_back: AtomicBool,
-    /// Whether this process has received its slot assignment; also `true` while it is not a member.
-    pub(crate) is_assigned: watch::Sender<bool>,
+    pub(crate) ownership: Ownership,
+    pub(crate) admission: Admission,
+    pub(crate) activities: Activities,
+    pub(crate) cache: Budget,
+    pub(crate) readers: Arc<Semaphore>,
+    /// The mailbox of each runner, by instance id.
+    runners: Mutex<BTreeMap<String, mpsc::UnboundedSender<Box<Signal>>>>,
+    is_draining: AtomicBool,
     pub(crate) stop: CancellationToken,
     retention: Mutex<Retention>,
     limits: Mutex<Arc<Limits>>,
-    /// Provides the group that assigns slots to processes, and the permits for global concurrency limits.
+    /// Provides the permits for global concurrency limits, and the status of the group.
     pub(crate) locks: Locks,
-    session: Mutex<Option<String>>,
     pub(crate) observer: OnceLock<Box<dyn Observer>>,
 }
 
@@ -59,7 +68,7 @@ pub trait Observer: Send + Sync + 'static {
     /// An instance has ended.
     fn ended(&self, id: &str, instance: &Instance);
 
-    /// An activity has ended. `took` includes the wait for a permit and a worker.
+    /// An activity has ended, `took` after it was handed to its worker. The request lacks its input.
     fn activity_ended(&self, request: &pb::ActivityRequest, succeeded: bool, took: Duration);
 }
 
@@ -74,28 +83,39 @@ pub struct Retention {
     pub terminated: Option<Duration>,
 }
 
+/// Locks a mutex, ignoring poisoning.
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 impl Workflows {
-    /// The workflows of `app` in `space`. Processes that use the same space and name share them.
+    /// The workflows of `app` in `space`. Processes that use the same space and name share them. The name of an app
+    /// outside the default namespace is `namespace/id`.
     #[must_use]
     pub fn new(space: Space, app: &str) -> Self {
-        let hub = Arc::new(Hub {
-            workers: Arc::new(Workers::new(Arc::clone(space.world()))),
+        Self::with_lease(space, app, LEASE)
+    }
+
+    /// Like [`Workflows::new`], with the time after which other processes take over if this one does not respond.
+    #[must_use]
+    pub fn with_lease(space: Space, app: &str, lease: Duration) -> Self {
+        Self(Arc::new(Hub {
+            workers: Arc::new(Workers::new(&**space.world())),
             app: app.to_owned(),
-            owned: Mutex::default(),
-            running: Mutex::default(),
-            member: Mutex::default(),
-            workers_changed: Notify::new(),
-            are_workers_back: AtomicBool::new(false),
-            is_assigned: watch::Sender::new(true),
+            ownership: Ownership::new(&space, app, lease),
+            admission: Admission::default(),
+            activities: Activities::default(),
+            cache: Budget::new(CACHE_BYTES),
+            readers: Arc::new(Semaphore::new(READERS_MAX)),
+            runners: Mutex::default(),
+            is_draining: AtomicBool::new(false),
             stop: CancellationToken::new(),
             retention: Mutex::default(),
             limits: Mutex::default(),
             locks: Locks::new(space.clone(), ownership::STORE),
-            session: Mutex::default(),
             observer: OnceLock::new(),
             space,
-        });
-        Self(hub)
+        }))
     }
 
     /// Sets the observer. Only the first call has an effect.
@@ -103,16 +123,21 @@ impl Workflows {
         drop(self.0.observer.set(observer));
     }
 
-    /// The workflows of `app` in the same store; `None` or an empty name means this app.
-    #[must_use]
-    pub fn for_app(&self, app: Option<&str>) -> Self {
-        match app.filter(|app| !app.is_empty() && *app != self.0.app) {
-            Some(app) => Self::new(self.0.space.clone(), app),
-            None => self.clone(),
-        }
+    /// The workflows of the app with this id, in the same namespace and store; `None` or an empty id means this app.
+    ///
+    /// # Errors
+    /// [`WorkflowError::Namespace`] if the id names another namespace.
+    pub fn for_app(&self, id: Option<&str>) -> Result<Self, WorkflowError> {
+        let Some(id) = id.filter(|id| !id.is_empty()) else { return Ok(self.clone()) };
+        Ok(self.stored_as(&namespace::resolve(&self.0.app, id)?))
     }
 
-    /// The id of the app.
+    /// The workflows that are stored under the name `app`.
+    pub(crate) fn stored_as(&self, app: &str) -> Self {
+        if app == self.0.app { self.clone() } else { Self::new(self.0.space.clone(), app) }
+    }
+
+    /// The name of the app.
     #[must_use]
     pub fn app(&self) -> &str {
         &self.0.app
@@ -123,21 +148,10 @@ impl Workflows {
     /// [`WORKER_CONCURRENCY`](crate::WORKER_CONCURRENCY).
     #[must_use]
     pub fn connect(&self, capabilities: &[i32], concurrency: [usize; 2]) -> WorkStream {
-        let mut stream = self.0.workers.connect(capabilities, concurrency);
-        if self.0.workers.count() == 1 {
-            self.0.are_workers_back.store(true, Relaxed);
-        }
         let hub = Arc::clone(&self.0);
-        stream.on_end = Some(Box::new(move || {
-            hub.workers_changed.notify_one();
-            // A stalled instance may have been offered to this worker only.
-            if hub.workers.count() > 0 {
-                hub.signal_all(|| Signal::WorkersChanged);
-            }
-        }));
-        ownership::join(&self.0);
-        self.0.workers_changed.notify_one();
-        self.0.signal_all(|| Signal::WorkersChanged);
+        let on_end = move || hub.workers_changed();
+        let stream = self.0.workers.connect(self.0.world(), (capabilities, concurrency), on_end);
+        self.0.workers_changed();
         stream
     }
 
@@ -147,31 +161,46 @@ impl Workflows {
         self.0.workers.count()
     }
 
-    /// Sets the concurrency limits.
+    /// Sets the limits on turns and activities.
     pub fn set_limits(&self, limits: Limits) {
-        self.0.workers.set_limits([limits.turns.per_process, limits.activities.per_process]);
-        *self.0.limits.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(limits);
+        let mut current = locked(&self.0.limits);
+        *current = Arc::new(limits);
+        let activities =
+            if self.0.is_draining.load(Relaxed) { Some(0) } else { current.activities.per_process };
+        self.0.workers.set_limits([current.turns.per_process, activities]);
     }
 
     /// Sets the retention of instances that end from now on.
     pub fn set_retention(&self, retention: Retention) {
-        *self.0.retention.lock().unwrap_or_else(PoisonError::into_inner) = retention;
+        *locked(&self.0.retention) = retention;
     }
 
-    /// Accepts a worker's response to a turn. Returns `false` if no such turn is in flight.
+    /// Accepts a worker's response to a turn. Returns `false` if no such turn is awaited.
     pub fn turn_done(&self, response: pb::WorkflowResponse) -> bool {
-        self.0.workers.turn_done(response)
+        self.0.workers.respond(Response::Turn(response))
     }
 
-    /// Accepts a worker's response to an activity. Returns `false` if no such activity is in flight.
+    /// Accepts a worker's response to an activity. Returns `false` if no such activity is awaited.
     pub fn activity_done(&self, response: pb::ActivityResponse) -> bool {
-        self.0.workers.activity_done(response)
+        self.0.workers.respond(Response::Activity(response))
     }
 
-    /// Releases all slots, so that other processes take over their instances.
-    pub fn close(&self) {
-        self.0.stop.cancel();
-        self.0.release_all();
+    /// Starts no more activities, and waits up to `grace` for those in flight.
+    pub async fn drain(&self, grace: Duration) {
+        self.0.is_draining.store(true, Relaxed);
+        self.set_limits(Limits::clone(&self.0.limits()));
+        let is_idle = || self.0.activities.is_empty() && !self.0.workers.has_unsent_activities();
+        self.0.poll_until(grace, is_idle).await;
+    }
+
+    /// Stores the results that are in memory and leaves the group, so that other processes take over at once.
+    pub async fn close(&self) {
+        let hub = &self.0;
+        hub.stop.cancel();
+        hub.wake_runners(|_| true);
+        hub.poll_until(CLOSE_TIMEOUT, || locked(&hub.runners).is_empty()).await;
+        hub.ownership.closed.cancel();
+        hub.poll_until(CLOSE_TIMEOUT, || !hub.ownership.is_member()).await;
     }
 }
 
@@ -192,30 +221,13 @@ impl Hub {
         Builder::from_random_bytes(bytes).into_uuid().to_string()
     }
 
-    pub(crate) fn owned(&self) -> MutexGuard<'_, BTreeMap<u32, TaskHandle>> {
-        self.owned.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn running(&self) -> MutexGuard<'_, BTreeMap<String, mpsc::UnboundedSender<Box<Signal>>>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn limits(&self) -> Arc<Limits> {
-        Arc::clone(&self.limits.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    /// The session of this process in the group; `None` while it is not a member.
-    pub(crate) fn session(&self) -> Option<String> {
-        self.session.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    pub(crate) fn set_session(&self, session: Option<String>) {
-        *self.session.lock().unwrap_or_else(PoisonError::into_inner) = session;
+        Arc::clone(&locked(&self.limits))
     }
 
     /// The retention of an instance that ended with this status.
     pub(crate) fn retention_for(&self, end: OrchestrationStatus) -> Option<Duration> {
-        let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
+        let retention = *locked(&self.retention);
         match end {
             OrchestrationStatus::Completed => retention.completed,
             OrchestrationStatus::Terminated | OrchestrationStatus::Canceled => retention.terminated,
@@ -223,16 +235,32 @@ impl Hub {
         }
     }
 
-    /// Whether this process owns the instance's slot.
-    pub(crate) fn owns(&self, app: &str, instance: &str) -> bool {
-        app == self.app && self.owned().contains_key(&slot_of(instance))
+    /// Runs `work` until it ends or the engine is closed.
+    pub(crate) async fn until_stopped(&self, work: impl Future<Output = ()>) {
+        tokio::select! {
+            biased;
+            () = self.stop.cancelled() => {}
+            () = work => {}
+        }
+    }
+
+    async fn poll_until(&self, timeout: Duration, is_done: impl Fn() -> bool) {
+        let world = &**self.world();
+        let polling = async {
+            let mut pause = DRAIN_POLL;
+            while !is_done() {
+                world.sleep(pause).await;
+                pause += pause / 16;
+            }
+        };
+        let _elapsed = within(world, Deadline::after(world, timeout), polling).await;
     }
 
     /// Sends a signal to the instance's runner, starting the runner if there is none.
     pub(crate) fn signal(self: &Arc<Self>, instance: &str, signal: Signal) {
-        let mut running = self.running();
+        let mut runners = locked(&self.runners);
         let mut signal = Some(Box::new(signal));
-        if let Some(runner) = running.get(instance) {
+        if let Some(runner) = runners.get(instance) {
             let sent = signal.take().map(|signal| runner.send(signal));
             // A runner that panicked is replaced.
             signal = sent.and_then(Result::err).map(|refused| refused.0);
@@ -240,91 +268,35 @@ impl Hub {
         let Some(signal) = signal else { return };
         let (sender, receiver) = channel();
         // Cannot fail: the receiver is still in scope.
-        let _sent = sender.send(signal);
-        running.insert(instance.to_owned(), sender);
+        drop(sender.send(signal));
+        runners.insert(instance.to_owned(), sender);
+        drop(runners);
         let runner = Runner::new(Arc::clone(self), instance, receiver);
         drop(self.world().spawn("workflow", Box::pin(runner.run())));
-    }
-
-    /// Delivers the result of an activity to its instance, whichever process owns that by now.
-    pub(crate) async fn deliver(
-        self: &Arc<Self>,
-        instance: &str,
-        run: String,
-        event: HistoryEvent,
-    ) {
-        if self.owns(&self.app, instance) || self.running().contains_key(instance) {
-            return self.signal(instance, Signal::ActivityDone(run, event));
-        }
-        let event = event.encode_to_vec().into();
-        let message = Message { event, run, ..Message::default() };
-        if let Err(fault) = self.post(&self.app, instance, &message).await {
-            // The instance's owner will run the activity again.
-            tracing::warn!(instance, %fault, "the result of an activity is lost");
-        }
-    }
-
-    /// Writes a message to an instance's inbox and notifies its owner.
-    pub(crate) async fn post(
-        self: &Arc<Self>,
-        app: &str,
-        instance: &str,
-        message: &Message,
-    ) -> Result<(), StoreFault> {
-        let keys = Keys::new(app, instance);
-        let mut writes = Vec::from(keys.enqueue_writes(message));
-        let is_own = self.owns(app, instance);
-        writes.extend((!is_own).then(|| keys.notice_write()));
-        self.space.write(writes).await?;
-        if is_own {
-            self.signal(instance, Signal::Wake);
-        }
-        Ok(())
     }
 
     /// Unregisters the instance's runner unless signals are queued for it. Returns whether the runner must exit.
     pub(crate) fn retire(
         &self,
         instance: &str,
-        signals: &mut mpsc::UnboundedReceiver<Box<Signal>>,
+        signals: &mpsc::UnboundedReceiver<Box<Signal>>,
     ) -> bool {
-        let mut running = self.running();
-        let ends = signals.is_empty();
-        if ends {
-            running.remove(instance);
-        }
-        ends
+        let mut runners = locked(&self.runners);
+        signals.is_empty() && runners.remove(instance).is_some()
     }
 
-    fn signal_all(&self, signal: impl Fn() -> Signal) {
-        for runner in self.running().values() {
+    /// Wakes the runners of the slots for which `is_in` holds.
+    pub(crate) fn wake_runners(&self, is_in: impl Fn(u32) -> bool) {
+        for (_, runner) in locked(&self.runners).iter().filter(|(id, _)| is_in(slot_of(id))) {
             // Fails only if the runner has exited.
-            let _sent = runner.send(Box::new(signal()));
+            drop(runner.send(Box::new(Signal::Wake)));
         }
-    }
-
-    /// Releases `slots`, which belong to another process now.
-    pub(crate) fn release(&self, slots: &[u32]) {
-        for slot in slots {
-            if let Some(task) = self.owned().remove(slot) {
-                task.abort();
-            }
-        }
-        let running = self.running();
-        for (_, runner) in running.iter().filter(|(id, _)| slots.contains(&slot_of(id))) {
-            let _sent = runner.send(Box::new(Signal::Leave));
-        }
-    }
-
-    pub(crate) fn release_all(&self) {
-        let slots: Vec<u32> = self.owned().keys().copied().collect();
-        self.release(&slots);
     }
 }
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "it holds one result for each activity in flight, and wake-up signals"
+    reason = "it holds one signal for each activity, ticket and request in flight"
 )]
 fn channel() -> (mpsc::UnboundedSender<Box<Signal>>, mpsc::UnboundedReceiver<Box<Signal>>) {
     mpsc::unbounded_channel()

@@ -17,28 +17,35 @@
 //! | `tables.rs` | the stored tables and records |
 //! | `turn.rs` | the result of a turn: pure |
 //! | `runner/` | the task that drives one instance |
-//! | `workers.rs` | the connected workers, and their work in flight |
-//! | `ownership.rs` | which instances this process drives; timers |
-//! | `operations.rs`, `purge.rs`, `rerun.rs`, `read.rs`, `listing.rs`, `stuck.rs` | client operations |
+//! | `admission.rs`, `limits.rs` | when a turn or activity may start; the queues of instances that wait for that |
+//! | `workers.rs`, `activity.rs`, `refusal.rs` | the connected workers, and their work in flight |
+//! | `ownership.rs` | which instances this process drives, and what wakes them |
+//! | `family.rs`, `namespace.rs` | which instances are children; which apps an id reaches |
+//! | `operations.rs`, `purge.rs`, `rerun.rs`, `read.rs`, `waits.rs`, `listing.rs`, `stuck.rs` | client operations |
 //!
-//! **One owner per instance.** The instances of an app are spread over the slots of a
-//! [group](outrigger_coordination::Groups), whose members are the processes with workers of the app. Ownership decides
-//! which process does the work. Commits prevent duplicates: each is conditional on the instance's record being
-//! unchanged since the turn began.
+//! **One owner per instance.** The instances of an app are spread over [slots](outrigger_work::Slots), which the
+//! processes with workers of the app share. Each commit is conditional on the instance's record being unchanged since it
+//! was read, and an owner's commit on its fence.
 //!
-//! **Guarantees.** A turn takes effect once. An activity runs at least once, always with the same execution id, which
-//! lets it detect a repetition. No effect of a turn (activities, messages, completion) is visible before the turn is on
-//! disk.
+//! **Guarantees.** A turn takes effect once. An activity starts once, and again only if its worker or its process has
+//! failed; it keeps its execution id, which lets it detect a repetition. No effect of a turn (activities, messages,
+//! completion) is visible before the turn is on disk.
 #![forbid(unsafe_code)]
 
+mod activity;
+mod admission;
 mod error;
+mod family;
+mod history;
 mod hub;
 mod limits;
 mod listing;
+mod namespace;
 mod operations;
 mod ownership;
 mod purge;
 mod read;
+mod refusal;
 mod rerun;
 mod runner;
 mod stuck;
@@ -47,12 +54,15 @@ mod tables;
 mod tests;
 mod time;
 mod turn;
+mod waits;
 mod wire;
+mod work_stream;
 mod workers;
 
 pub use error::WorkflowError;
 pub use hub::{Observer, Retention, Workflows};
 pub use limits::{Limit, Limits};
+pub use listing::Order;
 pub use operations::Start;
 pub use purge::Purge;
 pub use read::{Found, Until};
@@ -60,5 +70,7 @@ pub use rerun::Rerun;
 pub use stuck::{Obstacle, Stuck};
 pub use tables::Instance;
 pub use time::{micros, timestamp};
+pub use waits::{Awaited, Wait};
 pub use wire::{TurnRequest, Work, WorkItem};
-pub use workers::{WORKER_CONCURRENCY, WorkStream};
+pub use work_stream::WorkStream;
+pub use workers::WORKER_CONCURRENCY;

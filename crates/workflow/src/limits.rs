@@ -1,26 +1,27 @@
-//! Concurrency limits for workflows and activities: per process, and across all processes that drive the app's instances.
+//! Limits on workflows and activities: how many run at once, in one process and in all, and for how long.
 //!
 //! Global limits are permits in the store, held under the process's group session, so they are freed when the process
 //! exits. An app without global limits pays nothing for them.
 
 use crate::{hub::Hub, workers::Kind};
-use outrigger_coordination::{LockError, LockRequest, Mode, PERMITS_MAX};
-use outrigger_kernel::Deadline;
+use outrigger_coordination::{LockError, LockRequest, Locks, Mode, PERMITS_MAX};
+use outrigger_kernel::{Deadline, World};
+use outrigger_work::RETRY_DELAY;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The timeout of one request for a permit, which is then repeated.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
-/// The delay before a retry after a store error.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Concurrency limits for turns and activities.
+/// The limits for turns and activities.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// Turns of workflows.
+    /// How many turns of workflows run at once.
     pub turns: Limit,
-    /// Activities.
+    /// How many activities run at once.
     pub activities: Limit,
+    /// By name, how long after it was handed to a worker an activity fails.
+    pub activity_timeouts: BTreeMap<String, Duration>,
 }
 
 /// The concurrency limits for one kind of work. Without a limit, only the capacity of the workers applies.
@@ -35,88 +36,71 @@ pub struct Limit {
 }
 
 impl Limits {
-    pub(crate) fn of(&self, kind: Kind) -> &Limit {
-        match kind {
+    /// The global limits on work of this kind and name, each with its name. The limit by name is first, so that waiting
+    /// for it does not block work with other names.
+    pub(crate) fn global<'a>(&self, kind: Kind, name: &'a str) -> Vec<(&'a str, u32)> {
+        let limit = match kind {
             Kind::Turn => &self.turns,
             Kind::Activity => &self.activities,
-        }
-    }
-}
-
-impl Hub {
-    /// Acquires the permits that the global limits require for work of this kind and name. They are held until the
-    /// result is dropped.
-    pub(crate) async fn permit(self: &Arc<Self>, kind: Kind, name: &str) -> Option<Permit> {
-        let limits = self.limits();
-        let limit = limits.of(kind);
+        };
         let named = limit.by_name.get(name).map(|of| (name, *of));
-        // The per-name permit first, so that waiting for it does not block work with other names.
-        let required: Vec<(&str, u32)> =
-            named.into_iter().chain(limit.global.map(|of| ("", of))).collect();
-        if required.is_empty() {
-            return None;
-        }
-        let mut permit = Permit { hub: Arc::clone(self), owner: self.new_id(), held: Vec::new() };
-        for (name, of) in required {
-            let key = format!("{}\n{}\n{name}", self.app, kind as usize);
-            let resource = format!("{:x}", xxh3_128(key.as_bytes()));
-            permit.acquire(resource, of.clamp(1, PERMITS_MAX)).await;
-        }
-        Some(permit)
+        named.into_iter().chain(limit.global.map(|of| ("", of))).collect()
     }
 }
 
 /// Permits in the store, released on drop.
-pub(crate) struct Permit {
-    hub: Arc<Hub>,
+pub(crate) struct Permits {
+    locks: Locks,
+    world: Arc<dyn World>,
     owner: String,
+    /// The session under which they are held.
+    pub(crate) session: String,
     held: Vec<String>,
 }
 
-impl Permit {
-    async fn acquire(&mut self, resource: String, of: u32) {
-        let world = self.hub.world();
-        loop {
-            let session = self.hub.session();
+impl Hub {
+    /// Acquires a permit of each of these global limits. `None` if the store has failed or the session has ended.
+    pub(crate) async fn permits(&self, kind: Kind, limits: &[(&str, u32)]) -> Option<Permits> {
+        let (locks, world) = (self.locks.clone(), Arc::clone(self.world()));
+        let (owner, session) = (self.new_id(), self.session()?);
+        let mut permits = Permits { locks, world, owner, session, held: Vec::new() };
+        for (name, of) in limits {
+            let key = format!("{}\n{}\n{name}", self.app, kind as usize);
             let request = LockRequest {
-                resource: resource.clone(),
-                owner: self.owner.clone(),
+                resource: format!("{:x}", xxh3_128(key.as_bytes())),
+                owner: permits.owner.clone(),
                 ttl: LOCK_TIMEOUT,
-                session: session.clone(),
-                mode: Mode::Permit { of },
+                session: Some(permits.session.clone()),
+                mode: Mode::Permit { of: (*of).clamp(1, PERMITS_MAX) },
                 reentrant: false,
             };
-            // There is no session while the process joins the group, or after it has lost its membership.
-            if session.is_some() {
-                match self
-                    .hub
-                    .locks
-                    .acquire(&request, Deadline::after(&**world, LOCK_TIMEOUT))
-                    .await
-                {
-                    Ok(_) => return self.held.push(resource),
-                    Err(LockError::TimedOut) => continue,
-                    Err(error) => tracing::debug!(%error, "no permit for a workflow yet"),
-                }
+            // Listed first, since a request that fails may have been granted.
+            permits.held.push(request.resource.clone());
+            let deadline = Deadline::after(&*permits.world, LOCK_TIMEOUT);
+            if let Err(error) = self.locks.acquire(&request, deadline).await {
+                tracing::debug!(%error, "no permit for a workflow yet");
+                return None;
             }
-            world.sleep(RETRY_DELAY).await;
         }
+        Some(permits)
     }
 }
 
-impl Drop for Permit {
+impl Drop for Permits {
     fn drop(&mut self) {
-        let (hub, owner) = (Arc::clone(&self.hub), std::mem::take(&mut self.owner));
-        let held = std::mem::take(&mut self.held);
-        let world = Arc::clone(hub.world());
+        let (locks, world) = (self.locks.clone(), Arc::clone(&self.world));
+        let (owner, held) = (std::mem::take(&mut self.owner), std::mem::take(&mut self.held));
         let releasing = async move {
             for resource in held {
-                let deadline = Deadline::after(&**hub.world(), LOCK_TIMEOUT);
-                if let Err(error) = hub.locks.release(&resource, &owner, None, deadline).await {
-                    tracing::debug!(%error, "a permit could not be released; it is freed when this process ends");
+                // The session may live for months, so a permit that is not released would lower the limit.
+                let deadline = || Deadline::after(&*world, LOCK_TIMEOUT);
+                while let Err(LockError::Store(_)) =
+                    locks.release(&resource, &owner, None, deadline()).await
+                {
+                    world.sleep(RETRY_DELAY).await;
                 }
             }
         };
-        drop(world.spawn("workflow permit", Box::pin(releasing)));
+        drop(self.world.spawn("workflow permit", Box::pin(releasing)));
     }
 }

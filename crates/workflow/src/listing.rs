@@ -1,130 +1,206 @@
-//! Lists workflow instances in id order: all of them, or those of one status, at a cost proportional to their number.
+//! Lists workflow instances, by id or by time of creation: all of them, or those of one status.
 
 use crate::{
     error::WorkflowError,
     hub::{Hub, Workflows},
     purge::commit,
-    tables::{ALL_BY_STATUS, BY_STATUS, INSTANCES, Instance, Keys, Mark, listed, put},
+    tables::{
+        ALL_BY_STATUS, ALL_BY_TIME, BY_STATUS, BY_TIME, INSTANCES, Instance, Keys, Mark, listed,
+        put,
+    },
 };
-use outrigger_keyspace::{Direction, Level, Snapshot, Tx};
+use outrigger_keyspace::{KeyRange, Level, Snapshot, StoreFault, Tx};
 use outrigger_proto::workflows::OrchestrationStatus;
-use std::{sync::Arc, time::Duration};
+use outrigger_work::{Limit, Scan, until_done};
+use std::{collections::BTreeSet, sync::Arc};
 
-/// The maximum number of instances in a page.
-const PAGE_MAX: usize = 1_000;
-/// How many instances one read fetches. A page is also full after `PAGE_BYTES` bytes.
-const BATCH_SIZE: usize = 32;
-const PAGE_BYTES: usize = 4 << 20;
-/// The delay before a retry after a store error.
-const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// The maximum number of instances in a page, and the size after which it is full.
+const PAGE: Limit = Limit { rows: 1_024, bytes: 4 << 20 };
+/// How many records one read fetches.
+const BATCH_SIZE: usize = 16;
 
-/// Instances with their ids.
-type Page = Vec<(String, Instance)>;
+/// Instances with their ids, and whether more follow.
+type Page = (Vec<(String, Instance)>, bool);
+
+/// The order of a listing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    /// By id.
+    Id,
+    /// By time of creation, the oldest first.
+    Oldest,
+    /// By time of creation, the newest first.
+    Newest,
+}
+
+impl Order {
+    /// The position of an instance in this order, after which a listing can go on.
+    #[must_use]
+    pub fn position(self, id: &str, instance: &Instance) -> String {
+        match self {
+            Self::Id => id.to_owned(),
+            Self::Oldest | Self::Newest => format!("{}:{id}", instance.created_us),
+        }
+    }
+}
 
 impl Workflows {
-    /// Lists at most `max` instances with ids greater than `after`, in id order, and returns whether there are more.
+    /// Lists at most `max` instances after the [position](Order::position) `after`, and returns whether there are more.
     /// `status` is only a hint: the page may contain instances with another status.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// [`WorkflowError::Position`]; when the store cannot be read.
     pub async fn list(
         &self,
-        after: Option<&str>,
+        (order, after): (Order, Option<&str>),
         max: usize,
         status: Option<OrchestrationStatus>,
-    ) -> Result<(Page, bool), WorkflowError> {
-        let (app, max) = (&self.0.app, max.clamp(1, PAGE_MAX));
+    ) -> Result<Page, WorkflowError> {
+        let (app, status) = (&self.0.app, status.and_then(listed));
+        let limit = Limit { rows: max.clamp(1, PAGE.rows), ..PAGE };
+        let after = after.filter(|after| !after.is_empty());
+        if order != Order::Id || status.is_some() {
+            index_all(&self.0).await?;
+        }
         let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
-        if let Some(status) = status.and_then(listed)
-            && snapshot.get(&ALL_BY_STATUS.key(&(app.clone(),))).await?.is_some()
-        {
-            return by_status(&*snapshot, app, status, after, max).await;
-        }
-        let mut range = INSTANCES.range(&(app.clone(),));
-        if let Some(after) = after {
-            range = range.after(&Keys::new(app, after).record);
-        }
-        let page = snapshot.scan(&range, max, Direction::Forward).await?;
-        let mut instances = Vec::with_capacity(page.entries.len());
-        for entry in page.entries {
-            let (_, id) = INSTANCES.decode_key(&entry.key)?;
-            instances.push((id, INSTANCES.decode(entry.value.bytes)?));
-        }
-        Ok((instances, page.more))
+        let (ids, has_more) = match (order, status) {
+            (Order::Id, None) => return Ok(by_id(&*snapshot, app, after, limit).await?),
+            (Order::Id, Some(status)) => {
+                let all = BY_STATUS.range(&(app.clone(), status));
+                let range = after.map(|id| all.after(&Keys::new(app, id).index_key(status)));
+                let mut scan = Scan::new(&*snapshot, &BY_STATUS, range.unwrap_or(all)).limit(limit);
+                (scan.rows().await?.into_iter().map(|row| row.key.2).collect(), scan.has_more())
+            }
+            (_, None) => {
+                by_time(&*snapshot, app, (order, after.map(parse).transpose()?), limit).await?
+            }
+            (_, Some(status)) => {
+                let from = (order, after.map(parse).transpose()?);
+                by_status_and_time(&*snapshot, (app, status), from, limit.rows).await?
+            }
+        };
+        let (page, is_cut) = records(&*snapshot, app, &ids).await?;
+        Ok((page, has_more || is_cut))
     }
 }
 
-async fn by_status(
+/// An order by time, and the time and id after which a page begins.
+type From = (Order, Option<(u64, String)>);
+
+fn parse(position: &str) -> Result<(u64, String), WorkflowError> {
+    let parts =
+        position.split_once(':').and_then(|(us, id)| Some((us.parse().ok()?, id.to_owned())));
+    parts.ok_or_else(|| WorkflowError::Position(position.to_owned()))
+}
+
+async fn by_id(
     snapshot: &dyn Snapshot,
     app: &str,
-    status: u32,
     after: Option<&str>,
+    limit: Limit,
+) -> Result<Page, StoreFault> {
+    let all = INSTANCES.range(&(app.to_owned(),));
+    let range = after.map(|id| all.after(&Keys::new(app, id).record)).unwrap_or(all);
+    let mut scan = Scan::new(snapshot, &INSTANCES, range).limit(limit);
+    let page = scan.rows().await?.into_iter().map(|row| (row.key.1, row.value));
+    Ok((page.collect(), scan.has_more()))
+}
+
+async fn by_time(
+    snapshot: &dyn Snapshot,
+    app: &str,
+    (order, after): From,
+    limit: Limit,
+) -> Result<(Vec<String>, bool), StoreFault> {
+    let all = BY_TIME.range(&(app.to_owned(),));
+    let range = match after.map(|(us, id)| BY_TIME.key(&(app.to_owned(), us, id))) {
+        Some(last) if order == Order::Newest => KeyRange::new(all.start, last),
+        Some(last) => all.after(&last),
+        None => all,
+    };
+    let scan = Scan::new(snapshot, &BY_TIME, range).limit(limit);
+    let mut scan = if order == Order::Newest { scan.backward() } else { scan };
+    Ok((scan.rows().await?.into_iter().map(|row| row.key.2).collect(), scan.has_more()))
+}
+
+/// Reads all index rows of the status, but no records, and keeps the first `max` in the order.
+async fn by_status_and_time(
+    snapshot: &dyn Snapshot,
+    (app, status): (&str, u32),
+    (order, after): From,
     max: usize,
-) -> Result<(Page, bool), WorkflowError> {
-    let mut range = BY_STATUS.range(&(app.to_owned(), status));
-    if let Some(after) = after {
-        range = range.after(&BY_STATUS.key(&(app.to_owned(), status, after.to_owned())));
-    }
-    let (mut instances, mut bytes) = (Vec::new(), 0);
-    loop {
-        let page = snapshot
-            .scan(&range, BATCH_SIZE.min(max - instances.len()), Direction::Forward)
-            .await?;
-        let Some(last) = page.entries.last() else { return Ok((instances, false)) };
-        range = range.after(&last.key);
-        let mut ids = Vec::with_capacity(page.entries.len());
-        for entry in &page.entries {
-            ids.push(BY_STATUS.decode_key(&entry.key)?.2);
+) -> Result<(Vec<String>, bool), StoreFault> {
+    let (mut first, mut has_more, is_newest) = (BTreeSet::new(), false, order == Order::Newest);
+    let mut scan = Scan::new(snapshot, &BY_STATUS, BY_STATUS.range(&(app.to_owned(), status)));
+    while let Some(row) = scan.next().await? {
+        let position = (row.value.created_us, row.key.2);
+        if after
+            .as_ref()
+            .is_none_or(|after| if is_newest { position < *after } else { position > *after })
+        {
+            first.insert(position);
         }
-        let keys: Vec<_> = ids.iter().map(|id| Keys::new(app, id).record).collect();
-        for (id, found) in ids.into_iter().zip(snapshot.get_many(&keys).await?) {
+        if first.len() > max {
+            has_more = if is_newest { first.pop_first() } else { first.pop_last() }.is_some();
+        }
+    }
+    let ids = first.into_iter().map(|(_, id)| id);
+    Ok((if is_newest { ids.rev().collect() } else { ids.collect() }, has_more))
+}
+
+/// The records of `ids`, and whether the page is full before the last.
+async fn records(snapshot: &dyn Snapshot, app: &str, ids: &[String]) -> Result<Page, StoreFault> {
+    let (mut instances, mut bytes) = (Vec::new(), 0);
+    for batch in ids.chunks(BATCH_SIZE) {
+        if bytes >= PAGE.bytes {
+            return Ok((instances, true));
+        }
+        let keys: Vec<_> = batch.iter().map(|id| Keys::new(app, id).record).collect();
+        for (id, found) in batch.iter().zip(snapshot.get_many(&keys).await?) {
             // An earlier release may have purged the instance and left its index entry.
             let Some(value) = found else { continue };
             bytes += value.bytes.len();
-            instances.push((id, INSTANCES.decode(value.bytes)?));
-        }
-        if !page.more || instances.len() >= max || bytes >= PAGE_BYTES {
-            return Ok((instances, page.more));
+            instances.push((id.clone(), INSTANCES.decode(value.bytes)?));
         }
     }
+    Ok((instances, false))
 }
 
-/// Builds the status index for instances that were written by a release without that index.
-pub(crate) async fn backfill_index(hub: Arc<Hub>) {
-    while let Err(error) = index_all(&hub).await {
-        tracing::debug!(app = hub.app, %error, "workflows are not all listed by status yet");
-        tokio::select! {
-            biased;
-            () = hub.stop.cancelled() => return,
-            () = hub.world().sleep(RETRY_DELAY) => {}
-        }
-    }
+/// Builds the indexes in the background, so that the first listing need not.
+pub(crate) async fn backfill(hub: Arc<Hub>) {
+    hub.until_stopped(until_done(&**hub.world(), &hub.app, || index_all(&hub))).await;
 }
 
-async fn index_all(hub: &Arc<Hub>) -> Result<(), WorkflowError> {
-    let done = ALL_BY_STATUS.key(&(hub.app.clone(),));
-    if hub.space.snapshot(Level::Linearizable).await?.get(&done).await?.is_some() {
+/// Builds the indexes for instances that were written by a release without them.
+async fn index_all(hub: &Hub) -> Result<(), WorkflowError> {
+    let app = (hub.app.clone(),);
+    if hub.space.snapshot(Level::Linearizable).await?.get(&ALL_BY_TIME.key(&app)).await?.is_some() {
         return Ok(());
     }
-    let (workflows, mut after) = (Workflows(Arc::clone(hub)), None::<String>);
+    let mut after = None::<String>;
     loop {
-        let (page, more) = workflows.list(after.as_deref(), PAGE_MAX, None).await?;
-        after = page.last().map(|(id, _)| id.clone());
-        let open = page.iter().filter(|(_, instance)| instance.indexed_status().is_some());
-        let open: Vec<Keys> = open.map(|(id, _)| Keys::new(&hub.app, id)).collect();
-        for batch in open.chunks(BATCH_SIZE) {
+        let snapshot = hub.space.snapshot(Level::Linearizable).await?;
+        let (page, has_more) = by_id(&*snapshot, &hub.app, after.as_deref(), PAGE).await?;
+        // The id may be one that no app has.
+        if page.is_empty() && after.is_none() && !hub.ownership.is_member() {
+            return Ok(());
+        }
+        for batch in page.chunks(4 * BATCH_SIZE) {
             let body = async |tx: Tx| {
-                for keys in batch {
+                tx.relaxed();
+                for keys in batch.iter().map(|(id, _)| Keys::new(&hub.app, id)) {
                     let found = tx.get(&INSTANCES, &keys.pair()).await?;
-                    let status = found.and_then(|(instance, _)| instance.indexed_status());
-                    keys.index_writes(None, status).into_iter().for_each(|write| tx.write(write));
+                    let indexed = found.map(|(instance, _)| instance.indexed());
+                    keys.index_writes(None, indexed).into_iter().for_each(|write| tx.write(write));
                 }
                 Ok(())
             };
             commit(hub, body).await?;
         }
-        if !more || after.is_none() {
-            hub.space.write(vec![put(done, &Mark {})]).await?;
+        after = page.into_iter().last().map(|(id, _)| id);
+        if !has_more {
+            let done = [ALL_BY_STATUS, ALL_BY_TIME].map(|table| put(table.key(&app), &Mark {}));
+            hub.space.write(done.to_vec()).await?;
             return Ok(());
         }
     }

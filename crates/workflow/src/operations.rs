@@ -2,29 +2,21 @@
 
 use crate::{
     error::{ID_BYTES_MAX, WorkflowError},
-    hub::{Hub, Workflows},
+    hub::Workflows,
     read::record,
-    runner::{Signal, StartRequest, children_of},
-    tables::{Instance, Keys, Message},
-    time::timestamp,
+    runner::{Signal, StartRequest},
+    tables::{INBOX, Instance, Keys, Message},
     turn::unnumbered_event,
 };
+use bytes::Bytes;
 use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::StoreFault;
+use outrigger_keyspace::{KeyRange, Level, StoreFault};
 use outrigger_proto::workflows::{
     self as pb, HistoryEvent, TaskRouter, TraceContext, history_event::EventType,
 };
-use prost::Message as _;
 use prost_types::Timestamp;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::oneshot;
-
-/// How long to wait for an instance's owner before this process applies a control event itself.
-const OWNER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a start waits for this process's slot assignment.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -85,21 +77,19 @@ impl Workflows {
         let event = HistoryEvent { router: Some(router), ..event };
         // If a worker has just connected, the slot assignment is imminent: wait for it, to know who runs the first
         // turn.
-        let mut assigned = hub.is_assigned.subscribe();
+        let mut assigned = hub.ownership.is_assigned.subscribe();
         let deadline = Deadline::after(&**hub.world(), ASSIGNMENT_TIMEOUT);
         if within(&**hub.world(), deadline, assigned.wait_for(|is_assigned| *is_assigned))
             .await
             .is_err()
         {
             // Other processes have all the slots.
-            hub.is_assigned.send_replace(true);
+            hub.ownership.is_assigned.send_replace(true);
         }
         let (response, created) = oneshot::channel();
-        let (response, ancestry) = (Some(response), bytes::Bytes::new());
-        let is_unique = start.is_unique;
         hub.signal(
             &id,
-            Signal::Start(StartRequest { event, is_unique, response, row: None, ancestry }),
+            Signal::Start(StartRequest { event, is_unique: start.is_unique, response }),
         );
         match created.await {
             Ok(created) => created.map(|()| id),
@@ -120,10 +110,14 @@ impl Workflows {
         input: Option<String>,
     ) -> Result<(), WorkflowError> {
         let raised = pb::EventRaisedEvent { name: name.to_owned(), input };
-        self.0.send_event(id, EventType::EventRaised(raised)).await.map(drop)
+        let instance = self.existing(id).await?;
+        if !instance.has_ended() {
+            self.send(id, &instance, EventType::EventRaised(raised)).await?;
+        }
+        Ok(())
     }
 
-    /// Terminates an instance with this output, and with `recurse` its descendants. Returns once the instance has
+    /// Terminates an instance with this output, and with `recurse` its descendants. Returns once they have
     /// ended. An instance that has already ended is not changed.
     ///
     /// # Errors
@@ -134,9 +128,18 @@ impl Workflows {
         output: Option<String>,
         recurse: bool,
     ) -> Result<(), WorkflowError> {
-        let event = pb::ExecutionTerminatedEvent { input: output, recurse };
-        let ended = |instance: &Instance| instance.has_ended();
-        self.0.send_and_wait(id, EventType::ExecutionTerminated(event), ended).await
+        let event = |recurse| {
+            EventType::ExecutionTerminated(pb::ExecutionTerminatedEvent {
+                input: output.clone(),
+                recurse,
+            })
+        };
+        // The instance passes this on, so its descendants end even if this process does not get to them.
+        self.control(id, &self.existing(id).await?, event(recurse)).await?;
+        if recurse {
+            self.control_descendants(id, &event(false)).await?;
+        }
+        Ok(())
     }
 
     /// Suspends an instance. Returns once it is suspended or has ended.
@@ -145,8 +148,7 @@ impl Workflows {
     /// [`WorkflowError::NotFound`] where there is no such instance; see [`WorkflowError`].
     pub async fn suspend(&self, id: &str, reason: Option<String>) -> Result<(), WorkflowError> {
         let event = pb::ExecutionSuspendedEvent { input: reason };
-        let is_paused = |instance: &Instance| instance.is_suspended || instance.has_ended();
-        self.0.send_and_wait(id, EventType::ExecutionSuspended(event), is_paused).await
+        self.control(id, &self.existing(id).await?, EventType::ExecutionSuspended(event)).await
     }
 
     /// Resumes an instance. Returns once it is resumed or has ended.
@@ -155,8 +157,7 @@ impl Workflows {
     /// [`WorkflowError::NotFound`] where there is no such instance; see [`WorkflowError`].
     pub async fn resume(&self, id: &str, reason: Option<String>) -> Result<(), WorkflowError> {
         let event = pb::ExecutionResumedEvent { input: reason };
-        let is_resumed = |instance: &Instance| !instance.is_suspended || instance.has_ended();
-        self.0.send_and_wait(id, EventType::ExecutionResumed(event), is_resumed).await
+        self.control(id, &self.existing(id).await?, EventType::ExecutionResumed(event)).await
     }
 
     /// Suspends or resumes an instance, and with `recurse` its descendants, each parent before its children.
@@ -169,75 +170,64 @@ impl Workflows {
         suspended: bool,
         recurse: bool,
     ) -> Result<(), WorkflowError> {
-        // Ids can be reused, so an id may appear among its own descendants.
-        let (mut open, mut seen) = (vec![(self.clone(), id.to_owned())], BTreeSet::new());
-        while let Some((workflows, id)) = open.pop() {
-            if !seen.insert((workflows.app().to_owned(), id.clone())) {
-                continue;
-            }
-            let done = if suspended {
-                workflows.suspend(&id, None).await
-            } else {
-                workflows.resume(&id, None).await
-            };
-            match done {
-                // A child that was purged.
-                Err(WorkflowError::NotFound(_)) if seen.len() > 1 => continue,
-                done => done?,
-            }
-            if recurse {
-                let children = children_of(&workflows.history(&id).await?)?.into_iter();
-                open.extend(
-                    children.map(|(app, child)| (workflows.for_app(app.as_deref()), child)),
-                );
-            }
+        let event = if suspended {
+            EventType::ExecutionSuspended(pb::ExecutionSuspendedEvent::default())
+        } else {
+            EventType::ExecutionResumed(pb::ExecutionResumedEvent::default())
+        };
+        self.control(id, &self.existing(id).await?, event.clone()).await?;
+        if recurse {
+            self.control_descendants(id, &event).await?;
         }
         Ok(())
     }
-}
 
-impl Hub {
-    /// Sends an event to an instance. Returns the instance's record from before the event.
-    async fn send_event(
-        self: &Arc<Self>,
-        id: &str,
-        event_type: EventType,
-    ) -> Result<Instance, WorkflowError> {
+    /// The record of an instance that must exist.
+    pub(crate) async fn existing(&self, id: &str) -> Result<Instance, WorkflowError> {
         check(id)?;
-        let instance = record(&self.space, &self.app, id).await?;
-        let instance = instance.ok_or_else(|| WorkflowError::NotFound(id.to_owned()))?;
-        if !instance.has_ended() || matches!(event_type, EventType::ExecutionTerminated(_)) {
-            let event = unnumbered_event(self.now_us(), event_type);
-            let timestamp = Some(timestamp(self.now_us()));
-            let event = HistoryEvent { timestamp, ..event }.encode_to_vec().into();
-            self.post(&self.app, id, &Message { event, ..Message::default() }).await?;
-        }
-        Ok(instance)
+        let instance = record(&self.0.space, &self.0.app, id).await?;
+        instance.ok_or_else(|| WorkflowError::NotFound(id.to_owned()))
     }
 
-    /// Sends an event to an instance and waits until it `is_done`.
-    async fn send_and_wait(
-        self: &Arc<Self>,
+    async fn control_descendants(&self, id: &str, event: &EventType) -> Result<(), WorkflowError> {
+        let control = |keys: Keys, instance: Instance| async move {
+            if instance.has_ended() {
+                return Ok(());
+            }
+            self.stored_as(&keys.app).control(&keys.instance, &instance, event.clone()).await
+        };
+        self.visit_descendants(id, control).await.map(drop)
+    }
+
+    /// Sends a control event to an instance, and waits until it has been applied. This process applies it unless the
+    /// owner is faster.
+    async fn control(
+        &self,
         id: &str,
-        event_type: EventType,
-        is_done: impl Fn(&Instance) -> bool,
+        instance: &Instance,
+        event: EventType,
     ) -> Result<(), WorkflowError> {
-        if is_done(&self.send_event(id, event_type).await?) {
-            return Ok(());
+        let row = self.send(id, instance, event).await?;
+        let mut changes = self.0.space.watch(KeyRange::prefix(row.clone()));
+        self.0.signal(id, Signal::Wake);
+        while self.0.space.snapshot(Level::Linearizable).await?.get(&row).await?.is_some() {
+            changes.changed().await;
         }
-        let mut changes = self.space.watch(Keys::new(&self.app, id).record_range());
-        loop {
-            match record(&self.space, &self.app, id).await? {
-                Some(instance) if !is_done(&instance) => {}
-                // An instance that was purged meanwhile has ended too.
-                _ => return Ok(()),
-            }
-            tokio::select! {
-                biased;
-                _ = changes.changed() => {}
-                // The instance may have no owner.
-                () = self.world().sleep(OWNER_TIMEOUT) => self.signal(id, Signal::Wake),
-            }
-        }
+        Ok(())
+    }
+
+    /// Writes an event to the inbox of `instance`, and a notice for its owner. Returns the key of the message.
+    async fn send(
+        &self,
+        id: &str,
+        instance: &Instance,
+        event: EventType,
+    ) -> Result<Bytes, StoreFault> {
+        let (hub, keys) = (&self.0, Keys::new(&self.0.app, id));
+        let message = Message::new(&unnumbered_event(hub.now_us(), event), "");
+        let message = Message { first_run: instance.first_run.clone(), ..message };
+        let writes = keys.enqueue_writes(&message).into_iter().chain([keys.notice_write()]);
+        let committed = hub.space.write(writes.collect()).await?;
+        Ok(INBOX.key(&(keys.app, keys.instance, committed.stamp(0))))
     }
 }

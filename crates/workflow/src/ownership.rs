@@ -1,284 +1,269 @@
-//! Assignment of workflow instances to processes: a process drives those of the slots that it owns while it has workers of
-//! the app.
+//! Assignment of workflow instances to processes: a process drives those of the slots that it owns while it has workers
+//! of the app.
 //!
-//! A slot's task scans the slot when it takes over, and then watches for messages from other processes and for due timers.
+//! A slot's task wakes instances: those that are marked when it takes over, those for which other processes leave a
+//! notice, and those whose timers are due.
 
 use crate::{
-    hub::Hub,
-    listing, purge,
+    hub::{Hub, locked},
+    listing,
     runner::Signal,
-    tables::{Due, MARKS, NOTICES, SLOTS, TIMERS},
+    tables::{MARKS, NOTICES, SLOTS, TIMERS},
 };
-use outrigger_coordination::{GroupError, Joining, Owned, Running};
-use outrigger_kernel::{Deadline, Mono};
-use outrigger_keyspace::{Direction, Durability, KeyRange, Level, Snapshot, StoreFault, Write};
+use outrigger_coordination::GroupError;
+use outrigger_kernel::{Deadline, within};
+use outrigger_keyspace::{KeyRange, Level, Space, StoreFault, TransactError, Tx, Write};
+use outrigger_work::{Limit, Scan, Slot, Slots, TimeUnit, Timers, until_done};
 use std::{
-    collections::BTreeSet,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex},
     time::Duration,
 };
+use tokio::sync::{Semaphore, watch};
+use tokio_util::sync::CancellationToken;
 
 /// The name of the lock store that holds the groups of workflows.
 pub(crate) const STORE: &str = "workflows";
-/// How long an unresponsive process keeps its slots.
-const LIFETIME: Duration = Duration::from_secs(4);
 /// How long a process without workers keeps its slots, so that a reconnecting worker causes no reassignment.
 const WORKERLESS_GRACE: Duration = Duration::from_secs(5);
-/// The delay before a retry after a store error.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The maximum number of timers in one read.
-const TIMER_PAGE: usize = 1_000;
-/// How often all due timers are scanned, including those already signalled, in case a signal was lost.
-const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(60);
+/// The timeout of a request to the store.
+const TIMEOUT: Duration = Duration::from_secs(4);
+/// How many marks, notices or timers are read at once.
+const PAGE: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
+/// How many instances are being woken at once, so that a backlog does not become as many runners.
+const WAKING_MAX: usize = 256;
+/// The maximum number of ended sessions that are remembered.
+const ENDED_MAX: usize = 1_024;
 
-/// Joins the group that shares the app's slots, and stays a member while there are workers.
-pub(crate) fn join(hub: &Arc<Hub>) {
-    let mut member = hub.member.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-    if !std::mem::replace(&mut *member, true) {
-        hub.is_assigned.send_replace(false);
-        let hub = Arc::clone(hub);
-        let world = Arc::clone(hub.world());
-        drop(world.spawn("workflow listing", Box::pin(listing::backfill_index(Arc::clone(&hub)))));
-        drop(world.spawn("workflow member", Box::pin(async move { run_membership(&hub).await })));
+/// The slots of one app, as one process has them.
+pub(crate) struct Ownership {
+    slots: Slots,
+    session: watch::Receiver<Option<String>>,
+    owned: Mutex<BTreeMap<u32, Arc<Slot>>>,
+    is_member: Mutex<bool>,
+    /// Whether this process has been given slots; also `true` while it is not a member.
+    pub(crate) is_assigned: watch::Sender<bool>,
+    /// Changes when a worker connects or disconnects.
+    workers: watch::Sender<()>,
+    /// Cancelled when this process leaves the group for good.
+    pub(crate) closed: CancellationToken,
+    waking: Arc<Semaphore>,
+    /// The sessions that have claims, each with the instances that wait for its end; `None` once it has ended.
+    claimants: Mutex<BTreeMap<String, Option<BTreeSet<String>>>>,
+}
+
+impl Ownership {
+    pub(crate) fn new(space: &Space, app: &str, lease: Duration) -> Self {
+        let slots = Slots::new(space, STORE, app, SLOTS).with_lease(lease);
+        Self {
+            session: slots.session(),
+            slots,
+            owned: Mutex::default(),
+            is_member: Mutex::default(),
+            is_assigned: watch::Sender::new(true),
+            workers: watch::Sender::new(()),
+            closed: CancellationToken::new(),
+            waking: Arc::new(Semaphore::new(WAKING_MAX)),
+            claimants: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn is_member(&self) -> bool {
+        *locked(&self.is_member)
     }
 }
 
-async fn run_membership(hub: &Arc<Hub>) {
-    let groups = hub.locks.groups();
-    let world = Arc::clone(hub.world());
-    let mut joining = Joining {
-        slots: SLOTS,
-        lifetime: LIFETIME,
-        drain: Duration::from_secs(10),
-        ..Joining::new(&hub.app, &hub.new_id())
-    };
-    let mut without_since: Option<Mono> = None;
-    loop {
-        let now = world.mono();
-        without_since = (hub.workers.count() == 0).then(|| without_since.unwrap_or(now));
-        let is_over = without_since.is_some_and(|since| now.since(since) >= WORKERLESS_GRACE);
-        if hub.stop.is_cancelled() || is_over {
-            let mut member = hub.member.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-            if hub.stop.is_cancelled() || hub.workers.count() == 0 {
-                *member = false;
-                break;
-            }
+impl Hub {
+    /// The slot with this number, if this process owns it.
+    pub(crate) fn slot(&self, number: u32) -> Option<Arc<Slot>> {
+        let slot = locked(&self.ownership.owned).get(&number).cloned();
+        slot.filter(|slot| !slot.draining.is_cancelled() && !self.stop.is_cancelled())
+    }
+
+    /// The session of this process in the group; `None` while it is not a member.
+    pub(crate) fn session(&self) -> Option<String> {
+        self.ownership.session.borrow().clone()
+    }
+
+    /// Joins the group if this process has workers, and gives stalled instances another try.
+    pub(crate) fn workers_changed(self: &Arc<Self>) {
+        let ownership = &self.ownership;
+        ownership.workers.send_replace(());
+        let mut is_member = locked(&ownership.is_member);
+        if self.workers.count() > 0 && !std::mem::replace(&mut *is_member, true) {
+            ownership.is_assigned.send_replace(false);
+            let (world, hub) = (self.world(), || Arc::clone(self));
+            drop(world.spawn("workflow listing", Box::pin(listing::backfill(hub()))));
+            drop(world.spawn("workflow member", Box::pin(hub().be_member())));
         }
-        if hub.are_workers_back.swap(false, Relaxed) {
-            // The runners of instances that waited for a worker may have exited.
-            joining.running.iter().for_each(|running| own_slot(hub, running.slot));
-        }
-        let joined = groups.join(&joining, LIFETIME, Deadline::after(&*world, LIFETIME));
-        let assignment = tokio::select! {
-            biased;
-            joined = joined => joined,
-            () = hub.stop.cancelled() => continue,
-            () = hub.workers_changed.notified() => continue,
-        };
-        match assignment {
-            Ok(assignment) => {
-                joining.session = Some(assignment.session);
-                hub.set_session(joining.session.clone());
-                let lost = assignment.stop.iter().map(|running| running.slot);
-                let given_up = assignment.drain.iter().map(|owned| owned.slot);
-                let ended: Vec<u32> = lost.chain(given_up).collect();
-                hub.release(&ended);
-                joining.running.retain(|running| !ended.contains(&running.slot));
-                for Owned { slot, epoch, .. } in assignment.start {
-                    joining.running.push(Running { slot, epoch });
-                    own_slot(hub, slot);
+    }
+
+    async fn be_member(self: Arc<Self>) {
+        let ownership = &self.ownership;
+        loop {
+            let stop = async {
+                tokio::select! {
+                    biased;
+                    () = ownership.closed.cancelled() => {}
+                    () = self.until_workerless() => {}
                 }
-                if !joining.running.is_empty() {
-                    hub.is_assigned.send_replace(true);
-                }
-            }
-            Err(error) => {
-                tracing::warn!(app = hub.app, %error, "the workflow store failed; retrying");
-                hub.release_all();
-                joining.running.clear();
-                joining.session = None;
-                hub.set_session(None);
-                hub.is_assigned.send_replace(true);
-                world.sleep(RETRY_DELAY).await;
+            };
+            ownership.slots.run(stop, |slot| Arc::clone(&self).own(Arc::new(slot))).await;
+            let mut is_member = locked(&ownership.is_member);
+            if ownership.closed.is_cancelled() || self.workers.count() == 0 {
+                *is_member = false;
+                ownership.is_assigned.send_replace(true);
+                return;
             }
         }
     }
-    hub.is_assigned.send_replace(true);
-    hub.release_all();
-    hub.set_session(None);
-    if let Some(session) = &joining.session {
-        let deadline = Deadline::after(&*world, LIFETIME);
-        if let Err(error) = groups.leave(&hub.app, session, deadline).await {
-            tracing::debug!(%error, "could not leave the workflow group; the membership will expire");
+
+    async fn until_workerless(&self) {
+        let (world, mut changes) = (&**self.world(), self.ownership.workers.subscribe());
+        loop {
+            if self.workers.count() > 0 {
+                drop(changes.changed().await);
+            } else if within(world, Deadline::after(world, WORKERLESS_GRACE), changes.changed())
+                .await
+                .is_err()
+            {
+                return;
+            }
         }
     }
-}
 
-/// Whether the group has a member, which means that a process has had a worker in the last seconds.
-pub(crate) async fn has_members(hub: &Hub) -> Result<bool, StoreFault> {
-    let deadline = Deadline::after(&**hub.world(), LIFETIME);
-    match hub.locks.groups().status(&hub.app, deadline).await {
-        Ok(status) => Ok(!status.members.is_empty()),
-        Err(GroupError::Store(fault)) => Err(fault),
-        // The group has never existed.
-        Err(_) => Ok(false),
-    }
-}
-
-/// Starts the task that watches a slot.
-fn own_slot(hub: &Arc<Hub>, slot: u32) {
-    let watched = Arc::clone(hub);
-    let task =
-        hub.world().spawn("workflow slot", Box::pin(async move { watch(watched, slot).await }));
-    if let Some(before) = hub.owned().insert(slot, task) {
-        before.abort();
-    }
-}
-
-async fn watch(hub: Arc<Hub>, slot: u32) {
-    let prefix = (hub.app.clone(), slot);
-    let notices = NOTICES.range(&prefix);
-    let mut notice_changes = hub.space.watch(notices.clone());
-    let mut timer_changes = hub.space.watch(TIMERS.range(&prefix));
-    while let Err(fault) = take_over(&hub, &MARKS.range(&prefix)).await {
-        tracing::warn!(app = hub.app, %fault, "the workflow store failed; retrying");
-        hub.world().sleep(RETRY_DELAY).await;
-    }
-    let mut signalled = Signalled { before_us: 0, full_scan_at: hub.world().mono() };
-    let mut has_notices = true;
-    loop {
-        let scanned = async {
-            if has_notices {
-                process_notices(&hub, &notices).await?;
-            }
-            fire(&hub, &prefix, &mut signalled).await
-        };
-        let scanned = scanned.await;
-        has_notices = scanned.is_err();
-        let pause = match scanned {
-            Ok(next) => next.unwrap_or(FULL_SCAN_INTERVAL),
-            Err(fault) => {
-                tracing::warn!(app = hub.app, %fault, "the workflow store failed; retrying");
-                RETRY_DELAY
-            }
+    /// The task of a slot. It ends as soon as the slot is to move, since claims protect the activities in flight.
+    async fn own(self: Arc<Self>, slot: Arc<Slot>) {
+        locked(&self.ownership.owned).insert(slot.number, Arc::clone(&slot));
+        self.ownership.is_assigned.send_replace(true);
+        let _owned = Owned(&self, slot.number);
+        let watching = async {
+            tokio::join!(biased; self.follow_notices(&slot), self.follow_marks(&slot), self.follow_timers(&slot))
         };
         tokio::select! {
             biased;
-            _ = notice_changes.changed() => has_notices = true,
-            _ = timer_changes.changed() => {}
-            () = hub.world().sleep(pause.min(FULL_SCAN_INTERVAL)) => {}
+            () = slot.draining.cancelled() => {}
+            _ = watching => {}
         }
     }
-}
 
-/// Resumes the marked instances that the slot's previous owner left.
-async fn take_over(hub: &Arc<Hub>, marks: &KeyRange) -> Result<(), StoreFault> {
-    let snapshot = hub.space.snapshot(Level::Linearizable).await?;
-    let mut range = marks.clone();
-    loop {
-        let page = snapshot.scan(&range, usize::MAX, Direction::Forward).await?;
-        for entry in &page.entries {
-            let (_, _, instance) = MARKS.decode_key(&entry.key)?;
-            hub.signal(&instance, Signal::Wake);
-        }
-        match page.entries.last() {
-            Some(last) if page.more => range = range.after(&last.key),
-            _ => return Ok(()),
-        }
-    }
-}
-
-/// Wakes the instances for which other processes have written notices, and deletes the notices.
-async fn process_notices(hub: &Arc<Hub>, notices: &KeyRange) -> Result<(), StoreFault> {
-    loop {
-        let snapshot = hub.space.snapshot(Level::Linearizable).await?;
-        let page = snapshot.scan(notices, usize::MAX, Direction::Forward).await?;
-        let Some(last) = page.entries.last() else { return Ok(()) };
-        let processed =
-            KeyRange { start: notices.start.clone(), end: Some(notices.after(&last.key).start) };
-        for entry in &page.entries {
-            let notice = NOTICES.decode(entry.value.bytes.clone())?;
-            hub.signal(&notice.instance, Signal::Wake);
-        }
-        // If this deletion is lost, the instances are merely woken again.
-        let relaxed = hub.space.clone().with_durability(Durability::Relaxed);
-        relaxed.write_making_room(vec![Write::DeleteRange { range: processed }]).await?;
-        if !page.more {
-            return Ok(());
+    /// Wakes the marked instances: at first, and whenever the workers have changed.
+    async fn follow_marks(self: &Arc<Self>, slot: &Slot) {
+        let mut workers = self.ownership.workers.subscribe();
+        loop {
+            let mut left = Some(MARKS.range(&(self.app.clone(), slot.number)));
+            while let Some(range) = left {
+                let read = || async {
+                    let snapshot = self.space.snapshot(Level::Linearizable).await?;
+                    let mut scan = Scan::new(&*snapshot, &MARKS, range.clone()).limit(PAGE);
+                    Ok::<_, StoreFault>((scan.rows().await?, scan.has_more()))
+                };
+                let (marks, has_more) = until_done(&**self.world(), &self.app, read).await;
+                left = marks.last().filter(|_| has_more).map(|last| range.after(&last.stored_key));
+                for mark in marks {
+                    self.wake_in_turn(&mark.key.2, true).await;
+                }
+            }
+            drop(workers.changed().await);
         }
     }
-}
 
-/// How far the due timers of a slot have been signalled to their runners.
-struct Signalled {
-    /// Timers that are due before this time have been signalled.
-    before_us: u64,
-    /// When the last full scan began.
-    full_scan_at: Mono,
-}
-
-/// Signals the instances whose timers became due since the last call. Returns the time until the next timer.
-///
-/// A timer stays in the store until the turn that it triggers is committed. A timer that is already due when it is set
-/// is handled by the runner that sets it.
-async fn fire(
-    hub: &Arc<Hub>,
-    prefix: &(String, u32),
-    signalled: &mut Signalled,
-) -> Result<Option<Duration>, StoreFault> {
-    let (now_us, now) = (hub.now_us(), hub.world().mono());
-    let after_us = now_us.saturating_add(1);
-    // Scan from the start periodically, and when the clock was set back.
-    if after_us < signalled.before_us || now.since(signalled.full_scan_at) >= FULL_SCAN_INTERVAL {
-        *signalled = Signalled { before_us: 0, full_scan_at: now };
-    }
-    let snapshot = hub.space.snapshot(Level::Linearizable).await?;
-    let from = |us: u64| TIMERS.start_with(&(prefix.0.clone(), prefix.1, us));
-    let next = async |us: u64| {
-        let range = KeyRange { start: from(us), ..TIMERS.range(prefix) };
-        let page = snapshot.scan(&range, 1, Direction::Forward).await?;
-        let Some(first) = page.entries.first() else { return Ok::<_, StoreFault>(None) };
-        Ok(Some(TIMERS.decode_key(&first.key)?.2))
-    };
-    let mut next_us = next(signalled.before_us).await?;
-    if next_us.is_some_and(|due_us| due_us <= now_us) {
-        let due = KeyRange::new(from(signalled.before_us), from(after_us));
-        signal_due(hub, &*snapshot, due).await?;
-        next_us = next(after_us).await?;
-    }
-    signalled.before_us = after_us;
-    Ok(next_us.map(|due_us| Duration::from_micros(due_us.saturating_sub(now_us))))
-}
-
-/// Signals the instances whose timers are in `due`, and purges the instances whose retention has expired.
-async fn signal_due(
-    hub: &Arc<Hub>,
-    snapshot: &dyn Snapshot,
-    mut due: KeyRange,
-) -> Result<(), StoreFault> {
-    loop {
-        let page = snapshot.scan(&due, TIMER_PAGE, Direction::Forward).await?;
-        let (mut instances, mut purged, mut rows) = (BTreeSet::new(), Vec::new(), Vec::new());
-        let last = page.entries.last().map(|last| last.key.clone());
-        for entry in page.entries {
-            let (.., instance, _) = TIMERS.decode_key(&entry.key)?;
-            if TIMERS.decode(entry.value.bytes)?.kind() == Due::Purge {
-                purged.push(instance);
-                rows.push(Write::Delete { key: entry.key });
-            } else {
-                instances.insert(instance);
+    async fn follow_timers(self: &Arc<Self>, slot: &Slot) {
+        let prefix = (self.app.clone(), slot.number);
+        let mut timers = Timers::new(&self.space, &TIMERS, &prefix, TimeUnit::Micros);
+        loop {
+            for timer in timers.newly_due(PAGE).await {
+                self.wake_in_turn(&timer.key.3, false).await;
             }
         }
-        instances.iter().for_each(|instance| hub.signal(instance, Signal::TimerDue));
-        // An instance that was started again since is not purged. A failed purge is retried by the next full scan.
-        if !purged.is_empty() && purge::remove_ended(hub, &purged).await.is_ok() {
-            let relaxed = hub.space.clone().with_durability(Durability::Relaxed);
-            relaxed.write_making_room(rows).await?;
-            purged.iter().for_each(|instance| hub.signal(instance, Signal::Wake));
+    }
+
+    async fn follow_notices(self: &Arc<Self>, slot: &Slot) {
+        let range = NOTICES.range(&(self.app.clone(), slot.number));
+        let mut changes = self.space.watch(range.clone());
+        loop {
+            let take = || self.take_notices(slot, &range);
+            if !until_done(&**self.world(), &self.app, take).await {
+                changes.changed().await;
+            }
         }
-        match last {
-            Some(last) if page.more => due = due.after(&last),
-            _ => return Ok(()),
+    }
+
+    /// Wakes the instances of the first notices, and deletes those. Returns whether there are more.
+    async fn take_notices(
+        self: &Arc<Self>,
+        slot: &Slot,
+        all: &KeyRange,
+    ) -> Result<bool, StoreFault> {
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let mut scan = Scan::new(&*snapshot, &NOTICES, all.clone()).limit(PAGE);
+        let (notices, has_more) = (scan.rows().await?, scan.has_more());
+        drop(snapshot);
+        let Some(last) = notices.last() else { return Ok(false) };
+        for notice in &notices {
+            self.wake_in_turn(&notice.value.instance, false).await;
         }
+        let range = KeyRange::new(all.start.clone(), all.after(&last.stored_key).start);
+        let delete = async |tx: Tx| {
+            // If this deletion is lost, the instances are merely woken again.
+            tx.relaxed();
+            tx.making_room();
+            let is_owned = slot.fence.holds(&tx).await?;
+            if is_owned {
+                tx.write(Write::DeleteRange { range: range.clone() });
+            }
+            Ok::<_, TransactError<StoreFault>>(is_owned)
+        };
+        let deadline = Deadline::after(&**self.world(), TIMEOUT);
+        let deleted = self.space.transact(deadline, delete).await;
+        Ok(deleted.map_err(TransactError::into_error)?.0 && has_more)
+    }
+
+    /// Wakes an instance once few enough others are being woken. With `retries`, a stalled one is tried again.
+    async fn wake_in_turn(self: &Arc<Self>, instance: &str, retries: bool) {
+        let pace = Arc::clone(&self.ownership.waking).acquire_owned().await.ok();
+        self.signal(instance, Signal::Woken { pace, retries });
+    }
+
+    /// Whether the session of a claim is known to have ended. If not, `instance` is woken when it has.
+    pub(crate) fn has_claim_ended(self: &Arc<Self>, session: &str, instance: &str) -> bool {
+        let mut claimants = locked(&self.ownership.claimants);
+        if claimants.len() >= ENDED_MAX {
+            claimants.retain(|known, waiting| waiting.is_some() || known == session);
+        }
+        let waiting = claimants.entry(session.to_owned()).or_insert_with_key(|session| {
+            let (hub, session) = (Arc::clone(self), session.clone());
+            let watching = async move { hub.until_stopped(hub.watch_claimant(&session)).await };
+            drop(self.world().spawn("workflow claims", Box::pin(watching)));
+            Some(BTreeSet::new())
+        });
+        waiting.as_mut().map(|waiting| waiting.insert(instance.to_owned())).is_none()
+    }
+
+    async fn watch_claimant(self: &Arc<Self>, session: &str) {
+        self.ownership.slots.session_ended(session).await;
+        let waiting = locked(&self.ownership.claimants).insert(session.to_owned(), None);
+        for instance in waiting.flatten().unwrap_or_default() {
+            self.wake_in_turn(&instance, false).await;
+        }
+    }
+
+    /// Whether the group of `app` has a member, which means that a process has had a worker in the last seconds.
+    pub(crate) async fn has_members(&self, app: &str) -> Result<bool, StoreFault> {
+        match self.locks.groups().status(app, Deadline::after(&**self.world(), TIMEOUT)).await {
+            Ok(status) => Ok(!status.members.is_empty()),
+            Err(GroupError::Store(fault)) => Err(fault),
+            // The group has never existed.
+            Err(_) => Ok(false),
+        }
+    }
+}
+
+/// Tells the runners of a slot when its task has ended, so that they abandon their turns.
+struct Owned<'a>(&'a Hub, u32);
+
+impl Drop for Owned<'_> {
+    fn drop(&mut self) {
+        self.0.wake_runners(|slot| slot == self.1);
     }
 }

@@ -3,12 +3,11 @@
 use crate::{
     error::WorkflowError,
     hub::{Hub, Workflows},
-    runner::{children_of, history},
+    listing::Order,
     tables::{INSTANCES, Instance, Keys},
 };
-use futures_util::future::BoxFuture;
 use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::{Level, StoreFault, TransactError, Tx, Write};
+use outrigger_keyspace::{Direction, StoreFault, TransactError, Tx, Write};
 use outrigger_proto::workflows::OrchestrationStatus;
 use std::{
     sync::{
@@ -48,12 +47,30 @@ impl Purge {
 
 impl Workflows {
     /// Purges an instance that has ended, and with `recurse` its descendants. With `force`, instances that have not
-    /// ended are purged too. Returns the number of purged instances.
+    /// ended are terminated first; otherwise one of them is an error, and nothing is purged. Returns the number of purged instances.
     ///
     /// # Errors
     /// [`WorkflowError::NotFound`], [`WorkflowError::NotEnded`]; when the store cannot be read or written.
     pub async fn purge(&self, id: &str, recurse: bool, force: bool) -> Result<u32, WorkflowError> {
-        remove(&self.0, &self.0.app, id, recurse, force).await
+        if force {
+            self.terminate(id, None, recurse).await?;
+        }
+        let ended = |keys: Keys, instance: Instance| {
+            let is_ended = instance.has_ended();
+            let found = Ended { keys, created_us: instance.created_us };
+            std::future::ready(if is_ended {
+                Ok(found)
+            } else {
+                Err(WorkflowError::NotEnded(found.keys.instance))
+            })
+        };
+        let mut all = vec![ended(Keys::new(&self.0.app, id), self.existing(id).await?).await?];
+        if recurse {
+            all.extend(self.visit_descendants(id, ended).await?);
+        }
+        // Children first, so that a purge that fails half way can be repeated.
+        all.reverse();
+        remove(&self.0, &all).await
     }
 
     /// Purges the instances that match `purge`. Returns the number purged so far and whether the purge is complete: a
@@ -88,11 +105,15 @@ impl Workflows {
         let mut after = None::<String>;
         let status = if let [status] = purge.states[..] { Some(status) } else { None };
         loop {
-            let (instances, more) = self.list(after.as_deref(), PAGE, status).await?;
+            let (instances, more) = self.list((Order::Id, after.as_deref()), PAGE, status).await?;
             after = instances.last().map(|(id, _)| id.clone());
             let matching = instances.into_iter().filter(|(_, instance)| purge.matches(instance));
-            let matching: Vec<String> = matching.map(|(id, _)| id).collect();
-            count.fetch_add(remove_ended(&self.0, &matching).await?, Relaxed);
+            let ended = |(id, instance): (String, Instance)| Ended {
+                keys: Keys::new(&self.0.app, &id),
+                created_us: instance.created_us,
+            };
+            let matching: Vec<Ended> = matching.map(ended).collect();
+            count.fetch_add(remove(&self.0, &matching).await?, Relaxed);
             if !more || after.is_none() {
                 return Ok(());
             }
@@ -100,46 +121,21 @@ impl Workflows {
     }
 }
 
-fn remove<'a>(
-    hub: &'a Arc<Hub>,
-    app: &'a str,
-    id: &'a str,
-    recurse: bool,
-    force: bool,
-) -> BoxFuture<'a, Result<u32, WorkflowError>> {
-    Box::pin(async move {
-        let mut children = Vec::new();
-        if recurse {
-            let snapshot = hub.space.snapshot(Level::Linearizable).await?;
-            children = children_of(&history(&*snapshot, app, id).await?)?;
-        }
-        let keys = Keys::new(app, id);
-        commit(hub, async |tx: Tx| delete_instance(&tx, &keys, force).await).await?;
-        let mut count = 1;
-        for (other, child) in &children {
-            match remove(hub, other.as_deref().unwrap_or(app), child, recurse, force).await {
-                Ok(removed) => count += removed,
-                Err(WorkflowError::NotFound(_)) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(count)
-    })
+/// An instance that was found to have ended.
+struct Ended {
+    keys: Keys,
+    /// Tells it from a later instance with its id.
+    created_us: u64,
 }
 
-/// Purges the instances in `ids` that have ended. Returns their number.
-pub(crate) async fn remove_ended(hub: &Hub, ids: &[String]) -> Result<u32, WorkflowError> {
+/// Purges these instances, in order. Returns the number of those that still existed.
+async fn remove(hub: &Hub, instances: &[Ended]) -> Result<u32, WorkflowError> {
     let mut removed = 0;
-    for ids in ids.chunks(BATCH_SIZE) {
+    for batch in instances.chunks(BATCH_SIZE) {
         let body = async |tx: Tx| {
             let mut count = 0;
-            for id in ids {
-                match delete_instance(&tx, &Keys::new(&hub.app, id), false).await {
-                    Ok(()) => count += 1,
-                    // The instance was purged or started again meanwhile.
-                    Err(TransactError::Refused(_)) => {}
-                    Err(error) => return Err(error),
-                }
+            for instance in batch {
+                count += u32::from(delete_instance(&tx, instance).await?);
             }
             Ok(count)
         };
@@ -148,31 +144,22 @@ pub(crate) async fn remove_ended(hub: &Hub, ids: &[String]) -> Result<u32, Workf
     Ok(removed)
 }
 
-async fn delete_instance(
-    tx: &Tx,
-    keys: &Keys,
-    force: bool,
-) -> Result<(), TransactError<WorkflowError>> {
-    tx.making_room();
-    let id = || keys.instance.clone();
-    let Some((instance, _)) = tx.get(&INSTANCES, &keys.pair()).await? else {
-        return Err(TransactError::Refused(WorkflowError::NotFound(id())));
+async fn delete_instance(tx: &Tx, ended: &Ended) -> Result<bool, TransactError<WorkflowError>> {
+    let keys = &ended.keys;
+    let found = tx.get(&INSTANCES, &keys.pair()).await?.map(|(instance, _)| instance);
+    let Some(instance) = found.filter(|it| it.has_ended() && it.created_us == ended.created_us)
+    else {
+        return Ok(false);
     };
-    if !instance.has_ended() && !force {
-        return Err(TransactError::Refused(WorkflowError::NotEnded(id())));
+    tx.making_room();
+    let indexes = keys.index_writes(Some(instance.indexed()), None);
+    keys.cleanup_writes(&instance).into_iter().chain(indexes).for_each(|write| tx.write(write));
+    tx.write(Write::Delete { key: keys.record.clone() });
+    // Messages are left to a runner: one may start the next instance with this id.
+    if tx.scan(&keys.inbox(), 1, Direction::Forward).await?.entries.is_empty() {
+        tx.write(Write::Delete { key: keys.mark() });
     }
-    for key in [keys.record.clone(), keys.start(), keys.mark()] {
-        tx.write(Write::Delete { key });
-    }
-    keys.index_writes(instance.indexed_status(), None)
-        .into_iter()
-        .for_each(|write| tx.write(write));
-    for timer in &instance.timers {
-        tx.write(Write::Delete { key: keys.timer(*timer) });
-    }
-    tx.write(Write::DeleteRange { range: keys.history() });
-    tx.write(Write::DeleteRange { range: keys.inbox() });
-    Ok(())
+    Ok(true)
 }
 
 pub(crate) async fn commit<T, F, Fut>(hub: &Hub, body: F) -> Result<T, WorkflowError>

@@ -2,8 +2,9 @@
 
 use crate::{
     error::WorkflowError,
+    history,
     hub::Workflows,
-    runner::{Loaded, history},
+    runner::beginning,
     tables::{Batch, INSTANCES, Instance, Keys, Message},
     time::micros,
 };
@@ -40,7 +41,7 @@ impl Until {
     fn is_met(self, instance: &Instance) -> bool {
         match self {
             Self::Now => true,
-            Self::Started => instance.state() != OrchestrationStatus::Pending,
+            Self::Started => instance.status() != OrchestrationStatus::Pending,
             Self::Ended => instance.has_ended(),
         }
     }
@@ -69,11 +70,10 @@ pub(crate) async fn current_record(
     let Some(first) = first else { return Ok(None) };
     let message = Message::decode_record(first.value.bytes)?;
     let event = HistoryEvent::decode(message.event).ok();
-    let begun = event.and_then(|event| {
+    Ok(event.and_then(|event| {
         let at = event.timestamp.as_ref().map(micros).unwrap_or_default();
-        Loaded::beginning(event, &message.ancestry, at)
-    });
-    Ok(begun.map(|begun| begun.record))
+        beginning(&event, &message.ancestry, at)
+    }))
 }
 
 impl Workflows {
@@ -131,10 +131,11 @@ impl Workflows {
     /// [`WorkflowError::NotFound`] where there is no such instance; when the store cannot be read.
     pub async fn history(&self, id: &str) -> Result<Vec<Bytes>, WorkflowError> {
         let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
-        if snapshot.get(&Keys::new(&self.0.app, id).record).await?.is_none() {
+        let keys = Keys::new(&self.0.app, id);
+        if snapshot.get(&keys.record).await?.is_none() {
             return Err(WorkflowError::NotFound(id.to_owned()));
         }
-        Ok(history(&*snapshot, &self.0.app, id).await?)
+        Ok(history::encoded(&*snapshot, &keys).await?)
     }
 }
 

@@ -3,9 +3,10 @@
 
 use crate::{
     error::WorkflowError,
+    history,
     hub::Workflows,
     operations::check,
-    runner::{Signal, history},
+    runner::Signal,
     tables::{Batch, INSTANCES, Instance, Keys, PendingTimer, Timer, put},
     time::due,
     turn::{Outgoing, Turn, TurnContext, remote},
@@ -51,7 +52,7 @@ impl Workflows {
         if !source.has_ended() {
             return Err(WorkflowError::NotEnded(rerun.of));
         }
-        let events = history(&*snapshot, &hub.app, &rerun.of).await?;
+        let events = history::encoded(&*snapshot, &Keys::new(&hub.app, &rerun.of)).await?;
         let events = events.into_iter().map(HistoryEvent::decode).collect::<Result<Vec<_>, _>>();
         let events = events.map_err(|_| StoreFault::from(Corrupt("not an event of a workflow")))?;
         let run = hub.new_id();
@@ -73,7 +74,7 @@ impl Workflows {
             let events = turn.events.iter().map(|event| event.encode_to_vec().into()).collect();
             tx.write(put(keys.batch(0), &Batch { events }));
             tx.write(put(keys.record.clone(), &turn.record));
-            let listed = keys.index_writes(None, turn.record.indexed_status());
+            let listed = keys.index_writes(None, Some(turn.record.indexed()));
             listed.into_iter().for_each(|write| tx.write(write));
             for Outgoing { app, instance, message } in &turn.outgoing {
                 let to = Keys::new(app, instance);
@@ -147,6 +148,7 @@ fn initial_record(context: &TurnContext<'_>, source: &Instance, run: &str) -> In
         updated_us: context.now_us,
         started_us: context.now_us,
         run: run.to_owned(),
+        first_run: run.to_owned(),
         tags: source.tags.clone(),
         code_version: source.code_version.clone(),
         trace: source.trace.clone(),

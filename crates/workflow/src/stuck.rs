@@ -3,9 +3,9 @@
 use crate::{
     error::WorkflowError,
     hub::Workflows,
-    ownership,
     read::current_record,
-    tables::{Batch, Keys, MARKS, PURGE_TIMER, SLOTS, TIMERS},
+    tables::{Batch, Instance, Keys, MARKS, PURGE_TIMER, SLOTS, TIMERS},
+    waits::{Awaited, Wait},
 };
 use outrigger_keyspace::{Direction, Level, Record, Snapshot, StoreFault};
 use outrigger_proto::workflows::{
@@ -13,7 +13,7 @@ use outrigger_proto::workflows::{
 };
 use prost::Message as _;
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     fmt,
 };
 
@@ -40,6 +40,8 @@ pub struct Stuck {
 pub enum Obstacle {
     /// No process has a worker of the app.
     NoWorker,
+    /// No process has a worker of this other app, whose activity the instance waits for.
+    NoWorkerOf(String),
     /// No connected worker can run the instance, for this reason.
     Stalled(String),
     /// An activity fails on every attempt.
@@ -57,6 +59,12 @@ impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoWorker => f.write_str("no worker of the app is connected"),
+            Self::NoWorkerOf(app) => {
+                write!(
+                    f,
+                    "it waits for an activity of {app}, and no worker of that app is connected"
+                )
+            }
             Self::Stalled(why) => write!(f, "no connected worker can run it: {why}"),
             Self::Failing { activity, times, error } => {
                 write!(f, "its activity {activity} has failed {times} times in a row: {error}")
@@ -71,7 +79,7 @@ impl Workflows {
     /// # Errors
     /// When the store cannot be read.
     pub async fn stuck(&self) -> Result<(Vec<Stuck>, bool), WorkflowError> {
-        let has_workers = self.workers() > 0 || ownership::has_members(&self.0).await?;
+        let has_workers = self.workers() > 0 || self.0.has_members(&self.0.app).await?;
         let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
         let (active, is_complete) =
             active_instances(&*snapshot, &self.0.app, self.0.now_us()).await?;
@@ -85,13 +93,38 @@ impl Workflows {
             }
             let why = if has_work && !has_workers {
                 Some(Obstacle::NoWorker)
+            } else if instance.is_stalled {
+                Some(Obstacle::Stalled(instance.stall_reason.clone()))
+            } else if let Some(app) = self.absent_app(&id, &instance).await? {
+                Some(Obstacle::NoWorkerOf(app))
             } else {
-                let events = last_events(&*snapshot, &keys).await?;
-                if instance.is_stalled { stalled(&events) } else { failing(&events) }
+                failing(&last_events(&*snapshot, &keys).await?)
             };
             stuck.extend(why.map(|why| Stuck { id, name: instance.name, why }));
         }
         Ok((stuck, is_complete))
+    }
+
+    /// Another app that has no worker, and whose activity the instance waits for.
+    async fn absent_app(
+        &self,
+        id: &str,
+        instance: &Instance,
+    ) -> Result<Option<String>, WorkflowError> {
+        let claimed: usize = instance.claims.iter().map(|claim| claim.activities.len()).sum();
+        if claimed == instance.activities.len() {
+            return Ok(None);
+        }
+        let apps = self.waits(id).await?.into_iter().filter_map(|Wait { what, .. }| match what {
+            Awaited::Activity { app, .. } => app,
+            _ => None,
+        });
+        for app in apps.collect::<BTreeSet<_>>() {
+            if !self.0.has_members(&app).await? {
+                return Ok(Some(app));
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -133,14 +166,6 @@ async fn last_events(
         events.extend(batch.into_iter().filter_map(|event| HistoryEvent::decode(event).ok()));
     }
     Ok(events)
-}
-
-fn stalled(events: &[HistoryEvent]) -> Option<Obstacle> {
-    let details = events.iter().rev().find_map(|event| match &event.event_type {
-        Some(EventType::ExecutionStalled(stalled)) => stalled.description.clone(),
-        _ => None,
-    });
-    Some(Obstacle::Stalled(details.unwrap_or_default()))
 }
 
 #[derive(Default)]

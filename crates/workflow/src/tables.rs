@@ -10,16 +10,19 @@
 //! | `0x0604` | app, slot, instance | [`Mark`]: the instance needs an owner |
 //! | `0x0605` | app, slot, stamp | [`Notice`]: asks the owner of the slot to wake an instance |
 //! | `0x0606` | app, slot, time, instance, number | [`Timer`]: a timer that is due at that time |
-//! | `0x0607` | app, status, instance | [`Mark`]: the status index; completed instances are left out |
+//! | `0x0607` | app, status, instance | [`Listed`]: the status index; completed instances are left out |
 //! | `0x0608` | app | [`Mark`]: the status index of the app is complete |
+//! | `0x0609` | app, time of creation, instance | [`Mark`]: the index by time |
+//! | `0x060a` | app | [`Mark`]: the index by time is complete, and the status index has the times |
+//! | `0x060b` | app, instance, run, event number | [`Child`]: a child workflow of a run that has continued as new |
 //!
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used again.
 
 use bytes::Bytes;
 use outrigger_keyspace::{KeyRange, Record, Stamp, Table, Write};
 use outrigger_proto::workflows::{
-    ChildWorkflowInstanceFailedEvent, OrchestrationStatus, ParentInstanceInfo, PropagatedHistory,
-    TaskFailureDetails, TraceContext,
+    ChildWorkflowInstanceFailedEvent, HistoryEvent, OrchestrationStatus, ParentInstanceInfo,
+    PropagatedHistory, TaskFailureDetails, TraceContext,
 };
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
@@ -32,8 +35,11 @@ pub(crate) const MARKS: Table<(String, u32, String), Mark> = Table::new(0x0604);
 pub(crate) const NOTICES: Table<(String, u32, Stamp), Notice> = Table::new(0x0605);
 pub(crate) const TIMERS: Table<(String, u32, u64, String, u32), Timer> = Table::new(0x0606);
 
-pub(crate) const BY_STATUS: Table<(String, u32, String), Mark> = Table::new(0x0607);
+pub(crate) const BY_STATUS: Table<(String, u32, String), Listed> = Table::new(0x0607);
 pub(crate) const ALL_BY_STATUS: Table<(String,), Mark> = Table::new(0x0608);
+pub(crate) const BY_TIME: Table<(String, u64, String), Mark> = Table::new(0x0609);
+pub(crate) const ALL_BY_TIME: Table<(String,), Mark> = Table::new(0x060a);
+pub(crate) const EARLIER_CHILDREN: Table<(String, String, String, u32), Child> = Table::new(0x060b);
 
 /// The number of slots over which an app's instances are spread. It is part of keys, so it must never change.
 pub(crate) const SLOTS: u32 = 16;
@@ -124,6 +130,32 @@ pub struct Instance {
     /// The history that the instance's ancestors have propagated to it.
     #[prost(message, optional, tag = "26")]
     pub ancestry: Option<PropagatedHistory>,
+    /// The activities that have been handed to a worker. The others without a result are queued.
+    #[prost(message, repeated, tag = "27")]
+    pub claims: Vec<Claim>,
+    /// The id of the first run, which tells this instance from others that have had its id. Empty in old records.
+    #[prost(string, tag = "28")]
+    pub first_run: String,
+    /// Whether a worker must see the history again, although no new event may arrive.
+    #[prost(bool, tag = "29")]
+    pub needs_turn: bool,
+    /// Why the instance is stalled.
+    #[prost(string, tag = "30")]
+    pub stall_reason: String,
+}
+
+/// Activities that one process has handed to its workers. No other process starts them while its session is alive.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Claim {
+    /// The session of the process.
+    #[prost(string, tag = "1")]
+    pub session: String,
+    /// When the activities were handed over, in microseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub since_us: u64,
+    /// The event numbers of the activities.
+    #[prost(int32, repeated, tag = "3")]
+    pub activities: Vec<i32>,
 }
 
 /// A timer of an instance that has not fired yet.
@@ -138,20 +170,28 @@ pub struct PendingTimer {
 }
 
 impl Instance {
-    /// The status that clients see: the lifecycle state, or stalled or suspended while that is running.
+    /// The status that clients see: the lifecycle state, or suspended or stalled until the instance has ended.
     #[must_use]
     pub fn status(&self) -> OrchestrationStatus {
         match self.state() {
-            OrchestrationStatus::Running if self.is_stalled => OrchestrationStatus::Stalled,
-            OrchestrationStatus::Running if self.is_suspended => OrchestrationStatus::Suspended,
+            state if self.has_ended() => state,
+            _ if self.is_suspended => OrchestrationStatus::Suspended,
+            _ if self.is_stalled => OrchestrationStatus::Stalled,
             state => state,
         }
     }
 
-    /// The instance's status in the status index. `None` for completed instances, which are the majority and are not
-    /// indexed.
-    pub(crate) fn indexed_status(&self) -> Option<u32> {
-        listed(self.status())
+    /// Where the indexes have the instance.
+    pub(crate) fn indexed(&self) -> Indexed {
+        Indexed { created_us: self.created_us, status: listed(self.status()) }
+    }
+
+    /// Whether the instance has work that no timer and no message stands for, so that a new owner must look at it.
+    pub(crate) fn needs_owner(&self) -> bool {
+        let is_scheduled = || self.timers.iter().any(|timer| timer.number == START_TIMER);
+        let starts = self.is_new && !is_scheduled();
+        let has_work = starts || self.needs_turn || self.is_stalled || !self.activities.is_empty();
+        has_work && !self.has_ended()
     }
 
     /// Whether the instance has reached a final status.
@@ -161,7 +201,14 @@ impl Instance {
     }
 }
 
-/// See [`Instance::indexed_status`].
+/// The place of an instance in the indexes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Indexed {
+    created_us: u64,
+    status: Option<u32>,
+}
+
+/// A status as the status index has it. `None` for completed instances, which are the majority and are not indexed.
 pub(crate) fn listed(status: OrchestrationStatus) -> Option<u32> {
     let is_listed = status != OrchestrationStatus::Completed;
     is_listed.then_some(i32::from(status).cast_unsigned())
@@ -189,6 +236,52 @@ pub(crate) struct Message {
     /// For the start of a child workflow: the encoded history that its ancestors propagate.
     #[prost(bytes = "bytes", tag = "4")]
     pub(crate) ancestry: Bytes,
+    /// If not empty, the message is only for the instance with this first run.
+    #[prost(string, tag = "5")]
+    pub(crate) first_run: String,
+    /// If set, the message is only for the child workflow that was started there.
+    #[prost(message, optional, tag = "6")]
+    pub(crate) origin: Option<Origin>,
+    /// For an activity that another app requests: set once it has been handed to a worker.
+    #[prost(message, optional, tag = "7")]
+    pub(crate) claim: Option<Claim>,
+}
+
+impl Message {
+    /// A message with `event` for the run `run`; for any run if that is empty.
+    pub(crate) fn new(event: &HistoryEvent, run: &str) -> Self {
+        let event = prost::Message::encode_to_vec(event).into();
+        Self { event, run: run.to_owned(), ..Self::default() }
+    }
+}
+
+/// The event of a parent workflow that started a child.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Origin {
+    #[prost(string, tag = "1")]
+    pub(crate) app: String,
+    #[prost(string, tag = "2")]
+    pub(crate) instance: String,
+    #[prost(string, tag = "3")]
+    pub(crate) run: String,
+    #[prost(int32, tag = "4")]
+    pub(crate) number: i32,
+}
+
+/// The app and the id of a child workflow.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Child {
+    #[prost(string, tag = "1")]
+    pub(crate) app: String,
+    #[prost(string, tag = "2")]
+    pub(crate) instance: String,
+}
+
+/// A row of the status index.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Listed {
+    #[prost(uint64, tag = "1")]
+    pub(crate) created_us: u64,
 }
 
 /// A run of an instance of another app.
@@ -200,6 +293,13 @@ pub(crate) struct Caller {
     pub(crate) instance: String,
     #[prost(string, tag = "3")]
     pub(crate) run: String,
+}
+
+impl Caller {
+    /// The id under which the other app keeps the request for the activity `number`: an inbox without a record.
+    pub(crate) fn request_id(&self, number: i32) -> String {
+        format!("{}/{}/{}/{number}", self.app, self.instance, self.run)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -284,14 +384,45 @@ impl Keys {
         BY_STATUS.key(&(self.app.clone(), status, self.instance.clone()))
     }
 
-    /// The writes that move the instance to another status in the status index.
-    pub(crate) fn index_writes(&self, before: Option<u32>, now: Option<u32>) -> Vec<Write> {
+    /// The writes that add the instance to the indexes, move it there, or remove it.
+    pub(crate) fn index_writes(&self, before: Option<Indexed>, now: Option<Indexed>) -> Vec<Write> {
+        let mut writes = Vec::new();
         if before == now {
-            return Vec::new();
+            return writes;
         }
-        let removed = before.map(|status| Write::Delete { key: self.index_key(status) });
-        let added = now.map(|status| put(self.index_key(status), &Mark {}));
-        removed.into_iter().chain(added).collect()
+        let status = |indexed: Option<Indexed>| indexed?.status;
+        let removed = status(before).filter(|before| Some(*before) != status(now));
+        writes.extend(removed.map(|status| Write::Delete { key: self.index_key(status) }));
+        if let Some(Indexed { created_us, status: Some(status) }) = now {
+            writes.push(put(self.index_key(status), &Listed { created_us }));
+        }
+        let [before, now] = [before, now].map(|indexed| Some(indexed?.created_us));
+        if before != now {
+            let key = |us| BY_TIME.key(&(self.app.clone(), us, self.instance.clone()));
+            writes.extend(before.map(|us| Write::Delete { key: key(us) }));
+            writes.extend(now.map(|us| put(key(us), &Mark {})));
+        }
+        writes
+    }
+
+    /// The write that sets a timer.
+    pub(crate) fn timer_write(&self, timer: PendingTimer) -> Write {
+        let kind = match timer.number {
+            START_TIMER => Due::Start,
+            PURGE_TIMER => Due::Purge,
+            _ => Due::Timer,
+        };
+        put(self.timer(timer), &Timer { kind: kind.into() })
+    }
+
+    /// The writes that delete all that belongs to `record`, apart from the record itself, its index rows and its inbox.
+    pub(crate) fn cleanup_writes(&self, record: &Instance) -> Vec<Write> {
+        let timers = record.timers.iter().map(|timer| self.timer(*timer));
+        let as_child = record.origin(&self.app).map(|origin| origin.key());
+        let keys = timers.chain([self.start()]).chain(as_child).map(|key| Write::Delete { key });
+        let children = record.has_children.then(|| EARLIER_CHILDREN.range(&self.pair()));
+        let ranges = children.into_iter().chain([self.history()]);
+        keys.chain(ranges.map(|range| Write::DeleteRange { range })).collect()
     }
 
     /// The write that marks the instance as needing an owner.

@@ -3,7 +3,8 @@
 //! Pure: the same inputs always give the same result.
 
 use crate::{
-    tables::{Caller, Instance, Message, PURGE_TIMER, PendingTimer, ended_early},
+    namespace,
+    tables::{Caller, Instance, Message, PURGE_TIMER, PendingTimer, START_TIMER, ended_early},
     time::{due, timestamp},
 };
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use outrigger_proto::workflows::{
     self as pb, HistoryEvent, OrchestrationStatus, StalledReason, TaskFailureDetails, TaskRouter,
     history_event::EventType, workflow_action::WorkflowActionType,
 };
+use outrigger_work::planted::Bug;
 use prost::Message as _;
 
 /// The event number of events that no action created.
@@ -42,8 +44,6 @@ pub(crate) struct Turn {
     pub(crate) record: Instance,
     /// The events to append to the history.
     pub(crate) events: Vec<HistoryEvent>,
-    /// The events that schedule activities of this app.
-    pub(crate) activities: Vec<HistoryEvent>,
     pub(crate) outgoing: Vec<Outgoing>,
     /// The timers that the turn has set.
     pub(crate) timers: Vec<PendingTimer>,
@@ -51,8 +51,6 @@ pub(crate) struct Turn {
     pub(crate) cleared: Vec<PendingTimer>,
     /// For continue-as-new: the start event of the next run, followed by the events that are carried over.
     pub(crate) next_run: Vec<HistoryEvent>,
-    /// The termination to pass on to the child workflows.
-    pub(crate) ends_children: Option<pb::ExecutionTerminatedEvent>,
 }
 
 /// A history event with this number and time.
@@ -67,6 +65,11 @@ pub(crate) fn unnumbered_event(now_us: u64, event_type: EventType) -> HistoryEve
 }
 
 impl PendingTimer {
+    /// Whether this is a timer of the workflow's code that is due at `now_us`.
+    pub(crate) fn fires_by(&self, now_us: u64) -> bool {
+        self.due_us <= now_us && self.number < PURGE_TIMER
+    }
+
     /// The event that reports that this timer has fired.
     pub(crate) fn fired(&self, now_us: u64) -> HistoryEvent {
         let (fire_at, timer_id) = (Some(timestamp(self.due_us)), self.number.cast_signed());
@@ -86,20 +89,10 @@ pub(crate) fn is_control(event: &HistoryEvent) -> bool {
     )
 }
 
-/// The first termination in `events`, if any.
-pub(crate) fn termination(events: &[HistoryEvent]) -> Option<&pb::ExecutionTerminatedEvent> {
-    events.iter().find_map(|event| match &event.event_type {
-        Some(EventType::ExecutionTerminated(event)) => Some(event),
-        _ => None,
-    })
-}
-
 impl Instance {
     /// Removes and returns the workflow's due timers, in due order.
     pub(crate) fn fire(&mut self, now_us: u64) -> Vec<PendingTimer> {
-        let is_due =
-            |timer: &mut PendingTimer| timer.due_us <= now_us && timer.number < PURGE_TIMER;
-        let mut due: Vec<PendingTimer> = self.timers.extract_if(.., is_due).collect();
+        let mut due: Vec<_> = self.timers.extract_if(.., |timer| timer.fires_by(now_us)).collect();
         due.sort_by_key(|timer| (timer.due_us, timer.number));
         due
     }
@@ -138,85 +131,83 @@ impl Instance {
     }
 }
 
-/// Computes the result of a turn from its new `events` (the first is the turn's start event) and the worker's
-/// `response`. Without a response, only the changes that need no worker are made.
+/// Computes the result of a turn from its new `events`, of which the first is the turn's start event, and the worker's
+/// `response`.
 pub(crate) fn conclude(
     context: &TurnContext<'_>,
-    record: Instance,
-    mut events: Vec<HistoryEvent>,
-    response: Option<pb::WorkflowResponse>,
+    mut record: Instance,
+    events: Vec<HistoryEvent>,
+    response: pb::WorkflowResponse,
 ) -> Turn {
-    let divergence = response.as_ref().and_then(divergence);
-    let response = response.filter(|_| divergence.is_none());
-    let is_answered = response.is_some();
-    let response = response.unwrap_or_default();
-    let mut turn = Turn { record, ..Turn::default() };
-    let terminated = termination(&events).cloned();
-    let fails = response.actions.iter().any(|action| {
-        matches!(&action.workflow_action_type, Some(WorkflowActionType::CompleteWorkflow(done))
-            if done.workflow_status() == OrchestrationStatus::Failed)
-    });
     let version = response.version.unwrap_or_default();
-    let lacks = |patch: &&String| !version.patches.contains(patch);
-    let missing = turn.record.patches.iter().find(lacks).cloned();
-    turn.record.is_stalled = false;
-    turn.record.updated_us = context.now_us;
-    if turn.record.is_new {
-        turn.record.is_new = false;
-        turn.record.set_state(OrchestrationStatus::Running);
-        if turn.record.started_us == 0 {
-            turn.record.started_us = context.now_us;
-        }
+    record.code_version = version.name.or(record.code_version.take());
+    if version.patches.len() > record.patches.len() {
+        record.patches = version.patches;
     }
-    let mismatch = missing.filter(|_| is_answered && !fails && terminated.is_none());
-    if mismatch.is_none() && is_answered {
-        turn.record.code_version = version.name.or(turn.record.code_version.take());
-        if version.patches.len() > turn.record.patches.len() {
-            turn.record.patches = version.patches;
-        }
+    record.custom_status = response.custom_status.or(record.custom_status.take());
+    let mut turn = Turn::begin(context, record, events);
+    let mut routers = response.actions.iter().filter_map(|action| action.router.as_ref());
+    if let Some(error) = routers.find_map(|router| namespace::target(context.app, router).err()) {
+        turn.fail(context, "NamespaceNotReachable", error.to_string());
+        return turn;
     }
-    turn.record.custom_status = response.custom_status.or(turn.record.custom_status.take());
-    if let Some(EventType::WorkflowStarted(started)) =
-        events.first_mut().and_then(|event| event.event_type.as_mut())
-    {
-        started.version = turn.record.version_in_force();
-    }
-    turn.events = events;
-    if let Some(event) = terminated {
-        turn.complete(
-            context,
-            UNNUMBERED,
-            OrchestrationStatus::Terminated,
-            event.input.clone(),
-            None,
-        );
-        turn.ends_children = Some(event).filter(|event| event.recurse && turn.record.has_children);
-    } else if let Some(why) = divergence {
-        turn.stall(context, StalledReason::PatchMismatch, why);
-    } else if let Some(patch) = mismatch {
-        let why = format!("Patch not known to the worker: {patch}");
-        turn.stall(context, StalledReason::PatchMismatch, why);
-    } else {
-        for action in response.actions {
-            turn.apply(context, action);
-        }
-    }
+    response.actions.into_iter().for_each(|action| turn.apply(context, action));
     turn
 }
 
-/// The stall reason if the worker reports that its code does not match the history. SDKs report that as a failure of
-/// the workflow, but the instance can continue once the code is restored.
-fn divergence(response: &pb::WorkflowResponse) -> Option<String> {
-    let failure =
-        response.actions.iter().find_map(|action| match &action.workflow_action_type {
-            Some(WorkflowActionType::CompleteWorkflow(done)) => done.failure_details.as_ref(),
-            _ => None,
-        })?;
-    let TaskFailureDetails { error_type, error_message, .. } = failure;
-    // The Go SDK has no error type for this.
-    let diverges = error_type.contains("NonDeterminis")
-        || error_message.starts_with("a previous execution called ");
-    diverges.then(|| format!("NonDeterminismError: restore the workflow's code, or terminate the instance: {error_message:.1000}"))
+/// Computes the result of a termination, suspension or resumption, which needs no worker. `start` is the beginning of a
+/// run that has had no turn.
+pub(crate) fn control(
+    context: &TurnContext<'_>,
+    mut record: Instance,
+    start: &[HistoryEvent],
+    event: HistoryEvent,
+) -> Turn {
+    let mut events = vec![turn_started(context.now_us)];
+    if let Some(EventType::ExecutionTerminated(terminated)) = &event.event_type {
+        let output = terminated.input.clone();
+        events.extend(start.iter().cloned().chain([event]));
+        let mut turn = Turn::begin(context, record, events);
+        turn.complete(context, UNNUMBERED, OrchestrationStatus::Terminated, output, None);
+        return turn;
+    }
+    // The history may have events that a worker has put aside during the suspension.
+    record.needs_turn = !record.is_suspended && !Bug::ForgetTurnAfterResume.is_planted();
+    events.push(event);
+    Turn::without_worker(context, record, events)
+}
+
+/// Marks the instance as stalled: no connected worker can continue it. Its new events are left for a worker that can.
+pub(crate) fn stall(
+    context: &TurnContext<'_>,
+    mut record: Instance,
+    reason: StalledReason,
+    why: String,
+) -> Turn {
+    (record.is_stalled, record.stall_reason) = (true, why.clone());
+    let stalled = pb::ExecutionStalledEvent { reason: reason.into(), description: Some(why) };
+    let stalled = unnumbered_event(context.now_us, EventType::ExecutionStalled(stalled));
+    Turn::without_worker(context, record, vec![stalled])
+}
+
+/// The event with which a turn begins.
+pub(crate) fn turn_started(now_us: u64) -> HistoryEvent {
+    unnumbered_event(now_us, EventType::WorkflowStarted(pb::WorkflowStartedEvent { version: None }))
+}
+
+/// The event number of the activity whose end `event` reports.
+pub(crate) fn activity_of(event: &HistoryEvent) -> Option<i32> {
+    match &event.event_type {
+        Some(EventType::TaskCompleted(done)) => Some(done.task_scheduled_id),
+        Some(EventType::TaskFailed(failed)) => Some(failed.task_scheduled_id),
+        _ => None,
+    }
+}
+
+/// The details of a failure that the runtime reports.
+pub(crate) fn failure(error_type: &str, error_message: String) -> TaskFailureDetails {
+    let error_type = error_type.to_owned();
+    TaskFailureDetails { error_type, error_message, ..TaskFailureDetails::default() }
 }
 
 impl Instance {
@@ -227,13 +218,52 @@ impl Instance {
 }
 
 impl Turn {
+    /// A turn that appends `events` to the history, and with that begins the run if it is new.
+    pub(crate) fn begin(
+        context: &TurnContext<'_>,
+        mut record: Instance,
+        mut events: Vec<HistoryEvent>,
+    ) -> Self {
+        (record.is_stalled, record.needs_turn, record.updated_us) = (false, false, context.now_us);
+        record.stall_reason.clear();
+        if std::mem::take(&mut record.is_new) {
+            record.set_state(OrchestrationStatus::Running);
+            if record.started_us == 0 {
+                record.started_us = context.now_us;
+            }
+        }
+        if let Some(EventType::WorkflowStarted(started)) =
+            events.first_mut().and_then(|event| event.event_type.as_mut())
+        {
+            started.version = record.version_in_force();
+        }
+        let cleared = record.timers.extract_if(.., |timer| timer.number == START_TIMER).collect();
+        Self { record, events, cleared, ..Self::default() }
+    }
+
+    /// A change that no worker has seen. A run has no history before its first turn, so only its record changes.
+    fn without_worker(
+        context: &TurnContext<'_>,
+        mut record: Instance,
+        events: Vec<HistoryEvent>,
+    ) -> Self {
+        record.updated_us = context.now_us;
+        let events = if record.is_new { Vec::new() } else { events };
+        Self { record, events, ..Self::default() }
+    }
+
+    /// Ends the instance with a failure that the runtime reports.
+    pub(crate) fn fail(&mut self, context: &TurnContext<'_>, error_type: &str, why: String) {
+        let failure = Some(failure(error_type, why));
+        self.complete(context, UNNUMBERED, OrchestrationStatus::Failed, None, failure);
+    }
+
     fn apply(&mut self, context: &TurnContext<'_>, action: pb::WorkflowAction) {
         let pb::WorkflowAction { id, router, workflow_action_type: Some(action_type) } = action
         else {
             return;
         };
-        let target = router.and_then(|router| router.target_app_id).filter(|app| !app.is_empty());
-        let other_app = target.filter(|app| app != context.app);
+        let other_app = router.and_then(|router| namespace::target(context.app, &router).ok()?);
         let app = other_app.clone().unwrap_or_else(|| context.app.to_owned());
         let router = TaskRouter {
             source_app_id: context.app.to_owned(),
@@ -250,12 +280,8 @@ impl Turn {
             WorkflowActionType::ScheduleTask(task) => {
                 let scheduled = record(scheduled(&self.record, id, task));
                 self.record.activities.push(id);
-                match other_app {
-                    None => self.activities.push(scheduled),
-                    Some(to) => {
-                        self.outgoing.push(remote(context, &self.record, to, id, &scheduled))
-                    }
-                }
+                let request = other_app.map(|to| remote(context, &self.record, to, id, &scheduled));
+                self.outgoing.extend(request);
             }
             WorkflowActionType::CreateTimer(timer) => {
                 let due_us = due(timer.fire_at.as_ref());
@@ -292,11 +318,8 @@ impl Turn {
                 let status = done.workflow_status();
                 self.complete(context, id, status, done.result, done.failure_details);
             }
-            WorkflowActionType::WorkflowVersionNotAvailable(_) => {
-                let name = self.record.code_version.as_deref().unwrap_or_default();
-                let why = format!("Version not available: {name}");
-                self.stall(context, StalledReason::VersionNotAvailable, why);
-            }
+            // Such a response stalls the instance, and is not applied.
+            WorkflowActionType::WorkflowVersionNotAvailable(_) => {}
         }
     }
 
@@ -323,9 +346,7 @@ impl Turn {
     }
 
     fn send(&mut self, app: String, instance: String, event: HistoryEvent, run: &str) {
-        let event = event.encode_to_vec().into();
-        let message = Message { event, run: run.to_owned(), ..Message::default() };
-        self.outgoing.push(Outgoing { app, instance, message });
+        self.outgoing.push(Outgoing { app, instance, message: Message::new(&event, run) });
     }
 
     /// Starts a child workflow.
@@ -422,7 +443,6 @@ impl Turn {
         record.code_version = None;
         self.cleared.append(&mut record.timers);
         self.timers.clear();
-        self.activities.clear();
         let source_app_id = context.app.to_owned();
         let router = Some(TaskRouter { source_app_id, ..TaskRouter::default() });
         let start_event =
@@ -474,15 +494,12 @@ impl Turn {
         record.ended_us = context.now_us;
         record.output = output;
         record.failure = failure;
+        // Activities that no worker has yet end with their instance.
+        if !Bug::StartActivitiesAfterEnd.is_planted() {
+            record.activities.clear();
+        }
         self.cleared.append(&mut record.timers);
         self.timers.clear();
-    }
-
-    /// Marks the instance as stalled: no connected worker can continue it.
-    pub(crate) fn stall(&mut self, context: &TurnContext<'_>, reason: StalledReason, why: String) {
-        self.record.is_stalled = true;
-        let stalled = pb::ExecutionStalledEvent { reason: reason.into(), description: Some(why) };
-        self.events.push(unnumbered_event(context.now_us, EventType::ExecutionStalled(stalled)));
     }
 }
 
@@ -543,7 +560,7 @@ pub(crate) fn remote(
         instance: context.instance.to_owned(),
         run: record.run.clone(),
     };
-    let instance = format!("{}/{}/{}/{id}", caller.app, caller.instance, caller.run);
+    let instance = caller.request_id(id);
     let event = scheduled.encode_to_vec().into();
     let message = Message { event, requested_by: Some(caller), ..Message::default() };
     Outgoing { app, instance, message }

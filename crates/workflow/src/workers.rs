@@ -1,36 +1,39 @@
-//! The pool of connected workers: assigns work items to them and tracks what each has in flight.
+//! The pool of connected workers: assigns work items to them and matches their responses.
 //!
-//! A worker is a stream of work items to an app. It gets no more than its concurrency limit; the rest is queued here. When
-//! a stream ends, its items go to another worker.
+//! A worker is a stream of work items to an app. An item counts against the worker's concurrency until the worker has
+//! responded or disconnected, whether or not anybody still waits for it.
 
-use crate::wire::{TurnRequest, Work, WorkItem};
+use crate::{
+    admission::{Class, Memory, Ticket},
+    hub::locked,
+    wire::{TurnRequest, Work, WorkItem},
+    work_stream::WorkStream,
+};
 use bytes::Bytes;
-use futures_util::Stream;
-use outrigger_kernel::{BoxFuture, World};
-use outrigger_proto::workflows as pb;
+use outrigger_kernel::World;
+use outrigger_proto::workflows::{self as pb, workflow_action::WorkflowActionType};
 use prost::Message as _;
 use std::{
-    collections::{BTreeMap, HashMap},
-    pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::{Context, Poll},
-    time::Duration,
+    collections::{BTreeMap, HashMap, HashSet},
+    pin::pin,
+    sync::{Arc, Mutex},
 };
 use tokio::sync::{Notify, mpsc, oneshot};
 
 /// The default maximum number of turns and of activities that one worker has in flight.
 pub const WORKER_CONCURRENCY: [usize; 2] = [128, 1_024];
 /// The default message size limit of gRPC clients, in bytes. A worker that gets a larger message closes its stream.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// After this many streams were closed over an oversized work item, the item counts as too large.
 pub(crate) const REFUSALS_MAX: u32 = 2;
 /// The maximum number of instances for which a worker's cached history is tracked.
 const CACHED_MAX: usize = 10_000;
-/// The interval of health pings, for workers that support them.
-const PING_INTERVAL: Duration = Duration::from_secs(30);
+/// Added to the number of an activity while one of an earlier run with the same number is in flight, so that workers
+/// that return no token cannot mix up their results.
+const NUMBER_OFFSET: i32 = 1 << 24;
 
 /// The two kinds of work, as an index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Turn = 0,
     Activity = 1,
@@ -39,9 +42,8 @@ pub(crate) enum Kind {
 /// The workers of an app that are connected to this process.
 pub(crate) struct Workers {
     state: Mutex<State>,
-    world: Arc<dyn World>,
-    /// Notified when capacity may have become free, by kind.
-    capacity: [Notify; 2],
+    /// Notified when capacity may have become free, or the set of workers has changed.
+    changed: Notify,
 }
 
 #[derive(Default)]
@@ -49,76 +51,71 @@ struct State {
     next: u64,
     workers: Vec<Worker>,
     in_flight: BTreeMap<u64, InFlight>,
-    /// The tokens of in-flight turns and activities, for workers that do not return the token.
-    turns: HashMap<String, u64>,
-    activities: HashMap<(String, i32), u64>,
-    /// The limit for all workers together, by kind; `None` for no limit.
+    /// The token of each item in flight, for workers that do not return it.
+    tokens: HashMap<Subject, u64>,
+    /// By kind: the limit for all workers together, the reservations, and those of them that have not been sent.
     limits: [Option<usize>; 2],
+    reserved: [usize; 2],
+    unsent: [usize; 2],
 }
+
+/// What a response is about: an instance, and for an activity its number.
+type Subject = (String, Option<i32>);
 
 struct Worker {
     number: u64,
-    items: mpsc::Sender<WorkItem>,
+    items: mpsc::Sender<(WorkItem, Option<Memory>)>,
     keeps_history: bool,
+    returns_tokens: bool,
     concurrency: [usize; 2],
     in_flight: [usize; 2],
     /// For each instance, the run id and the number of events that the worker has cached.
     cached: HashMap<String, (String, usize)>,
+    /// The activities that the worker has reported as unknown.
+    lacks: HashSet<String>,
 }
 
 /// A work item that a worker has in flight.
 struct InFlight {
     worker: u64,
-    responder: Responder,
+    subject: Subject,
+    run: String,
+    bytes: usize,
+    response: oneshot::Sender<Response>,
+    on_disconnect: Option<oneshot::Sender<Disconnect>>,
 }
 
-enum Responder {
-    Turn(String, oneshot::Sender<pb::WorkflowResponse>),
-    Activity((String, i32), oneshot::Sender<pb::ActivityResponse>),
+/// A worker's response to a work item.
+pub(crate) enum Response {
+    Turn(pb::WorkflowResponse),
+    Activity(pb::ActivityResponse),
 }
 
-impl InFlight {
-    fn kind(&self) -> Kind {
-        match self.responder {
-            Responder::Turn(..) => Kind::Turn,
-            Responder::Activity(..) => Kind::Activity,
-        }
-    }
+/// Why the stream of a worker has ended, as far as one of its items is concerned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Disconnect {
+    /// The worker has stopped, or lost its connection.
+    Gone,
+    /// The item has this many bytes, apparently more than the worker accepts.
+    TooLarge(usize),
+    /// Another item was too large. The worker is probably still running this one.
+    OtherTooLarge,
 }
 
-impl State {
-    /// The worker `last` if it has free capacity, otherwise the least loaded worker that has some.
-    fn choose(&mut self, kind: Kind, last: Option<u64>) -> Option<&mut Worker> {
-        let limit = self.limits[kind as usize];
-        let all: usize = self.workers.iter().map(|worker| worker.in_flight[kind as usize]).sum();
-        if limit.is_some_and(|limit| all >= limit) {
-            return None;
-        }
-        let open = |worker: &&mut Worker| {
-            worker.in_flight[kind as usize] < worker.concurrency[kind as usize]
-        };
-        self.workers.iter_mut().filter(open).min_by_key(|worker| {
-            (Some(worker.number) != last, worker.in_flight[kind as usize], worker.number)
-        })
-    }
+/// A work item that has been sent. Its response is accepted after a disconnect too, until this is dropped.
+pub(crate) struct Sent {
+    workers: Arc<Workers>,
+    token: u64,
+    pub(crate) worker: u64,
+    pub(crate) response: oneshot::Receiver<Response>,
+    pub(crate) disconnect: oneshot::Receiver<Disconnect>,
+}
 
-    fn forget(&mut self, token: u64) -> Option<InFlight> {
-        let item = self.in_flight.remove(&token)?;
-        match &item.responder {
-            Responder::Turn(instance, _) if self.turns.get(instance) == Some(&token) => {
-                self.turns.remove(instance);
-            }
-            Responder::Activity(task, _) if self.activities.get(task) == Some(&token) => {
-                self.activities.remove(task);
-            }
-            _ => {}
-        }
-        let kind = item.kind() as usize;
-        if let Some(worker) = self.workers.iter_mut().find(|one| one.number == item.worker) {
-            worker.in_flight[kind] = worker.in_flight[kind].saturating_sub(1);
-        }
-        Some(item)
-    }
+/// Room for one work item, within the limit of this process.
+pub(crate) struct Reservation {
+    workers: Arc<Workers>,
+    kind: Kind,
+    is_sent: bool,
 }
 
 /// A turn before it is tailored to a worker's history cache.
@@ -129,207 +126,263 @@ pub(crate) struct Task {
     pub(crate) past: Vec<Bytes>,
 }
 
-impl Workers {
-    pub(crate) fn new(world: Arc<dyn World>) -> Self {
-        // Tokens differ from those before a restart, whose responses may still arrive.
-        let state = Mutex::new(State { next: world.random() >> 1, ..State::default() });
-        Self { state, world, capacity: Default::default() }
+impl State {
+    fn worker(&mut self, number: u64) -> Option<&mut Worker> {
+        self.workers.iter_mut().find(|worker| worker.number == number)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The workers that may know this work. If none does, all may report that.
+    fn able(&self, class: &Class) -> impl Iterator<Item = &Worker> {
+        let knows =
+            |worker: &Worker| class.kind == Kind::Turn || !worker.lacks.contains(&class.name);
+        let is_known = self.workers.iter().any(knows);
+        self.workers.iter().filter(move |worker| !is_known || knows(worker))
+    }
+
+    /// The worker `preferred` if it has room, otherwise the least loaded one that has. Never one of `except`.
+    fn choose(&self, class: &Class, preferred: Option<u64>, except: &[u64]) -> Option<u64> {
+        let is_open =
+            |worker: &&Worker| worker.room(class.kind) > 0 && !except.contains(&worker.number);
+        let rank = |worker: &&Worker| {
+            (Some(worker.number) != preferred, worker.in_flight[class.kind as usize])
+        };
+        self.able(class).filter(is_open).min_by_key(rank).map(|worker| worker.number)
+    }
+
+    fn in_flight_for(&self, subject: &Subject) -> Option<&InFlight> {
+        self.in_flight.get(self.tokens.get(subject)?)
+    }
+
+    fn forget(&mut self, token: u64) -> Option<InFlight> {
+        let item = self.in_flight.remove(&token)?;
+        if self.tokens.get(&item.subject) == Some(&token) {
+            self.tokens.remove(&item.subject);
+        }
+        let kind = if item.subject.1.is_some() { Kind::Activity } else { Kind::Turn };
+        if let Some(worker) = self.worker(item.worker) {
+            worker.in_flight[kind as usize] -= 1;
+        }
+        Some(item)
+    }
+}
+
+impl Workers {
+    pub(crate) fn new(world: &dyn World) -> Self {
+        // Tokens differ from those before a restart, whose responses may still arrive.
+        let state = Mutex::new(State { next: world.random() >> 1, ..State::default() });
+        Self { state, changed: Notify::new() }
     }
 
     /// The number of connected workers.
     pub(crate) fn count(&self) -> usize {
-        self.state().workers.len()
+        locked(&self.state).workers.len()
+    }
+
+    /// Whether room is reserved for an activity that has not been sent yet.
+    pub(crate) fn has_unsent_activities(&self) -> bool {
+        locked(&self.state).unsent[Kind::Activity as usize] > 0
     }
 
     pub(crate) fn set_limits(&self, limits: [Option<usize>; 2]) {
-        self.state().limits = limits;
-        self.capacity.iter().for_each(Notify::notify_waiters);
+        locked(&self.state).limits = limits;
+        self.changed.notify_waiters();
     }
 
-    /// Runs a turn on a worker, preferably on `last`. Returns the worker's number and its response.
-    ///
-    /// # Errors
-    /// The size of the turn in bytes, if the worker disconnected before it responded.
-    pub(crate) async fn turn(
-        &self,
-        last: Option<u64>,
+    /// Waits until `check` returns something. It is called again whenever the workers or their load have changed.
+    pub(crate) async fn when<T>(&self, mut check: impl FnMut() -> Option<T>) -> T {
+        loop {
+            // Created before the check, so that no change in between is missed.
+            let changed = pin!(self.changed.notified());
+            if let Some(found) = check() {
+                return found;
+            }
+            changed.await;
+        }
+    }
+
+    /// Reserves room for work of this class, if there is some.
+    pub(crate) fn try_reserve(self: &Arc<Self>, class: &Class) -> Option<Reservation> {
+        let (mut state, kind) = (locked(&self.state), class.kind);
+        let room: usize = state.able(class).map(|worker| worker.room(kind)).sum();
+        let limit = state.limits[kind as usize].unwrap_or(usize::MAX);
+        if room <= state.unsent[kind as usize] || state.reserved[kind as usize] >= limit {
+            return None;
+        }
+        state.reserved[kind as usize] += 1;
+        state.unsent[kind as usize] += 1;
+        Some(Reservation { workers: Arc::clone(self), kind, is_sent: false })
+    }
+
+    /// Sends a turn to a worker that has not been `asked`, preferably to `last`. `None` if there is no such worker.
+    pub(crate) async fn send_turn(
+        self: &Arc<Self>,
+        ticket: &mut Ticket,
         task: &Task,
-    ) -> Result<(u64, pb::WorkflowResponse), usize> {
-        let (sender, response) = oneshot::channel();
-        let responder = Responder::Turn(task.request.instance_id.clone(), sender);
-        let assignment = self.assign(Kind::Turn, last, responder, |worker| worker.turn(task)).await;
-        Ok((assignment.worker, response.await.map_err(|_| assignment.bytes)?))
-    }
-
-    /// Runs an activity on a worker. If the worker disconnects before it responds, another one gets the activity.
-    pub(crate) async fn activity(&self, request: &pb::ActivityRequest) -> pb::ActivityResponse {
-        let mut refusals = 0;
-        loop {
-            let instance = request.workflow_instance.clone().unwrap_or_default().instance_id;
-            let (sender, response) = oneshot::channel();
-            let responder = Responder::Activity((instance, request.task_id), sender);
-            let work = |_: &mut Worker| Work::Activity(request.clone());
-            let assignment = self.assign(Kind::Activity, None, responder, work).await;
-            if let Ok(response) = response.await {
-                return response;
+        (last, asked): (Option<u64>, &[u64]),
+    ) -> Option<Sent> {
+        let subject = (task.request.instance_id.clone(), None);
+        let send = || {
+            let mut state = locked(&self.state);
+            if state.workers.iter().all(|worker| asked.contains(&worker.number)) {
+                return Some(None);
             }
-            refusals += u32::from(assignment.bytes > MESSAGE_BYTES_MAX);
-            if refusals >= REFUSALS_MAX {
-                let error_message = too_large(assignment.bytes);
-                let failure = pb::TaskFailureDetails {
-                    error_type: "PayloadSizeExceeded".to_owned(),
-                    error_message,
-                    ..pb::TaskFailureDetails::default()
-                };
-                let failure_details = Some(failure);
-                return pb::ActivityResponse { failure_details, ..pb::ActivityResponse::default() };
-            }
-        }
-    }
-
-    /// Assigns work to a worker, waiting until one has capacity.
-    async fn assign(
-        &self,
-        kind: Kind,
-        last: Option<u64>,
-        responder: Responder,
-        work: impl Fn(&mut Worker) -> Work,
-    ) -> Assignment<'_> {
-        let mut responder = Some(responder);
-        loop {
-            let mut capacity = std::pin::pin!(self.capacity[kind as usize].notified());
-            // Register before the check, so that no capacity that becomes free in between is missed.
-            capacity.as_mut().enable();
+            // Without a token, the response to an abandoned turn could be taken for the response to this one.
+            let earlier = state.in_flight_for(&subject).map(|item| item.worker);
+            if earlier.and_then(|number| state.worker(number)).is_some_and(|it| !it.returns_tokens)
             {
-                let mut state = self.state();
-                let token = state.next;
-                let assigned = state.choose(kind, last).and_then(|worker| {
-                    let completion_token = format!("{token:x}");
-                    let item = WorkItem { work: Some(work(worker)), completion_token };
-                    let bytes = item.encoded_len();
-                    // The channel holds the worker's full concurrency, so sending fails only if it is closed.
-                    worker.items.try_send(item).ok()?;
-                    worker.in_flight[kind as usize] += 1;
-                    Some((worker.number, bytes))
-                });
-                if let (Some((worker, bytes)), Some(responder)) =
-                    (assigned, responder.take_if(|_| assigned.is_some()))
-                {
-                    state.next += 1;
-                    match &responder {
-                        Responder::Turn(instance, _) => {
-                            state.turns.insert(instance.clone(), token);
-                        }
-                        Responder::Activity(task, _) => {
-                            state.activities.insert(task.clone(), token);
-                        }
-                    }
-                    state.in_flight.insert(token, InFlight { worker, responder });
-                    return Assignment { workers: self, token, worker, kind, bytes };
-                }
+                return None;
             }
-            capacity.await;
-        }
+            let worker = state.choose(&ticket.class, last, asked)?;
+            let work = state.worker(worker)?.turn(task);
+            let about = (subject.clone(), String::new());
+            self.send(&mut state, &mut ticket.reservation, worker, about, (work, None)).map(Some)
+        };
+        self.when(send).await
     }
 
-    /// Accepts a worker's response to a turn. Returns `false` if no such turn is in flight.
-    pub(crate) fn turn_done(&self, response: pb::WorkflowResponse) -> bool {
-        let mut state = self.state();
-        let token = match u64::from_str_radix(&response.completion_token, 16) {
-            Ok(token) => Some(token),
-            Err(_) => state.turns.get(&response.instance_id).copied(),
-        };
-        let token = token.filter(|token| {
-            matches!(state.in_flight.get(token), Some(InFlight { responder: Responder::Turn(instance, _), .. })
-                if *instance == response.instance_id)
-        });
-        let Some(InFlight { worker, responder: Responder::Turn(instance, sender) }) =
-            token.and_then(|token| state.forget(token))
-        else {
-            return false;
-        };
-        let is_end = |action: &pb::WorkflowAction| {
-            use pb::workflow_action::WorkflowActionType::CompleteWorkflow;
-            matches!(action.workflow_action_type, Some(CompleteWorkflow(_)))
-        };
-        // A worker drops its cached history when the run ends.
-        if response.actions.iter().any(is_end)
-            && let Some(worker) = state.workers.iter_mut().find(|one| one.number == worker)
-        {
-            worker.cached.remove(&instance);
+    /// Sends an activity to a worker. `None` if the workers that had room for it have disconnected.
+    pub(crate) fn send_activity(
+        self: &Arc<Self>,
+        ticket: &mut Ticket,
+        mut request: pb::ActivityRequest,
+    ) -> Option<Sent> {
+        let mut state = locked(&self.state);
+        let instance = request.workflow_instance.clone().unwrap_or_default();
+        let run = instance.execution_id.unwrap_or_default();
+        let mut subject = (instance.instance_id, Some(request.task_id));
+        while state.in_flight_for(&subject).is_some_and(|earlier| earlier.run != run) {
+            request.task_id = request.task_id.wrapping_add(NUMBER_OFFSET);
+            subject.1 = Some(request.task_id);
         }
-        drop(state);
-        self.capacity[Kind::Turn as usize].notify_one();
-        sender.send(response).is_ok()
+        let worker = state.choose(&ticket.class, None, &[])?;
+        let work = (Work::Activity(request), ticket.memory.take());
+        self.send(&mut state, &mut ticket.reservation, worker, (subject, run), work)
     }
 
-    /// Accepts a worker's response to an activity. Returns `false` if no such activity is in flight.
-    pub(crate) fn activity_done(&self, response: pb::ActivityResponse) -> bool {
-        let mut state = self.state();
-        let token = match u64::from_str_radix(&response.completion_token, 16) {
-            Ok(token) => Some(token),
-            Err(_) => {
-                state.activities.get(&(response.instance_id.clone(), response.task_id)).copied()
+    fn send(
+        self: &Arc<Self>,
+        state: &mut State,
+        reservation: &mut Reservation,
+        worker: u64,
+        (subject, run): (Subject, String),
+        (work, memory): (Work, Option<Memory>),
+    ) -> Option<Sent> {
+        let (token, kind) = (state.next, reservation.kind as usize);
+        let item = WorkItem { work: Some(work), completion_token: format!("{token:x}") };
+        let (bytes, chosen) = (item.encoded_len(), state.worker(worker)?);
+        // The channel holds the worker's full concurrency, so sending fails only if it is closed.
+        chosen.items.try_send((item, memory)).ok()?;
+        chosen.in_flight[kind] += 1;
+        state.next += 1;
+        state.unsent[kind] -= usize::from(!std::mem::replace(&mut reservation.is_sent, true));
+        let ((responder, response), (on_disconnect, disconnect)) =
+            (oneshot::channel(), oneshot::channel());
+        state.tokens.insert(subject.clone(), token);
+        let on_disconnect = Some(on_disconnect);
+        let item = InFlight { worker, subject, run, bytes, response: responder, on_disconnect };
+        state.in_flight.insert(token, item);
+        Some(Sent { workers: Arc::clone(self), token, worker, response, disconnect })
+    }
+
+    /// Accepts a worker's response. Returns `false` if nobody waits for it.
+    pub(crate) fn respond(&self, response: Response) -> bool {
+        let (subject, token) = match &response {
+            Response::Turn(it) => ((it.instance_id.clone(), None), &it.completion_token),
+            Response::Activity(it) => {
+                ((it.instance_id.clone(), Some(it.task_id)), &it.completion_token)
             }
         };
-        let token = token.filter(|token| {
-            matches!(state.in_flight.get(token), Some(InFlight { responder: Responder::Activity((instance, task), _), .. })
-                if (instance, *task) == (&response.instance_id, response.task_id))
-        });
-        let Some(InFlight { responder: Responder::Activity(_, sender), .. }) =
-            token.and_then(|token| state.forget(token))
-        else {
+        let (mut state, returned) = (locked(&self.state), u64::from_str_radix(token, 16).ok());
+        let token = returned.or_else(|| state.tokens.get(&subject).copied());
+        let is_about =
+            |token: &u64| state.in_flight.get(token).is_some_and(|it| it.subject == subject);
+        let Some(item) = token.filter(is_about).and_then(|token| state.forget(token)) else {
             return false;
         };
+        if let Some(worker) = state.worker(item.worker) {
+            worker.returns_tokens = returned.is_some();
+            let is_end = |action: &pb::WorkflowAction| {
+                matches!(action.workflow_action_type, Some(WorkflowActionType::CompleteWorkflow(_)))
+            };
+            // A worker drops its cached history when the run ends.
+            if matches!(&response, Response::Turn(turn) if turn.actions.iter().any(is_end)) {
+                worker.cached.remove(&subject.0);
+            }
+        }
         drop(state);
-        self.capacity[Kind::Activity as usize].notify_one();
-        sender.send(response).is_ok()
+        self.changed.notify_waiters();
+        item.response.send(response).is_ok()
     }
 
-    /// Connects a worker until the returned stream is dropped.
+    /// Records that `worker` does not know the activity `name`. Returns whether another one may.
+    pub(crate) fn lacks_activity(&self, worker: u64, name: &str) -> bool {
+        let mut state = locked(&self.state);
+        if let Some(worker) = state.worker(worker).filter(|it| it.lacks.len() < CACHED_MAX) {
+            worker.lacks.insert(name.to_owned());
+        }
+        state.workers.iter().any(|other| other.number != worker && !other.lacks.contains(name))
+    }
+
+    /// Connects a worker until the returned stream is dropped, which then calls `on_end`.
     pub(crate) fn connect(
         self: &Arc<Self>,
-        capabilities: &[i32],
-        concurrency: [usize; 2],
+        world: &Arc<dyn World>,
+        (capabilities, concurrency): (&[i32], [usize; 2]),
+        on_end: impl FnOnce() + Send + 'static,
     ) -> WorkStream {
         let can = |wanted: pb::WorkerCapability| capabilities.contains(&wanted.into());
         let (items, receiver) = mpsc::channel(concurrency.iter().sum());
-        let mut state = self.state();
+        let mut state = locked(&self.state);
         let number = state.next;
         state.next += 1;
         state.workers.push(Worker {
             number,
             items,
             keeps_history: can(pb::WorkerCapability::StatefulHistory),
+            returns_tokens: false,
             concurrency,
             in_flight: [0; 2],
             cached: HashMap::new(),
+            lacks: HashSet::new(),
         });
         drop(state);
-        self.capacity.iter().for_each(Notify::notify_waiters);
-        let ping = can(pb::WorkerCapability::HealthPing).then(|| self.world.sleep(PING_INTERVAL));
-        WorkStream { workers: Arc::clone(self), number, receiver, ping, on_end: None }
+        self.changed.notify_waiters();
+        let workers = Arc::clone(self);
+        let pinged = can(pb::WorkerCapability::HealthPing).then_some(world);
+        WorkStream::new(receiver, pinged, move || {
+            workers.disconnect(number);
+            on_end();
+        })
     }
 
     fn disconnect(&self, number: u64) {
-        let mut state = self.state();
+        let mut state = locked(&self.state);
         state.workers.retain(|worker| worker.number != number);
-        let tokens = state.in_flight.iter().filter(|(_, item)| item.worker == number);
-        let tokens: Vec<u64> = tokens.map(|(token, _)| *token).collect();
-        // Dropping the senders tells the waiting tasks that no response will come.
-        let lost: Vec<InFlight> =
-            tokens.into_iter().filter_map(|token| state.forget(token)).collect();
-        drop((state, lost));
-        // The worker's share of the limits is free for the other workers now.
-        self.capacity.iter().for_each(Notify::notify_waiters);
+        let is_too_large =
+            |item: &InFlight| item.worker == number && item.bytes > MESSAGE_BYTES_MAX;
+        let has_too_large = state.in_flight.values().any(is_too_large);
+        let mut abandoned = Vec::new();
+        for (token, item) in state.in_flight.iter_mut().filter(|(_, item)| item.worker == number) {
+            let why = match has_too_large {
+                true if is_too_large(item) => Disconnect::TooLarge(item.bytes),
+                true => Disconnect::OtherTooLarge,
+                false => Disconnect::Gone,
+            };
+            if item.on_disconnect.take().is_none_or(|waiting| waiting.send(why).is_err()) {
+                abandoned.push(*token);
+            }
+        }
+        abandoned.into_iter().for_each(|token| drop(state.forget(token)));
+        drop(state);
+        self.changed.notify_waiters();
     }
 }
 
 impl Worker {
+    fn room(&self, kind: Kind) -> usize {
+        self.concurrency[kind as usize].saturating_sub(self.in_flight[kind as usize])
+    }
+
     /// The turn with the part of the history that this worker has not cached.
     fn turn(&mut self, task: &Task) -> Work {
         let mut request = task.request.clone();
@@ -358,64 +411,22 @@ pub(crate) fn too_large(bytes: usize) -> String {
     )
 }
 
-/// The assignment of a work item to a worker. Dropping it before the response frees the worker's capacity.
-struct Assignment<'a> {
-    workers: &'a Workers,
-    token: u64,
-    worker: u64,
-    kind: Kind,
-    /// The encoded size of the work item.
-    bytes: usize,
-}
-
-impl Drop for Assignment<'_> {
+impl Drop for Reservation {
     fn drop(&mut self) {
-        if self.workers.state().forget(self.token).is_some() {
-            self.workers.capacity[self.kind as usize].notify_one();
-        }
+        let mut state = locked(&self.workers.state);
+        state.reserved[self.kind as usize] -= 1;
+        state.unsent[self.kind as usize] -= usize::from(!self.is_sent);
+        drop(state);
+        self.workers.changed.notify_waiters();
     }
 }
 
-/// The stream of work items for one worker. Dropping it disconnects the worker.
-pub struct WorkStream {
-    workers: Arc<Workers>,
-    number: u64,
-    receiver: mpsc::Receiver<WorkItem>,
-    ping: Option<BoxFuture<'static, ()>>,
-    pub(crate) on_end: Option<Box<dyn FnOnce() + Send>>,
-}
-
-impl Stream for WorkStream {
-    type Item = WorkItem;
-
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<WorkItem>> {
-        let this = self.get_mut();
-        if let Poll::Ready(item) = this.receiver.poll_recv(cx) {
-            return Poll::Ready(item);
-        }
-        if let Some(ping) = &mut this.ping
-            && ping.as_mut().poll(cx).is_ready()
-        {
-            this.ping = Some(this.workers.world.sleep(PING_INTERVAL));
-            cx.waker().wake_by_ref();
-            let work = Some(Work::Ping(pb::HealthPing {}));
-            return Poll::Ready(Some(WorkItem { work, completion_token: String::new() }));
-        }
-        Poll::Pending
-    }
-}
-
-impl Drop for WorkStream {
+impl Drop for Sent {
     fn drop(&mut self) {
-        self.workers.disconnect(self.number);
-        if let Some(on_end) = self.on_end.take() {
-            on_end();
+        let mut state = locked(&self.workers.state);
+        self.disconnect.close();
+        if state.worker(self.worker).is_none() {
+            state.forget(self.token);
         }
-    }
-}
-
-impl std::fmt::Debug for WorkStream {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "WorkStream({})", self.number)
     }
 }

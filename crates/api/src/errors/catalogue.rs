@@ -218,6 +218,8 @@ catalogue! {
         "Give the instance a short id, or none.";
     WORKFLOW_NOT_FOUND = "ERR_INSTANCE_ID_NOT_FOUND", "", 404, NotFound,
         "Check the id; see with outrigger workflow list which instances there are.";
+    WORKFLOW_NAMESPACE = "ERR_WORKFLOW_OTHER_NAMESPACE", "", 403, PermissionDenied,
+        "Name an app of the caller's own namespace, by its id alone.";
     WORKFLOW_EVENT_UNNAMED = "ERR_WORKFLOW_EVENT_NAME_MISSING", "", 400, InvalidArgument,
         "Give the event the name that the workflow's code waits for.";
     WORKFLOW_ANSWER = "ERR_WORKFLOW_ANSWER_UNEXPECTED", "", 409, Aborted,

@@ -4,13 +4,14 @@
 
 use super::{
     grpc::text,
-    operation::{fault, find, properties, status, status_named, trace, unknown},
+    list::list,
+    operation::{fault, find, properties, status, trace, unknown},
     timeline::timeline,
+    waits::wait,
 };
 use crate::{
     clock::rfc3339,
     errors::{Fault, catalogue},
-    events::past,
     server::http::{
         Exchange, Reply, empty,
         json::{any_case, json, json_as, parse},
@@ -20,7 +21,7 @@ use crate::{
 use http::StatusCode;
 use outrigger_calls::Body;
 use outrigger_kernel::Wall;
-use outrigger_workflow::{Instance, Rerun, Start, Stuck, Until, WorkflowError};
+use outrigger_workflow::{Rerun, Start, Stuck, Until, WorkflowError};
 use serde_json::{Value, json};
 
 const VERSIONS: &[&str] = &["v1.0", "v1.0-beta1", "v1.0-alpha1"];
@@ -79,72 +80,24 @@ async fn start(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
 
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [_, id] = x.names()?;
-    let found = find(x.host, x.query.get("appID").as_deref())?.get(&id, Until::Now, true).await;
-    let found = found.map_err(|error| fault(&catalogue::WORKFLOW_GET, &error))?;
+    let workflows = find(x.host, x.query.get("appID").as_deref())?;
+    let failed = |error| fault(&catalogue::WORKFLOW_GET, &error);
+    let found = workflows.get(&id, Until::Now, true).await.map_err(failed)?;
     let found = found.ok_or_else(|| unknown(&id))?;
-    json(&json!({
+    let mut reply = json!({
         "instanceID": id,
         "workflowName": found.instance.name,
         "createdAt": rfc3339(Wall(found.instance.created_us / 1_000)),
         "lastUpdatedAt": rfc3339(Wall(found.instance.updated_us / 1_000)),
         "runtimeStatus": status(&found.instance),
         "properties": properties(&found),
-    }))
-}
-
-/// An instance as an entry of a list.
-fn to_json(id: &str, instance: &Instance) -> Value {
-    json!({
-        "instanceID": id,
-        "workflowName": instance.name,
-        "runtimeStatus": status(instance),
-        "createdAt": rfc3339(Wall(instance.created_us / 1_000)),
-        "lastUpdatedAt": rfc3339(Wall(instance.updated_us / 1_000)),
-        "events": instance.events,
-        "tags": instance.tags,
-    })
-}
-
-/// The maximum number of instances that are scanned for one response.
-const SCANNED_MAX: usize = 100_000;
-
-async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
-    let param = |name| x.query.get(name).map(std::borrow::Cow::into_owned);
-    let (wanted, name, after) = (param("status"), param("name"), param("after"));
-    let tags = x.query.prefixed("tag.");
-    let time = |name| param(name).map(|text| past(&*x.host.world, &text)).transpose();
-    let created = time("since")?.unwrap_or(Wall(0))..time("until")?.unwrap_or(Wall(u64::MAX));
-    let limit = param("limit").and_then(|text| text.parse().ok()).unwrap_or(100_usize);
-    let workflows = find(x.host, param("appID").as_deref())?;
-    let status_filter = wanted.as_deref().and_then(status_named);
-    let (mut found, mut after, mut scanned, mut size) = (Vec::new(), after, 0, limit);
-    let next = loop {
-        let listed = workflows.list(after.as_deref(), size, status_filter).await;
-        let (page, more) = listed.map_err(|error| fault(&catalogue::WORKFLOW_GET, &error))?;
-        scanned += page.len();
-        for (id, instance) in page {
-            let is_match =
-                wanted.as_deref().is_none_or(|one| one.eq_ignore_ascii_case(status(&instance)))
-                    && name.as_deref().is_none_or(|one| one == instance.name)
-                    && created.contains(&Wall(instance.created_us / 1_000))
-                    && tags.iter().all(|(name, value)| instance.tags.get(name) == Some(value));
-            if is_match {
-                found.push(to_json(&id, &instance));
-            }
-            after = Some(id);
-            if found.len() >= limit {
-                break;
-            }
-        }
-        if found.len() >= limit || scanned >= SCANNED_MAX {
-            break after;
-        }
-        if !more {
-            break None;
-        }
-        size = 1_000;
-    };
-    json(&json!({ "workflows": found, "next": next }))
+    });
+    // On request only, since it reads the history, and clients poll this route.
+    if x.query.get("waits").is_some_and(|text| text == "true") {
+        let waits = workflows.waits(&id).await.map_err(failed)?;
+        reply["waitsFor"] = waits.into_iter().map(wait).collect();
+    }
+    json(&reply)
 }
 
 async fn stuck(x: &Exchange<'_>) -> Result<Reply, Fault> {

@@ -2,10 +2,12 @@
 
 mod grpc;
 mod http;
+mod list;
 mod observer;
 mod operation;
 mod tasks;
 mod timeline;
+mod waits;
 
 pub(crate) use grpc::RPCS;
 pub(crate) use http::ROUTES;

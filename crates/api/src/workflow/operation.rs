@@ -17,7 +17,7 @@ pub(super) fn find(host: &Host, app: Option<&str>) -> Result<Workflows, Fault> {
     let own = host.workflows.get().ok_or_else(|| {
         Fault::new(&catalogue::WORKFLOW_ENGINE, "the workflow engine has no store")
     })?;
-    Ok(own.for_app(app))
+    own.for_app(app).map_err(|error| fault(&catalogue::WORKFLOW_GET, &error))
 }
 
 /// The trace context for a workflow that a request starts: a child span of the request.
@@ -37,7 +37,10 @@ pub(super) fn fault(entry: &'static Entry, error: &WorkflowError) -> Fault {
         WorkflowError::NotFound(_) => Fault::new(&catalogue::WORKFLOW_NOT_FOUND, error.to_string()),
         WorkflowError::Exists(_) => fault.status(StatusCode::CONFLICT, Code::AlreadyExists),
         WorkflowError::NotEnded(_) => fault.status(StatusCode::CONFLICT, Code::FailedPrecondition),
-        WorkflowError::NoEvent { .. } => {
+        WorkflowError::Namespace(_) => {
+            Fault::new(&catalogue::WORKFLOW_NAMESPACE, error.to_string())
+        }
+        WorkflowError::NoEvent { .. } | WorkflowError::Position(_) => {
             fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
         }
         WorkflowError::Store(failure @ StoreFault::Unavailable(_)) if !failure.lacks_majority() => {

@@ -12,7 +12,7 @@ use outrigger_proto::workflows::{
     self as pb, purge_instances_request as purge_request, workflow_action::WorkflowActionType,
 };
 use outrigger_workflow::{
-    Found, Purge, Rerun, Start, Until, WORKER_CONCURRENCY, WorkItem, WorkflowError, micros,
+    Found, Order, Purge, Rerun, Start, Until, WORKER_CONCURRENCY, WorkItem, WorkflowError, micros,
     timestamp,
 };
 use std::{fmt, pin::Pin};
@@ -45,7 +45,7 @@ pub(crate) static RPCS: &[Rpc] = &[
 ];
 
 /// The default page size of `ListInstanceIDs`.
-const DEFAULT_PAGE_SIZE: usize = 1_000;
+const DEFAULT_PAGE_SIZE: usize = 1_024;
 
 /// `GetInstanceHistoryResponse` with events in their stored encoding.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -55,8 +55,9 @@ struct History {
 }
 
 /// The target app of a request, if it names one.
-fn target(router: Option<&pb::TaskRouter>) -> Option<&str> {
-    router?.target_app_id.as_deref()
+fn target(router: Option<&pb::TaskRouter>) -> Option<String> {
+    let (app, namespace) = (router?.target_app_id.clone()?, router?.target_app_namespace());
+    Some(if app.is_empty() || namespace.is_empty() { app } else { format!("{namespace}/{app}") })
 }
 
 async fn hello(_: Call, _: Request<()>) -> Answer<()> {
@@ -68,7 +69,7 @@ async fn start(
     request: Request<pb::CreateInstanceRequest>,
 ) -> Answer<pb::CreateInstanceResponse> {
     let request = request.into_inner();
-    let workflows = find(&x.host, target(request.router.as_ref()))?;
+    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
     let start = Start {
         id: request.instance_id,
         name: request.name,
@@ -107,7 +108,7 @@ async fn find_instance(
     request: pb::GetInstanceRequest,
     until: Until,
 ) -> Answer<pb::GetInstanceResponse> {
-    let workflows = find(&x.host, target(request.router.as_ref()))?;
+    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
     let with_payloads = request.get_inputs_and_outputs;
     let finding = workflows.get(&request.instance_id, until, with_payloads);
     let found = match x.named_deadline {
@@ -153,7 +154,7 @@ fn state(instance_id: String, found: Found, with_payloads: bool) -> pb::Workflow
 
 async fn raise(x: Call, request: Request<pb::RaiseEventRequest>) -> Answer<pb::RaiseEventResponse> {
     let request = request.into_inner();
-    let workflows = find(&x.host, target(request.router.as_ref()))?;
+    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
     let raised = workflows.raise(&request.instance_id, &request.name, request.input).await;
     raised.map_err(|error| fault(&catalogue::WORKFLOW_RAISE, &error))?;
     Ok(Response::new(pb::RaiseEventResponse {}))
@@ -164,7 +165,7 @@ async fn terminate(
     request: Request<pb::TerminateRequest>,
 ) -> Answer<pb::TerminateResponse> {
     let request = request.into_inner();
-    let workflows = find(&x.host, target(request.router.as_ref()))?;
+    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
     let ended = workflows.terminate(&request.instance_id, request.output, request.recursive).await;
     ended.map_err(|error| fault(&catalogue::WORKFLOW_TERMINATE, &error))?;
     Ok(Response::new(pb::TerminateResponse {}))
@@ -172,7 +173,7 @@ async fn terminate(
 
 async fn suspend(x: Call, request: Request<pb::SuspendRequest>) -> Answer<pb::SuspendResponse> {
     let request = request.into_inner();
-    let workflows = find(&x.host, target(request.router.as_ref()))?;
+    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
     let suspended = workflows.suspend(&request.instance_id, request.reason).await;
     suspended.map_err(|error| fault(&catalogue::WORKFLOW_PAUSE, &error))?;
     Ok(Response::new(pb::SuspendResponse {}))
@@ -180,7 +181,7 @@ async fn suspend(x: Call, request: Request<pb::SuspendRequest>) -> Answer<pb::Su
 
 async fn resume(x: Call, request: Request<pb::ResumeRequest>) -> Answer<pb::ResumeResponse> {
     let request = request.into_inner();
-    let workflows = find(&x.host, target(request.router.as_ref()))?;
+    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
     let resumed = workflows.resume(&request.instance_id, request.reason).await;
     resumed.map_err(|error| fault(&catalogue::WORKFLOW_RESUME, &error))?;
     Ok(Response::new(pb::ResumeResponse {}))
@@ -191,7 +192,7 @@ async fn purge(
     request: Request<pb::PurgeInstancesRequest>,
 ) -> Answer<pb::PurgeInstancesResponse> {
     let request = request.into_inner();
-    let workflows = find(&x.host, target(request.router.as_ref()))?;
+    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
     let force = request.force.unwrap_or_default();
     let count = match request.request {
         Some(purge_request::Request::InstanceId(id)) => {
@@ -287,7 +288,7 @@ async fn rerun(
     request: Request<pb::RerunWorkflowFromEventRequest>,
 ) -> Answer<pb::RerunWorkflowFromEventResponse> {
     let request = request.into_inner();
-    let workflows = find(&x.host, target(request.router.as_ref()))?;
+    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
     let rerun = Rerun {
         of: request.source_instance_id,
         event: request.event_id,
@@ -308,10 +309,11 @@ async fn list(
     let max =
         request.page_size.and_then(|size| usize::try_from(size).ok()).unwrap_or(DEFAULT_PAGE_SIZE);
     let after = request.continuation_token;
-    let listed = find(&x.host, None)?.list(after.as_deref(), max, None).await;
+    let listed = find(&x.host, None)?.list((Order::Oldest, after.as_deref()), max, None).await;
     let (instances, more) = listed.map_err(|error| fault(&catalogue::WORKFLOW_GET, &error))?;
-    let instance_ids: Vec<String> = instances.into_iter().map(|(id, _)| id).collect();
-    let continuation_token = instance_ids.last().filter(|_| more).cloned();
+    let last = instances.last().filter(|_| more);
+    let continuation_token = last.map(|(id, instance)| Order::Oldest.position(id, instance));
+    let instance_ids = instances.into_iter().map(|(id, _)| id).collect();
     Ok(Response::new(pb::ListInstanceIDsResponse { instance_ids, continuation_token }))
 }
 

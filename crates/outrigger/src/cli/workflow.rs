@@ -46,15 +46,16 @@ fn tag(text: &str) -> Result<String, &'static str> {
 }
 
 impl Search {
-    /// Up to `limit` matches after the id `after`. Advances `after`, to `None` after the last page.
+    /// Up to `limit` matches in `order` after the position `after`. Advances `after`, to `None` after the last page.
     async fn page(
         &self,
         client: &Client,
-        after: &mut Option<String>,
+        (order, after): (&str, &mut Option<String>),
         limit: usize,
     ) -> Result<Vec<Value>, Failure> {
         let Self { status, name, tags, since, until } = self;
-        let mut uri = format!("/v1.0-alpha1/workflows?limit={limit}{}", tags.concat());
+        let mut uri =
+            format!("/v1.0-alpha1/workflows?order={order}&limit={limit}{}", tags.concat());
         for (field, value) in [
             ("status", status),
             ("name", name),
@@ -72,7 +73,7 @@ impl Search {
 
 #[derive(Clone, Debug, clap::Subcommand)]
 enum WorkflowCommand {
-    /// Print the app's instances.
+    /// Print the app's instances, the newest first.
     List {
         #[command(flatten)]
         search: Search,
@@ -89,7 +90,7 @@ enum WorkflowCommand {
         #[command(flatten)]
         runtime: TargetArgs,
     },
-    /// Print one instance with its input and output.
+    /// Print one instance with its input and output, and what it waits for.
     Show {
         /// The instance.
         id: String,
@@ -205,12 +206,8 @@ fn path(id: &str, action: &str) -> String {
 pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
     match args.subcommand {
         WorkflowCommand::List { search, limit, client_args } => {
-            let (client, limit) = (client_args.runtime.client(&context)?, limit as usize);
-            let (mut found, mut after) = (Vec::new(), Some(String::new()));
-            while after.is_some() && found.len() < limit {
-                found.extend(search.page(&client, &mut after, limit - found.len()).await?);
-            }
-            output::rows(client_args.output.format(), &INSTANCES, &found);
+            let client = client_args.runtime.client(&context)?;
+            list(&client, &search, limit as usize, client_args.output.format()).await?;
         }
         WorkflowCommand::Export { search, runtime } => {
             export(&runtime.client(&context)?, &search).await?
@@ -218,7 +215,7 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
         WorkflowCommand::Show { id, client_args } => {
             let client = client_args.runtime.client(&context)?;
             let reply = client
-                .request_json(Method::GET, &path(&id, ""), "", &format!("workflow {id}"))
+                .request_json(Method::GET, &path(&id, "?waits=true"), "", &format!("workflow {id}"))
                 .await?;
             output::detail(client_args.output.format(), "instanceID", &reply);
         }
@@ -280,10 +277,27 @@ fn rerun_body(from: u32, input: Option<&str>) -> Result<String, Failure> {
     Ok(body.to_string())
 }
 
+async fn list(
+    client: &Client,
+    search: &Search,
+    limit: usize,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let (mut found, mut after) = (Vec::new(), Some(String::new()));
+    while after.is_some() && found.len() < limit {
+        found.extend(search.page(client, ("newest", &mut after), limit - found.len()).await?);
+    }
+    output::rows(format, &INSTANCES, &found);
+    if after.is_some() {
+        output::note("There are more instances: raise --limit, or select some, as with --status.");
+    }
+    Ok(())
+}
+
 async fn export(client: &Client, search: &Search) -> Result<(), Failure> {
     let mut after = Some(String::new());
     while after.is_some() {
-        for listed in search.page(client, &mut after, 100).await? {
+        for listed in search.page(client, ("id", &mut after), 100).await? {
             let id = listed["instanceID"].as_str().unwrap_or_default();
             let path = format!("/v1.0-alpha1/workflows/dapr/{}", segment(id));
             let what = format!("workflow {id}");

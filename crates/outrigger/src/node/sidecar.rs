@@ -14,6 +14,7 @@ use crate::{
     supervise::AppPort,
     telemetry,
 };
+use futures_util::future::join_all;
 use http::{HeaderName, HeaderValue};
 use outrigger_api::{
     AppConnection, Host, HostParts, Settings, Surface, run_jobs, serve_grpc, serve_http,
@@ -304,7 +305,8 @@ impl Sidecar {
     pub(super) async fn stop_intake(&self, grace: Duration) {
         let bindings = self.host.bindings.stop(&*self.world, grace);
         let jobs = self.jobs.finish(&*self.world, grace);
-        tokio::join!(self.host.subscriptions.stop(grace), bindings, jobs);
+        let activities = join_all(self.host.workflows.get().map(|it| it.drain(grace)));
+        tokio::join!(self.host.subscriptions.stop(grace), bindings, jobs, activities);
     }
 
     /// The app's registry entry; `None` once it is draining.
@@ -465,7 +467,7 @@ impl Sidecar {
         self.state().health = None;
         self.host.health.set_outbound_ready(false);
         if let Some(workflows) = self.host.workflows.get() {
-            workflows.close();
+            workflows.close().await;
         }
         self.stop.cancel();
         self.serving.close();
@@ -547,6 +549,7 @@ fn use_workflow_settings(workflows: &Workflows, settings: outrigger_resources::W
         let per_process = some(process).map(|max| max as usize);
         Limit { per_process, global: some(all), by_name }
     };
+    let timeouts = settings.activity_timeouts.into_iter();
     workflows.set_limits(Limits {
         turns: limit(settings.turns_max, settings.all_turns_max, settings.named_turns_max),
         activities: limit(
@@ -554,6 +557,7 @@ fn use_workflow_settings(workflows: &Workflows, settings: outrigger_resources::W
             settings.all_activities_max,
             settings.named_activities_max,
         ),
+        activity_timeouts: timeouts.filter(|(_, timeout)| !timeout.is_zero()).collect(),
     });
     workflows.set_retention(Retention {
         completed: settings.completed_kept,

@@ -66,6 +66,8 @@ pub struct Workflow {
     pub named_turns_max: BTreeMap<String, u32>,
     /// `activityConcurrencyLimits`: the limits on concurrent activities over all processes, by activity name.
     pub named_activities_max: BTreeMap<String, u32>,
+    /// `activityTimeouts`: how long an activity may take, by name; 0 for no limit.
+    pub activity_timeouts: BTreeMap<String, Duration>,
     /// `stateRetentionPolicy.completed`, or `anyTerminal`.
     pub completed_kept: Option<Duration>,
     /// `stateRetentionPolicy.failed`, or `anyTerminal`.

@@ -309,6 +309,15 @@ fn read_workflow(report: &mut Report, fields: &mut Fields<'_>, workflow: &mut Wo
             named.extend(max.map(|max| (name, max)));
         }
     }
+    if let Some(timeouts) = fields.objects(report, "activityTimeouts") {
+        workflow.activity_timeouts.clear();
+        for mut entry in timeouts {
+            let name = entry.required(report, "name");
+            let timeout = entry.duration(report, "timeout", None);
+            entry.finish(report);
+            workflow.activity_timeouts.extend(timeout.map(|timeout| (name, timeout)));
+        }
+    }
     section(report, fields, "stateRetentionPolicy", |report, fields| {
         let any = fields.duration(report, "anyTerminal", None);
         for (name, kept) in [

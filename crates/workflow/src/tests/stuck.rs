@@ -119,7 +119,7 @@ fn an_activity_counts_as_failing_while_it_is_retried() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changed_code_stalls_an_instance_until_that_worker_is_replaced() {
+async fn changed_code_stalls_an_instance_until_a_worker_with_the_right_code_connects() {
     let setup = Setup::new();
     let workflows = setup.without_worker(i64::MAX);
     let mut items = workflows.connect(&[], crate::WORKER_CONCURRENCY);
@@ -142,15 +142,15 @@ async fn changed_code_stalls_an_instance_until_that_worker_is_replaced() {
         });
     };
     tokio::join!(workflows.start(start("a", "sequence", "1")), diverge()).0.unwrap();
+    let stuck = workflows.stuck().await.unwrap().0;
+    assert!(stuck[0].why.to_string().contains("restore the workflow's code"), "{stuck:?}");
     // A rolling update: the new worker connects before the old one disconnects.
     setup.add_worker(&workflows);
     diverge().await;
-    setup.pass(5).await;
-    let stuck = workflows.stuck().await.unwrap().0;
-    assert!(stuck[0].why.to_string().contains("restore the workflow's code"), "{stuck:?}");
-    drop(items);
-    setup.pass(5).await;
+    setup.pass(1).await;
     assert_eq!(workflows.stuck().await.unwrap().0, []);
+    // The old worker has been given the first activity.
+    drop(items);
     assert_eq!(end(&workflows, "a").await.1.as_deref(), Some("4"));
 }
 
@@ -161,7 +161,7 @@ async fn mismatched_and_stale_responses_are_ignored() {
     let before = setup.without_worker(i64::MAX);
     let stale =
         before.connect(&[], crate::WORKER_CONCURRENCY).next().await.unwrap().completion_token;
-    before.close();
+    before.close().await;
     let workflows = setup.without_worker(i64::MAX);
     let mut items = workflows.connect(&[], crate::WORKER_CONCURRENCY);
     let token = items.next().await.unwrap().completion_token;

@@ -1,0 +1,245 @@
+//! Runs one activity on a worker, and reports its end to the runner of its instance.
+//!
+//! An activity counts as in flight until its runner has taken that report. So at any moment a runner knows of each
+//! activity that this process has started: either it is in flight, or the runner has its result.
+
+use crate::{
+    admission::Ticket,
+    hub::{Hub, locked},
+    refusal::is_unregistered,
+    runner::Signal,
+    turn::{failure, unnumbered_event},
+    workers::{Disconnect, REFUSALS_MAX, Response, Sent, too_large},
+};
+use outrigger_kernel::{Deadline, Mono, within};
+use outrigger_proto::workflows::{self as pb, HistoryEvent, history_event::EventType};
+use outrigger_work::planted::Bug;
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+/// How long after a worker has disconnected its result is still accepted. A worker that shuts down closes its stream
+/// first, and then finishes its activities.
+const LATE_RESULT_WITHIN: Duration = Duration::from_secs(600);
+/// The maximum number of oversized activities whose refusals are counted.
+const OVERSIZED_MAX: usize = 1_024;
+
+/// The activities that this process has started.
+#[derive(Default)]
+pub(crate) struct Activities {
+    /// By instance, the run id and number of those in flight.
+    in_flight: Mutex<HashMap<String, BTreeSet<(String, i32)>>>,
+    /// By execution id, how often a worker has closed its stream over an oversized activity.
+    refusals: Mutex<HashMap<String, u32>>,
+}
+
+/// The end of an activity on one worker.
+pub(crate) struct Report {
+    pub(crate) run: String,
+    pub(crate) number: i32,
+    /// `None` if the activity must be started again.
+    pub(crate) result: Option<HistoryEvent>,
+    /// Whether an earlier report has given this attempt up.
+    pub(crate) is_late: bool,
+}
+
+impl Activities {
+    /// The numbers of the run's activities that are in flight.
+    pub(crate) fn in_flight(&self, instance: &str, run: &str) -> BTreeSet<i32> {
+        let in_flight = locked(&self.in_flight);
+        let all = in_flight.get(instance).into_iter().flatten();
+        all.filter(|(of, _)| of == run).map(|(_, number)| *number).collect()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        locked(&self.in_flight).is_empty()
+    }
+
+    /// Records that the runner of `instance` has taken `report`.
+    pub(crate) fn reported(&self, instance: &str, report: &Report) {
+        let mut in_flight = locked(&self.in_flight);
+        if let Some(all) = in_flight.get_mut(instance).filter(|_| !report.is_late) {
+            all.remove(&(report.run.clone(), report.number));
+            if all.is_empty() {
+                in_flight.remove(instance);
+            }
+        }
+    }
+
+    /// Counts a refusal of an oversized activity. Returns whether it is the last one.
+    fn is_too_large(&self, execution: &str) -> bool {
+        let mut refusals = locked(&self.refusals);
+        if refusals.len() >= OVERSIZED_MAX {
+            refusals.clear();
+        }
+        let count = refusals.entry(execution.to_owned()).or_default();
+        *count += 1;
+        *count >= REFUSALS_MAX
+    }
+}
+
+/// An activity on a worker.
+struct Attempt {
+    hub: Arc<Hub>,
+    /// The id of the runner that gets the report.
+    runner: String,
+    /// The request without its payloads.
+    request: pb::ActivityRequest,
+    sent_at: Mono,
+}
+
+impl Hub {
+    /// Hands an activity, which this process has claimed, to a worker. The runner `runner` is sent its [`Report`].
+    pub(crate) fn start_activity(
+        self: &Arc<Self>,
+        runner: &str,
+        mut ticket: Ticket,
+        mut request: pb::ActivityRequest,
+    ) {
+        let (input, propagated_history) = (request.input.take(), request.propagated_history.take());
+        let whole = pb::ActivityRequest { input, propagated_history, ..request.clone() };
+        let (hub, runner) = (Arc::clone(self), runner.to_owned());
+        let attempt = Attempt { hub, runner, request, sent_at: self.world().mono() };
+        let mut in_flight = locked(&self.activities.in_flight);
+        let of_runner = in_flight.entry(attempt.runner.clone()).or_default();
+        of_runner.insert((attempt.run(), attempt.request.task_id));
+        drop(in_flight);
+        match self.workers.send_activity(&mut ticket, whole) {
+            Some(sent) => {
+                drop(self.world().spawn("activity", Box::pin(attempt.wait(ticket, sent))))
+            }
+            None => attempt.report(None, false),
+        }
+    }
+}
+
+impl Attempt {
+    fn run(&self) -> String {
+        let instance = self.request.workflow_instance.as_ref();
+        instance.and_then(|instance| instance.execution_id.clone()).unwrap_or_default()
+    }
+
+    async fn wait(self, ticket: Ticket, mut sent: Sent) {
+        let (world, name) = (&**self.hub.world(), &self.request.name);
+        let response = match self.hub.limits().activity_timeouts.get(name).copied() {
+            None => self.response(&mut sent).await,
+            Some(timeout) => {
+                let deadline = Deadline(self.sent_at.plus(timeout));
+                within(world, deadline, self.response(&mut sent)).await.unwrap_or_else(|_| {
+                    let why = format!("the activity {name} has not ended within {timeout:?}");
+                    Some(failed("ActivityTimeout", why))
+                })
+            }
+        };
+        drop(ticket);
+        let is_lost = response.is_none();
+        self.report(response.filter(|response| !self.is_for_another(&sent, response)), false);
+        if is_lost && let Some(response) = self.late_response(&mut sent).await {
+            self.report(Some(response), true);
+        }
+    }
+
+    /// Waits for the response; `None` if the worker has disconnected.
+    async fn response(&self, sent: &mut Sent) -> Option<pb::ActivityResponse> {
+        let disconnect = tokio::select! {
+            biased;
+            response = &mut sent.response => return of_activity(response.ok()?),
+            disconnect = &mut sent.disconnect => disconnect.ok()?,
+        };
+        match disconnect {
+            Disconnect::Gone => None,
+            Disconnect::OtherTooLarge => self.late_response(sent).await,
+            Disconnect::TooLarge(bytes) => {
+                let is_last = self.hub.activities.is_too_large(&self.request.task_execution_id);
+                is_last.then(|| failed("PayloadSizeExceeded", too_large(bytes)))
+            }
+        }
+    }
+
+    async fn late_response(&self, sent: &mut Sent) -> Option<pb::ActivityResponse> {
+        if sent.response.is_terminated() {
+            return None;
+        }
+        let world = &**self.hub.world();
+        let deadline = Deadline::after(world, LATE_RESULT_WITHIN);
+        of_activity(within(world, deadline, &mut sent.response).await.ok()?.ok()?)
+    }
+
+    /// Whether the worker does not know the activity, and another one may.
+    fn is_for_another(&self, sent: &Sent, response: &pb::ActivityResponse) -> bool {
+        let name = &self.request.name;
+        response.failure_details.as_ref().is_some_and(|failure| is_unregistered(failure, name))
+            && self.hub.workers.lacks_activity(sent.worker, name)
+            && !Bug::AskOneWorker.is_planted()
+    }
+
+    fn report(&self, response: Option<pb::ActivityResponse>, is_late: bool) {
+        let Self { hub, request, .. } = self;
+        if let (Some(observer), Some(response)) = (hub.observer.get(), &response) {
+            let took = hub.world().mono().since(self.sent_at);
+            observer.activity_ended(request, response.failure_details.is_none(), took);
+        }
+        let result = response.map(|response| outcome(hub.now_us(), request, response));
+        let report = Report { run: self.run(), number: request.task_id, result, is_late };
+        hub.signal(&self.runner, Signal::Activity(report));
+    }
+}
+
+fn of_activity(response: Response) -> Option<pb::ActivityResponse> {
+    match response {
+        Response::Activity(response) => Some(response),
+        Response::Turn(_) => None,
+    }
+}
+
+fn failed(error_type: &str, why: String) -> pb::ActivityResponse {
+    let failure_details = Some(failure(error_type, why));
+    pb::ActivityResponse { failure_details, ..pb::ActivityResponse::default() }
+}
+
+/// The request for the activity `number` of a run.
+pub(crate) fn request(
+    (instance, run): (&str, &str),
+    number: i32,
+    task: pb::TaskScheduledEvent,
+    propagated_history: Option<pb::PropagatedHistory>,
+) -> pb::ActivityRequest {
+    pb::ActivityRequest {
+        name: task.name,
+        version: task.version,
+        input: task.input,
+        workflow_instance: Some(pb::WorkflowInstance {
+            instance_id: instance.to_owned(),
+            execution_id: Some(run.to_owned()),
+        }),
+        task_id: number,
+        parent_trace_context: task.parent_trace_context,
+        task_execution_id: task.task_execution_id,
+        propagated_history,
+    }
+}
+
+/// Converts an activity's response into the event for its workflow.
+pub(crate) fn outcome(
+    now_us: u64,
+    request: &pb::ActivityRequest,
+    response: pb::ActivityResponse,
+) -> HistoryEvent {
+    let (task_scheduled_id, task_execution_id) =
+        (request.task_id, request.task_execution_id.clone());
+    let event_type = match response.failure_details {
+        Some(failure) => EventType::TaskFailed(pb::TaskFailedEvent {
+            task_scheduled_id,
+            failure_details: Some(failure),
+            task_execution_id,
+        }),
+        None => EventType::TaskCompleted(pb::TaskCompletedEvent {
+            task_scheduled_id,
+            result: response.result,
+            task_execution_id,
+        }),
+    };
+    unnumbered_event(now_us, event_type)
+}

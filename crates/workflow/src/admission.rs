@@ -1,0 +1,189 @@
+//! Admission of turns and activities: the [`Ticket`] that lets one start, and the queues of instances that wait for one.
+//!
+//! A queue holds ids, so a queued instance has no runner and nothing of it is in memory. Each name has queues of its
+//! own, and large work is queued apart from small, so that what waits for one limit delays nothing else.
+
+use crate::{
+    hub::{Hub, locked},
+    limits::Permits,
+    runner::Signal,
+    tables::slot_of,
+    workers::{Kind, Reservation},
+};
+use outrigger_work::RETRY_DELAY;
+use std::{
+    collections::{BTreeMap, HashSet, VecDeque},
+    sync::{Arc, Mutex},
+};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Work up to this size is bounded by its number alone.
+pub(crate) const SMALL_BYTES: usize = 64 << 10;
+/// The total size of large turns in flight and of large activities on their way to a worker. Each exists in several
+/// copies meanwhile.
+const LARGE_BYTES_MAX: usize = 32 << 20;
+
+/// A share of a memory budget, returned on drop.
+pub(crate) type Memory = OwnedSemaphorePermit;
+
+/// A memory budget. No holder counts as more than a quarter of it, so that none blocks all others.
+pub(crate) struct Budget {
+    free: Arc<Semaphore>,
+    share_max: usize,
+}
+
+impl Budget {
+    pub(crate) fn new(bytes: usize) -> Self {
+        Self { free: Arc::new(Semaphore::new(bytes)), share_max: bytes / 4 }
+    }
+
+    pub(crate) fn try_take(&self, bytes: usize) -> Option<Memory> {
+        Arc::clone(&self.free).try_acquire_many_owned(bytes.min(self.share_max) as u32).ok()
+    }
+
+    async fn take(&self, bytes: usize) -> Option<Memory> {
+        Arc::clone(&self.free).acquire_many_owned(bytes.min(self.share_max) as u32).await.ok()
+    }
+}
+
+/// The work that shares a queue.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Class {
+    pub(crate) kind: Kind,
+    /// The name of the workflow or activity.
+    pub(crate) name: String,
+    is_large: bool,
+}
+
+impl Class {
+    pub(crate) fn new(kind: Kind, name: &str, bytes: usize) -> Self {
+        Self { kind, name: name.to_owned(), is_large: bytes > SMALL_BYTES }
+    }
+}
+
+/// The right to run one turn or activity: a worker has room for it, and all limits allow it.
+pub(crate) struct Ticket {
+    pub(crate) class: Class,
+    pub(crate) reservation: Reservation,
+    pub(crate) memory: Option<Memory>,
+    _permits: Option<Permits>,
+}
+
+/// The queues of one app in one process.
+pub(crate) struct Admission {
+    queues: Mutex<BTreeMap<Class, Queue>>,
+    /// By kind, held by the queue that gets the next free capacity of the workers. Queues take it in turn.
+    next_in_line: [tokio::sync::Mutex<()>; 2],
+    memory: Budget,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// Instances, with the size of their work.
+    waiting: VecDeque<(Arc<str>, usize)>,
+    ids: HashSet<Arc<str>>,
+}
+
+impl Default for Admission {
+    fn default() -> Self {
+        let memory = Budget::new(LARGE_BYTES_MAX);
+        Self { queues: Mutex::default(), next_in_line: Default::default(), memory }
+    }
+}
+
+impl Hub {
+    /// A ticket, if there is one without waiting. It passes instances that are queued only if `is_served`: an instance
+    /// whose turn in the queue has come may use all capacity that is free.
+    pub(crate) fn try_ticket(
+        &self,
+        class: &Class,
+        bytes: usize,
+        is_served: bool,
+    ) -> Option<Ticket> {
+        let Admission { queues, next_in_line, memory } = &self.admission;
+        let others_wait = || {
+            next_in_line[class.kind as usize].try_lock().is_err()
+                || locked(queues).contains_key(class)
+        };
+        if !is_served && others_wait() || !self.limits().global(class.kind, &class.name).is_empty()
+        {
+            return None;
+        }
+        let memory = if class.is_large { Some(memory.try_take(bytes)?) } else { None };
+        let reservation = self.workers.try_reserve(class)?;
+        Some(Ticket { class: class.clone(), reservation, memory, _permits: None })
+    }
+
+    /// Queues the instance, unless it is queued already. Its runner is sent a ticket when its turn has come.
+    pub(crate) fn enqueue(self: &Arc<Self>, class: Class, instance: &str, bytes: usize) {
+        let mut queues = locked(&self.admission.queues);
+        let queue = queues.entry(class).or_insert_with_key(|class| {
+            let (hub, class) = (Arc::clone(self), class.clone());
+            let serving = async move { hub.until_stopped(hub.serve_queue(&class)).await };
+            drop(self.world().spawn("workflow queue", Box::pin(serving)));
+            Queue::default()
+        });
+        let instance: Arc<str> = instance.into();
+        if queue.ids.insert(Arc::clone(&instance)) {
+            queue.waiting.push_back((instance, bytes));
+        }
+    }
+
+    /// Hands out tickets until the queue is empty.
+    async fn serve_queue(self: &Arc<Self>, class: &Class) {
+        let Some(mut next) = self.admission.advance(class, false) else { return };
+        loop {
+            let (instance, bytes) = next;
+            // The next owner of the slot queues the instance again.
+            let is_owned = self.slot(slot_of(&instance)).is_some();
+            let ticket = if is_owned { self.ticket(class, bytes).await } else { None };
+            let has_failed = is_owned && ticket.is_none();
+            if has_failed {
+                self.world().sleep(RETRY_DELAY).await;
+            }
+            let following = self.admission.advance(class, !has_failed);
+            if let Some(ticket) = ticket {
+                self.signal(&instance, Signal::Ticket(ticket));
+            }
+            let Some(following) = following else { return };
+            next = following;
+        }
+    }
+
+    /// Waits for a ticket. `None` if a permit could not be acquired, or has become void.
+    async fn ticket(&self, class: &Class, bytes: usize) -> Option<Ticket> {
+        let (limits, kind) = (self.limits(), class.kind);
+        let (global, mut permits) = (limits.global(kind, &class.name), None);
+        if !global.is_empty() {
+            // A process whose workers are busy leaves the permits to the others.
+            drop(self.reserve(class).await);
+            permits = Some(self.permits(kind, &global).await?);
+        }
+        let memory = if class.is_large { self.admission.memory.take(bytes).await } else { None };
+        let reservation = self.reserve(class).await;
+        let is_valid =
+            permits.as_ref().is_none_or(|held| Some(&held.session) == self.session().as_ref());
+        is_valid.then(|| Ticket { class: class.clone(), reservation, memory, _permits: permits })
+    }
+
+    async fn reserve(&self, class: &Class) -> Reservation {
+        let _first = self.admission.next_in_line[class.kind as usize].lock().await;
+        self.workers.when(|| self.workers.try_reserve(class)).await
+    }
+}
+
+impl Admission {
+    /// The head of the queue, after its previous head if that `is_served`. An empty queue is removed.
+    fn advance(&self, class: &Class, is_served: bool) -> Option<(Arc<str>, usize)> {
+        let mut queues = locked(&self.queues);
+        let queue = queues.get_mut(class)?;
+        if is_served && let Some((served, _)) = queue.waiting.pop_front() {
+            queue.ids.remove(&served);
+        }
+        let head = queue.waiting.front().cloned();
+        if head.is_none() {
+            queues.remove(class);
+        }
+        head
+    }
+}

@@ -1,0 +1,141 @@
+//! Finds the child workflows of an instance.
+//!
+//! An id does not identify a child: it may have been another instance's when the parent asked for it, or have been used
+//! again since. A child is the instance whose record names the parent's run and event as its [`Origin`].
+
+use crate::{
+    error::WorkflowError,
+    history,
+    hub::Workflows,
+    read::current_record,
+    tables::{Child, EARLIER_CHILDREN, Instance, Keys, Origin},
+};
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use outrigger_keyspace::{Level, Snapshot, StoreFault};
+use outrigger_proto::workflows::{HistoryEvent, ParentInstanceInfo, history_event::EventType};
+use outrigger_work::{Scan, planted::Bug};
+use std::collections::{HashSet, VecDeque};
+
+/// How many descendants are visited at once.
+const VISITS_MAX: usize = 32;
+
+impl Origin {
+    /// The origin that `parent` describes, for a child of `app`.
+    pub(crate) fn of(parent: &ParentInstanceInfo, app: &str) -> Self {
+        let waiting = parent.workflow_instance.clone().unwrap_or_default();
+        Self {
+            app: parent.app_id.as_deref().unwrap_or(app).to_owned(),
+            instance: waiting.instance_id,
+            run: waiting.execution_id.unwrap_or_default(),
+            number: parent.task_scheduled_id,
+        }
+    }
+
+    /// The key under which the parent remembers the child after it has continued as new.
+    pub(crate) fn key(&self) -> Bytes {
+        let Self { app, instance, run, number } = self.clone();
+        EARLIER_CHILDREN.key(&(app, instance, run, number.cast_unsigned()))
+    }
+
+    /// Whether `record`, an instance of `app`, was started here.
+    pub(crate) fn has_started(&self, app: &str, record: &Instance) -> bool {
+        record.origin(app).as_ref() == Some(self) || Bug::ChildrenById.is_planted()
+    }
+}
+
+impl Instance {
+    /// Where this instance of `app` was started, if it is a child workflow.
+    pub(crate) fn origin(&self, app: &str) -> Option<Origin> {
+        self.parent.as_ref().map(|parent| Origin::of(parent, app))
+    }
+}
+
+/// The child that `event`, of the run `run` of the instance `keys`, asks for.
+pub(crate) fn requested_by(
+    keys: &Keys,
+    run: &str,
+    event: &HistoryEvent,
+) -> Option<(Origin, Child)> {
+    let Some(EventType::ChildWorkflowInstanceCreated(child)) = &event.event_type else {
+        return None;
+    };
+    let (app, instance) = keys.pair();
+    let target = event.router.as_ref().and_then(|router| router.target_app_id.clone());
+    let child = Child { app: target.unwrap_or(app.clone()), instance: child.instance_id.clone() };
+    Some((Origin { app, instance, run: run.to_owned(), number: event.event_id }, child))
+}
+
+/// The children that the instance has asked for, in all its runs. Their ids may belong to other instances.
+pub(crate) async fn requested(
+    snapshot: &dyn Snapshot,
+    keys: &Keys,
+    record: &Instance,
+) -> Result<Vec<(Origin, Child)>, StoreFault> {
+    let mut children = Vec::new();
+    if !record.has_children {
+        return Ok(children);
+    }
+    let mut earlier = Scan::new(snapshot, &EARLIER_CHILDREN, EARLIER_CHILDREN.range(&keys.pair()));
+    while let Some(row) = earlier.next().await? {
+        let (app, instance, run, number) = row.key;
+        children.push((Origin { app, instance, run, number: number.cast_signed() }, row.value));
+    }
+    let add = |event| children.extend(requested_by(keys, &record.run, &event));
+    history::for_each(snapshot, keys, add).await?;
+    Ok(children)
+}
+
+/// The record of the child, if it exists and was started at `origin`.
+pub(crate) async fn find(
+    snapshot: &dyn Snapshot,
+    origin: &Origin,
+    child: &Child,
+) -> Result<Option<Instance>, StoreFault> {
+    let record = current_record(snapshot, &Keys::new(&child.app, &child.instance)).await?;
+    Ok(record.filter(|record| origin.has_started(&child.app, record)))
+}
+
+impl Workflows {
+    /// Calls `visit` for each descendant of the instance, and returns the results, parents before their children. The
+    /// children of an instance are read after its visit.
+    pub(crate) async fn visit_descendants<T, F: Future<Output = Result<T, WorkflowError>>>(
+        &self,
+        id: &str,
+        visit: impl Fn(Keys, Instance) -> F,
+    ) -> Result<Vec<T>, WorkflowError> {
+        let root = Keys::new(&self.0.app, id);
+        let mut seen = HashSet::from([root.pair()]);
+        let mut open = VecDeque::from(self.requested_children(&root).await?);
+        let mut results = Vec::new();
+        let visit = &visit;
+        let visit_child = |(origin, child): (Origin, Child)| async move {
+            let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
+            let Some(record) = find(&*snapshot, &origin, &child).await? else { return Ok(None) };
+            drop(snapshot);
+            let keys = Keys::new(&child.app, &child.instance);
+            let result = visit(keys.clone(), record).await?;
+            Ok::<_, WorkflowError>(Some((
+                keys.pair(),
+                result,
+                self.requested_children(&keys).await?,
+            )))
+        };
+        while !open.is_empty() {
+            let next: Vec<_> = open.drain(..open.len().min(VISITS_MAX)).map(visit_child).collect();
+            for (id, result, children) in try_join_all(next).await?.into_iter().flatten() {
+                if seen.insert(id) {
+                    results.push(result);
+                    open.extend(children);
+                }
+            }
+        }
+        Ok(results)
+    }
+
+    async fn requested_children(&self, keys: &Keys) -> Result<Vec<(Origin, Child)>, StoreFault> {
+        let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
+        let Some(record) = current_record(&*snapshot, keys).await? else { return Ok(Vec::new()) };
+        requested(&*snapshot, keys, &record).await
+    }
+}

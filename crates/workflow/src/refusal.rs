@@ -1,0 +1,65 @@
+//! Recognises the responses with which a worker shows that it lacks the right code. Another worker may have it.
+
+use crate::tables::Instance;
+use outrigger_proto::workflows::{
+    self as pb, StalledReason, TaskFailureDetails, workflow_action::WorkflowActionType,
+};
+
+/// Why a worker cannot run a turn.
+pub(crate) enum Refusal {
+    /// If no worker can, the instance stalls with this reason.
+    Stall(StalledReason, String),
+    /// The worker does not know the workflow. If none does, the instance fails as the response says.
+    Unknown,
+}
+
+/// Why the worker that sent `response` cannot run the instance; `None` if it can.
+pub(crate) fn of_turn(record: &Instance, response: &pb::WorkflowResponse) -> Option<Refusal> {
+    let version = response.version.as_ref();
+    let mut failure = None;
+    for action in &response.actions {
+        match &action.workflow_action_type {
+            Some(WorkflowActionType::WorkflowVersionNotAvailable(_)) => {
+                let name = record.code_version.as_deref().or(version.map(|it| it.name()));
+                let why = format!("Version not available: {}", name.unwrap_or_default());
+                return Some(Refusal::Stall(StalledReason::VersionNotAvailable, why));
+            }
+            Some(WorkflowActionType::CompleteWorkflow(done)) => {
+                failure = failure.or(done.failure_details.as_ref());
+            }
+            _ => {}
+        }
+    }
+    let patches = version.map_or(&[][..], |version| &version.patches);
+    let why = match failure {
+        Some(failure) if is_unregistered(failure, &record.name) => return Some(Refusal::Unknown),
+        // SDKs report this as a failure of the workflow, but the instance can go on once the code is restored.
+        Some(failure) if is_divergence(failure) => format!(
+            "NonDeterminismError: restore the workflow's code, or terminate the instance: {:.1000}",
+            failure.error_message
+        ),
+        // An SDK may leave the patches out of a failure.
+        Some(_) if patches.is_empty() => return None,
+        _ if patches.starts_with(&record.patches) => return None,
+        _ => format!(
+            "Patch mismatch. History patches: [{}], current patches: [{}]. ",
+            record.patches.join(", "),
+            patches.join(", ")
+        ),
+    };
+    Some(Refusal::Stall(StalledReason::PatchMismatch, why))
+}
+
+/// Whether the failure says that the worker has no workflow or activity called `name`.
+pub(crate) fn is_unregistered(failure: &TaskFailureDetails, name: &str) -> bool {
+    let TaskFailureDetails { error_type, error_message, .. } = failure;
+    // The Go SDK has no error type for an unknown workflow.
+    error_type.contains("NotRegistered") && error_message.contains(name)
+        || error_message.ends_with(&format!(" named '{name}' is not registered"))
+}
+
+fn is_divergence(failure: &TaskFailureDetails) -> bool {
+    // The Go SDK has no error type for this.
+    failure.error_type.contains("NonDeterminis")
+        || failure.error_message.starts_with("a previous execution called ")
+}

@@ -1,0 +1,159 @@
+//! Claims the activities of an instance, and starts them once the claims are stored.
+//!
+//! An activity without a claim is queued. It is claimed in a commit that depends on the instance's record, so none
+//! starts after the instance has ended; usually that is the commit of the turn that schedules it.
+
+use super::{Next, Runner, save::Commit};
+use crate::{
+    activity,
+    admission::{Class, Ticket},
+    history::decoded,
+    tables::{Claim, Instance, Message},
+    turn::{Outgoing, activity_of, propagated_history},
+    workers::Kind,
+};
+use outrigger_keyspace::StoreFault;
+use outrigger_proto::workflows::history_event::EventType;
+use outrigger_work::planted::Bug;
+use std::collections::{BTreeSet, HashSet};
+
+impl Runner {
+    /// Brings the claims up to date in a commit of their own; `None` if they are.
+    pub(super) async fn start_activities(&mut self) -> Result<Option<Next>, StoreFault> {
+        let has_activities = |record: &&Instance| !record.activities.is_empty();
+        let record = self.record().filter(has_activities).filter(|_| !self.are_activities_settled);
+        let Some(mut record) = record.cloned() else { return Ok(None) };
+        let mut commit = Commit::default();
+        let taken = self.release_claims(&mut record, &mut commit);
+        if self.is_owner() && taken.len() < record.activities.len() && !self.load_events().await? {
+            return Ok(Some(Next::Again));
+        }
+        self.add_claims(&mut record, &taken, &mut commit);
+        if self.record().is_some_and(|stored| stored.claims == record.claims) {
+            return Ok(None);
+        }
+        commit.record = Some(record);
+        self.commit(commit).await.map(|_| Some(Next::Again))
+    }
+
+    /// Removes the claims that are over: those of activities that have ended, that this process no longer runs, or whose
+    /// process has gone. Returns the activities that must not be started, since they are claimed or have a result.
+    pub(super) fn release_claims(
+        &self,
+        record: &mut Instance,
+        commit: &mut Commit,
+    ) -> HashSet<i32> {
+        if record.activities.is_empty() && !Bug::RefuseIdAfterEnd.is_planted() {
+            record.claims.clear();
+        }
+        if record.activities.is_empty() {
+            return HashSet::new();
+        }
+        let (hub, id) = (&self.hub, &self.keys.instance);
+        let pending: HashSet<i32> = record.activities.iter().copied().collect();
+        let new = self.inbox.events.iter().chain(&self.results).filter(|new| new.run == record.run);
+        let finished = new.filter_map(|new| activity_of(&new.event));
+        let is_known =
+            |number: &i32| pending.contains(number) && !Bug::RepeatFinishedActivity.is_planted();
+        let mut taken: HashSet<i32> = finished.filter(is_known).collect();
+        let (session, running) = (hub.session(), hub.activities.in_flight(id, &record.run));
+        for claim in &mut record.claims {
+            claim.activities.retain(|number| pending.contains(number));
+            if Some(&claim.session) == session.as_ref() {
+                claim.activities.retain(|it| running.contains(it) || taken.contains(it));
+            } else if !claim.activities.is_empty()
+                && self.is_owner()
+                && (hub.has_claim_ended(&claim.session, id)
+                    || Bug::IgnoreActivityClaims.is_planted())
+            {
+                claim.activities.clear();
+                // That process may have stored results before it left.
+                commit.has_read_inbox = true;
+            }
+            taken.extend(&claim.activities);
+        }
+        record.claims.retain(|claim| !claim.activities.is_empty());
+        taken
+    }
+
+    /// Claims the activities that are not `taken`, as far as there are tickets, and queues the instance for the others.
+    pub(super) fn add_claims(
+        &mut self,
+        record: &mut Instance,
+        taken: &HashSet<i32>,
+        commit: &mut Commit,
+    ) {
+        self.are_activities_settled = true;
+        // The unread part of the inbox may have results.
+        let slot = self.hub.slot(self.keys.slot).filter(|_| !self.inbox.has_backlog);
+        let Some(slot) = slot.filter(|_| taken.len() < record.activities.len()) else { return };
+        let running = self.hub.activities.in_flight(&self.keys.instance, &record.run);
+        let pending: HashSet<i32> = record.activities.iter().copied().collect();
+        // Those that this process has started under an earlier session.
+        let unclaimed = |number: &i32| pending.contains(number) && !taken.contains(number);
+        let mut activities: Vec<i32> = running.iter().copied().filter(unclaimed).collect();
+        let Some(mut events) = self.loaded.as_mut().and_then(|loaded| loaded.events.take()) else {
+            return;
+        };
+        events.scheduled.retain(|number, _| pending.contains(number));
+        let served: BTreeSet<Class> =
+            self.tickets.iter().map(|ticket| ticket.class.clone()).collect();
+        let mut queued = BTreeSet::new();
+        for (number, scheduled) in &events.scheduled {
+            if taken.contains(number) || running.contains(number) {
+                continue;
+            }
+            let class = Class::new(Kind::Activity, &scheduled.name, scheduled.bytes);
+            if queued.contains(&class) {
+                continue;
+            }
+            if let Some(ticket) =
+                self.ticket(class.clone(), scheduled.bytes, served.contains(&class))
+            {
+                activities.push(*number);
+                commit.started.push((scheduled.at, ticket));
+            } else {
+                queued.insert(class);
+            }
+        }
+        if let Some(loaded) = &mut self.loaded {
+            loaded.events = Some(events);
+        }
+        if !activities.is_empty() {
+            let (session, since_us) = (slot.session.clone(), self.hub.now_us());
+            record.claims.push(Claim { session, since_us, activities });
+            commit.is_fenced = true;
+        }
+    }
+
+    /// Hands claimed activities to workers. Each is given by the index of its event in the history.
+    pub(super) fn dispatch(&self, started: Vec<(usize, Ticket)>) -> Result<(), StoreFault> {
+        let Some(loaded) = &self.loaded else { return Ok(()) };
+        let (app, id, record) = (&self.keys.app, &self.keys.instance, &loaded.record);
+        let past = loaded.events.as_ref().map_or(&[][..], |events| &events.past);
+        for (at, ticket) in started {
+            let Some(event) = past.get(at).map(decoded).transpose()? else { continue };
+            let Some(EventType::TaskScheduled(task)) = event.event_type else { continue };
+            let history =
+                propagated_history(app, id, record, task.history_propagation_scope, past, &[]);
+            let request = activity::request((id, &record.run), event.event_id, task, history);
+            self.hub.start_activity(id, ticket, request);
+        }
+        Ok(())
+    }
+
+    /// Writes the results that no turn can take now to the inbox, where they outlast this process.
+    pub(super) async fn store_results(&mut self) -> Result<Next, StoreFault> {
+        let outgoing = self.results.iter().map(|result| {
+            let (app, instance) = self.keys.pair();
+            Outgoing { app, instance, message: Message::new(&result.event, &result.run) }
+        });
+        // They are valid whatever has happened to the record, so a busy owner cannot make this commit fail.
+        let commit = Commit { outgoing: outgoing.collect(), is_blind: true, ..Commit::default() };
+        if self.commit(commit).await? {
+            self.results.clear();
+        }
+        self.is_stale = true;
+        Ok(Next::Again)
+    }
+}

@@ -1,0 +1,91 @@
+//! Terminates, suspends and resumes an instance, which needs no worker and no owner; and cleans up after its end.
+
+use super::{Next, Runner, load::NewEvent, save::Commit};
+use crate::{
+    family,
+    tables::{Message, PURGE_TIMER},
+    turn::{self, Outgoing},
+};
+use outrigger_keyspace::{Level, StoreFault, Write};
+use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
+use outrigger_work::planted::Bug;
+
+impl Runner {
+    /// Applies the next control event; `None` if there is none.
+    pub(super) async fn apply_control(&mut self) -> Result<Option<Next>, StoreFault> {
+        let Some(loaded) = self.loaded.as_ref().filter(|_| !self.inbox.controls.is_empty()) else {
+            return Ok(None);
+        };
+        let mut record = loaded.record.clone();
+        if !self.create().await? || record.is_new && !self.load_events().await? {
+            return Ok(Some(Next::Again));
+        }
+        let Some(control) = self.inbox.controls.pop_front() else { return Ok(None) };
+        let mut commit =
+            Commit { rows: control.row.iter().cloned().collect(), ..Commit::default() };
+        if control.is_for(&self.keys.app, &record) && record.apply_event(&control.event) {
+            commit.outgoing = self.terminations(&control.event).await?;
+            let events = self.loaded.iter().flat_map(|loaded| &loaded.events).next();
+            let start = events.map_or(&[][..], |events| &events.start);
+            let turn =
+                self.with_context(|context| turn::control(context, record, start, control.event));
+            self.save(turn, &[], commit).await?;
+        } else {
+            self.commit(commit).await?;
+        }
+        Ok(Some(Next::Again))
+    }
+
+    /// If `event` is a recursive termination, the messages that pass it on to the instance's children.
+    async fn terminations(&self, event: &HistoryEvent) -> Result<Vec<Outgoing>, StoreFault> {
+        let recurses =
+            matches!(&event.event_type, Some(EventType::ExecutionTerminated(it)) if it.recurse);
+        let Some(record) = self.record().filter(|record| recurses && record.has_children) else {
+            return Ok(Vec::new());
+        };
+        let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
+        let children = family::requested(&*snapshot, &self.keys, record).await?;
+        let message = Message::new(event, "");
+        let terminate = children.into_iter().map(|(origin, child)| Outgoing {
+            app: child.app,
+            instance: child.instance,
+            message: Message { origin: Some(origin), ..message.clone() },
+        });
+        Ok(terminate.collect())
+    }
+
+    /// Handles an instance that has ended or does not exist: passes a recursive termination on, deletes other messages,
+    /// and purges the instance when its retention is over.
+    pub(super) async fn after_end(&mut self) -> Result<Next, StoreFault> {
+        self.results.clear();
+        if Bug::StartActivitiesAfterEnd.is_planted()
+            && let Some(next) = self.start_activities().await?
+        {
+            return Ok(next);
+        }
+        let mut commit = Commit::default();
+        let controls: Vec<NewEvent> = self.inbox.controls.drain(..).collect();
+        for control in controls {
+            if self.record().is_some_and(|record| control.is_for(&self.keys.app, record)) {
+                commit.outgoing.extend(self.terminations(&control.event).await?);
+            }
+            commit.rows.extend(control.row);
+        }
+        commit.rows.extend(self.inbox.events.drain(..).filter_map(|new| new.row));
+        if !commit.rows.is_empty() {
+            return self.commit(commit).await.map(|_| Next::Again);
+        }
+        let now_us = self.hub.now_us();
+        let Some(record) = self.record().filter(|record| {
+            record.timers.iter().any(|timer| timer.number == PURGE_TIMER && timer.due_us <= now_us)
+        }) else {
+            return self.tidy().await;
+        };
+        commit.writes = self.keys.cleanup_writes(record);
+        commit.writes.extend(self.keys.index_writes(Some(record.indexed()), None));
+        commit.writes.push(Write::Delete { key: self.keys.record.clone() });
+        self.commit(commit).await?;
+        self.invalidate();
+        Ok(Next::Again)
+    }
+}

@@ -1,0 +1,197 @@
+//! Creates an instance, at the request of a client or of another workflow, unless its id is taken.
+//!
+//! If a worker is at hand, the instance is stored together with its first turn.
+
+use super::{
+    Next, Runner,
+    load::{Events, Loaded},
+    save::Commit,
+};
+use crate::{
+    error::WorkflowError,
+    tables::{Batch, Instance, Message, Origin, PendingTimer, START_TIMER, put},
+    time::micros,
+    turn::{Outgoing, failure, run_of, unnumbered_event},
+};
+use bytes::Bytes;
+use outrigger_keyspace::{StoreFault, Write};
+use outrigger_proto::workflows::{
+    ChildWorkflowInstanceFailedEvent, HistoryEvent, OrchestrationStatus, PropagatedHistory,
+    history_event::EventType,
+};
+use outrigger_work::planted::Bug;
+use prost::Message as _;
+use tokio::sync::oneshot;
+
+/// A client's request to start an instance.
+pub(crate) struct StartRequest {
+    pub(crate) event: HistoryEvent,
+    /// Whether to reject the id even if the instance that has it has ended.
+    pub(crate) is_unique: bool,
+    pub(crate) response: oneshot::Sender<Result<(), WorkflowError>>,
+}
+
+impl StartRequest {
+    fn answer(self, response: Result<(), WorkflowError>) {
+        // The client may have disconnected.
+        drop(self.response.send(response));
+    }
+}
+
+/// The creation of an instance, until its first turn is stored or no longer waited for.
+pub(super) struct Creating {
+    /// The request of the client that waits for it.
+    client: Option<StartRequest>,
+    /// `None` once the instance is stored.
+    pub(super) unstored: Option<Unstored>,
+}
+
+/// What the first commit of an instance has to do besides.
+#[derive(Clone)]
+pub(super) struct Unstored {
+    /// The writes that delete the instance that has had the id.
+    pub(super) cleanup: Vec<Write>,
+    /// The inbox key of the start message.
+    pub(super) row: Option<Bytes>,
+}
+
+/// The record of a new instance that starts with `event`. `None` if that is not a start event.
+pub(crate) fn beginning(event: &HistoryEvent, ancestry: &Bytes, now_us: u64) -> Option<Instance> {
+    let Some(EventType::ExecutionStarted(begins)) = &event.event_type else { return None };
+    let scheduled_us = begins.scheduled_start_timestamp.as_ref().map(micros);
+    let mut record = Instance {
+        name: begins.name.clone(),
+        version: begins.version.clone().unwrap_or_default(),
+        created_us: now_us,
+        updated_us: now_us,
+        scheduled_us: scheduled_us.unwrap_or_default(),
+        run: run_of(begins),
+        first_run: run_of(begins),
+        parent: begins.parent_instance.clone(),
+        tags: begins.tags.clone(),
+        is_new: true,
+        trace: begins.parent_trace_context.clone(),
+        ancestry: PropagatedHistory::decode(ancestry.clone()).ok().filter(|_| !ancestry.is_empty()),
+        ..Instance::default()
+    };
+    record.set_state(OrchestrationStatus::Pending);
+    if record.scheduled_us > now_us {
+        record.timers.push(PendingTimer { number: START_TIMER, due_us: record.scheduled_us });
+    }
+    Some(record)
+}
+
+impl Runner {
+    pub(super) fn has_start_request(&self) -> bool {
+        !self.inbox.starts.is_empty() || !self.start_requests.is_empty()
+    }
+
+    /// Takes the next request to start the instance. Those in the inbox are first, since clients have seen them.
+    pub(super) async fn begin(&mut self) -> Result<Next, StoreFault> {
+        let is_over = |known: &Instance| {
+            known.has_ended() && (known.claims.is_empty() || !Bug::RefuseIdAfterEnd.is_planted())
+        };
+        let (exists, is_free) = (self.loaded.is_some(), self.record().is_none_or(is_over));
+        if let Some(start) = self.inbox.starts.pop_front() {
+            if !is_free {
+                let why = WorkflowError::Exists(self.keys.instance.clone()).to_string();
+                return self.refuse_child(start.event, start.row, ("WorkflowExists", why)).await;
+            }
+            self.prepare(start.event, &start.ancestry, None, start.row);
+        } else if let Some(request) = self.start_requests.pop_front() {
+            if is_free && !(exists && request.is_unique) {
+                self.prepare(request.event.clone(), &Bytes::new(), Some(request), None);
+            } else {
+                request.answer(Err(WorkflowError::Exists(self.keys.instance.clone())));
+            }
+        }
+        Ok(Next::Again)
+    }
+
+    /// Puts a new instance into memory, in the place of the one that has had its id.
+    fn prepare(
+        &mut self,
+        event: HistoryEvent,
+        ancestry: &Bytes,
+        client: Option<StartRequest>,
+        row: Option<Bytes>,
+    ) {
+        let Some(record) = beginning(&event, ancestry, self.hub.now_us()) else { return };
+        let known = self.loaded.take();
+        let cleanup = known.as_ref().map(|known| self.keys.cleanup_writes(&known.record));
+        let unstored = Some(Unstored { cleanup: cleanup.unwrap_or_default(), row });
+        self.creating = Some(Creating { client, unstored });
+        let (indexed, events) =
+            (known.and_then(|it| it.indexed), Events::beginning_with(vec![event]));
+        self.loaded = Some(Loaded { record, indexed, is_needed: false, events: Some(events) });
+    }
+
+    /// Stores a new instance that has not had a turn. Returns `false` if the store had changed meanwhile.
+    pub(super) async fn create(&mut self) -> Result<bool, StoreFault> {
+        let is_stored = self.creating.as_ref().is_none_or(|creating| creating.unstored.is_none());
+        let Some(record) = self.record().filter(|_| !is_stored).cloned() else { return Ok(true) };
+        self.commit(Commit { record: Some(record), ..Commit::default() }).await
+    }
+
+    /// The writes that store the start event and the timers of a new instance, for a commit without its first turn.
+    pub(super) fn creation_writes(&self, record: &Instance) -> Vec<Write> {
+        let start = self.loaded.iter().flat_map(|loaded| &loaded.events).flat_map(|it| &it.start);
+        let events = start.map(|event| event.encode_to_vec().into()).collect();
+        let timers = record.timers.iter().map(|timer| self.keys.timer_write(*timer));
+        timers.chain([put(self.keys.start(), &Batch { events })]).collect()
+    }
+
+    /// Stores a new instance whose first turn has to wait, and answers its client.
+    pub(super) async fn create_without_turn(&mut self) -> Result<Next, StoreFault> {
+        if self.create().await? {
+            self.created(Ok(()));
+        }
+        Ok(Next::Again)
+    }
+
+    /// Ends the creation, and answers the client that waits for it.
+    pub(super) fn created(&mut self, response: Result<(), WorkflowError>) {
+        if let Some(client) = self.creating.take().and_then(|creating| creating.client) {
+            client.answer(response);
+        }
+    }
+
+    /// Ends a creation whose view of the store is outdated. If the instance is not stored, its request is decided anew.
+    pub(super) fn restart_creation(&mut self) {
+        match self.creating.take_if(|creating| creating.unstored.is_some()) {
+            Some(Creating { client: Some(client), .. }) => self.start_requests.push_front(client),
+            _ => self.created(Ok(())),
+        }
+    }
+
+    /// Refuses the clients that wait for their request to be decided. Returns whether there were any.
+    pub(super) fn refuse_starts(&mut self, error: &WorkflowError) -> bool {
+        let has_clients = !self.start_requests.is_empty();
+        self.start_requests.drain(..).for_each(|request| request.answer(Err(error.clone())));
+        has_clients
+    }
+
+    /// Deletes the start message `row`, and tells the parent workflow, if there is one, that its child has failed.
+    async fn refuse_child(
+        &mut self,
+        start: HistoryEvent,
+        row: Option<Bytes>,
+        (error_type, why): (&str, String),
+    ) -> Result<Next, StoreFault> {
+        let mut commit = Commit { rows: row.iter().cloned().collect(), ..Commit::default() };
+        commit.required = row.map(|row| (row, None));
+        if let Some(EventType::ExecutionStarted(starts)) = start.event_type
+            && let Some(parent) = starts.parent_instance
+        {
+            let origin = Origin::of(&parent, &self.keys.app);
+            let failed = EventType::ChildWorkflowInstanceFailed(ChildWorkflowInstanceFailedEvent {
+                task_scheduled_id: origin.number,
+                failure_details: Some(failure(error_type, why)),
+            });
+            let message = Message::new(&unnumbered_event(self.hub.now_us(), failed), &origin.run);
+            commit.writes.push(Write::Delete { key: origin.key() });
+            commit.outgoing.push(Outgoing { app: origin.app, instance: origin.instance, message });
+        }
+        self.commit(commit).await.map(|_| Next::Again)
+    }
+}

@@ -1,0 +1,308 @@
+//! Runs a turn: collects its events, offers it to the workers until one can run it, and commits the result.
+
+use super::{Next, Runner, save::Commit};
+use crate::{
+    admission::{Class, SMALL_BYTES, Ticket},
+    error::WorkflowError,
+    history::decoded,
+    hub::Hub,
+    refusal::{self, Refusal},
+    tables::{Instance, PendingTimer, START_TIMER},
+    time::micros,
+    turn::{self, Turn, conclude, turn_started},
+    wire::TurnRequest,
+    workers::{Disconnect, Kind, REFUSALS_MAX, Response, Task, too_large},
+};
+use bytes::Bytes;
+use outrigger_kernel::BoxFuture;
+use outrigger_keyspace::StoreFault;
+use outrigger_proto::workflows::{self as pb, HistoryEvent, StalledReason, TaskRouter};
+use outrigger_work::planted::Bug;
+use prost::Message;
+use std::{future::pending, pin::pin, sync::Arc, time::Duration};
+
+/// How long the creation of an instance is delayed, so that it can share a commit with the first turn.
+const CREATE_DELAY: Duration = Duration::from_millis(30);
+/// How long a start request waits for the instance's first turn.
+const FIRST_TURN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long tickets for activities wait for a turn to end, before they are left to other instances.
+const TICKET_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The input of a turn.
+struct Input {
+    /// The record after the events were applied to it.
+    record: Instance,
+    events: Vec<HistoryEvent>,
+    fired: Vec<PendingTimer>,
+    /// How many of the runner's inbox events and results the turn consumes.
+    consumed: (usize, usize),
+}
+
+/// What the workers have made of a turn.
+enum Outcome {
+    Response(u64, pb::WorkflowResponse),
+    Stalled(StalledReason, String),
+    /// The worker has disconnected, apparently because it cannot receive a turn of this size in bytes.
+    TooLarge(usize),
+    /// The worker has disconnected, or the instance has changed meanwhile.
+    Abandoned,
+}
+
+async fn elapsed(timer: &mut Option<BoxFuture<'static, ()>>) {
+    match timer {
+        Some(timer) => timer.await,
+        None => pending().await,
+    }
+}
+
+impl Runner {
+    /// Runs the next turn; `None` if none is due, or the instance has been queued for it.
+    pub(super) async fn turn(&mut self) -> Result<Option<Next>, StoreFault> {
+        let Some(name) = self.record().filter(|it| self.has_turn(it)).map(|it| it.name.clone())
+        else {
+            return Ok(None);
+        };
+        // A first ticket before the history is read, so that a queued instance reads none.
+        let sent = self.tickets.iter().position(|ticket| ticket.class.kind == Kind::Turn);
+        let sent = sent.map(|at| self.tickets.swap_remove(at));
+        let (is_served, known) = (sent.is_some(), self.bytes());
+        let class = |bytes| Class::new(Kind::Turn, &name, bytes);
+        let ticket = sent.filter(|ticket| ticket.class.name == name);
+        let Some(mut ticket) = ticket.or_else(|| self.ticket(class(known), known, false)) else {
+            return Ok(None);
+        };
+        if !self.load_events().await? {
+            self.tickets.push(ticket);
+            return Ok(Some(Next::Again));
+        }
+        let bytes = self.bytes();
+        if bytes > SMALL_BYTES && ticket.memory.is_none() {
+            drop(ticket);
+            let Some(large) = self.ticket(class(bytes), bytes, is_served) else { return Ok(None) };
+            ticket = large;
+        }
+        (self.reading, self.pace, self.retries) = (None, None, false);
+        if let Some(input) = self.input() {
+            self.run_turn(ticket, input).await?;
+        }
+        Ok(Some(Next::Again))
+    }
+
+    /// Whether this process has a turn to run for the instance. Events wait while it is suspended or stalled.
+    fn has_turn(&self, record: &Instance) -> bool {
+        let now_us = self.hub.now_us();
+        let is_early = |timer: &PendingTimer| timer.number == START_TIMER && timer.due_us > now_us;
+        let is_held = record.is_suspended && !Bug::ForgetTurnAfterResume.is_planted()
+            || record.is_stalled && !self.retries
+            || record.is_new && record.timers.iter().any(is_early);
+        let has_events = !self.inbox.events.is_empty() || !self.results.is_empty();
+        let is_due = record.is_new
+            || record.needs_turn
+            || record.is_stalled
+            || has_events
+            || record.timers.iter().any(|timer| timer.fires_by(now_us));
+        is_due && !is_held && self.is_owner()
+    }
+
+    /// Collects the new events in the order in which they happened, so that an event that came after its timeout is late
+    /// even if there was no worker.
+    fn input(&self) -> Option<Input> {
+        let loaded = self.loaded.as_ref()?;
+        let (mut record, now_us) = (loaded.record.clone(), self.hub.now_us());
+        let time = |event: &HistoryEvent| event.timestamp.as_ref().map_or(0, micros).min(now_us);
+        let mut events = vec![turn_started(now_us)];
+        events.extend(loaded.events.as_ref()?.start.iter().cloned());
+        let results = if self.inbox.has_backlog { &[][..] } else { &self.results };
+        let mut new = Vec::new();
+        for event in self.inbox.events.iter().chain(results) {
+            if event.is_for(&self.keys.app, &record) && record.apply_event(&event.event) {
+                new.push(&event.event);
+            }
+        }
+        let last = self.inbox.events.last().filter(|_| self.inbox.has_backlog);
+        let fired = record.fire(last.map_or(now_us, |last| time(&last.event)));
+        let mut timers = fired.iter().peekable();
+        for event in new {
+            while let Some(timer) = timers.next_if(|timer| timer.due_us < time(event)) {
+                events.push(timer.fired(now_us));
+            }
+            events.push(event.clone());
+        }
+        events.extend(timers.map(|timer| timer.fired(now_us)));
+        Some(Input { record, events, fired, consumed: (self.inbox.events.len(), results.len()) })
+    }
+
+    async fn run_turn(&mut self, mut ticket: Ticket, input: Input) -> Result<(), StoreFault> {
+        let Input { record, events, fired, consumed } = input;
+        let is_empty = events.len() == 1 && !record.needs_turn && !record.is_stalled;
+        if is_empty {
+            let commit = self.consume(consumed.0);
+            self.results.drain(..consumed.1);
+            return self.commit(commit).await.map(drop);
+        }
+        let encoded: Vec<Bytes> = events.iter().map(|event| event.encode_to_vec().into()).collect();
+        let outcome = self.ask_workers(&mut ticket, &record, &encoded).await?;
+        // The worker and the limits are free for others during the commit; the memory is not.
+        let _memory = ticket.memory.take();
+        drop(ticket);
+        let response = match outcome {
+            Outcome::Response(worker, response) => {
+                (self.last_worker, self.refusals.0) = (Some(worker), 0);
+                response
+            }
+            Outcome::Stalled(reason, why) => return self.stall(reason, why).await,
+            Outcome::TooLarge(bytes) => {
+                self.refusals = (self.refusals.0 + 1, self.hub.world().mono());
+                if self.refusals.0 >= REFUSALS_MAX || record.is_stalled {
+                    self.retries = false;
+                    return self.stall(StalledReason::PayloadSizeExceeded, too_large(bytes)).await;
+                }
+                return Ok(());
+            }
+            Outcome::Abandoned => {
+                self.retries = true;
+                return Ok(());
+            }
+        };
+        let commit = self.consume(consumed.0);
+        let rows = commit.rows.clone();
+        let mut turn = self.with_context(|it| conclude(it, record.clone(), events, response));
+        turn.cleared.extend(&fired);
+        let mut saved = self.save(turn, &encoded, commit).await;
+        if let Err(StoreFault::Refused(error)) = saved {
+            // The store would refuse every retry, so the workflow fails.
+            let events = encoded.iter().map(decoded).collect::<Result<_, _>>()?;
+            let why = format!("the result of the workflow turn cannot be saved: {error}");
+            let mut turn = self.with_context(|context| {
+                let mut turn = Turn::begin(context, record, events);
+                turn.fail(context, "OutriggerRefused", why);
+                turn
+            });
+            turn.cleared.extend(&fired);
+            saved = self.save(turn, &encoded, Commit { rows, ..Commit::default() }).await;
+        }
+        if saved? {
+            self.results.drain(..consumed.1);
+        } else {
+            self.retries = true;
+        }
+        Ok(())
+    }
+
+    /// The commit that deletes the first `count` events of the inbox.
+    fn consume(&mut self, count: usize) -> Commit {
+        let rows = self.inbox.events.drain(..count).filter_map(|new| new.row).collect();
+        Commit { rows, is_fenced: true, ..Commit::default() }
+    }
+
+    async fn stall(&mut self, reason: StalledReason, why: String) -> Result<(), StoreFault> {
+        let is_news = |record: &&Instance| !record.is_stalled || record.stall_reason != why;
+        let Some(record) = self.record().filter(is_news).cloned() else { return Ok(()) };
+        let turn = self.with_context(|context| turn::stall(context, record, reason, why));
+        let commit = Commit { is_fenced: true, ..Commit::default() };
+        self.retries |= !self.save(turn, &[], commit).await?;
+        Ok(())
+    }
+
+    /// Has the workers run the turn. Meanwhile answers clients, and stores a new instance if its first turn is slow.
+    async fn ask_workers(
+        &mut self,
+        ticket: &mut Ticket,
+        record: &Instance,
+        new_events: &[Bytes],
+    ) -> Result<Outcome, StoreFault> {
+        let (hub, last) = (Arc::clone(&self.hub), self.last_worker);
+        let request = TurnRequest {
+            instance_id: self.keys.instance.clone(),
+            execution_id: Some(record.run.clone()),
+            new_events: new_events.to_vec(),
+            router: Some(TaskRouter { source_app_id: hub.app.clone(), ..TaskRouter::default() }),
+            propagated_history: record.ancestry.clone(),
+            ..TurnRequest::default()
+        };
+        let events = self.loaded.iter().flat_map(|loaded| &loaded.events).next();
+        let task = Task { request, past: events.map(|it| it.past.clone()).unwrap_or_default() };
+        let mut outcome = pin!(offer(&hub, ticket, &task, record, last));
+        let world = hub.world();
+        let mut creation = self.creating.is_some().then(|| world.sleep(CREATE_DELAY));
+        let (mut is_held, mut tickets) = (true, None);
+        loop {
+            if tickets.is_none() && !self.tickets.is_empty() {
+                tickets = Some(world.sleep(TICKET_TIMEOUT));
+            }
+            tokio::select! {
+                biased;
+                outcome = &mut outcome => return Ok(outcome),
+                () = elapsed(&mut creation) => {
+                    if !self.create().await? {
+                        return Ok(Outcome::Abandoned);
+                    }
+                    if !std::mem::take(&mut is_held) {
+                        self.created(Ok(()));
+                    }
+                    creation = self.creating.is_some().then(|| world.sleep(FIRST_TURN_TIMEOUT));
+                }
+                () = elapsed(&mut tickets) => {
+                    self.tickets.clear();
+                    tickets = None;
+                }
+                Some(signal) = self.signals.recv() => self.handle(*signal),
+            }
+            if !self.attend_during_turn().await? {
+                return Ok(Outcome::Abandoned);
+            }
+        }
+    }
+
+    /// Does what cannot wait for a turn to end. Returns whether the turn is still wanted.
+    async fn attend_during_turn(&mut self) -> Result<bool, StoreFault> {
+        while let Ok(signal) = self.signals.try_recv() {
+            self.handle(*signal);
+        }
+        let has_changed = self.is_stale && self.refresh().await?;
+        (self.reading, self.pace) = (None, None);
+        if has_changed || !self.is_owner() || !self.inbox.controls.is_empty() {
+            return Ok(false);
+        }
+        if !self.start_requests.is_empty() {
+            // The id is taken only once the instance is stored.
+            if !self.create().await? {
+                return Ok(false);
+            }
+            self.refuse_starts(&WorkflowError::Exists(self.keys.instance.clone()));
+        }
+        Ok(true)
+    }
+}
+
+/// Offers a turn to one worker after the other, until one can run it.
+async fn offer(
+    hub: &Hub,
+    ticket: &mut Ticket,
+    task: &Task,
+    record: &Instance,
+    last: Option<u64>,
+) -> Outcome {
+    let (mut asked, mut outcome) = (Vec::new(), Outcome::Abandoned);
+    while let Some(mut sent) = hub.workers.send_turn(ticket, task, (last, &asked)).await {
+        let response = tokio::select! {
+            biased;
+            Ok(Response::Turn(response)) = &mut sent.response => response,
+            disconnect = &mut sent.disconnect => return match disconnect {
+                Ok(Disconnect::TooLarge(bytes)) => Outcome::TooLarge(bytes),
+                _ => Outcome::Abandoned,
+            },
+        };
+        outcome = match (refusal::of_turn(record, &response), outcome) {
+            (None, _) => return Outcome::Response(sent.worker, response),
+            (Some(Refusal::Stall(reason, why)), _) => Outcome::Stalled(reason, why),
+            (Some(Refusal::Unknown), stalled @ Outcome::Stalled(..)) => stalled,
+            (Some(Refusal::Unknown), _) => Outcome::Response(sent.worker, response),
+        };
+        if Bug::AskOneWorker.is_planted() {
+            break;
+        }
+        asked.push(sent.worker);
+    }
+    outcome
+}
