@@ -16,6 +16,7 @@ mod documents;
 mod groups;
 mod history;
 mod hosts;
+mod jobs;
 mod limits;
 mod locks;
 mod nodes;

@@ -13,13 +13,16 @@ const END_TOLERANCE_MS: u64 = 1_000;
 const REASON_CHARS_MAX: usize = 1_000;
 
 /// Why the call of a job did not succeed, with the reason.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallFailure {
     /// The app received nothing. It is no attempt: the job stays due.
+    #[error("{0}")]
     Away(String),
     /// The call failed, and is retried as the job's failure policy says.
+    #[error("{0}")]
     Failed(String),
     /// The call failed, and a retry would be useless.
+    #[error("{0}")]
     Final(String),
 }
 

@@ -274,12 +274,7 @@ impl Runner {
         let attempt = job.run.map_or(0, |run| run.failures).saturating_add(1);
         match &result {
             Ok(()) => {}
-            Err(CallFailure::Away(why)) => {
-                if !owner.leave.is_cancelled() {
-                    tracing::info!(job = name, why, "the app is away; its jobs wait for it");
-                }
-                owner.leave.cancel();
-            }
+            Err(CallFailure::Away(_)) => owner.leave.cancel(),
             Err(CallFailure::Failed(why) | CallFailure::Final(why)) => {
                 let retries = job.failure_policy.unwrap_or_default().retries;
                 // Retries may be endless, so ever fewer of them are logged.

@@ -42,7 +42,9 @@ impl Presence {
         if !is_unreachable(error) {
             return Ok(());
         }
-        self.is_unreachable.send_replace(true);
+        if !self.is_unreachable.send_replace(true) && !self.leaving.is_cancelled() {
+            tracing::info!(%error, "the app is away; its jobs and bindings wait for it");
+        }
         Err(Away(error.to_string()))
     }
 

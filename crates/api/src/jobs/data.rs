@@ -28,8 +28,14 @@ pub(super) fn stored(json: Option<&RawValue>) -> serde_json::Result<Vec<u8>> {
     Ok(compact(text).into_bytes())
 }
 
-/// The body for an HTTP app.
+/// The body for an HTTP app. Without data it is an empty object, since some JSON parsers of web frameworks refuse
+/// `null`, and others an empty body.
 pub(super) fn body(job: &Job) -> Vec<u8> {
+    let content = content(job);
+    if content == b"null" { b"{}".to_vec() } else { content }
+}
+
+fn content(job: &Job) -> Vec<u8> {
     let decoded = match job.data_type.as_str() {
         VALUE => Value::decode(&*job.data).ok().map(|value| json(value).to_string().into_bytes()),
         STRING_VALUE | BYTES_VALUE => Vec::<u8>::decode(&*job.data).ok(),
@@ -40,8 +46,8 @@ pub(super) fn body(job: &Job) -> Vec<u8> {
 
 /// The payload for an HTTP client, if it is JSON.
 pub(super) fn shown(job: &Job) -> Option<Box<RawValue>> {
-    let body = body(job);
-    let json: &RawValue = serde_json::from_slice(&body).ok()?;
+    let content = content(job);
+    let json: &RawValue = serde_json::from_slice(&content).ok()?;
     RawValue::from_string(compact(json.get())).ok()
 }
 

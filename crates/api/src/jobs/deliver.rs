@@ -13,8 +13,9 @@ use crate::{
     },
     host::Host,
     names,
+    trace::{FinishedSpan, SpanKind, SpanStatus, Started, Trace, add_binary},
 };
-use http::{HeaderValue, Request, StatusCode, header::CONTENT_TYPE};
+use http::{HeaderMap, HeaderValue, Request, StatusCode, header::CONTENT_TYPE};
 use http_body_util::BodyExt;
 use outrigger_calls::{AppChannel, CallError, Health, Timeouts, body};
 use outrigger_jobs::{CallFailure, Handler, Job};
@@ -32,7 +33,7 @@ use outrigger_work::{Away, Caller, NoAnswer};
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tonic::Code;
+use tonic::{Code, Extensions, metadata::MetadataMap};
 
 /// Calls the app of `host` for its jobs, while it is healthy. After `stop`, returns when the calls in flight have ended.
 pub async fn run_jobs(
@@ -57,18 +58,19 @@ impl Handler for AppJobHandler {
     fn call<'a>(&'a self, name: &'a str, job: &'a Job) -> BoxFuture<'a, Result<(), CallFailure>> {
         Box::pin(async move {
             let (world, leaving) = (&*self.host.world, &self.presence.leaving);
-            let (started, due) =
-                (world.mono(), Deadline::after(world, self.host.settings.call_timeout));
+            let (started, settings) = (Started::now(world), &self.host.settings);
+            let due = Deadline::after(world, settings.call_timeout);
+            let trace = Trace::root(world, settings.sampling_rate.get());
             // Only the deadline applies here. Retries are the job's own, and wait in the store.
             let (policy, state) = (&Policy::default(), &PolicyState::default());
-            let attempt = |due| self.send(name, job, due);
+            let attempt = |due| self.send(name, job, &trace, due);
             let caller = Caller { world, policy, state, leaving };
             let done = match caller.try_call(due, |_| Class::Ignored, attempt).await {
                 Ok(done) => done,
                 Err(NoAnswer::Failed(why)) => Err(CallFailure::Failed(why.to_string())),
                 Err(away) => return Err(CallFailure::Away(away.to_string())),
             };
-            self.host.metrics.job_done(done.is_ok(), world.mono().since(started));
+            self.record(name, &trace, started, &done);
             done
         })
     }
@@ -87,13 +89,38 @@ impl Handler for AppJobHandler {
 }
 
 impl AppJobHandler {
-    async fn send(&self, name: &str, job: &Job, due: Deadline) -> Attempt {
+    async fn send(&self, name: &str, job: &Job, trace: &Trace, due: Deadline) -> Attempt {
         self.presence.check_health()?;
+        let mut headers = HeaderMap::new();
+        trace.write(&mut headers, self.host.telemetry.exports());
         if self.channel.protocol().is_grpc() {
-            self.grpc(name, job, due).await
+            self.grpc(name, job, headers, due).await
         } else {
-            self.http(name, job, due).await
+            self.http(name, job, headers, due).await
         }
+    }
+
+    /// Records the metrics and the span of a call.
+    fn record(&self, name: &str, trace: &Trace, started: Started, done: &Result<(), CallFailure>) {
+        let duration = started.elapsed(&*self.host.world);
+        self.host.metrics.job_done(done.is_ok(), duration);
+        if !trace.context.sampled {
+            return;
+        }
+        let failure = done.as_ref().err().map(ToString::to_string);
+        self.host.telemetry.span(FinishedSpan {
+            // Job names often hold an id, so they are no part of the span's name.
+            name: "job".into(),
+            kind: SpanKind::Consumer,
+            app_id: Arc::clone(&self.host.app_id),
+            context: trace.context,
+            parent: trace.parent,
+            start: started.wall(),
+            duration,
+            attributes: vec![("job.name", name.into())],
+            status: failure.map_or(SpanStatus::Unset, SpanStatus::Error),
+            links: Vec::new(),
+        });
     }
 
     fn without_response(&self, error: &CallError) -> Attempt {
@@ -101,14 +128,15 @@ impl AppJobHandler {
         Ok(Err(CallFailure::Failed(error.to_string())))
     }
 
-    async fn http(&self, name: &str, job: &Job, due: Deadline) -> Attempt {
+    async fn http(&self, name: &str, job: &Job, headers: HeaderMap, due: Deadline) -> Attempt {
         let request = Request::post(format!("/job/{}", url::segments(name)))
             .header(CONTENT_TYPE, HeaderValue::from_static(names::JSON))
             .body(body::full(data::body(job)));
-        let request = match request {
+        let mut request = match request {
             Ok(request) => request,
             Err(error) => return Ok(Err(CallFailure::Final(error.to_string()))),
         };
+        request.headers_mut().extend(headers);
         let (withdrawn, timeouts) = (self.presence.leaving.cancelled(), Timeouts::until(due));
         let response = self.channel.send_unless(withdrawn, request, timeouts.end_by(due)).await;
         let (status, mut rest) = match response {
@@ -124,7 +152,7 @@ impl AppJobHandler {
         })
     }
 
-    async fn grpc(&self, name: &str, job: &Job, due: Deadline) -> Attempt {
+    async fn grpc(&self, name: &str, job: &Job, mut headers: HeaderMap, due: Deadline) -> Attempt {
         let data = data::any(job);
         let event = JobEventRequest {
             name: name.to_owned(),
@@ -136,13 +164,17 @@ impl AppJobHandler {
                 querystring: String::new(),
             }),
         };
+        add_binary(&mut headers);
+        let metadata = MetadataMap::from_headers(headers);
+        let request =
+            || tonic::Request::from_parts(metadata.clone(), Extensions::new(), event.clone());
         let service = || AppService::new(&self.channel, due).unless(&self.presence.leaving);
-        let response = AppCallbackClient::new(service()).on_job_event(event.clone()).await;
+        let response = AppCallbackClient::new(service()).on_job_event(request()).await;
         let response = match response {
             // Fall back to the alpha method for older apps.
             #[expect(deprecated, reason = "apps serve it")]
             Err(status) if status.code() == Code::Unimplemented => {
-                AppCallbackAlphaClient::new(service()).on_job_event_alpha1(event).await
+                AppCallbackAlphaClient::new(service()).on_job_event_alpha1(request()).await
             }
             response => response,
         };
