@@ -1,6 +1,6 @@
 //! Parsing and formatting of times: RFC 3339 timestamps and TTLs.
 
-use jiff::Timestamp;
+use jiff::{Timestamp, fmt::temporal::Pieces};
 use outrigger_kernel::Wall;
 use outrigger_resources::spellings;
 use std::time::Duration;
@@ -13,9 +13,11 @@ pub(crate) fn rfc3339(time: Wall) -> String {
     if time.subsec_millisecond() == 0 { format!("{time:.0}") } else { format!("{time:.3}") }
 }
 
-/// Parses an RFC 3339 timestamp; times before 1970 are clamped to 1970.
+/// Parses an RFC 3339 timestamp; times before 1970 are clamped to 1970, and the last hours of 9999 to the latest time.
 pub(crate) fn instant(text: &str) -> Option<Wall> {
-    let time = text.trim().parse::<Timestamp>().ok()?;
+    let is_latest = |pieces: Pieces<'_>| pieces.date().year() == 9999 && pieces.offset().is_some();
+    let latest = || Pieces::parse(text.trim()).is_ok_and(is_latest).then_some(Timestamp::MAX);
+    let time = text.trim().parse::<Timestamp>().ok().or_else(latest)?;
     Some(Wall(u64::try_from(time.as_millisecond()).unwrap_or(0)))
 }
 

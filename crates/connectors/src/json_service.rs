@@ -87,7 +87,12 @@ fn with_remedy(error: &str) -> String {
 /// Escapes `text` for a URL path, and keeps its slashes. `None` if it has a `.` or `..` segment.
 pub(crate) fn path(text: &str) -> Option<String> {
     let has_dots = text.split('/').any(|segment| matches!(segment, "." | ".."));
-    (!has_dots).then(|| outrigger_resources::spellings::url::segments(text))
+    (!has_dots).then(|| {
+        text.split('/')
+            .map(outrigger_resources::spellings::url::segment)
+            .collect::<Vec<_>>()
+            .join("/")
+    })
 }
 
 #[cfg(test)]

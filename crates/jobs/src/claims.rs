@@ -12,6 +12,7 @@ use outrigger_coordination::{Fence, Sessions};
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Level, StoreFault, TransactError, Tx};
 use outrigger_work::{Row, Scan, planted::Bug};
+use prost::Message;
 
 /// The size of the jobs after which a commit claims no more.
 const COMMIT_BYTES: usize = 1 << 20;
@@ -48,7 +49,7 @@ impl Jobs {
                     break;
                 }
                 let job = self.read(&tx, name).await?;
-                bytes += job.as_ref().map_or(0, |job| job.data.len());
+                bytes += job.as_ref().map_or(0, Job::encoded_len);
                 let job = match job {
                     Some(job) if job.claim.as_ref() == Some(claim) => Some(job),
                     _ if !may_claim => None,

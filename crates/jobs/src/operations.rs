@@ -9,6 +9,8 @@ use std::{fmt, time::Duration};
 
 /// The maximum length of a job name, in bytes.
 const NAME_BYTES_MAX: usize = 512;
+/// The maximum length of a schedule, in bytes.
+const SCHEDULE_BYTES_MAX: usize = 4_096;
 /// The maximum number of jobs in a page.
 const LIST_MAX: usize = 10_000;
 /// The size at which a page ends.
@@ -156,6 +158,10 @@ impl Jobs {
         let now = self.space.world().wall();
         let first = match &new.schedule {
             None => None,
+            Some(text) if text.len() > SCHEDULE_BYTES_MAX => {
+                let why = format!("it has more than {SCHEDULE_BYTES_MAX} bytes");
+                return Err(JobError::Schedule { schedule: text.chars().take(40).collect(), why });
+            }
             Some(text) => {
                 let refused = |why| JobError::Schedule { schedule: text.clone(), why };
                 let schedule = Schedule::parse(text).map_err(refused)?;

@@ -9,6 +9,8 @@ use outrigger_work::planted::Bug;
 const MISSED_AFTER_MS: u64 = 30_000;
 /// How long after a job's end a call may start that was due by then. No call starts at its very time.
 const END_TOLERANCE_MS: u64 = 1_000;
+/// How long a job is put off if its schedule cannot be read.
+const UNREADABLE_PAUSE_MS: u64 = 60_000;
 /// The most that is stored of the reason for a failure.
 const REASON_CHARS_MAX: usize = 1_000;
 
@@ -48,6 +50,12 @@ impl Job {
         let now = claim.since_ms;
         if !self.lasts_until(self.next_ms.max(now.saturating_sub(END_TOLERANCE_MS))) {
             return None;
+        }
+        // This host may lack the schedule's time zone. Without a next time the job would end after the call.
+        if let (false, Err(why)) = (self.schedule.is_empty(), Schedule::parse(&self.schedule)) {
+            let failure = Some(format!("the schedule cannot be read on this host: {why}"));
+            let last = Some(LastCall { ended_ms: now, attempt: 0, failure });
+            return Some(Self { next_ms: now + UNREADABLE_PAUSE_MS, last, ..self });
         }
         let is_missed = self.run.is_none() && now.saturating_sub(self.next_ms) > MISSED_AFTER_MS;
         if is_missed && self.missed() == Missed::None {

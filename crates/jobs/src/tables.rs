@@ -106,7 +106,7 @@ pub struct LastCall {
     /// When it ended.
     #[prost(uint64, tag = "1")]
     pub ended_ms: u64,
-    /// Which attempt of its run it was, from 1.
+    /// Which attempt of its run it was, from 1; 0 if the app could not be called.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
     /// Why it failed; `None` if it succeeded.

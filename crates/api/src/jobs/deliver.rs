@@ -129,7 +129,7 @@ impl AppJobHandler {
     }
 
     async fn http(&self, name: &str, job: &Job, headers: HeaderMap, due: Deadline) -> Attempt {
-        let request = Request::post(format!("/job/{}", url::segments(name)))
+        let request = Request::post(format!("/job/{}", url::segment(name)))
             .header(CONTENT_TYPE, HeaderValue::from_static(names::JSON))
             .body(body::full(data::body(job)));
         let mut request = match request {

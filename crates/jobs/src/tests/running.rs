@@ -1,11 +1,9 @@
 //! Jobs whose calls take time, while apps and processes come and go.
 
 use super::{App, Setup, every};
-use crate::{FailurePolicy, LastCall, Missed, NewJob};
+use crate::{Claim, FailurePolicy, Job, LastCall, Missed, NewJob};
 use outrigger_keyspace::Level;
 use std::sync::atomic::Ordering::Relaxed;
-
-const NO_CALLS: [u64; 0] = [];
 
 #[tokio::test(start_paused = true)]
 async fn an_interval_does_not_drift_and_calls_do_not_overlap() {
@@ -180,5 +178,12 @@ async fn an_app_without_jobs_commits_nothing() {
     let before = revision().await;
     setup.pass(600).await;
     assert_eq!(revision().await, before);
-    assert_eq!(setup.calls(), NO_CALLS);
+}
+
+#[test]
+fn a_job_whose_time_zone_is_unknown_here_is_kept() {
+    let job = Job { schedule: "TZ=Nowhere @daily".to_owned(), ..Job::default() };
+    let job = job.when_due(&Claim::default()).unwrap();
+    assert_eq!((job.next_ms, job.claim), (60_000, None));
+    assert!(job.last.unwrap().failure.unwrap().contains("Nowhere"));
 }

@@ -53,7 +53,7 @@ impl Schedule {
             return Err("it has five fields, or six with seconds in front".to_owned());
         }
         let parser = CronParser::builder().sloppy_ranges(true).build();
-        let cron = parser.parse(text).map_err(|error| error.to_string())?;
+        let cron = parser.parse(&with_plain_steps(text)).map_err(|error| error.to_string())?;
         Ok(Self::At(Box::new(cron), zone))
     }
 
@@ -96,6 +96,23 @@ impl Schedule {
             Self::Every(_) => "Local",
         }
     }
+}
+
+/// Spells out two kinds of steps that cron libraries read in different ways. `*/1` is `*`, so that as a day of the month or
+/// week it leaves the choice of days to the other field. And `1/2` as a day of the week ends on Saturday.
+fn with_plain_steps(text: &str) -> String {
+    let plain = |field| if field == "*/1" { "*" } else { field };
+    let mut fields: Vec<String> = text.split_whitespace().map(plain).map(Into::into).collect();
+    let until_saturday = |days: &str| match days.split_once('/') {
+        Some((first, step)) if !first.contains(['*', '?', '-', '7']) && !first.is_empty() => {
+            format!("{first}-6/{step}")
+        }
+        _ => days.to_owned(),
+    };
+    if let Some(week) = fields.last_mut() {
+        *week = week.split(',').map(until_saturday).collect::<Vec<_>>().join(",");
+    }
+    fields.join(" ")
 }
 
 impl fmt::Debug for Schedule {
@@ -179,6 +196,10 @@ mod tests {
             ("@every 1m30s", "2026-12-24T03:43:09Z"),
             // With both a day of month and a day of week, either one matches, as in cron.
             ("TZ=UTC 0 0 31 * 6", "2026-12-26T00:00:00Z"),
+            ("TZ=UTC 0 0 1 * */1", "2027-01-01T00:00:00Z"),
+            ("TZ=UTC 0 0 */1 * MON", "2026-12-28T00:00:00Z"),
+            ("TZ=UTC 0 0 * * 3/4", "2026-12-30T00:00:00Z"),
+            ("TZ=UTC 0 0 * * mon/2", "2026-12-25T00:00:00Z"),
         ] {
             assert_eq!(next(text, from), expected, "{text}");
         }

@@ -20,19 +20,10 @@ const QUERY_VALUE: &AsciiSet = &SEGMENT.add(b'&').add(b'=').add(b'+').add(b';').
 /// `name` as one segment of a path.
 #[must_use]
 pub fn segment(name: &str) -> String {
-    if is_dots(name) {
+    if matches!(name, "." | "..") {
         return "%2E".repeat(name.len());
     }
     utf8_percent_encode(name, SEGMENT).to_string()
-}
-
-/// `name` as the end of a path. Its slashes stay, unless they could lead out of the path before it.
-#[must_use]
-pub fn segments(name: &str) -> String {
-    if name.split('/').any(is_dots) {
-        return segment(name);
-    }
-    name.split('/').map(segment).collect::<Vec<_>>().join("/")
 }
 
 /// `text` as the value of a query parameter.
@@ -47,22 +38,17 @@ pub fn legal(url: &str) -> String {
     utf8_percent_encode(url, ILLEGAL).to_string()
 }
 
-fn is_dots(segment: &str) -> bool {
-    matches!(segment, "." | "..")
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{legal, query_value, segment, segments};
+    use super::{legal, query_value, segment};
 
     #[test]
     fn only_what_must_be_escaped_is() {
         for name in ["nightly-report", "a_b.c~d", "order:7@eu", "a+b=c,d;e!$&'()*", "..."] {
-            assert_eq!([segment(name), segments(name)], [name; 2]);
+            assert_eq!(segment(name), name);
         }
         assert_eq!(segment("a/b c?d#e%2F\u{e9}"), "a%2Fb%20c%3Fd%23e%252F%C3%A9");
-        assert_eq!(segments("reports/day 1"), "reports/day%201");
-        assert_eq!([segments("../admin"), segments("..")], ["..%2Fadmin", "%2E%2E"]);
+        assert_eq!([segment("../admin"), segment("..")], ["..%2Fadmin", "%2E%2E"]);
         assert_eq!(query_value("a-b&c=d+e f"), "a-b%26c%3Dd%2Be%20f");
         assert_eq!(legal("/new orders/%2F?a=\u{e9}"), "/new%20orders/%2F?a=%C3%A9");
     }
