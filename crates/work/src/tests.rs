@@ -144,7 +144,7 @@ async fn the_claims_of_a_process_that_vanishes_end_with_its_lease() {
     let (world, space) = setup();
     let slots = Slots::new(&space, "store", "app", 1);
     let soon = |seconds| Deadline::after(&*world, seconds * SECOND);
-    assert!(within(&*world, soon(9), slots.run(pending(), |_| pending())).await.is_err());
+    assert!(within(&*world, soon(9), Box::pin(slots.run(pending(), |_| pending()))).await.is_err());
     let session = slots.session().borrow().clone().unwrap();
     assert!(within(&*world, soon(1), slots.session_ended(&session)).await.is_err());
     assert!(within(&*world, soon(4), slots.session_ended(&session)).await.is_ok());
