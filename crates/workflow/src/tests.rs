@@ -2,8 +2,11 @@
 //!
 //! A crash is simulated by an engine that stops responding at some commit; only committed data survives.
 
+mod activities;
 mod crashes;
+mod events;
 mod fake_worker;
+mod family;
 mod lifecycle;
 mod stuck;
 

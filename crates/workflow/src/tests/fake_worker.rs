@@ -143,6 +143,12 @@ fn run(name: &str, replay: &mut Replay) -> Option<Result<String, String>> {
             Some(if next.parse::<i64>().ok()? < 4 { Err(next) } else { Ok(next) })
         }
         "parent" => replay.child(0, "deaf", &input).map(Ok),
+        // Each of three runs leaves a child behind.
+        "spawner" => {
+            replay.child(input.parse().ok()?, "deaf", &input);
+            let next = if input == "0" { add(&input, 1) } else { replay.activity(9, &input)? };
+            (input != "2").then_some(Err(next))
+        }
         "deaf" => None,
         _ => Some(Ok(input)),
     }
@@ -190,7 +196,7 @@ pub(super) fn worker(workflows: &Workflows, world: &Arc<dyn World>, log: &Arc<Ac
     drop(world.spawn("worker", Box::pin(working)));
 }
 
-fn turn(
+pub(super) fn turn(
     known: &mut HashMap<String, Vec<Bytes>>,
     request: TurnRequest,
     completion_token: String,

@@ -1,0 +1,177 @@
+//! Activities over time: under limits, and when workers come and go.
+
+use super::{Setup, end, start};
+use crate::{Awaited, Limit, Limits, WORKER_CONCURRENCY, Work, WorkStream, Workflows};
+use futures_util::{FutureExt, StreamExt};
+use outrigger_proto::workflows::{self as pb, history_event::EventType};
+use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
+
+fn runs(setup: &Setup) -> usize {
+    *setup.log.runs.lock().unwrap()
+}
+
+async fn awaited(workflows: &Workflows, id: &str) -> Vec<Awaited> {
+    workflows.waits(id).await.unwrap().into_iter().map(|wait| wait.what).collect()
+}
+
+/// Connects a worker that runs turns, and returns it with the first activity that it is given.
+async fn first_activity(workflows: &Workflows, id: &str) -> (WorkStream, pb::ActivityResponse) {
+    let mut items = workflows.connect(&[], WORKER_CONCURRENCY);
+    let response = next_activity(workflows, &mut items, id).await;
+    (items, response)
+}
+
+/// Runs turns until an activity arrives. Returns a response to it that has no token.
+async fn next_activity(
+    workflows: &Workflows,
+    items: &mut WorkStream,
+    id: &str,
+) -> pb::ActivityResponse {
+    loop {
+        let item = items.next().await.unwrap();
+        match item.work.unwrap() {
+            Work::Turn(request) => {
+                let mut known = Default::default();
+                workflows.turn_done(super::fake_worker::turn(&mut known, request, String::new()));
+            }
+            Work::Activity(request) => {
+                let (instance_id, task_id) = (id.to_owned(), request.task_id);
+                return pb::ActivityResponse {
+                    instance_id,
+                    task_id,
+                    result: request.input,
+                    ..Default::default()
+                };
+            }
+            Work::Ping(_) => {}
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn queued_activities_are_shown_and_end_with_their_instance() {
+    let setup = Setup::new();
+    let workflows = setup.process(i64::MAX);
+    let activities = Limit { per_process: Some(1), ..Limit::default() };
+    workflows.set_limits(Limits { activities, ..Limits::default() });
+    setup.log.duration_ms.store(5_000, Ordering::SeqCst);
+    workflows.start(start("a", "parallel", "1")).await.unwrap();
+    setup.pass(2).await;
+    let add = |is_running| Awaited::Activity {
+        name: "add".to_owned(),
+        app: None,
+        attempt: 1,
+        is_running,
+    };
+    assert_eq!(awaited(&workflows, "a").await, [add(true), add(false), add(false)]);
+    assert_eq!(workflows.purge("a", true, true).await, Ok(1));
+    setup.pass(20).await;
+    assert_eq!(runs(&setup), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_tells_what_it_waits_for() {
+    let setup = Setup::new();
+    let workflows = setup.without_worker(i64::MAX);
+    for name in ["timer", "event", "parent"] {
+        workflows.start(start(name, name, "1")).await.unwrap();
+    }
+    assert_eq!(awaited(&workflows, "timer").await, [Awaited::Turn]);
+    setup.add_worker(&workflows);
+    setup.pass(2).await;
+    let timer = workflows.waits("timer").await.unwrap().remove(0);
+    assert_eq!(timer.what, Awaited::Timer(timer.since_us + 5_000_000));
+    assert_eq!(awaited(&workflows, "event").await, [Awaited::Event { name: None, until_us: None }]);
+    workflows.suspend("parent", None).await.unwrap();
+    let child = Awaited::Child { name: "deaf".to_owned(), id: "parent:0000".to_owned() };
+    assert_eq!(awaited(&workflows, "parent").await, [Awaited::Resume, child]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_activity_that_hangs_fails_at_its_time_limit() {
+    let setup = Setup::new();
+    let workflows = setup.without_worker(i64::MAX);
+    let activity_timeouts = BTreeMap::from([("add".to_owned(), Duration::from_secs(30))]);
+    workflows.set_limits(Limits { activity_timeouts, ..Limits::default() });
+    workflows.start(start("a", "sequence", "1")).await.unwrap();
+    let (mut items, late) = first_activity(&workflows, "a").await;
+    setup.pass(29).await;
+    assert!(items.next().now_or_never().is_none());
+    setup.pass(2).await;
+    let Some(Work::Turn(turn)) = items.next().now_or_never().flatten().unwrap().work else {
+        panic!()
+    };
+    let failed = crate::history::decoded(&turn.new_events[1]).unwrap().event_type;
+    let Some(EventType::TaskFailed(failed)) = failed else { panic!("{failed:?}") };
+    assert_eq!(failed.failure_details.unwrap().error_type, "ActivityTimeout");
+    assert!(!workflows.activity_done(late));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_has_closed_its_stream_can_still_report_its_result() {
+    let setup = Setup::new();
+    let workflows = setup.without_worker(i64::MAX);
+    workflows.start(start("a", "sequence", "1")).await.unwrap();
+    let (items, result) = first_activity(&workflows, "a").await;
+    drop(items);
+    setup.pass(20).await;
+    assert!(workflows.activity_done(result));
+    setup.add_worker(&workflows);
+    assert_eq!(end(&workflows, "a").await.1.as_deref(), Some("3"));
+    assert_eq!(runs(&setup), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_result_without_a_token_is_not_taken_for_that_of_a_later_instance() {
+    let setup = Setup::new();
+    let workflows = setup.without_worker(i64::MAX);
+    workflows.start(start("a", "sequence", "1")).await.unwrap();
+    let (mut items, earlier) = first_activity(&workflows, "a").await;
+    workflows.terminate("a", None, false).await.unwrap();
+    let again = workflows.start(start("a", "sequence", "7"));
+    let (started, later) = tokio::join!(again, next_activity(&workflows, &mut items, "a"));
+    started.unwrap();
+    assert!(workflows.activity_done(earlier) && workflows.activity_done(later));
+    let second = next_activity(&workflows, &mut items, "a").await;
+    assert_eq!((second.task_id, second.result.as_deref()), (1, Some("7")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_activity_goes_to_the_worker_that_knows_it() {
+    let setup = Setup::new();
+    let workflows = setup.without_worker(i64::MAX);
+    workflows.start(start("a", "event", "1")).await.unwrap();
+    workflows.raise("a", "go", Some("7".to_owned())).await.unwrap();
+    let (mut items, response) = first_activity(&workflows, "a").await;
+    setup.add_worker(&workflows);
+    let unknown = crate::turn::failure("TaskActivityNotRegistered", "no activity add".to_owned());
+    workflows.activity_done(pb::ActivityResponse { failure_details: Some(unknown), ..response });
+    tokio::select! {
+        ended = end(&workflows, "a") => assert_eq!(ended.1.as_deref(), Some("8")),
+        _ = next_activity(&workflows, &mut items, "a") => panic!("the same worker is asked again"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_instances_are_in_flight_a_few_at_a_time_and_delay_no_small_one() {
+    let setup = Setup::new();
+    let workflows = setup.without_worker(i64::MAX);
+    let input = "1".repeat(3 << 20);
+    for number in 0..20 {
+        workflows.start(start(&format!("large-{number}"), "empty", &input)).await.unwrap();
+    }
+    workflows.start(start("small", "empty", "1")).await.unwrap();
+    let mut items = workflows.connect(&[], WORKER_CONCURRENCY);
+    setup.pass(3).await;
+    let mut ids = Vec::new();
+    while let Some(Work::Turn(turn)) = items.next().now_or_never().flatten().and_then(|it| it.work)
+    {
+        ids.push(turn.instance_id);
+    }
+    assert!(ids.len() == 11 && ids.contains(&"small".to_owned()), "{ids:?}");
+    drop(items);
+    setup.add_worker(&workflows);
+    for number in 0..20 {
+        assert_eq!(end(&workflows, &format!("large-{number}")).await.0, "Completed");
+    }
+}
