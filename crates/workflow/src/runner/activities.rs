@@ -29,7 +29,8 @@ impl Runner {
             return Ok(Some(Next::Again));
         }
         self.add_claims(&mut record, &taken, &mut commit);
-        if self.record().is_some_and(|stored| stored.claims == record.claims) {
+        let has_same_claims = self.record().is_some_and(|stored| stored.claims == record.claims);
+        if has_same_claims && commit.started.is_empty() {
             return Ok(None);
         }
         commit.record = Some(record);
