@@ -11,7 +11,6 @@ use crate::{
     tables::{Claim, DUE, Due, Job},
 };
 use futures_util::future::join_all;
-use outrigger_coordination::SessionError;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_work::{Limit, RETRY_DELAY, Slot, Slots, TimeUnit, Timers, planted::Bug, until_done};
 use std::{
@@ -167,13 +166,13 @@ impl Runner {
 
     /// Owns the jobs until the slot drains.
     async fn own(self: Arc<Self>, slot: Slot, leave: CancellationToken) {
-        let (jobs, sessions) = (&self.jobs, self.slots.sessions());
-        let open = || sessions.open(STORE, jobs.lease, jobs.deadline());
-        while let Some(opened) = unless(&slot.draining, until_done(self.world(), STORE, open)).await
-        {
+        while let Some(session) = unless(&slot.draining, self.slots.open_session()).await {
             let (slot, leave, calls) = (slot.clone(), leave.clone(), TaskTracker::new());
-            let owner = Arc::new(Owner { slot, session: opened.id, leave, calls });
-            self.spawn("job session", Arc::clone(&self).keep_session(Arc::clone(&owner)));
+            let owner = Arc::new(Owner { slot, session, leave, calls });
+            let (runner, kept) = (Arc::clone(&self), Arc::clone(&owner));
+            self.spawn("job session", async move {
+                runner.slots.keep_session(&kept.session, kept.calls.wait()).await;
+            });
             let recover = async {
                 self.recover(&owner).await;
                 pending().await
@@ -186,21 +185,6 @@ impl Runner {
             owner.calls.close();
             unless(&owner.slot.draining, self.world().sleep(RETRY_DELAY)).await;
         }
-    }
-
-    /// Renews the owner's session until its last call has ended.
-    async fn keep_session(self: Arc<Self>, owner: Arc<Owner>) {
-        let (world, sessions, lease) = (self.world(), self.slots.sessions(), self.jobs.lease);
-        let mut pause = lease / 3;
-        while within(world, Deadline::after(world, pause), owner.calls.wait()).await.is_err() {
-            pause = match sessions.renew(&owner.session, Deadline::after(world, lease / 3)).await {
-                Ok(_) => lease / 3,
-                Err(SessionError::Gone) => return,
-                Err(_) => RETRY_DELAY.min(lease / 10),
-            };
-        }
-        // If this fails, the session expires.
-        drop(sessions.close(&owner.session, self.jobs.deadline()).await);
     }
 
     /// Makes the jobs that earlier owners have claimed due again, when their sessions end without a result.

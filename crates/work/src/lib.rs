@@ -13,8 +13,8 @@
 //! | `planted.rs` | bugs that tests switch on, to show that they find them |
 //!
 //! **Work outlasts ownership.** Slots move whenever a process joins, and a handler may run for days. So an owner does not
-//! wait for its handlers before it hands a slot over. It stores a *claim* before it starts one: the name of its
-//! [session](Slot::session), in a commit that carries the slot's fence. A later owner leaves claimed work alone until
+//! wait for its handlers before it hands a slot over. It stores a *claim* before it starts one: the name of a
+//! [session](Slots::open_session), in a commit that carries the slot's fence. A later owner leaves claimed work alone until
 //! that session [has ended](Slots::session_ended). Without a failure, work therefore starts once.
 //!
 //! **Waiting costs nothing.** What waits for a time or a retry is a row in the store. It holds no task, permit or memory.

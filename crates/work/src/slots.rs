@@ -2,11 +2,11 @@
 
 use crate::{RETRY_DELAY, until_done};
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use outrigger_coordination::{Assignment, Fence, Groups, Joining, Running, Sessions};
+use outrigger_coordination::{Assignment, Fence, Groups, Joining, Running, SessionError, Sessions};
 use outrigger_kernel::{Deadline, TaskHandle};
 use outrigger_keyspace::Space;
 use std::{collections::BTreeMap, fmt, pin::pin, time::Duration};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 /// How long an unresponsive process keeps its slots and its claims, by default.
@@ -22,7 +22,6 @@ pub struct Slots {
     groups: Groups,
     sessions: Sessions,
     joining: Joining,
-    session: watch::Sender<Option<String>>,
 }
 
 /// A slot that this process owns.
@@ -32,8 +31,6 @@ pub struct Slot {
     pub number: u32,
     /// The condition for the owner's commits.
     pub fence: Fence,
-    /// The owner's session, which is alive while the fence holds. It is the name for claims.
-    pub session: String,
     /// Cancelled when the slot is to move, and when it is lost. The slot moves as soon as its task has ended.
     pub draining: CancellationToken,
 }
@@ -63,27 +60,20 @@ impl Slots {
             groups: Groups::new(space.clone(), store),
             sessions: Sessions::new(space.clone(), store),
             joining: Joining { slots: count, lifetime: LEASE, drain: DRAIN, ..joining },
-            session: watch::Sender::new(None),
         }
     }
 
-    /// Sets how long an unresponsive process keeps its slots and claims. It renews them twice in that time.
+    /// Sets how long an unresponsive process keeps its slots and claims.
     #[must_use]
     pub fn with_lease(mut self, lease: Duration) -> Self {
         self.joining.lifetime = lease;
         self
     }
 
-    /// The session of this process; `None` while it is not a member.
-    #[must_use]
-    pub fn session(&self) -> watch::Receiver<Option<String>> {
-        self.session.subscribe()
-    }
-
     /// Is a member of the group until `stop`, and spawns `task` for each slot that it gets. A task is aborted when its
     /// slot is lost. One that ends while its slot is not draining is started again.
     ///
-    /// At `stop` all tasks are aborted, and the slots and claims pass to the other members at once.
+    /// At `stop` all tasks are aborted, and the slots pass to the other members at once.
     pub async fn run<F>(&self, stop: impl Future<Output = ()>, task: impl Fn(Slot) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -123,40 +113,35 @@ impl Slots {
                     if !std::mem::replace(&mut is_failing, true) {
                         tracing::warn!(group = joining.group, %error, "the store failed; retrying");
                     }
-                    // The session is kept: if it outlasts the failure, so do its claims.
                     tasks.clear();
                     continue;
                 }
             };
             is_failing = false;
-            if joining.session.as_ref() != Some(&session) {
-                joining.session = Some(session.clone());
-                self.session.send_replace(joining.session.clone());
-            }
+            joining.session = Some(session);
             lost.iter().for_each(|running| drop(tasks.remove(&running.slot)));
             let drained = drain.iter().filter_map(|owned| tasks.get(&owned.slot));
             drained.for_each(|task| task.draining.cancel());
             for owned in start {
                 let running = Running { slot: owned.slot, epoch: owned.epoch };
-                let (started, ended) = self.start(running, &session, &task);
+                let (started, ended) = self.start(running, &task);
                 tasks.insert(owned.slot, started);
                 ends.push(async move { ended.await.map_or(running, |()| running) });
             }
         }
         drop(tasks);
-        self.leave().await;
+        self.leave(joining.session).await;
     }
 
     /// Spawns the task of a slot. The receiver is closed when the task has ended, in whatever way.
     fn start<F: Future<Output = ()> + Send + 'static>(
         &self,
         Running { slot: number, epoch }: Running,
-        session: &str,
         task: impl Fn(Slot) -> F,
     ) -> (Task, oneshot::Receiver<()>) {
         let fence = Fence::slot(self.groups.clone(), &self.joining.group, number, epoch);
-        let (draining, session) = (CancellationToken::new(), session.to_owned());
-        let work = task(Slot { number, fence, session, draining: draining.clone() });
+        let draining = CancellationToken::new();
+        let work = task(Slot { number, fence, draining: draining.clone() });
         let (alive, ended) = oneshot::channel();
         let work = async move {
             work.await;
@@ -166,12 +151,45 @@ impl Slots {
         (Task { epoch, draining, handle }, ended)
     }
 
-    async fn leave(&self) {
-        let Some(session) = self.session.send_replace(None) else { return };
+    async fn leave(&self, session: Option<String>) {
+        let Some(session) = session else { return };
         let (group, deadline) = (&self.joining.group, self.deadline());
         if let Err(error) = self.groups.leave(group, &session, deadline).await {
             tracing::debug!(group, %error, "could not leave the group; the membership will expire");
         }
+    }
+
+    /// Opens a session for claims. It is apart from the membership, so that claims last after their process has left.
+    pub async fn open_session(&self) -> String {
+        let Joining { group, member, lifetime, .. } = &self.joining;
+        let open = || self.sessions.open(member, *lifetime, self.deadline());
+        until_done(&**self.space.world(), group, open).await.id
+    }
+
+    /// Renews `session` until `work` has ended, and then closes it. Returns `false`, and drops `work`, if the session
+    /// has expired before.
+    pub async fn keep_session(&self, session: &str, work: impl Future<Output = ()>) -> bool {
+        let (world, lease) = (&**self.space.world(), self.joining.lifetime);
+        let renewing = async {
+            let mut pause = lease / 3;
+            loop {
+                world.sleep(pause).await;
+                pause = match self.sessions.renew(session, Deadline::after(world, lease / 3)).await
+                {
+                    Ok(_) => lease / 3,
+                    Err(SessionError::Gone) => return,
+                    Err(_) => RETRY_DELAY.min(lease / 10),
+                };
+            }
+        };
+        tokio::select! {
+            biased;
+            () = work => {}
+            () = renewing => return false,
+        }
+        // If this fails, the session expires.
+        drop(self.sessions.close(session, self.deadline()).await);
+        true
     }
 
     /// The sessions of the group's store, to check a claim within a transaction.

@@ -116,7 +116,7 @@ async fn held(space: &Space, slots: &Mutex<Vec<Slot>>) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slot_moves_after_its_task_and_a_claim_lasts_until_its_member_leaves() {
+async fn a_slot_moves_after_its_task_has_drained_and_when_its_member_leaves() {
     let (world, space) = setup();
     let (first, stop) = member(&space);
     world.sleep(SECOND).await;
@@ -125,27 +125,29 @@ async fn a_slot_moves_after_its_task_and_a_claim_lasts_until_its_member_leaves()
     assert_eq!((held(&space, &first).await, held(&space, &second).await), (4, 0));
     world.sleep(2 * SECOND).await;
     assert_eq!((held(&space, &first).await, held(&space, &second).await), (2, 2));
-
-    let session = first.lock().unwrap()[0].session.clone();
-    let observer = Slots::new(&space, "store", "app", 4);
-    let ends_within = async |time| {
-        let deadline = Deadline::after(&*world, time);
-        within(&*world, deadline, observer.session_ended(&session)).await.is_ok()
-    };
-    assert!(!ends_within(60 * SECOND).await);
     stop.cancel();
-    assert!(ends_within(SECOND).await);
     world.sleep(SECOND).await;
     assert_eq!((held(&space, &first).await, held(&space, &second).await), (0, 4));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_claims_of_a_process_that_vanishes_end_with_its_lease() {
+async fn a_session_ends_with_its_work_or_a_lease_after_its_process() {
     let (world, space) = setup();
     let slots = Slots::new(&space, "store", "app", 1);
     let soon = |seconds| Deadline::after(&*world, seconds * SECOND);
-    assert!(within(&*world, soon(9), Box::pin(slots.run(pending(), |_| pending()))).await.is_err());
-    let session = slots.session().borrow().clone().unwrap();
+    let (session, start) = (slots.open_session().await, world.mono());
+    let ended = async {
+        slots.session_ended(&session).await;
+        world.mono().since(start).as_secs()
+    };
+    assert_eq!(
+        tokio::join!(slots.keep_session(&session, world.sleep(60 * SECOND)), ended),
+        (true, 60)
+    );
+
+    let session = slots.open_session().await;
+    assert!(within(&*world, soon(9), slots.keep_session(&session, pending())).await.is_err());
     assert!(within(&*world, soon(1), slots.session_ended(&session)).await.is_err());
     assert!(within(&*world, soon(4), slots.session_ended(&session)).await.is_ok());
+    assert!(!slots.keep_session(&session, pending()).await);
 }

@@ -23,6 +23,8 @@ use std::{
 /// How long after a worker has disconnected its result is still accepted. A worker that shuts down closes its stream
 /// first, and then finishes its activities.
 const LATE_RESULT_WITHIN: Duration = Duration::from_secs(600);
+/// An app and its runtime that are stopped together get their signals within this time of each other.
+const SIGNALS_APART: Duration = Duration::from_secs(1);
 /// The maximum number of oversized activities whose refusals are counted.
 const OVERSIZED_MAX: usize = 1_024;
 
@@ -136,7 +138,7 @@ impl Attempt {
         drop(ticket);
         let is_lost = response.is_none();
         self.report(response.filter(|response| !self.is_for_another(&sent, response)), false);
-        if is_lost && let Some(response) = self.late_response(&mut sent).await {
+        if is_lost && let Some(response) = self.late_response(&mut sent, LATE_RESULT_WITHIN).await {
             self.report(Some(response), true);
         }
     }
@@ -149,8 +151,13 @@ impl Attempt {
             disconnect = &mut sent.disconnect => disconnect.ok()?,
         };
         match disconnect {
-            Disconnect::Gone => None,
-            Disconnect::OtherTooLarge => self.late_response(sent).await,
+            Disconnect::Gone => match self.late_response(sent, SIGNALS_APART).await {
+                None if self.hub.leaving.is_cancelled() => {
+                    self.late_response(sent, LATE_RESULT_WITHIN).await
+                }
+                response => response,
+            },
+            Disconnect::OtherTooLarge => self.late_response(sent, LATE_RESULT_WITHIN).await,
             Disconnect::TooLarge(bytes) => {
                 let is_last = self.hub.activities.is_too_large(&self.request.task_execution_id);
                 is_last.then(|| failed("PayloadSizeExceeded", too_large(bytes)))
@@ -158,12 +165,16 @@ impl Attempt {
         }
     }
 
-    async fn late_response(&self, sent: &mut Sent) -> Option<pb::ActivityResponse> {
+    async fn late_response(
+        &self,
+        sent: &mut Sent,
+        timeout: Duration,
+    ) -> Option<pb::ActivityResponse> {
         if sent.response.is_terminated() {
             return None;
         }
         let world = &**self.hub.world();
-        let deadline = Deadline::after(world, LATE_RESULT_WITHIN);
+        let deadline = Deadline::after(world, timeout);
         of_activity(within(world, deadline, &mut sent.response).await.ok()?.ok()?)
     }
 

@@ -20,10 +20,7 @@ use outrigger_work::LEASE;
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 use tokio::sync::{Semaphore, mpsc};
@@ -54,7 +51,8 @@ pub(crate) struct Hub {
     pub(crate) readers: Arc<Semaphore>,
     /// The mailbox of each runner, by instance id.
     runners: Mutex<BTreeMap<String, mpsc::UnboundedSender<Box<Signal>>>>,
-    is_draining: AtomicBool,
+    /// Cancelled when the process is about to stop.
+    pub(crate) leaving: CancellationToken,
     pub(crate) stop: CancellationToken,
     retention: Mutex<Retention>,
     limits: Mutex<Arc<Limits>>,
@@ -108,7 +106,7 @@ impl Workflows {
             cache: Budget::new(CACHE_BYTES),
             readers: Arc::new(Semaphore::new(READERS_MAX)),
             runners: Mutex::default(),
-            is_draining: AtomicBool::new(false),
+            leaving: CancellationToken::new(),
             stop: CancellationToken::new(),
             retention: Mutex::default(),
             limits: Mutex::default(),
@@ -163,11 +161,8 @@ impl Workflows {
 
     /// Sets the limits on turns and activities.
     pub fn set_limits(&self, limits: Limits) {
-        let mut current = locked(&self.0.limits);
-        *current = Arc::new(limits);
-        let activities =
-            if self.0.is_draining.load(Relaxed) { Some(0) } else { current.activities.per_process };
-        self.0.workers.set_limits([current.turns.per_process, activities]);
+        self.0.workers.set_limits([limits.turns.per_process, limits.activities.per_process]);
+        *locked(&self.0.limits) = Arc::new(limits);
     }
 
     /// Sets the retention of instances that end from now on.
@@ -185,18 +180,25 @@ impl Workflows {
         self.0.workers.respond(Response::Activity(response))
     }
 
-    /// Starts no more activities, and waits up to `grace` for those in flight.
+    /// Announces that the process is about to stop. A worker that closes its stream from now on is taken to be stopping
+    /// too, and to finish its activities first.
+    pub fn expect_stop(&self) {
+        self.0.leaving.cancel();
+    }
+
+    /// Hands the instances over to other processes, and waits up to `grace` for the activities in flight.
     pub async fn drain(&self, grace: Duration) {
-        self.0.is_draining.store(true, Relaxed);
-        self.set_limits(Limits::clone(&self.0.limits()));
+        self.expect_stop();
+        self.0.ownership.draining.cancel();
         let is_idle = || self.0.activities.is_empty() && !self.0.workers.has_unsent_activities();
         self.0.poll_until(grace, is_idle).await;
     }
 
-    /// Stores the results that are in memory and leaves the group, so that other processes take over at once.
+    /// Stores the results that are in memory and gives up all slots and claims, so that other processes take over at once.
     pub async fn close(&self) {
         let hub = &self.0;
         hub.stop.cancel();
+        hub.ownership.draining.cancel();
         hub.wake_runners(|_| true);
         hub.poll_until(CLOSE_TIMEOUT, || locked(&hub.runners).is_empty()).await;
         hub.ownership.closed.cancel();
@@ -233,6 +235,11 @@ impl Hub {
             OrchestrationStatus::Terminated | OrchestrationStatus::Canceled => retention.terminated,
             _ => retention.failed,
         }
+    }
+
+    /// Whether this process has no activity in flight, and no result that is not stored.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.activities.is_empty() && locked(&self.runners).is_empty()
     }
 
     /// Runs `work` until it ends or the engine is closed.

@@ -38,7 +38,8 @@ const ENDED_MAX: usize = 1_024;
 /// The slots of one app, as one process has them.
 pub(crate) struct Ownership {
     slots: Slots,
-    session: watch::Receiver<Option<String>>,
+    /// The session under which this process claims activities and holds permits.
+    session: Mutex<Option<String>>,
     owned: Mutex<BTreeMap<u32, Arc<Slot>>>,
     is_member: Mutex<bool>,
     /// Whether this process has been given slots; also `true` while it is not a member.
@@ -46,6 +47,8 @@ pub(crate) struct Ownership {
     /// Changes when a worker connects or disconnects.
     workers: watch::Sender<()>,
     /// Cancelled when this process leaves the group for good.
+    pub(crate) draining: CancellationToken,
+    /// Cancelled when it gives up its claims too.
     pub(crate) closed: CancellationToken,
     waking: Arc<Semaphore>,
     /// The sessions that have claims, each with the instances that wait for its end; `None` once it has ended.
@@ -54,14 +57,14 @@ pub(crate) struct Ownership {
 
 impl Ownership {
     pub(crate) fn new(space: &Space, app: &str, lease: Duration) -> Self {
-        let slots = Slots::new(space, STORE, app, SLOTS).with_lease(lease);
         Self {
-            session: slots.session(),
-            slots,
+            slots: Slots::new(space, STORE, app, SLOTS).with_lease(lease),
+            session: Mutex::default(),
             owned: Mutex::default(),
             is_member: Mutex::default(),
             is_assigned: watch::Sender::new(true),
             workers: watch::Sender::new(()),
+            draining: CancellationToken::new(),
             closed: CancellationToken::new(),
             waking: Arc::new(Semaphore::new(WAKING_MAX)),
             claimants: Mutex::default(),
@@ -77,12 +80,12 @@ impl Hub {
     /// The slot with this number, if this process owns it.
     pub(crate) fn slot(&self, number: u32) -> Option<Arc<Slot>> {
         let slot = locked(&self.ownership.owned).get(&number).cloned();
-        slot.filter(|slot| !slot.draining.is_cancelled() && !self.stop.is_cancelled())
+        slot.filter(|slot| !slot.draining.is_cancelled() && !self.ownership.draining.is_cancelled())
     }
 
-    /// The session of this process in the group; `None` while it is not a member.
+    /// The session of this process; `None` while it has neither workers nor activities in flight.
     pub(crate) fn session(&self) -> Option<String> {
-        self.ownership.session.borrow().clone()
+        locked(&self.ownership.session).clone()
     }
 
     /// Joins the group if this process has workers, and gives stalled instances another try.
@@ -98,23 +101,43 @@ impl Hub {
         }
     }
 
+    /// Keeps a session, and takes part in the group under it.
     async fn be_member(self: Arc<Self>) {
-        let ownership = &self.ownership;
+        let Ownership { slots, closed, .. } = &self.ownership;
         loop {
-            let stop = async {
-                tokio::select! {
-                    biased;
-                    () = ownership.closed.cancelled() => {}
-                    () = self.until_workerless() => {}
-                }
-            };
-            ownership.slots.run(stop, |slot| Arc::clone(&self).own(Arc::new(slot))).await;
-            let mut is_member = locked(&ownership.is_member);
-            if ownership.closed.is_cancelled() || self.workers.count() == 0 {
+            if let Some(session) = closed.run_until_cancelled(slots.open_session()).await {
+                *locked(&self.ownership.session) = Some(session.clone());
+                slots.keep_session(&session, self.take_part()).await;
+                *locked(&self.ownership.session) = None;
+            }
+            let mut is_member = locked(&self.ownership.is_member);
+            if closed.is_cancelled() || self.workers.count() == 0 {
                 *is_member = false;
-                ownership.is_assigned.send_replace(true);
+                self.ownership.is_assigned.send_replace(true);
                 return;
             }
+        }
+    }
+
+    /// Owns slots while this process has workers and is not draining. Ends when its claims are no longer needed.
+    async fn take_part(self: &Arc<Self>) {
+        let Ownership { slots, draining, closed, is_assigned, .. } = &self.ownership;
+        while !closed.is_cancelled() {
+            if self.workers.count() > 0 && !draining.is_cancelled() {
+                let stop = async {
+                    draining.run_until_cancelled(self.until_workerless()).await.unwrap_or(())
+                };
+                slots.run(stop, |slot| Arc::clone(self).own(Arc::new(slot))).await;
+                continue;
+            }
+            is_assigned.send_replace(true);
+            if self.workers.count() == 0 && self.is_idle() {
+                return;
+            }
+            let mut workers = self.ownership.workers.subscribe();
+            let pause = Deadline::after(&**self.world(), WORKERLESS_GRACE);
+            let waiting = within(&**self.world(), pause, workers.changed());
+            let _changed = closed.run_until_cancelled(waiting).await;
         }
     }
 

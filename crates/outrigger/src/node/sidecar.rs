@@ -451,6 +451,7 @@ impl Sidecar {
         state.leaving = true;
         state.jobs = None;
         self.host.bindings.leave();
+        self.host.workflows.get().into_iter().for_each(Workflows::expect_stop);
         let (app, namespace) = (&self.settings.id, &self.settings.namespace);
         state.registration = self.host.directory.register_leaving(app, namespace);
         self.host.health.set_ready(false);

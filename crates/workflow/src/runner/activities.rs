@@ -86,8 +86,10 @@ impl Runner {
     ) {
         self.are_activities_settled = true;
         // The unread part of the inbox may have results.
-        let slot = self.hub.slot(self.keys.slot).filter(|_| !self.inbox.has_backlog);
-        let Some(slot) = slot.filter(|_| taken.len() < record.activities.len()) else { return };
+        let session = self.hub.session().filter(|_| self.is_owner() && !self.inbox.has_backlog);
+        let Some(session) = session.filter(|_| taken.len() < record.activities.len()) else {
+            return;
+        };
         let running = self.hub.activities.in_flight(&self.keys.instance, &record.run);
         let pending: HashSet<i32> = record.activities.iter().copied().collect();
         // Those that this process has started under an earlier session.
@@ -121,8 +123,7 @@ impl Runner {
             loaded.events = Some(events);
         }
         if !activities.is_empty() {
-            let (session, since_us) = (slot.session.clone(), self.hub.now_us());
-            record.claims.push(Claim { session, since_us, activities });
+            record.claims.push(Claim { session, since_us: self.hub.now_us(), activities });
             commit.is_fenced = true;
         }
     }

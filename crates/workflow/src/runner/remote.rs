@@ -70,8 +70,9 @@ impl Runner {
             let bytes = message.event.len() + message.ancestry.len();
             ticket = self.ticket(Class::new(Kind::Activity, &task.name, bytes), bytes, false);
         }
-        let claim = slot.filter(|_| is_running || ticket.is_some()).map(|slot| Claim {
-            session: slot.session.clone(),
+        let claims = slot.is_some() && (is_running || ticket.is_some());
+        let claim = session.filter(|_| claims).map(|session| Claim {
+            session,
             since_us: hub.now_us(),
             activities: vec![number],
         });
@@ -82,7 +83,9 @@ impl Runner {
         commit.writes.push(put(row, &message));
         commit.keeps_mark = true;
         self.reading = None;
-        if let (true, Some(ticket)) = (self.commit(commit).await?, ticket) {
+        if let (true, Some(ticket)) =
+            (self.commit(commit).await? && message.claim.is_some(), ticket)
+        {
             let ancestry = Some(message.ancestry).filter(|ancestry| !ancestry.is_empty());
             let history = ancestry.and_then(|ancestry| PropagatedHistory::decode(ancestry).ok());
             let request = activity::request((&caller.instance, &caller.run), number, task, history);

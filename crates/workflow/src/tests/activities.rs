@@ -122,6 +122,28 @@ async fn a_worker_that_has_closed_its_stream_can_still_report_its_result() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_app_that_stops_together_with_its_runtime_finishes_its_activity_while_others_go_on() {
+    let setup = Setup::new();
+    let stopping = setup.without_worker(i64::MAX);
+    stopping.start(start("a", "sequence", "1")).await.unwrap();
+    let (items, result) = first_activity(&stopping, "a").await;
+    drop(items);
+    let next = setup.process(i64::MAX);
+    let meanwhile = async {
+        for id in ["b", "c", "d", "e"] {
+            next.start(start(id, "empty", "1")).await.unwrap();
+            end(&next, id).await;
+        }
+        setup.pass(30).await;
+        assert!(stopping.activity_done(result));
+    };
+    tokio::join!(stopping.drain(Duration::from_secs(60)), meanwhile);
+    stopping.close().await;
+    assert_eq!(end(&next, "a").await.1.as_deref(), Some("3"));
+    assert_eq!(runs(&setup), 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_result_without_a_token_is_not_taken_for_that_of_a_later_instance() {
     let setup = Setup::new();
     let workflows = setup.without_worker(i64::MAX);
