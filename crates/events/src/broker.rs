@@ -259,14 +259,19 @@ impl Broker {
         })
     }
 
-    /// Subscribes a consumer of another process, if this one dispatches to the group.
+    /// Subscribes a consumer of another process, if this one dispatches to the group. A refusal lets that process take
+    /// the group over, so a closing broker refuses only when its deliveries in flight have ended.
     pub(crate) async fn join_here(
         &self,
         options: SubscribeOptions,
         consumer: Arc<dyn Consumer>,
     ) -> Result<SubscriptionHandle, SubscribeError> {
-        if self.shared.counters(&options.topic, &options.group).is_none() {
-            return Err(SubscribeError::Closed);
+        let name = (Arc::from(&*options.topic), Arc::from(&*options.group));
+        let commands = self.shared.groups().get(&name).map(|running| running.commands.clone());
+        let commands = commands.filter(|commands| !commands.is_closed());
+        let commands = commands.ok_or(SubscribeError::Closed)?;
+        if self.shared.closed.load(Ordering::Relaxed) {
+            commands.closed().await;
         }
         self.subscribe_here(options, consumer, None).await
     }

@@ -50,6 +50,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let (mut left, mut rest) = (None, world.sleep(Duration::ZERO));
     loop {
         tokio::select! {
+            biased;
             () = &mut next_round => {
                 next_round = world.sleep(round);
                 left = Some(TOPICS.range(&(shared.name.to_string(),)));

@@ -69,6 +69,7 @@ pub async fn serve_member(
             }
         };
         tokio::select! {
+            biased;
             () = writing => None,
             left = handle_frames(&mut frames, &handle.0, &member) => left,
         }

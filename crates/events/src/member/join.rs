@@ -79,6 +79,7 @@ async fn serve(
     let mut replies: Vec<oneshot::Sender<Left>> = Vec::new();
     loop {
         let answer = tokio::select! {
+            biased;
             Some(verdicts) = deliveries.next() => verdicts,
             Some(command) = inbox.recv() => match command {
                 Command::Pause { paused, .. } => Some(Frame::Pause(paused)),
