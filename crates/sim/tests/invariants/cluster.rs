@@ -116,13 +116,13 @@ impl Member {
 
     /// Counts an event that must occur in some runs, or else the invariant would hold vacuously.
     pub(crate) fn seen(&self, what: &'static str) {
-        *locked(&self.environment.findings.seen).entry(what).or_default() += 1;
+        self.environment.findings.count(what);
     }
 
     /// Reports a violation of the invariant, which ends the run.
     pub(crate) fn broken(&self, why: String) {
         self.note(&format!("BROKEN: {why}"));
-        locked(&self.environment.findings.broken).get_or_insert(why);
+        self.environment.findings.report(why);
     }
 }
 
@@ -139,6 +139,14 @@ impl Findings {
     /// The findings for the next run: no violation, and the same event counts.
     pub(crate) fn next(&self) -> Self {
         Self { broken: Arc::default(), seen: Arc::clone(&self.seen) }
+    }
+
+    pub(crate) fn count(&self, what: &'static str) {
+        *locked(&self.seen).entry(what).or_default() += 1;
+    }
+
+    pub(crate) fn report(&self, why: String) {
+        locked(&self.broken).get_or_insert(why);
     }
 
     pub(crate) fn verdict(&self) -> Result<(), String> {

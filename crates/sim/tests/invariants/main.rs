@@ -14,6 +14,7 @@
 //! | `served_after_death.rs` | the slots of a dead node are served again within three seconds; and a control |
 //! | `nothing_lost.rs` | every acknowledged commit is applied exactly once |
 //! | `workflows_end.rs` | workflows complete, and each of their activities is applied once |
+//! | `work/` | work that calls an app starts once, in time, and never after its end; it has its own harness |
 //!
 //! | file | infrastructure |
 //! |---|---|
@@ -46,6 +47,7 @@ mod sessions_end;
 mod slot_owners;
 mod swarm;
 mod tokens_grow;
+mod work;
 mod workflows_end;
 
 // The worker from the workflow engine's own tests, which expects these names at the crate root.

@@ -68,38 +68,85 @@ pub(crate) trait Invariant: Send + Sync + Sized + 'static {
 
 /// The result of a run.
 #[derive(PartialEq, Eq)]
-struct Outcome {
-    verdict: Result<(), String>,
+pub(crate) struct Outcome {
+    pub(crate) verdict: Result<(), String>,
     hash: u64,
     lines: String,
 }
 
+impl Outcome {
+    /// Plays `run`. A panic counts as a violation.
+    pub(crate) fn of(
+        run: &Simulation,
+        with_lines: bool,
+        play: impl FnOnce() -> Result<(), String>,
+    ) -> Self {
+        if with_lines {
+            run.keep_trace();
+        }
+        let verdict = catch_unwind(AssertUnwindSafe(play)).unwrap_or_else(|panic| {
+            let text = panic.downcast_ref::<String>().map(String::as_str);
+            let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+            Err(format!("panicked: {}", text.unwrap_or("without a word")))
+        });
+        Self { verdict, hash: run.hash(), lines: run.take_trace() }
+    }
+}
+
+/// A simulation that is run seed by seed.
+pub(crate) struct Series {
+    /// Its name for `cargo xtask sim --only`.
+    pub(crate) name: &'static str,
+    /// The default number of seeds.
+    pub(crate) seeds: u64,
+    /// The events that must have been seen after the default number of seeds.
+    pub(crate) sometimes: &'static [&'static str],
+    /// Runs one seed, with or without readable lines.
+    pub(crate) run: fn(u64, &Findings, bool) -> Outcome,
+}
+
+impl Series {
+    /// Checks the requested seeds, or the default ones.
+    pub(crate) fn hold(&self) {
+        let Self { name, run, .. } = self;
+        let number = |name: &str| std::env::var(name).ok().and_then(|value| value.parse().ok());
+        let requested = number("OUTRIGGER_SEEDS");
+        let from = number("OUTRIGGER_SEED").unwrap_or(0);
+        let seeds = requested.unwrap_or(self.seeds);
+        let shown = std::env::var_os("OUTRIGGER_SHOW").is_some();
+        let findings = Findings::default();
+        for seed in from..from + seeds {
+            let outcome = run(seed, &findings, shown || seed < from + REPEATED_SEEDS);
+            if shown {
+                print_line(&outcome.lines);
+            }
+            if let Err(why) = &outcome.verdict {
+                let again = format!("cargo xtask sim --seed {seed} --only {name}");
+                panic!("{name}, seed {seed}: {why}\nto see it again: {again}");
+            }
+            if seed < from + REPEATED_SEEDS {
+                let again = run(seed, &findings, true);
+                let mut lines = outcome.lines.lines().zip(again.lines.lines()).enumerate();
+                assert!(
+                    outcome == again,
+                    "{name}, seed {seed} does not give the same run twice; first in line {:?}",
+                    lines.find(|(_, (one, other))| one != other)
+                );
+            }
+        }
+        let seen = locked(&findings.seen).clone();
+        if requested.is_some() {
+            print_line(&format!("sim: {name}: seeds {from}..{}: held; {seen:?}", from + seeds));
+        }
+        let unseen: Vec<_> =
+            self.sometimes.iter().filter(|what| !seen.contains_key(*what)).collect();
+        assert!(seeds < self.seeds || unseen.is_empty(), "{name} never met with {unseen:?}");
+    }
+}
+
 /// Checks `I` with the requested seeds, or the default ones.
 pub(crate) fn hold<I: Invariant>() {
-    let number = |name: &str| std::env::var(name).ok().and_then(|value| value.parse().ok());
-    let requested = number("OUTRIGGER_SEEDS");
-    let (from, seeds) = (number("OUTRIGGER_SEED").unwrap_or(0), requested.unwrap_or(I::SEEDS));
-    let shown = std::env::var_os("OUTRIGGER_SHOW").is_some();
-    let findings = Findings::default();
-    for seed in from..from + seeds {
-        let outcome = run::<I>(seed, &findings, shown || seed < from + REPEATED_SEEDS);
-        if shown {
-            print_line(&outcome.lines);
-        }
-        if let Err(why) = &outcome.verdict {
-            panic!("{}", failure_message::<I>(seed, why));
-        }
-        if seed < from + REPEATED_SEEDS {
-            let again = run::<I>(seed, &findings, true);
-            assert!(outcome == again, "{}", difference::<I>(seed, &outcome.lines, &again.lines));
-        }
-    }
-    let seen = locked(&findings.seen).clone();
-    if requested.is_some() {
-        print_line(&format!("sim: {}: seeds {from}..{}: held; {seen:?}", I::NAME, from + seeds));
-    }
-    let unseen: Vec<_> = I::SOMETIMES.iter().filter(|what| !seen.contains_key(*what)).collect();
-    assert!(seeds < I::SEEDS || unseen.is_empty(), "{} never met with {unseen:?}", I::NAME);
+    Series { name: I::NAME, seeds: I::SEEDS, sometimes: I::SOMETIMES, run: run::<I> }.hold();
 }
 
 /// Expects that `I` is violated for the reason `why`, which shows that the check can detect a defect.
@@ -115,19 +162,6 @@ pub(crate) fn fail<I: Invariant>(within: u64, why: &str) {
     assert!(found.contains(why), "{} does not hold, but because {found}", I::NAME);
 }
 
-fn failure_message<I: Invariant>(seed: u64, why: &str) -> String {
-    let name = I::NAME;
-    format!(
-        "{name}, seed {seed}: {why}\nto see it again: cargo xtask sim --seed {seed} --only {name}"
-    )
-}
-
-fn difference<I: Invariant>(seed: u64, one: &str, other: &str) -> String {
-    let pair = one.lines().zip(other.lines()).enumerate().find(|(_, (one, other))| one != other);
-    let name = I::NAME;
-    format!("{name}, seed {seed} does not give the same run twice; first in line {pair:?}")
-}
-
 #[expect(clippy::print_stdout, reason = "asked for")]
 fn print_line(text: &str) {
     println!("{text}");
@@ -135,16 +169,7 @@ fn print_line(text: &str) {
 
 fn run<I: Invariant>(seed: u64, findings: &Findings, with_lines: bool) -> Outcome {
     let cluster = Cluster::new(seed, findings.next());
-    if with_lines {
-        cluster.run.keep_trace();
-    }
-    let played = catch_unwind(AssertUnwindSafe(|| play::<I>(&cluster)));
-    let verdict = played.unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-        Err(format!("panicked: {}", text.unwrap_or("without a word")))
-    });
-    Outcome { verdict, hash: cluster.run.hash(), lines: cluster.run.take_trace() }
+    Outcome::of(&cluster.run, with_lines, || play::<I>(&cluster))
 }
 
 fn play<I: Invariant>(cluster: &Cluster) -> Result<(), String> {
