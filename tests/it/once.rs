@@ -206,7 +206,7 @@ fn on_one_node(language: Language) -> Result<()> {
 fn on_three_nodes(language: Language) -> Result<()> {
     let members = [Member::new()?, Member::new()?, Member::new()?];
     let node = |member: &Member, start| listed(member.place(start), &addresses(&members)).launch();
-    let _third_node = node(&members[2], Start::sidecar("node"))?;
+    let mut third_node = node(&members[2], Start::sidecar("node"))?;
     let mut trial = Trial::new(language)?;
     for member in &members[..2] {
         trial.instances.push(node(member, trial.instance()?)?);
@@ -223,7 +223,8 @@ fn on_three_nodes(language: Language) -> Result<()> {
         trial.begin(&late(number))?;
         KINDS.iter().try_for_each(|kind| trial.wait_for(kind, &late(number), |r| r.ends > 0))?;
     }
-    trial.finish()
+    trial.finish()?;
+    third_node.kill()
 }
 
 #[test]

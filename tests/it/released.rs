@@ -1,6 +1,8 @@
 //! What the first release has stored is opened whole: a data folder and a backup of it, made by its binary.
 //! `tests/released/stored/README.md` says what is in them and how they were made.
 
+mod waiting;
+
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{App, Folder, Reply, Start, tools};
 use serde_json::{Value, json};
@@ -10,13 +12,13 @@ use std::{
     process::Command,
 };
 
-fn stored() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("released/stored")
+fn released(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(path)
 }
 
 fn unpack(name: &str) -> Result<Folder> {
     let folder = Folder::new("released")?;
-    let archive = stored().join(format!("{name}.tar.gz"));
+    let archive = released(&format!("{name}.tar.gz"));
     let unpacking =
         Command::new("tar").arg("-xzf").arg(archive).current_dir(folder.path()).status();
     ensure!(unpacking?.success(), "{name} cannot be unpacked");
@@ -47,7 +49,7 @@ fn reader() -> Result<App> {
 
 /// Asks for everything in `folder/data` that the binary was asked for that made it, and expects the same answers.
 fn read_back(folder: &Folder) -> Result<()> {
-    let made: Value = serde_json::from_slice(&fs::read(stored().join("made.json"))?)?;
+    let made: Value = serde_json::from_slice(&fs::read(released("stored/made.json"))?)?;
     let app = reader()?;
     let data = folder.join("data");
     let node = Start::sidecar("reader").app_port(app.port).components().data(&data).ready()?;
@@ -72,17 +74,17 @@ fn read_back(folder: &Folder) -> Result<()> {
 
 #[test]
 fn a_data_folder_of_the_first_release_is_opened_whole() -> Result<()> {
-    let folder = unpack("data")?;
+    let folder = unpack("stored/data")?;
     json_output(&["verify", "--data-dir", "data"], folder.path())?;
     read_back(&folder)
 }
 
 #[test]
 fn a_backup_of_the_first_release_is_restored_whole() -> Result<()> {
-    let folder = unpack("backup")?;
+    let folder = unpack("stored/backup")?;
     json_output(&["verify", "backup"], folder.path())?;
     json_output(&["restore", "backup", "--data-dir", "data"], folder.path())?;
     // Not part of a backup: it opens the authority's keys.
-    fs::copy(unpack("data")?.join("data/identity.seal"), folder.join("data/identity.seal"))?;
+    fs::copy(unpack("stored/data")?.join("data/identity.seal"), folder.join("data/identity.seal"))?;
     read_back(&folder)
 }
