@@ -10,6 +10,7 @@
 //! | `scan.rs` | [`Scan`]: reads a range of a table, within a limit of rows and bytes |
 //! | `caller.rs` | [`Caller`]: calls the app under a policy, and tells an app that is away from one that fails |
 //! | `drain.rs` | [`Drain`]: gives tasks a grace period at a stop |
+//! | `once.rs` | [`once`]: reserves an id, and keeps the result of its work for a while |
 //! | `planted.rs` | bugs that tests switch on, to show that they find them |
 //!
 //! **Work outlasts ownership.** Slots move whenever a process joins, and a handler may run for days. So an owner does not
@@ -22,6 +23,7 @@
 
 mod caller;
 mod drain;
+pub mod once;
 pub mod planted;
 mod scan;
 mod slots;

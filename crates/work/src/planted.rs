@@ -35,6 +35,10 @@ pub enum Bug {
     FinishReplacedJob,
     /// A job is not called at the time at which it expires.
     DropLastJobCall,
+    /// A dead letter, and an event that is redriven, keeps its `expiration` attribute.
+    ExpireDeadLetters,
+    /// An event that is published when delayed events of its key are due does not wait for them.
+    OvertakeDelayed,
 }
 
 #[cfg(feature = "planted")]

@@ -70,6 +70,13 @@ impl Slots {
         self
     }
 
+    /// Sets how long a slot's task may take to end when the slot is to move.
+    #[must_use]
+    pub fn with_drain(mut self, drain: Duration) -> Self {
+        self.joining.drain = drain;
+        self
+    }
+
     /// Is a member of the group until `stop`, and spawns `task` for each slot that it gets. A task is aborted when its
     /// slot is lost. One that ends while its slot is not draining is started again.
     ///
