@@ -9,7 +9,7 @@ use crate::{
         deliveries::{Command, CommandSender, commands},
     },
     error::{StoreError, SubscribeError},
-    later,
+    later::{self, Delayed},
     member::{self, Held, Peers, Refused},
     publish::{KnownTopics, check_name},
     stats::{self, Counters, TopicStats},
@@ -106,6 +106,7 @@ pub(crate) struct Shared {
     peers: Option<Arc<dyn Peers>>,
     groups: Mutex<HashMap<GroupName, RunningDispatcher>>,
     pub(crate) known_topics: KnownTopics,
+    pub(crate) delayed: Delayed,
     kept_handled: Mutex<Arc<KeepHandled>>,
     claim_check: Mutex<Option<ClaimCheck>>,
     /// Changed under the lock of `groups`.
@@ -150,6 +151,7 @@ impl Broker {
         peers: Option<Arc<dyn Peers>>,
     ) -> Arc<Self> {
         let shared = Arc::new(Shared {
+            delayed: Delayed::new(space.clone(), name),
             space,
             name: name.into(),
             settings,
@@ -335,6 +337,10 @@ impl Broker {
                 "closed with verdicts that could not be committed"
             );
         }
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.shared.closed.load(Ordering::Relaxed)
     }
 
     /// The statistics of all topics.

@@ -4,12 +4,14 @@
 //! A message that moves from one dead-letter topic to the next keeps only the notes of the last move.
 
 use crate::{
+    envelope::Envelope,
     limits::{MESSAGE_BYTES_MAX, REASON_BYTES_MAX},
     tables::Message,
 };
 use bytes::Bytes;
 use outrigger_kernel::Wall;
 use outrigger_keyspace::Record;
+use outrigger_work::planted::Bug;
 use std::collections::BTreeMap;
 
 /// Metadata of a dead letter: why it was given up, in one word of [`Cause`].
@@ -157,6 +159,19 @@ pub(crate) fn write(value: &Bytes, provenance: Provenance<'_>, now: Wall) -> Byt
     letter.published_count = 0;
     provenance.note(&mut letter.metadata, now);
     letter.encode_record()
+}
+
+/// `data` without the attribute `expiration`, if it is a CloudEvent. A dead letter is delivered this way, also after a
+/// redrive: its consumer would drop it as expired. Any other payload is left as it is.
+pub(crate) fn without_expiration(data: Bytes) -> Bytes {
+    let expires = |event: &Envelope| event.has("specversion") && event.has("expiration");
+    match Envelope::parse(&data) {
+        Ok(mut event) if expires(&event) && !Bug::ExpireDeadLetters.is_planted() => {
+            event.remove_expiration();
+            event.to_json()
+        }
+        _ => data,
+    }
 }
 
 /// Room for the notes of one move; a message of the largest size becomes a dead letter that still fits a value.

@@ -15,16 +15,18 @@ use crate::{
     error::{IllegalName, StoreError},
     notice,
     publish::check_name,
-    sweep::{COMMIT_WITHIN, SCAN_PAGE},
+    sweep::COMMIT_WITHIN,
     tables::{
-        Attempts, GroupKeys, Message, TopicKeys, Trim, full_size, id, parse_id, stamp_of, stamped,
+        Attempts, GroupKeys, Message, STORED_MESSAGES, TopicKeys, Trim, full_size, id, parse_id,
+        stamped,
     },
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Wall};
-use outrigger_keyspace::{Direction, Entry, Level, Record, Stamp, TransactError, Tx, Write};
+use outrigger_keyspace::{KeyRange, Level, Record, Stamp, TransactError, Tx, Write};
+use outrigger_work::Scan;
 use std::{
-    collections::{BTreeMap, btree_map::Entry::Vacant},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry::Vacant},
     time::Duration,
 };
 
@@ -143,15 +145,15 @@ impl Broker {
         }
     }
 
-    /// The dead letter in `entry`, if it matches `filter`. Adds the cost of the check to `scanned`.
+    /// `letter`, if it matches `filter`. Adds the cost of the check to `scanned`.
     async fn select(
         &self,
-        entry: Entry,
+        letter: Option<DeadLetter>,
         filter: &Filter,
         scanned: &mut usize,
     ) -> Result<Option<DeadLetter>, DeadLetterError> {
         *scanned += 1;
-        let letter = DeadLetter::of(entry).filter(|letter| filter.fits(&letter.notes));
+        let letter = letter.filter(|letter| filter.fits(&letter.notes));
         let (Some(candidate), Some(text)) = (&letter, &filter.text) else { return Ok(letter) };
         if candidate.stored.blob.is_some() {
             *scanned += DOWNLOAD_COST;
@@ -176,43 +178,37 @@ impl Broker {
         check_name("topic", topic)?;
         let stamp = |id: &String| parse_id(id).ok_or_else(|| DeadLetterError::NoId(id.clone()));
         let keys = TopicKeys::new(&self.shared.name, topic);
-        let limit = limit.clamp(1, DEAD_LETTERS_MAX);
         let snapshot = self.shared.space.snapshot(Level::Linearizable).await;
         let snapshot = snapshot.map_err(StoreError::from)?;
-        let mut found = DeadLetterPage::default();
-        if !filter.ids.is_empty() {
-            for id in filter.ids.iter().take(DEAD_LETTERS_MAX) {
-                let key = stamped(&keys.messages, stamp(id)?);
-                let value = snapshot.get(&key).await.map_err(StoreError::from)?;
-                let Some(value) = value else { continue };
-                found.letters.extend(self.select(Entry { key, value }, filter, &mut 0).await?);
-            }
-            return Ok(found);
-        }
-        let mut after = filter.after.as_ref().map(stamp).transpose()?.unwrap_or_default();
-        let (mut bytes, mut scanned) = (0, 0);
-        loop {
-            let range = keys.between(after, None);
-            let page = snapshot.scan(&range, SCAN_PAGE, Direction::Forward).await;
-            let page = page.map_err(StoreError::from)?;
-            for entry in page.entries {
-                after = stamp_of(&entry.key).map_err(StoreError::from)?;
-                if let Some(letter) = self.select(entry, filter, &mut scanned).await? {
-                    bytes += letter.stored.data.len();
+        let after = filter.after.as_ref().map(stamp).transpose()?.unwrap_or_default();
+        let ids = filter.ids.iter().take(DEAD_LETTERS_MAX).map(stamp);
+        let ids = ids.collect::<Result<BTreeSet<Stamp>, _>>()?;
+        let limit = if ids.is_empty() { limit.clamp(1, DEAD_LETTERS_MAX) } else { usize::MAX };
+        let ranges = if ids.is_empty() {
+            vec![keys.between(after, None)]
+        } else {
+            let of_id = |id| KeyRange::prefix(stamped(&keys.messages, id));
+            ids.into_iter().filter(|id| *id > after).map(of_id).collect()
+        };
+        let (mut found, mut bytes, mut scanned) = (DeadLetterPage::default(), 0, 0);
+        for range in ranges {
+            let mut scan = Scan::new(&*snapshot, &STORED_MESSAGES, range);
+            while let Some(row) = scan.next().await.map_err(StoreError::from)? {
+                let letter = DeadLetter::of(row.key.3, row.value.0);
+                if let Some(letter) = self.select(letter, filter, &mut scanned).await? {
+                    bytes += row.bytes;
                     found.letters.push(letter);
                 }
                 if found.letters.len() >= limit
                     || bytes > DEAD_LETTERS_BYTES
                     || scanned > SCANNED_MAX
                 {
-                    found.next = Some(id(after));
+                    found.next = Some(id(row.key.3));
                     return Ok(found);
                 }
             }
-            if !page.more {
-                return Ok(found);
-            }
         }
+        Ok(found)
     }
 
     /// Redrives or discards up to `limit` dead letters of `topic` that match `filter`. Each batch is one commit, so a
@@ -319,12 +315,8 @@ impl Broker {
 
 impl DeadLetter {
     /// `None` if the message is not a dead letter, or was moved.
-    fn of(entry: Entry) -> Option<Self> {
-        if entry.value.bytes.is_empty() {
-            return None;
-        }
-        let stamp = stamp_of(&entry.key).ok()?;
-        let mut stored = Message::decode_record(entry.value.bytes).ok()?;
+    fn of(stamp: Stamp, stored: Bytes) -> Option<Self> {
+        let mut stored = Message::decode_record(stored).ok()?;
         let notes = Notes::take(&mut stored.metadata)?;
         Some(Self {
             id: id(stamp),
@@ -346,7 +338,7 @@ impl DeadLetter {
         now: Wall,
         wait: Duration,
     ) -> impl Iterator<Item = Write> {
-        let mut message = self.stored.clone();
+        let mut message = Message { redriven: true, ..self.stored.clone() };
         if let Some(data) = data {
             (message.data, message.blob) = (data.clone(), None);
         }

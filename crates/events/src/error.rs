@@ -56,6 +56,14 @@ pub enum PublishError {
     Unknown(String),
 }
 
+impl PublishError {
+    /// Whether the messages themselves were refused, so that others may succeed and a retry of these will not.
+    #[must_use]
+    pub fn is_refusal(&self) -> bool {
+        !matches!(self, Self::Full(_) | Self::Unavailable(_) | Self::Unknown(_))
+    }
+}
+
 impl From<CommitError> for PublishError {
     fn from(error: CommitError) -> Self {
         match error {
@@ -137,6 +145,9 @@ pub enum StoreError {
     /// A stored record cannot be decoded.
     #[error(transparent)]
     Corrupt(#[from] Corrupt),
+    /// A scan failed.
+    #[error(transparent)]
+    Scan(#[from] StoreFault),
     /// Conflicting writers, or a store too slow to answer.
     #[error("the store did not answer in time")]
     Elapsed,

@@ -13,8 +13,8 @@ mod any;
 mod dead_letters;
 mod deduplication;
 mod driver;
-mod later;
 mod messages;
+mod outgoing;
 
 pub use any::{AnyBroker, External, ForgetError};
 

@@ -1,110 +1,213 @@
-//! Delayed messages: they wait in a table ordered by time, and one commit moves them into their topics when they are due.
+//! Delayed messages: they wait in a table ordered by time, and one commit moves them on when they are due: into their
+//! topics, or into the queue for an external broker (`external/outgoing.rs`).
 //!
 //! Every process that has the broker open sleeps until the first message is due. When several wake, their commits
 //! conflict, and the later ones find nothing left to move.
+//!
+//! Moving takes a moment, in which a publish could overtake a message of its key that is due. So a publish with a key
+//! first waits until the due messages have gone ([`Delayed::catch_up`]).
 
 use crate::{
     broker::Shared,
     claim_check::referrers,
+    message::NewMessage,
     publish,
-    tables::{LATER, Later, Message, TopicKeys},
+    tables::{LATER, Later, Message, OUTGOING, TopicKeys, outgoing_of_key},
 };
-use bytes::Bytes;
-use outrigger_kernel::{Deadline, Wall, logical};
+use futures_util::future::try_join_all;
+use outrigger_kernel::{Deadline, Wall, logical, within};
 use outrigger_keyspace::{
-    Direction, KeyRange, Level, Record, Space, StoreFault, TransactError, Tx, Watch, Write,
+    Direction, KeyRange, Level, Record, Space, StoreFault, TransactError, Tx, Write,
 };
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use outrigger_work::{Limit, TimeUnit, Timers, planted::Bug, until_done};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::sync::watch;
 
-/// Most messages, and most bytes, moved in one commit; the last message may exceed the bytes.
-const BATCH: (usize, usize) = (1_000, 1024 * 1024);
+/// The messages that are moved, or published, at once.
+pub(crate) const BATCH: Limit = Limit { rows: 1_000, bytes: 1024 * 1024 };
+/// How long a publish waits for due messages.
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 /// The longest sleep, since the wall clock may be changed meanwhile.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
-/// The pause after a store error.
-pub(crate) const PAUSE: Duration = Duration::from_secs(1);
+const NEVER: Wall = Wall(u64::MAX);
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 
-/// Moves due messages into their topics until it is stopped.
-pub(crate) async fn run(shared: Arc<Shared>) {
-    let space = &shared.space;
-    let mut changes = space.watch(LATER.range(&(shared.name.to_string(),)));
-    loop {
-        let moved = match wait_for_first(space, &shared.name, &mut changes).await {
-            Ok(()) => {
-                let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
-                let moving = space.transact(deadline, |tx| move_batch(&shared, tx)).await;
-                moving.map(drop).map_err(TransactError::into_error)
+/// The delayed messages of one broker.
+pub(crate) struct Delayed {
+    pub(crate) space: Space,
+    /// The broker's name, unique in this store.
+    pub(crate) name: String,
+    /// When the first message is due, as last seen; `None` before the first look. Until then a publish need not look
+    /// for due messages.
+    first_due: watch::Sender<Option<Wall>>,
+}
+
+impl Delayed {
+    pub(crate) fn new(space: Space, name: &str) -> Self {
+        Self { space, name: name.to_owned(), first_due: watch::Sender::default() }
+    }
+
+    /// Moves due messages until it is stopped. `writes` stores a batch of them, each with its topic, in their next place.
+    pub(crate) async fn run(&self, writes: impl Fn(Vec<(String, Message)>) -> Vec<Write>) {
+        let moving = async {
+            let (world, prefix) = (&**self.space.world(), (self.name.clone(),));
+            let mut timers = Timers::new(&self.space, &LATER, &prefix, TimeUnit::Millis);
+            loop {
+                timers.due(Limit { rows: 1, ..BATCH }, |_| false).await;
+                let moved = || async {
+                    let deadline = Deadline::after(world, COMMIT_WITHIN);
+                    let moving = self.space.transact(deadline, |tx| self.move_batch(tx, &writes));
+                    moving.await.map_err(TransactError::into_error)
+                };
+                until_done(world, "delayed messages", moved).await;
             }
-            Err(fault) => Err(fault),
         };
-        if let Err(fault) = moved {
-            tracing::warn!(broker = %shared.name, %fault, "delayed messages are due, but their store failed; retrying");
-            space.world().sleep(PAUSE).await;
+        futures_util::future::join(moving, self.follow_first_due()).await;
+    }
+
+    async fn move_batch(
+        &self,
+        tx: Tx,
+        writes: &impl Fn(Vec<(String, Message)>) -> Vec<Write>,
+    ) -> Result<(), TransactError<StoreFault>> {
+        let mut due = self.due(self.space.world().wall());
+        let page = tx.scan(&due, BATCH.rows, Direction::Forward).await?;
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for entry in page.entries {
+            if bytes > BATCH.bytes {
+                break;
+            }
+            bytes += entry.key.len() + entry.value.bytes.len();
+            due.end = Some(due.after(&entry.key).start);
+            let Later { topic, message } = Later::decode_record(entry.value.bytes)?;
+            match Message::decode_record(message) {
+                Ok(message) => batch.push((topic, message)),
+                Err(_) => {
+                    let broker = &self.name;
+                    tracing::error!(broker, topic, "a delayed message cannot be read, and is lost");
+                }
+            }
+        }
+        if bytes > 0 {
+            writes(batch).into_iter().for_each(|write| tx.write(write));
+            tx.write(Write::DeleteRange { range: due });
+        }
+        Ok(())
+    }
+
+    async fn follow_first_due(&self) {
+        let prefix = (self.name.clone(),);
+        let (later, outgoing) = (LATER.range(&prefix), OUTGOING.range(&prefix));
+        let mut changes = [&later, &outgoing].map(|range| self.space.watch(range.clone()));
+        let first_due = || async {
+            let snapshot = self.space.snapshot(Level::Linearizable).await?;
+            if !snapshot.scan(&outgoing, 1, Direction::Forward).await?.entries.is_empty() {
+                return Ok::<_, StoreFault>(Wall(0));
+            }
+            let page = snapshot.scan(&later, 1, Direction::Forward).await?;
+            let first = page.entries.first().map(|first| LATER.decode_key(&first.key));
+            Ok(first.transpose()?.map_or(NEVER, |(_, due_ms, _)| Wall(due_ms)))
+        };
+        loop {
+            let due = until_done(&**self.space.world(), "delayed messages", first_due).await;
+            self.first_due.send_replace(Some(due));
+            let [later, outgoing] = &mut changes;
+            tokio::select! {
+                biased;
+                _ = later.changed() => {}
+                _ = outgoing.changed() => {}
+            }
         }
     }
-}
 
-/// Waits until a message of `broker` is due. While there is none, nothing runs.
-pub(crate) async fn wait_for_first(
-    space: &Space,
-    broker: &str,
-    changes: &mut Watch,
-) -> Result<(), StoreFault> {
-    let (world, waiting) = (space.world(), LATER.range(&(broker.to_owned(),)));
-    loop {
-        let snapshot = space.snapshot(Level::Linearizable).await?;
-        let page = snapshot.scan(&waiting, 1, Direction::Forward).await?;
-        drop(snapshot);
-        let Some(entry) = page.entries.first() else {
+    /// Waits until a message is due within `lead`, or with `is_any` false until none is.
+    pub(crate) async fn until_due_within(&self, lead: Duration, is_any: bool) {
+        let (world, mut changes) = (self.space.world(), self.first_due.subscribe());
+        loop {
+            let due = changes.borrow_and_update().unwrap_or(NEVER);
+            let wait = due.since(world.wall()).saturating_sub(lead);
+            if wait.is_zero() == is_any {
+                return;
+            }
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                () = world.sleep(wait.min(SLEEP_MAX)), if is_any && due != NEVER => {}
+            }
+        }
+    }
+
+    /// Whether publishing `messages` at `now` could overtake a delayed message, and so needs [`Delayed::catch_up`].
+    pub(crate) fn may_overtake(&self, messages: &[NewMessage], now: Wall) -> bool {
+        let is_any_due = || self.first_due.borrow().is_none_or(|due| due <= now);
+        // One whose own time has passed always looks: others with that time may have been stored just now.
+        let overtakes = |one: &NewMessage| one.not_before.map_or_else(is_any_due, |due| due <= now);
+        messages.iter().any(|one| !one.key.is_empty() && overtakes(one))
+            && !Bug::OvertakeDelayed.is_planted()
+    }
+
+    /// Waits until the messages that are due at `now` are no longer ahead of `messages`. Returns false if that takes too
+    /// long; those that have a key and a time of their own must then [queue behind them](is_delayed).
+    pub(crate) async fn catch_up(&self, topic: &str, messages: &[NewMessage], now: Wall) -> bool {
+        let keys: BTreeSet<&str> = messages.iter().map(|one| &*one.key).collect();
+        let queue = |key: &str| KeyRange::prefix(outgoing_of_key(&self.name, topic, key));
+        let queues: Vec<_> = keys.into_iter().filter(|key| !key.is_empty()).map(queue).collect();
+        let outgoing = OUTGOING.range(&(self.name.clone(), topic.to_owned()));
+        let waiting = async {
+            let due = self.due(now);
+            self.until_empty(&due, std::slice::from_ref(&due)).await?;
+            self.until_empty(&outgoing, &queues).await
+        };
+        let world = &**self.space.world();
+        matches!(within(world, Deadline::after(world, CATCH_UP_MAX), waiting).await, Ok(Ok(())))
+    }
+
+    /// Waits until the `parts` of `range` have no rows.
+    async fn until_empty(&self, range: &KeyRange, parts: &[KeyRange]) -> Result<(), StoreFault> {
+        let mut changes = self.space.watch(range.clone());
+        loop {
+            let snapshot = self.space.snapshot(Level::Linearizable).await?;
+            let is_empty = async |range: &KeyRange| {
+                let page = snapshot.scan(range, 1, Direction::Forward).await;
+                page.map(|page| page.entries.is_empty())
+            };
+            if is_empty(range).await?
+                || !try_join_all(parts.iter().map(&is_empty)).await?.contains(&false)
+            {
+                return Ok(());
+            }
+            drop(snapshot);
             changes.changed().await;
-            continue;
-        };
-        let (_, due_ms, _) = LATER.decode_key(&entry.key)?;
-        let (now, due) = (world.wall(), Wall(due_ms));
-        if due <= now {
-            return Ok(());
         }
-        tokio::select! {
-            _ = changes.changed() => {}
-            () = world.sleep(due.since(now).min(SLEEP_MAX)) => {}
-        }
+    }
+
+    /// The messages that are due at `now`.
+    fn due(&self, now: Wall) -> KeyRange {
+        let start = LATER.start_with(&(self.name.clone(),));
+        KeyRange::new(start, LATER.start_with(&(self.name.clone(), now.0.saturating_add(1))))
     }
 }
 
-/// The messages of `broker` that are due.
-pub(crate) fn due(broker: &str, now: Wall) -> KeyRange {
-    let start = LATER.start_with(&(broker.to_owned(),));
-    let end = LATER.start_with(&(broker.to_owned(), now.0.saturating_add(1)));
-    KeyRange { start, end: Some(end) }
+/// Whether `message` is stored as a delayed one at `now`. `is_behind` says that due messages still wait.
+pub(crate) fn is_delayed(message: &NewMessage, now: Wall, is_behind: bool) -> bool {
+    message.not_before.is_some_and(|due| due > now || is_behind && !message.key.is_empty())
 }
 
-/// Decodes a delayed message and its topic.
-pub(crate) fn read(broker: &str, stored: Bytes) -> Option<(String, Message)> {
-    let later = Later::decode_record(stored);
-    let read = later.and_then(|later| Ok((later.topic, Message::decode_record(later.message)?)));
-    if read.is_err() {
-        tracing::error!(broker, "a delayed message cannot be read, and is lost");
-    }
-    read.ok()
+/// Moves due messages into the topics of an embedded broker until it is stopped.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    shared.delayed.run(|batch| append(&shared, batch)).await;
 }
 
-/// Moves the first messages that are due.
-async fn move_batch(shared: &Shared, tx: Tx) -> Result<(), TransactError<StoreFault>> {
+/// The writes that append due messages to their topics.
+fn append(shared: &Shared, batch: Vec<(String, Message)>) -> Vec<Write> {
     let world = &**shared.space.world();
     let now = logical::stamp(world, world.wall());
-    let mut due = due(&shared.name, world.wall());
-    let page = tx.scan(&due, BATCH.0, Direction::Forward).await?;
-    let (mut topics, mut writes, mut bytes) = (BTreeMap::new(), Vec::new(), 0);
-    for entry in page.entries {
-        if bytes > BATCH.1 {
-            break;
-        }
-        bytes += entry.value.bytes.len();
-        due.end = Some(due.after(&entry.key).start);
-        let Some((topic, mut message)) = read(&shared.name, entry.value.bytes) else { continue };
-        if !shared.keeps(&topic) {
-            continue;
-        }
+    let (mut topics, mut writes) = (BTreeMap::new(), Vec::new());
+    for (topic, mut message) in batch.into_iter().filter(|(topic, _)| shared.keeps(topic)) {
         // The retention of a topic without groups counts from this time.
         message.published_at_ms = now.wall().0;
         message.published_count = u32::from(now.counter());
@@ -117,13 +220,8 @@ async fn move_batch(shared: &Shared, tx: Tx) -> Result<(), TransactError<StoreFa
         }
     }
     writes.extend(referrers(&writes));
-    writes.into_iter().for_each(|write| tx.write(write));
     for (keys, count) in topics.values() {
-        tx.write(publish::count(keys, *count));
-        tx.write(publish::exists(keys));
+        writes.extend([publish::count(keys, *count), publish::exists(keys)]);
     }
-    if bytes > 0 {
-        tx.write(Write::DeleteRange { range: due });
-    }
-    Ok(())
+    writes
 }

@@ -18,7 +18,8 @@
 //! - **Urgent first.** An [urgent](NewMessage::urgent) message is delivered before all waiting messages that are not.
 //! - **Once by id.** A message whose [id](NewMessage::once) the topic has seen within the deduplication window is not
 //!   published again.
-//! - **Never early.** A [delayed](NewMessage::not_before) message is appended to its topic when it is due.
+//! - **Never early.** A [delayed](NewMessage::not_before) message is appended to its topic when it is due, and
+//!   before messages of its key that are published after that time.
 //! - **All or nothing.** A bulk is one commit. With [`Broker::plan`] a publish is part of another block's commit.
 //! - **Nothing is given up silently.** A message that is given up goes to the dead-letter topic in the commit that
 //!   settles it, so it is always in exactly one of the two places; without a dead-letter topic a warning with its id is

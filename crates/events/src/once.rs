@@ -13,7 +13,8 @@ use crate::{
 };
 use futures_util::future::try_join_all;
 use outrigger_kernel::Deadline;
-use outrigger_keyspace::{Record, Stamp, StoreFault, TransactError, Tx, Write};
+use outrigger_keyspace::{Stamp, StoreFault, TransactError, Tx};
+use outrigger_work::once::{Remembered, recall, remember};
 use std::collections::HashMap;
 
 /// The position of a message.
@@ -53,7 +54,7 @@ async fn write(
     let key = |once: &Once| IDS.key(&(shared.name.to_string(), topic.to_owned(), once.id.clone()));
     let keys: Vec<_> = prepared.ids.iter().map(|once| once.as_ref().map(key)).collect();
     let known = keys.iter().map(async |key| match key {
-        Some(key) => tx.get_raw(key).await,
+        Some(key) => recall::<Published, StoreFault>(&tx, key).await,
         None => Ok(None),
     });
     let known = try_join_all(known).await?;
@@ -63,10 +64,9 @@ async fn write(
         prepared.writes.iter().zip(&prepared.ids).zip(keys).zip(known)
     {
         let index = u16::try_from(writes.len()).unwrap_or(u16::MAX);
-        if let Some(known) = known {
-            let Published { index } = Published::decode_record(known.bytes)?;
+        if let Some(Remembered { result: Published { index }, revision }) = known {
             let index = u16::try_from(index).unwrap_or(u16::MAX);
-            places.push(Position::Known(Stamp { revision: known.revision, index }));
+            places.push(Position::Known(Stamp { revision, index }));
             continue;
         }
         if let (Some(once), Some(key)) = (once, key) {
@@ -75,9 +75,7 @@ async fn write(
                 continue;
             }
             seen.insert(&*once.id, Position::New(index));
-            let value = Published { index: index.into() }.encode_record();
-            let expires_at = Some(shared.space.now().plus(once.within));
-            tx.write(Write::Put { key, value, expires_at });
+            tx.write(remember(&shared.space, key, &Published { index: index.into() }, once.within));
         }
         places.push(Position::New(index));
         writes.push(write.clone());

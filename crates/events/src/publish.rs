@@ -1,6 +1,6 @@
 //! Publishing: validates messages and encodes them as the writes of one commit.
 //!
-//! A publish without message ids never reads. The key of a message ends with the stamp of its commit, which the engine
+//! A publish reads only for message ids, and when delayed messages are due (`later.rs`). The key of a message ends with the stamp of its commit, which the engine
 //! fills in, and additions to the counter of published messages never conflict. So any number of publishers can write
 //! to one topic, and another block can include the writes in its own commit.
 
@@ -8,6 +8,7 @@ use crate::{
     broker::Broker,
     claim_check::{self, referrers},
     error::{IllegalName, PublishError},
+    later::is_delayed,
     limits::{BULK_BYTES_MAX, BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
     message::{NewMessage, Once},
     once,
@@ -99,9 +100,13 @@ impl Broker {
         let announce = keys.is_none();
         let world = &**self.shared.space.world();
         let now = logical::stamp(world, world.wall());
+        let delayed = &self.shared.delayed;
+        let is_behind = delayed.may_overtake(&messages, now.wall())
+            && !Box::pin(delayed.catch_up(topic, &messages, now.wall())).await;
         let threshold = self.shared.claim_check().as_ref().map(|settings| settings.threshold_bytes);
         let offload = |data: &[u8]| (data.len() > threshold?).then(|| Blob::new(world, data));
-        let prepared = Prepared::new(&self.shared.name, topic, keys, messages, now, offload)?;
+        let name = &self.shared.name;
+        let prepared = Prepared::new(name, topic, keys, messages, (now, is_behind), offload)?;
         if !prepared.uploads.is_empty() {
             Box::pin(claim_check::upload(&self.shared, &prepared.uploads, deadline)).await?;
         }
@@ -142,13 +147,13 @@ pub(crate) struct Prepared {
 
 impl Prepared {
     /// Prepares `messages` for `topic`, whose keys may be `known`. `offload` returns a reference for each payload that goes to
-    /// the blob store.
+    /// the blob store. For `is_behind` see [`is_delayed`].
     pub(crate) fn new(
         broker: &str,
         topic: &str,
         known: Option<Arc<TopicKeys>>,
         messages: Vec<NewMessage>,
-        now: HybridStamp,
+        (now, is_behind): (HybridStamp, bool),
         offload: impl Fn(&[u8]) -> Option<Blob>,
     ) -> Result<Self, PublishError> {
         check_name("topic", topic)?;
@@ -175,7 +180,7 @@ impl Prepared {
                 any_urgent = true;
                 bytes += keys.urgent.len() + Stamp::BYTES + 2 * KEY_OVERHEAD;
             }
-            let due = message.not_before.filter(|due| *due > now.wall());
+            let due = message.not_before.filter(|_| is_delayed(&message, now.wall(), is_behind));
             let mut message =
                 Message { blob: offload(&message.data), ..Message::new(message, now) };
             let size = prost::Message::encoded_len(&message);
@@ -306,8 +311,8 @@ mod tests {
     use outrigger_kernel::{Wall, logical::HybridStamp};
     use outrigger_keyspace::Write;
 
-    fn now() -> HybridStamp {
-        HybridStamp::first_of(Wall(1))
+    fn now() -> (HybridStamp, bool) {
+        (HybridStamp::first_of(Wall(1)), false)
     }
 
     fn message(bytes: usize) -> NewMessage {

@@ -6,15 +6,17 @@
 //!
 //! A message is settled when the other broker has accepted it, so it arrives at least once despite crashes, and waits
 //! here while that broker is unavailable. All messages have the same key here, so they arrive in order, however many
-//! runtimes take part and however often a publish is retried.
+//! runtimes take part and however often a publish is retried. One runtime dispatches to the group; when it ends, the
+//! others subscribe again, and one of them takes over.
 
 use crate::{
     AnyBroker, Batch, Broker, Consumer, Delivery, NewMessage, PublishError, SubscribeError,
-    SubscribeOptions, SubscriptionHandle, Verdict,
+    SubscribeOptions, Verdict,
 };
-use outrigger_kernel::{BoxFuture, Deadline, World};
+use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World};
 use outrigger_keyspace::{Space, Write};
 use outrigger_resilience::Backoff;
+use outrigger_work::{RETRY_DELAY, until_done};
 use std::{
     fmt,
     sync::{
@@ -41,7 +43,8 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from
 pub struct Relay {
     broker: Arc<Broker>,
     topic: String,
-    _subscription: SubscriptionHandle,
+    /// Holds the subscription.
+    task: Option<TaskHandle>,
 }
 
 impl Relay {
@@ -58,10 +61,29 @@ impl Relay {
         let mut options = SubscribeOptions::new(topic, GROUP);
         options.batch = Some(Batch { max_messages: BATCH, max_wait: Duration::ZERO });
         options.retry.backoff = Backoff::exponential(PAUSES.0, PAUSES.1);
-        let onward =
-            Forwarder { to, topic: topic.to_owned(), world, is_failing: AtomicBool::new(false) };
-        let _subscription = broker.subscribe(options, Arc::new(onward)).await?;
-        Ok(Self { broker, topic: topic.to_owned(), _subscription })
+        let (topic, is_failing) = (topic.to_owned(), AtomicBool::new(false));
+        let forwarder =
+            Arc::new(Forwarder { to, topic: topic.clone(), world: Arc::clone(&world), is_failing });
+        let mut subscription =
+            broker.subscribe(options.clone(), Arc::clone(&forwarder) as _).await?;
+        let here = Arc::clone(&broker);
+        let subscribed = async move {
+            let subscribe = || async {
+                match here.subscribe(options.clone(), Arc::clone(&forwarder) as _).await {
+                    Err(SubscribeError::Closed) if here.is_closed() => Ok(None),
+                    subscribed => subscribed.map(Some),
+                }
+            };
+            loop {
+                subscription.ended().await;
+                forwarder.world.sleep(RETRY_DELAY).await;
+                let next = until_done(&*forwarder.world, "outbox relay", subscribe).await;
+                let Some(next) = next else { return };
+                subscription = next;
+            }
+        };
+        let task = Some(world.spawn("outbox relay", Box::pin(subscribed)));
+        Ok(Self { broker, topic, task })
     }
 
     /// Whether [`Relay::plan`] can be part of a commit in `space`.
@@ -82,6 +104,12 @@ impl Relay {
             }
         }
         self.broker.plan(&self.topic, messages).await
+    }
+}
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        self.task.take().into_iter().for_each(TaskHandle::abort);
     }
 }
 

@@ -10,11 +10,14 @@ use crate::{
     error::{IllegalName, StoreError},
     notice,
     publish::check_name,
-    sweep::{COMMIT_WITHIN, SCAN_PAGE},
-    tables::{Cursor, Group, GroupKeys, Message, Tally, TopicKeys, Trim, parse_id, stamp_of},
+    sweep::COMMIT_WITHIN,
+    tables::{
+        Cursor, Group, GroupKeys, Message, STORED_MESSAGES, Tally, TopicKeys, Trim, parse_id,
+    },
 };
 use outrigger_kernel::{Deadline, Wall};
-use outrigger_keyspace::{Direction, Level, Record, Space, Stamp, TransactError, Tx, Write};
+use outrigger_keyspace::{Level, Record, Space, Stamp, TransactError, Tx, Write};
+use outrigger_work::Scan;
 
 /// The position at which a group is to continue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -150,28 +153,22 @@ impl Broker {
         if *place == Place::Start {
             return Ok((trim, floor, offset));
         }
-        loop {
-            let range = keys.between(floor, None);
-            let page = snapshot.scan(&range, SCAN_PAGE, Direction::Forward).await;
-            let page = page.map_err(StoreError::from)?;
-            for entry in page.entries {
-                let stamp = stamp_of(&entry.key).map_err(StoreError::from)?;
-                let is_there = match place {
-                    Place::Start | Place::End => false,
-                    Place::Offset(wanted) => offset >= *wanted,
-                    Place::Event(_) => event.is_some_and(|event| stamp >= event),
-                    Place::Time(from) => Message::decode_record(entry.value.bytes)
-                        .is_ok_and(|message| message.published_at_ms >= from.0),
-                };
-                if is_there {
-                    return Ok((trim, floor, offset));
-                }
-                (floor, offset) = (stamp, offset + 1);
+        let mut scan = Scan::new(&*snapshot, &STORED_MESSAGES, keys.between(floor, None));
+        while let Some(row) = scan.next().await.map_err(StoreError::from)? {
+            let stamp = row.key.3;
+            let is_there = match place {
+                Place::Start | Place::End => false,
+                Place::Offset(wanted) => offset >= *wanted,
+                Place::Event(_) => event.is_some_and(|event| stamp >= event),
+                Place::Time(from) => Message::decode_record(row.value.0)
+                    .is_ok_and(|message| message.published_at_ms >= from.0),
+            };
+            if is_there {
+                break;
             }
-            if !page.more {
-                return Ok((trim, floor, offset));
-            }
+            (floor, offset) = (stamp, offset + 1);
         }
+        Ok((trim, floor, offset))
     }
 }
 

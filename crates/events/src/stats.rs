@@ -3,14 +3,15 @@
 use crate::{
     broker::Shared,
     error::StoreError,
-    sweep::{COMMIT_WITHIN, keys},
+    sweep::COMMIT_WITHIN,
     tables::{
-        CURSORS, Cursor, GROUPS, Group, GroupKeys, PARTITION, TOPICS, Tally, TopicKeys, Trim,
+        ATTEMPTS, CURSORS, Cursor, GROUPS, GroupKeys, PARTITION, TOPICS, Tally, TopicKeys, Trim,
     },
 };
 use bytes::Bytes;
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{KeyRange, Level, Record, Snapshot, TransactError, Tx, Write};
+use outrigger_work::{Row, Scan};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// The statistics of a topic.
@@ -100,9 +101,6 @@ impl Counters {
     }
 }
 
-/// Most keys deleted in one commit.
-const DELETE_BATCH: usize = 1_000;
-
 /// The topics whose keys are in `range`, with their groups.
 pub(crate) async fn topics(
     shared: &Shared,
@@ -111,17 +109,16 @@ pub(crate) async fn topics(
     let snapshot = shared.space.snapshot(Level::Linearizable).await?;
     let broker = shared.name.to_string();
     let mut topics = Vec::new();
-    for key in keys(&*snapshot, range).await? {
-        let (_, topic) = TOPICS.decode_key(&key)?;
+    let mut scan = Scan::new(&*snapshot, &TOPICS, range);
+    while let Some(Row { key: (_, topic), .. }) = scan.next().await? {
         let of_topic = TopicKeys::new(&broker, &topic);
         let published = read::<Tally>(&*snapshot, &of_topic.tally).await?.unwrap_or_default().0;
         let trim = read::<Trim>(&*snapshot, &of_topic.trim).await?.unwrap_or_default();
         let mut groups = Vec::new();
-        for key in keys(&*snapshot, of_topic.groups.clone()).await? {
-            let paused = read::<Group>(&*snapshot, &key).await?.is_some_and(|group| group.paused);
-            let (_, _, group) = GROUPS.decode_key(&key)?;
+        let mut scan = Scan::new(&*snapshot, &GROUPS, of_topic.groups.clone());
+        while let Some(Row { key: (_, _, group), value, .. }) = scan.next().await? {
             let stats = self::group(shared, &*snapshot, &topic, group, published).await?;
-            groups.push(GroupStats { paused, ..stats });
+            groups.push(GroupStats { paused: value.paused, ..stats });
         }
         let stored = published.saturating_sub(trim.start().1);
         topics.push(TopicStats { topic, published, stored, groups });
@@ -136,8 +133,8 @@ pub(crate) async fn without_consumers(
 ) -> Result<Vec<(String, String)>, StoreError> {
     let snapshot = shared.space.snapshot(Level::Linearizable).await?;
     let mut found = Vec::new();
-    for key in keys(&*snapshot, GROUPS.range(&(shared.name.to_string(),))).await? {
-        let (_, topic, group) = GROUPS.decode_key(&key)?;
+    let mut scan = Scan::new(&*snapshot, &GROUPS, GROUPS.range(&(shared.name.to_string(),)));
+    while let Some(Row { key: (_, topic, group), .. }) = scan.next().await? {
         if !group.starts_with(prefix) {
             continue;
         }
@@ -168,8 +165,10 @@ async fn group(
     }
     let name = (shared.name.to_string(), topic.to_owned(), PARTITION, group);
     let cursor = read::<Cursor>(snapshot, &CURSORS.key(&name)).await?.unwrap_or_default();
-    let of_group = GroupKeys::new(&name.0, &name.1, &name.3);
-    let failed = as_u64(keys(snapshot, KeyRange::prefix(of_group.attempts)).await?.len());
+    let (mut scan, mut failed) = (Scan::new(snapshot, &ATTEMPTS, ATTEMPTS.range(&name)), 0);
+    while scan.next().await?.is_some() {
+        failed += 1;
+    }
     let lag = published.saturating_sub(cursor.settled).saturating_add(failed);
     Ok(GroupStats { group: name.3, lag, failed, ..GroupStats::default() })
 }
@@ -183,47 +182,25 @@ async fn read<R: Record>(snapshot: &dyn Snapshot, key: &[u8]) -> Result<Option<R
     Ok(value.map(|value| R::decode_record(value.bytes)).transpose()?)
 }
 
-/// Deletes a group's records: first the claim, which stops its dispatcher, then the failed messages in batches, and the
-/// group itself last, so that an interrupted deletion can be repeated.
-///
-/// Every step but the first requires that there is no claim. A new subscriber writes one, which keeps the group.
+/// Deletes a group's records: first the claim, which stops its dispatcher, and then the rest, unless there is a claim
+/// again. A new subscriber writes one, which keeps the group.
 pub(crate) async fn forget(shared: &Shared, topic: &str, group: &str) -> Result<(), StoreError> {
-    let of_group = GroupKeys::new(&shared.name, topic, group);
+    let keys = GroupKeys::new(&shared.name, topic, group);
     let delete = |key: &Bytes| Write::Delete { key: key.clone() };
-    shared.space.write_making_room(vec![delete(&of_group.claim)]).await?;
-    for prefix in [&of_group.attempts, &of_group.parked, &of_group.notices] {
-        let snapshot = shared.space.snapshot(Level::Linearizable).await?;
-        for piece in keys(&*snapshot, KeyRange::prefix(prefix.clone())).await?.chunks(DELETE_BATCH)
-        {
-            if !write_unless_claimed(shared, &of_group, piece.iter().map(delete).collect()).await? {
-                return Ok(());
+    shared.space.write_making_room(vec![delete(&keys.claim)]).await?;
+    let body = async |tx: Tx| {
+        if tx.get_raw(&keys.claim).await?.is_none() {
+            tx.making_room();
+            for prefix in [&keys.attempts, &keys.parked, &keys.notices] {
+                tx.write(Write::DeleteRange { range: KeyRange::prefix(prefix.clone()) });
             }
+            tx.write(delete(&keys.cursor));
+            tx.write(delete(&keys.group));
         }
-    }
-    write_unless_claimed(
-        shared,
-        &of_group,
-        vec![delete(&of_group.cursor), delete(&of_group.group)],
-    )
-    .await?;
+        Ok::<_, TransactError<StoreError>>(())
+    };
+    let deadline = Deadline::after(&**shared.space.world(), COMMIT_WITHIN);
+    shared.space.transact(deadline, body).await?;
     shared.to_sweep.send_if_modified(|topics| topics.insert(topic.into()));
     Ok(())
-}
-
-/// Commits `writes` unless the group was claimed. Returns whether it committed.
-async fn write_unless_claimed(
-    shared: &Shared,
-    group: &GroupKeys,
-    writes: Vec<Write>,
-) -> Result<bool, StoreError> {
-    let deadline = Deadline::after(&**shared.space.world(), COMMIT_WITHIN);
-    let body = async |tx: Tx| {
-        let claimed = tx.get_raw(&group.claim).await?.is_some();
-        if !claimed {
-            tx.making_room();
-            writes.iter().for_each(|write| tx.write(write.clone()));
-        }
-        Ok::<bool, TransactError<StoreError>>(!claimed)
-    };
-    Ok(shared.space.transact(deadline, body).await?.0)
 }

@@ -28,8 +28,6 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 const DELETE_BATCH: usize = 1_000;
 /// The timeout of one transaction, including its retries after conflicts.
 pub(crate) const COMMIT_WITHIN: Duration = Duration::from_secs(10);
-/// Most messages of one scanned page.
-pub(crate) const SCAN_PAGE: usize = 1_000;
 /// All topics are swept every tenth of the retention time, within these bounds.
 const ROUND: Duration = Duration::from_secs(60 * 60);
 const ROUND_MIN: Duration = Duration::from_secs(1);
@@ -96,22 +94,6 @@ async fn next_topics(shared: &Shared, range: KeyRange) -> Option<KeyRange> {
         sweep(shared, &topic).await;
     }
     left
-}
-
-/// All keys of `range`, page by page.
-pub(crate) async fn keys(
-    snapshot: &dyn Snapshot,
-    mut range: KeyRange,
-) -> Result<Vec<Bytes>, StoreError> {
-    let mut keys = Vec::new();
-    loop {
-        let page = snapshot.scan(&range, usize::MAX, Direction::Forward).await?;
-        keys.extend(page.entries.into_iter().map(|entry| entry.key));
-        match keys.last() {
-            Some(last) if page.more => range = range.after(last),
-            _ => return Ok(keys),
-        }
-    }
 }
 
 /// Deletes the messages at the front of `topic` that are no longer needed.

@@ -18,6 +18,7 @@
 //! | `0x020c` | broker, topic, partition, stamp | [`Urgent`]: an index entry for an urgent message |
 //! | `0x020d` | broker, name of a blob | [`Upload`]: the blob may exist; see `claim_check` |
 //! | `0x020e` | name of a blob, stamp | [`Referrer`]: where a message with this blob was written |
+//! | `0x020f` | external broker, topic, hash of the message's key, stamp | [`Message`]: a delayed message that is due, and not published yet |
 //! | `0x0220` | broker, topic, partition, group, stamp | nothing: notifies a dispatcher of this failed message; see `notice.rs` |
 //!
 //! A message row with an empty value was a dead letter that was redriven or discarded: consumers skip it.
@@ -37,6 +38,8 @@ use std::{collections::BTreeMap, sync::LazyLock};
 
 pub(crate) const TOPICS: Table<(String, String), Topic> = Table::new(0x0200);
 pub(crate) const MESSAGES: Table<(String, String, u32, Stamp), Message> = Table::new(0x0201);
+/// [`MESSAGES`] without decoding, for scans that pass over damaged messages.
+pub(crate) const STORED_MESSAGES: Table<(String, String, u32, Stamp), Stored> = Table::new(0x0201);
 pub(crate) const TALLIES: Table<(String, String, u32), Tally> = Table::new(0x0202);
 pub(crate) const GROUPS: Table<(String, String, String), Group> = Table::new(0x0203);
 pub(crate) const CURSORS: Table<(String, String, u32, String), Cursor> = Table::new(0x0204);
@@ -51,6 +54,7 @@ pub(crate) const URGENT: Table<(String, String, u32, Stamp), Urgent> = Table::ne
 pub(crate) const NEWEST: Table<(String, String, u32, String), StoredStamp> = Table::new(0x020b);
 pub(crate) const BLOBS: Table<(String, String), Upload> = Table::new(0x020d);
 pub(crate) const REFERRERS: Table<(String, Stamp), Referrer> = Table::new(0x020e);
+pub(crate) const OUTGOING: Table<(String, String, u64, Stamp), Message> = Table::new(0x020f);
 
 const NOTICES: Table<(String, String, u32, String, Stamp), Notice> = Table::new(0x0220);
 
@@ -68,6 +72,19 @@ impl Record for Tally {
     fn decode_record(bytes: Bytes) -> Result<Self, Corrupt> {
         let bytes = bytes[..].try_into().map_err(|_| Corrupt("not a counter of 8 bytes"))?;
         Ok(Self(u64::from_le_bytes(bytes)))
+    }
+}
+
+/// A record as it is stored.
+#[derive(Clone, Debug)]
+pub(crate) struct Stored(pub(crate) Bytes);
+
+impl Record for Stored {
+    fn encode_record(&self) -> Bytes {
+        self.0.clone()
+    }
+    fn decode_record(bytes: Bytes) -> Result<Self, Corrupt> {
+        Ok(Self(bytes))
     }
 }
 
@@ -156,6 +173,12 @@ impl GroupKeys {
     }
 }
 
+/// The prefix of the queue of one ordering key in [`OUTGOING`]. An external broker's keys may be too long for ours.
+pub(crate) fn outgoing_of_key(broker: &str, topic: &str, key: &str) -> Bytes {
+    let hash = xxhash_rust::xxh3::xxh3_64(key.as_bytes());
+    OUTGOING.start_with(&(broker.to_owned(), topic.to_owned(), hash))
+}
+
 /// `prefix` and then `stamp`: a whole key of a table whose last part is a stamp.
 pub(crate) fn stamped(prefix: &[u8], stamp: Stamp) -> Bytes {
     let mut key = Vec::with_capacity(prefix.len() + Stamp::BYTES);
@@ -220,6 +243,9 @@ pub(crate) struct Message {
     /// Where the payload is, if not in `data`.
     #[prost(message, optional, tag = "10")]
     pub(crate) blob: Option<Blob>,
+    /// Whether it was a dead letter, and was redriven.
+    #[prost(bool, tag = "11")]
+    pub(crate) redriven: bool,
 }
 
 /// A reference to a payload in the blob store.
@@ -320,7 +346,13 @@ impl Message {
             removes: message.removes,
             urgent: message.urgent,
             blob: None,
+            redriven: false,
         }
+    }
+
+    /// Whether it is or was a dead letter, and so no longer expires.
+    pub(crate) fn was_given_up(&self) -> bool {
+        self.redriven || self.metadata.contains_key(crate::dead_letter::CAUSE)
     }
 
     /// When it was published.
@@ -570,6 +602,7 @@ mod tests {
             removes: true,
             urgent: true,
             blob: None,
+            redriven: true,
         };
         assert_eq!(key_of(&message.encode_record()), Some("k"));
         assert!(is_urgent(&message.encode_record()));
@@ -592,6 +625,7 @@ mod tests {
             removes: false,
             urgent: false,
             blob: None,
+            redriven: false,
         };
         assert_eq!(key_of(&message.encode_record()), None);
         assert!(!is_urgent(&message.encode_record()));

@@ -7,11 +7,12 @@ use super::{CONCURRENCY, store};
 use crate::{
     broker::Shared,
     error::StoreError,
-    tables::{BLOBS, REFERRERS, Referrer, Upload, blob_in_row, stamp_of, stamped},
+    tables::{BLOBS, REFERRERS, Referrer, Upload, blob_in_row, stamped},
 };
 use futures_util::future::try_join_all;
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Corrupt, Direction, KeyRange, Level, Record, Snapshot, Write};
+use outrigger_work::{Row, Scan};
 use std::{error::Error, sync::Arc, time::Duration};
 
 /// How long a blob is kept whose message was never committed; far longer than uploads may take.
@@ -79,25 +80,19 @@ async fn pass(shared: &Shared, mut range: KeyRange) -> Result<bool, Box<dyn Erro
 
 /// Whether a stored message refers to the blob; `None` if it has no referrers.
 async fn is_referenced(snapshot: &dyn Snapshot, name: &str) -> Result<Option<bool>, StoreError> {
-    let (mut range, mut referenced) = (REFERRERS.range(&(name.to_owned(),)), None);
-    loop {
-        let page = snapshot.scan(&range, PAGE, Direction::Forward).await?;
-        for entry in page.entries {
-            let Referrer { mut key, before } = Referrer::decode_record(entry.value.bytes)?;
-            if let Some(before) = before {
-                let mut stamp = stamp_of(&entry.key)?;
-                let index = u16::try_from(before).ok().and_then(|by| stamp.index.checked_sub(by));
-                stamp.index = index.ok_or(Corrupt("a referrer points outside its commit"))?;
-                key = stamped(&key, stamp);
-            }
-            if snapshot.get(&key).await?.is_some_and(|row| blob_in_row(&key, &row.bytes).is_some())
-            {
-                return Ok(Some(true));
-            }
-            (range, referenced) = (range.after(&entry.key), Some(false));
+    let mut scan = Scan::new(snapshot, &REFERRERS, REFERRERS.range(&(name.to_owned(),)));
+    let mut referenced = None;
+    while let Some(Row { key: (_, mut stamp), value, .. }) = scan.next().await? {
+        let Referrer { mut key, before } = value;
+        if let Some(before) = before {
+            let index = u16::try_from(before).ok().and_then(|by| stamp.index.checked_sub(by));
+            stamp.index = index.ok_or(Corrupt("a referrer points outside its commit"))?;
+            key = stamped(&key, stamp);
         }
-        if !page.more {
-            return Ok(referenced);
+        if snapshot.get(&key).await?.is_some_and(|row| blob_in_row(&key, &row.bytes).is_some()) {
+            return Ok(Some(true));
         }
+        referenced = Some(false);
     }
+    Ok(referenced)
 }

@@ -15,6 +15,7 @@ use crate::{
     Consumer, Delivery, PublishError, Verdict,
     broker::Shared,
     consumers::deliver_until,
+    dead_letter::without_expiration,
     tables::{BLOBS, Blob, REFERRERS, Referrer, Upload, blob_in_row},
 };
 use bytes::Bytes;
@@ -137,21 +138,29 @@ pub(crate) fn referrers(writes: &[Write]) -> Vec<Write> {
     referrers
 }
 
+/// The payload of one delivery.
+pub(crate) struct Download {
+    pub(crate) blob: Blob,
+    /// See [`crate::tables::Message::was_given_up`].
+    pub(crate) was_given_up: bool,
+}
+
 /// Downloads the payloads of one batch, and then delivers it.
 pub(crate) struct Downloader {
     pub(crate) shared: Arc<Shared>,
     pub(crate) consumer: Arc<dyn Consumer>,
     /// By index in the batch, ascending.
-    pub(crate) blobs: Vec<(usize, Blob)>,
+    pub(crate) blobs: Vec<(usize, Download)>,
 }
 
 impl Downloader {
     async fn fill(&self, batch: &mut [Delivery]) -> Result<(), (usize, Verdict)> {
         for chunk in self.blobs.chunks(CONCURRENCY) {
-            let downloads = chunk.iter().map(|(_, blob)| blob.download(&self.shared));
-            for (data, (index, _)) in join_all(downloads).await.into_iter().zip(chunk) {
+            let downloads = chunk.iter().map(|(_, one)| one.blob.download(&self.shared));
+            for (data, (index, one)) in join_all(downloads).await.into_iter().zip(chunk) {
                 let delivery = &mut batch[*index];
                 match data {
+                    Ok(data) if one.was_given_up => delivery.data = without_expiration(data),
                     Ok(data) => delivery.data = data,
                     Err(error) => return Err((*index, self.verdict(delivery, error).await)),
                 }

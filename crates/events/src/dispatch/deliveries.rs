@@ -2,14 +2,14 @@
 
 use super::{Dispatcher, InFlight};
 use crate::{
-    claim_check::Downloader,
+    claim_check::{Download, Downloader},
     consumers::{Consumer, Delivery, Subscriber, Verdict},
     dead_letter::{self, Cause, Provenance, clipped},
     error::SubscribeError,
     ledger::Pending,
     publish,
     subscription::Left,
-    tables::{Attempts, Blob, Message, full_size, id},
+    tables::{Attempts, Message, full_size, id},
 };
 use futures_util::FutureExt;
 use outrigger_kernel::{Deadline, TaskHandle, World, logical, within};
@@ -177,7 +177,7 @@ impl Dispatcher {
         &self,
         message: &Pending,
         deadline: Deadline,
-    ) -> Result<(Delivery, Option<Blob>), (Cause, &'static str)> {
+    ) -> Result<(Delivery, Option<Download>), (Cause, &'static str)> {
         let Ok(mut stored) = Message::decode_record(message.value.clone()) else {
             return Err((Cause::Damaged, "its stored bytes are not a message"));
         };
@@ -192,7 +192,11 @@ impl Dispatcher {
         if attempt > 1 {
             stored.metadata.remove(dead_letter::FIRST_FAILURE);
         }
-        let blob = stored.blob.take();
+        let was_given_up = stored.was_given_up();
+        if was_given_up {
+            stored.data = dead_letter::without_expiration(stored.data);
+        }
+        let blob = stored.blob.take().map(|blob| Download { blob, was_given_up });
         Ok((Delivery::of(stored, &self.start.topic, message.stamp, attempt, deadline), blob))
     }
 

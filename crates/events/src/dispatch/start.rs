@@ -17,13 +17,12 @@ use crate::{
     member::Held,
     publish,
     stats::Counters,
-    tables::{Attempts, Claim, Cursor, Group, GroupKeys, Span, TopicKeys, Trim, stamp_of, unpack},
+    tables::{ATTEMPTS, Attempts, Claim, Cursor, Group, GroupKeys, Span, TopicKeys, Trim, unpack},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall};
-use outrigger_keyspace::{
-    Direction, KeyRange, Level, Record, Space, Stamp, TransactError, Tx, Watch, Write,
-};
+use outrigger_keyspace::{KeyRange, Level, Record, Space, Stamp, TransactError, Tx, Watch, Write};
+use outrigger_work::{Row, Scan};
 use std::{collections::HashMap, sync::Arc};
 use tokio::sync::mpsc;
 
@@ -216,18 +215,11 @@ async fn parked(
     revision: u64,
 ) -> Result<Vec<(Stamp, Attempts)>, StoreError> {
     let snapshot = space.snapshot(Level::AtLeast(revision)).await?;
-    let mut range = KeyRange::prefix(group.attempts.clone());
+    let mut scan = Scan::new(&*snapshot, &ATTEMPTS, KeyRange::prefix(group.attempts.clone()));
     let mut parked = Vec::new();
-    loop {
-        let page = snapshot.scan(&range, usize::MAX, Direction::Forward).await?;
-        if let (true, Some(last)) = (page.more, page.entries.last()) {
-            range = range.after(&last.key);
-        }
-        for entry in page.entries {
-            parked.push((stamp_of(&entry.key)?, Attempts::decode_record(entry.value.bytes)?));
-        }
-        if !page.more {
-            return Ok(parked);
-        }
+    while let Some(Row { key: (.., stamp), value, .. }) = scan.next().await? {
+        // The reasons of a million failures would take a gigabyte.
+        parked.push((stamp, Attempts { reason: String::new(), ..value }));
     }
+    Ok(parked)
 }

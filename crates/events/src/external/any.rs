@@ -2,22 +2,24 @@
 
 use super::{
     ExternalBroker,
-    deduplication::{LEASE, Reservation},
+    deduplication::send_new,
     driver::{Driver, DriverStart},
-    later::DelayedMessages,
+    outgoing::Outgoing,
 };
 use crate::{
     Broker, BrokerSettings, Consumer, NewMessage, PublishError, StoreError, SubscribeError,
     SubscribeOptions, SubscriptionHandle,
     consumers::Subscriber,
     dispatch::deliveries::commands,
+    later::is_delayed,
     limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX},
     publish::check_name,
 };
-use outrigger_kernel::{Deadline, TaskHandle, World, within};
+use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::Space;
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 
 /// A broker. Cheap to clone; clones are the same broker.
 #[derive(Clone, Debug)]
@@ -40,19 +42,18 @@ pub struct External {
 
 /// The features that our store adds to the external broker.
 pub(super) struct Stored {
-    pub(super) waiting: DelayedMessages,
+    pub(super) outgoing: Arc<Outgoing>,
     /// Copies of dead letters.
     pub(super) dead_letters: Arc<Broker>,
-    /// Publishes delayed messages.
-    _task: AbortOnDrop,
+    /// Ends the task that publishes delayed messages.
+    closing: CancellationToken,
+    /// Cancelled when that task has ended.
+    closed: CancellationToken,
 }
 
-/// Aborts a task when dropped.
-struct AbortOnDrop(Option<TaskHandle>);
-
-impl Drop for AbortOnDrop {
+impl Drop for Stored {
     fn drop(&mut self) {
-        self.0.take().into_iter().for_each(TaskHandle::abort);
+        self.closing.cancel();
     }
 }
 
@@ -143,10 +144,24 @@ impl External {
     pub fn with_store(self, space: Space, name: &str) -> Self {
         let copies = format!("{name}/dead-letters");
         let dead_letters = Broker::open(space.clone(), &copies, BrokerSettings::default());
-        let waiting = DelayedMessages { space, name: name.into() };
-        let publishing = Box::pin(waiting.clone().run(Arc::clone(&self.broker)));
-        let task = AbortOnDrop(Some(self.world.spawn("events for later", publishing)));
-        Self { stored: Some(Arc::new(Stored { waiting, dead_letters, _task: task })), ..self }
+        let outgoing = Arc::new(Outgoing::new(space, name, Arc::clone(&self.broker)));
+        let (closing, closed) = (CancellationToken::new(), CancellationToken::new());
+        let (publishing, running) =
+            (Box::pin(Arc::clone(&outgoing).run(closing.clone())), closed.clone().drop_guard());
+        let task = async move {
+            publishing.await;
+            drop(running);
+        };
+        drop(self.world.spawn("events for later", Box::pin(task)));
+        Self { stored: Some(Arc::new(Stored { outgoing, dead_letters, closing, closed })), ..self }
+    }
+
+    /// Stops publishing delayed messages. Waits for those in flight, so that no other process publishes them again.
+    pub async fn close(&self) {
+        if let Some(stored) = &self.stored {
+            stored.closing.cancel();
+            stored.closed.cancelled().await;
+        }
     }
 
     /// Returns `old` if it has the same settings, so that its subscriptions and connections continue; otherwise this
@@ -179,7 +194,7 @@ impl External {
         }
         match &self.stored {
             Some(stored) if messages.iter().any(|message| message.once.is_some()) => {
-                self.send_once(stored.waiting.clone(), topic.to_owned(), messages, due).await
+                self.send_once(Arc::clone(&stored.outgoing), topic.to_owned(), messages, due).await
             }
             _ => self.send(topic, messages, due).await,
         }
@@ -189,17 +204,16 @@ impl External {
     /// caller is the one that will send a duplicate.
     async fn send_once(
         &self,
-        DelayedMessages { space, name }: DelayedMessages,
+        outgoing: Arc<Outgoing>,
         topic: String,
-        mut messages: Vec<NewMessage>,
+        messages: Vec<NewMessage>,
         due: Deadline,
     ) -> Result<(), PublishError> {
         let (this, (answer, answered)) = (self.clone(), oneshot::channel());
         let sending = async move {
-            let ids = Reservation::take(&space, (&name, &topic), &mut messages, due).await?;
-            let sent = this.send(&topic, messages, Deadline::after(&*this.world, LEASE)).await;
-            ids.finish(&space, sent.is_ok()).await;
-            sent
+            let send = |messages, due| this.send(&topic, messages, due);
+            let delayed = &outgoing.delayed;
+            send_new(&delayed.space, (&delayed.name, &topic), messages, due, send).await
         };
         let task = async move { drop(answer.send(sending.await)) };
         drop(self.world.spawn("events deduplication", Box::pin(task)));
@@ -216,9 +230,15 @@ impl External {
         due: Deadline,
     ) -> Result<(), PublishError> {
         let now = self.world.wall();
-        let is_later = |message: &mut NewMessage| message.not_before.is_some_and(|at| at > now);
-        let later: Vec<_> = messages.extract_if(.., is_later).map(|one| (topic, one)).collect();
         let publishing = async {
+            let is_behind = match self.stored.as_ref().map(|stored| &stored.outgoing.delayed) {
+                Some(delayed) if delayed.may_overtake(&messages, now) => {
+                    !delayed.catch_up(topic, &messages, now).await
+                }
+                _ => false,
+            };
+            let later = messages.extract_if(.., |one| is_delayed(one, now, is_behind));
+            let later: Vec<_> = later.map(|one| (topic, one)).collect();
             for (_, message) in &later {
                 self.broker.check(topic, message).await?;
             }
@@ -227,7 +247,7 @@ impl External {
             }
             match &self.stored {
                 _ if later.is_empty() => Ok(()),
-                Some(stored) => Ok(stored.waiting.keep(later).await?),
+                Some(stored) => Ok(stored.outgoing.keep(later).await?),
                 None => {
                     Err(PublishError::External("it does not support delayed messages".to_owned()))
                 }

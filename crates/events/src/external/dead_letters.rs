@@ -7,6 +7,7 @@ use super::AnyBroker;
 use crate::{
     Broker, DeadLetter, DeadLetterAction, DeadLetterError, DeadLetterPage, Filter, Moved,
     NewMessage, StoreError,
+    dead_letter::without_expiration,
     envelope::{self, Envelope},
 };
 use outrigger_kernel::Deadline;
@@ -58,16 +59,16 @@ impl AnyBroker {
         let Some(stored) = external.stored.as_ref().filter(|_| !letters.is_empty()) else {
             return Ok(Moved { next, ..Moved::default() });
         };
-        let first = stored.waiting.space.world().wall().plus(*delay);
+        let first = stored.outgoing.delayed.space.world().wall().plus(*delay);
         let mut messages = Vec::new();
         for (turn, letter) in (0..).zip(&letters) {
             let DeadLetter { content_type, mut metadata, notes, .. } = letter.clone();
             metadata
                 .insert(REDRIVE_GROUP.to_owned(), external.broker.group(&notes.group).to_owned());
-            let data = match data {
+            let data = without_expiration(match data {
                 Some(data) => data.clone(),
                 None => store.payload(letter).await?,
-            };
+            });
             let not_before = Some(first.plus(pause.saturating_mul(turn)));
             let message =
                 NewMessage { data, content_type, metadata, not_before, ..NewMessage::default() };
@@ -75,7 +76,7 @@ impl AnyBroker {
             external.broker.check(topic, &message).await.map_err(DeadLetterError::Refused)?;
             messages.push((topic, message));
         }
-        stored.waiting.keep(messages).await.map_err(StoreError::from)?;
+        stored.outgoing.keep(messages).await.map_err(StoreError::from)?;
         let ids = letters.into_iter().map(|letter| letter.id).collect();
         let redriven = Filter { ids, ..Filter::default() };
         let moved =

@@ -1,116 +1,239 @@
-//! Delayed messages for an external broker: they wait in the key space, and are published when they are due.
+//! Publishes the delayed messages of an external broker.
 //!
-//! They use the table of the embedded broker's delayed messages (`crate::later`). A due message cannot move in one
-//! commit, so a process first postpones it by [`LEASE`], in a transaction that excludes other processes, then publishes
-//! it, then deletes it. After a failure in between, the message is due again and may be published twice.
+//! ```text
+//!   delayed messages --due, one commit--> queue of topic and key --the owner--> external broker
+//!                                                ^---------- deleted, fenced ---------+
+//! ```
+//!
+//! One process owns the queues, and the processes compete for that only while a message is about due. Each topic is
+//! published on its own, and a message stays at the head of its queue until the broker has it. So a failing topic delays
+//! no other, a refused message only those of its key, and nothing overtakes during retries. A message is published twice
+//! only if the owner dies, or gets no answer, before it has deleted it.
 
 use super::ExternalBroker;
 use crate::{
-    NewMessage,
-    later::{PAUSE, due, read, wait_for_first},
+    NewMessage, PublishError,
+    later::{BATCH, Delayed},
     publish::store_delayed,
-    tables::{LATER, Message},
+    tables::{Message, OUTGOING, outgoing_of_key},
 };
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, Wall, logical, within};
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use outrigger_kernel::{Deadline, World, logical, within};
 use outrigger_keyspace::{
-    CommitError, Direction, Record, Space, StoreFault, TransactError, Tx, Write,
+    CommitError, Direction, KeyRange, Level, Record, Space, Stamp, StoreFault, TransactError, Tx,
+    Write,
 };
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use outrigger_resilience::Backoff;
+use outrigger_work::{Limit, Row, Scan, Slot, Slots, until_done};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
-/// Most messages published at once.
-const BATCH: usize = 100;
-/// How long a process owns the messages that it is about to publish.
-const LEASE: Duration = Duration::from_secs(30);
+/// The lock store of the owners' groups. No component has a colon in its name.
+const STORE: &str = "events:outgoing";
+/// Most batches in flight, each of another topic.
+const BATCHES_MAX: u32 = 64;
 /// The timeout of a publish.
 const PUBLISHED_WITHIN: Duration = Duration::from_secs(20);
 const COMMIT_WITHIN: Duration = Duration::from_secs(5);
+/// How long an owner may take to finish its batches before it hands over.
+const DRAIN: Duration = Duration::from_secs(30);
+/// How long before a message is due the processes join the group, which takes up to a second to choose an owner.
+const LEAD: Duration = Duration::from_secs(2);
+/// How long a process stays in the group after the queues have become empty.
+const LINGER: Duration = Duration::from_secs(5);
+/// The first and the longest pause before a topic is tried again.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+const WHAT: &str = "delayed messages";
 
-/// The end of the lease, and the leased messages with their topics.
-type Leased = (Wall, Vec<(String, Message)>);
+type Queued = Row<(String, String, u64, Stamp), Message>;
 
-/// The delayed messages of one broker.
-#[derive(Clone)]
-pub(super) struct DelayedMessages {
-    pub(super) space: Space,
-    /// The broker's name, unique in this store.
-    pub(super) name: Arc<str>,
+/// The delayed messages of one external broker.
+pub(super) struct Outgoing {
+    pub(super) delayed: Delayed,
+    broker: Arc<dyn ExternalBroker>,
+    /// A permit for each batch in flight.
+    batches: Semaphore,
 }
 
-impl DelayedMessages {
+impl Outgoing {
+    pub(super) fn new(space: Space, name: &str, broker: Arc<dyn ExternalBroker>) -> Self {
+        let batches = Semaphore::new(BATCHES_MAX as usize);
+        Self { delayed: Delayed::new(space, name), broker, batches }
+    }
+
     /// Keeps `messages`, each with its topic, until they are due.
     pub(super) async fn keep(&self, messages: Vec<(&str, NewMessage)>) -> Result<(), CommitError> {
-        let world = &**self.space.world();
-        let now = logical::stamp(world, world.wall());
+        let Delayed { space, name, .. } = &self.delayed;
+        let now = logical::stamp(self.world(), self.world().wall());
         let keep = |(topic, message): (&str, NewMessage)| {
             let due = message.not_before.unwrap_or(now.wall());
-            store_delayed(&self.name, topic, Message::new(message, now).encode_record(), due)
+            store_delayed(name, topic, Message::new(message, now).encode_record(), due)
         };
-        self.space.write(messages.into_iter().map(keep).collect()).await?;
+        space.write(messages.into_iter().map(keep).collect()).await?;
         Ok(())
     }
 
-    /// Publishes due messages until it is stopped.
-    pub(super) async fn run(self, broker: Arc<dyn ExternalBroker>) {
-        let world = Arc::clone(self.space.world());
-        let mut changes = self.space.watch(LATER.range(&(self.name.to_string(),)));
-        loop {
-            let published = match wait_for_first(&self.space, &self.name, &mut changes).await {
-                Ok(()) => self.publish(&*broker).await,
-                Err(fault) => Err(fault),
+    /// Publishes due messages until `closing`, and then finishes the batches in flight.
+    pub(super) async fn run(self: Arc<Self>, closing: CancellationToken) {
+        let enqueue = |(topic, message): (String, Message)| Write::PutStamped {
+            prefix: outgoing_of_key(&self.delayed.name, &topic, &message.key),
+            suffix: Bytes::new(),
+            value: message.encode_record(),
+            expires_at: None,
+        };
+        let is_overdue = async {
+            closing.cancelled().await;
+            self.world().sleep(DRAIN).await;
+        };
+        tokio::select! {
+            biased;
+            () = self.take_part(&closing) => {}
+            () = self.delayed.run(|batch| batch.into_iter().map(enqueue).collect()) => {}
+            () = is_overdue => {}
+        }
+    }
+
+    /// Is a member of the owners' group whenever messages are queued or about to be.
+    async fn take_part(self: &Arc<Self>, closing: &CancellationToken) {
+        let Delayed { space, name, .. } = &self.delayed;
+        let until_busy = |is_busy| self.delayed.until_due_within(LEAD, is_busy);
+        while closing.run_until_cancelled(until_busy(true)).await.is_some() {
+            let is_idle = async {
+                loop {
+                    until_busy(false).await;
+                    let linger = Deadline::after(self.world(), LINGER);
+                    if within(self.world(), linger, until_busy(true)).await.is_err() {
+                        return;
+                    }
+                }
             };
-            if let Err(fault) = published {
-                tracing::warn!(broker = %self.name, %fault, "delayed messages are due, but their store failed; retrying");
-                world.sleep(PAUSE).await;
+            let mut no_batches = None;
+            let stop = async {
+                closing.run_until_cancelled(is_idle).await;
+                no_batches = self.batches.acquire_many(BATCHES_MAX).await.ok();
+            };
+            let slots = Slots::new(space, STORE, name, 1).with_drain(DRAIN);
+            slots.run(stop, |slot| Arc::clone(self).own(slot)).await;
+        }
+    }
+
+    async fn first_topic(&self, range: KeyRange) -> Result<Option<String>, StoreFault> {
+        let snapshot = self.delayed.space.snapshot(Level::Linearizable).await?;
+        let page = snapshot.scan(&range, 1, Direction::Forward).await?;
+        let first = page.entries.first().map(|first| OUTGOING.decode_key(&first.key));
+        Ok(first.transpose()?.map(|(_, topic, ..)| topic))
+    }
+
+    /// The owner's task: publishes every topic that has queued messages.
+    async fn own(self: Arc<Self>, slot: Slot) {
+        let mut changes = self.delayed.space.watch(self.queues());
+        let (mut busy, mut topics) = (BTreeSet::new(), FuturesUnordered::new());
+        while !slot.draining.is_cancelled() {
+            let mut left = self.queues();
+            while let Some(topic) =
+                until_done(self.world(), WHAT, || self.first_topic(left.clone())).await
+            {
+                left.start = self.queues_of(&topic).end.unwrap_or_default();
+                if busy.insert(topic.clone()) {
+                    topics.push(self.publish_topic(topic, &slot));
+                }
+            }
+            tokio::select! {
+                biased;
+                Some(topic) = topics.next() => drop(busy.remove(&topic)),
+                _ = changes.changed() => {}
+                () = slot.draining.cancelled() => {}
+            }
+        }
+        while topics.next().await.is_some() {}
+    }
+
+    /// Goes through the queues of `topic` until nothing fails, and returns the topic.
+    async fn publish_topic(&self, topic: String, slot: &Slot) -> String {
+        let (backoff, mut limit) = (Backoff::exponential(PAUSES.0, PAUSES.1), BATCH);
+        for failures in 1..=u32::MAX {
+            let Err(error) = self.pass(&topic, &mut limit, slot).await else { break };
+            if failures == 1 {
+                let broker = &self.delayed.name;
+                tracing::warn!(broker, topic, %error, "delayed messages could not be published; retrying");
+            }
+            let pause = self.world().sleep(backoff.delay(failures, self.world().random()));
+            if slot.draining.run_until_cancelled(pause).await.is_none() {
+                break;
+            }
+        }
+        topic
+    }
+
+    /// Publishes the queued messages of `topic`. After a refusal it lowers `limit` to single messages, to pass the
+    /// refused ones.
+    async fn pass(&self, topic: &str, limit: &mut Limit, slot: &Slot) -> Result<(), PublishError> {
+        let (mut left, mut outcome) = (self.queues_of(topic), Ok(()));
+        loop {
+            let _in_flight = self.batches.acquire().await;
+            let mut batch = self.read(left.clone(), *limit).await?;
+            let Some(last) = batch.last().filter(|_| !slot.draining.is_cancelled()) else {
+                return outcome;
+            };
+            // The rest of a key that was refused must wait.
+            let key = Some(&last.value.key).filter(|key| !key.is_empty());
+            let queue = key.map(|key| outgoing_of_key(&self.delayed.name, topic, key));
+            let after_key = queue.and_then(|queue| KeyRange::prefix(queue).end);
+            let after_batch = left.after(&last.stored_key).start;
+            batch.sort_by_key(|row| row.key.3);
+            let (keys, messages): (Vec<_>, _) =
+                batch.into_iter().map(|row| (row.stored_key, NewMessage::from(row.value))).unzip();
+            let due = Deadline::after(self.world(), PUBLISHED_WITHIN);
+            let answer = within(self.world(), due, self.broker.publish(topic, messages, due)).await;
+            match answer.map_err(|elapsed| PublishError::Unknown(elapsed.to_string()))? {
+                Ok(()) => {
+                    if !until_done(self.world(), WHAT, || self.delete(&keys, slot)).await {
+                        // The slot is lost; its task is about to be aborted.
+                        slot.draining.cancelled().await;
+                    }
+                    left.start = after_batch;
+                }
+                Err(error) if !error.is_refusal() => return Err(error),
+                Err(_) if keys.len() > 1 => limit.rows = 1,
+                Err(refusal) => {
+                    (limit.rows, outcome) = (1, Err(refusal));
+                    left.start = after_key.unwrap_or(after_batch);
+                }
             }
         }
     }
 
-    async fn publish(&self, broker: &dyn ExternalBroker) -> Result<(), StoreFault> {
-        let world = &**self.space.world();
-        let deadline = Deadline::after(world, COMMIT_WITHIN);
-        let leased = self.space.transact(deadline, |tx| self.lease(tx)).await;
-        let ((until, messages), committed) = leased.map_err(TransactError::into_error)?;
-        let mut topics = BTreeMap::<String, (Vec<NewMessage>, Vec<Write>)>::new();
-        for (index, (topic, message)) in (0..).zip(messages) {
-            let key = LATER.key(&(self.name.to_string(), until.0, committed.stamp(index)));
-            let (new, done) = topics.entry(topic).or_default();
-            new.push(message.into());
-            done.push(Write::Delete { key });
-        }
-        for (topic, (messages, done)) in topics {
-            let due = Deadline::after(world, PUBLISHED_WITHIN);
-            let answer = within(world, due, broker.publish(&topic, messages, due)).await;
-            let failure = match answer {
-                Ok(Ok(())) => {
-                    self.space.write_making_room(done).await?;
-                    continue;
-                }
-                Ok(Err(error)) => error.to_string(),
-                Err(elapsed) => elapsed.to_string(),
-            };
-            tracing::warn!(broker = %self.name, topic, failure, "delayed messages could not be published; retrying soon");
-        }
-        Ok(())
+    async fn read(&self, range: KeyRange, limit: Limit) -> Result<Vec<Queued>, StoreFault> {
+        let snapshot = self.delayed.space.snapshot(Level::Linearizable).await?;
+        Scan::new(&*snapshot, &OUTGOING, range).limit(limit).rows().await
     }
 
-    /// Leases the due messages by postponing them.
-    async fn lease(&self, tx: Tx) -> Result<Leased, TransactError<StoreFault>> {
-        let now = self.space.world().wall();
-        let until = now.plus(LEASE);
-        let page = tx.scan(&due(&self.name, now), BATCH, Direction::Forward).await?;
-        let mut leased = Vec::with_capacity(page.entries.len());
-        for entry in page.entries {
-            tx.write(Write::Delete { key: entry.key });
-            let Some(message) = read(&self.name, entry.value.bytes.clone()) else { continue };
-            leased.push(message);
-            tx.write(Write::PutStamped {
-                prefix: LATER.start_with(&(self.name.to_string(), until.0)),
-                suffix: Bytes::new(),
-                value: entry.value.bytes,
-                expires_at: None,
-            });
-        }
-        Ok((until, leased))
+    /// Deletes published messages. Returns false if the slot has another owner.
+    async fn delete(&self, keys: &[Bytes], slot: &Slot) -> Result<bool, StoreFault> {
+        let delete = async |tx: Tx| {
+            let holds = slot.fence.holds::<StoreFault>(&tx).await?;
+            if holds {
+                tx.making_room();
+                keys.iter().for_each(|key| tx.write(Write::Delete { key: key.clone() }));
+            }
+            Ok(holds)
+        };
+        let deadline = Deadline::after(self.world(), COMMIT_WITHIN);
+        let deleted = self.delayed.space.transact(deadline, delete).await;
+        Ok(deleted.map_err(TransactError::into_error)?.0)
+    }
+
+    fn queues(&self) -> KeyRange {
+        OUTGOING.range(&(self.delayed.name.clone(),))
+    }
+
+    fn queues_of(&self, topic: &str) -> KeyRange {
+        OUTGOING.range(&(self.delayed.name.clone(), topic.to_owned()))
+    }
+
+    fn world(&self) -> &dyn World {
+        &**self.delayed.space.world()
     }
 }

@@ -28,7 +28,7 @@ struct Topic {
     faults: Vec<usize>,
 }
 
-struct Log {
+pub(super) struct Log {
     world: Arc<SimWorld>,
     topics: Mutex<BTreeMap<String, Topic>>,
     /// Whether the broker is up; every change wakes the readers.
@@ -42,7 +42,7 @@ struct Log {
 }
 
 impl Log {
-    fn new(setup: &Setup, lanes: u64) -> Arc<Self> {
+    pub(super) fn new(setup: &Setup, lanes: u64) -> Arc<Self> {
         Arc::new(Self {
             world: Arc::clone(&setup.world),
             topics: Mutex::default(),
@@ -204,7 +204,7 @@ impl Reader for Hand {
     }
 }
 
-fn external(log: &Arc<Log>) -> AnyBroker {
+pub(super) fn external(log: &Arc<Log>) -> AnyBroker {
     let broker = Arc::new(Shared(Arc::clone(log)));
     AnyBroker::External(External::new(broker, Arc::clone(&log.world) as _, ""))
 }

@@ -7,8 +7,10 @@ mod bounds;
 mod claim_check;
 mod compaction;
 mod dead_letters;
+mod delayed;
 mod delivery;
 mod ending;
+mod expiration;
 mod external;
 mod failures;
 mod faults;
@@ -30,8 +32,9 @@ use crate::{
     Broker, BrokerSettings, Consumer, Delivery, NewMessage, SubscribeOptions, SubscriptionHandle,
     Verdict,
 };
+use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World};
-use outrigger_keyspace::{Space, Stamp, memory::Memory};
+use outrigger_keyspace::{Direction, KeyRange, ReadError, Snapshot, Space, Stamp, memory::Memory};
 use outrigger_resilience::{Backoff, Retry};
 use outrigger_sim::SimWorld;
 use std::{
@@ -99,6 +102,18 @@ fn message(text: &str) -> NewMessage {
         content_type: "text/plain".to_owned(),
         ..NewMessage::default()
     }
+}
+
+/// All keys of `range`.
+async fn keys(snapshot: &dyn Snapshot, mut range: KeyRange) -> Result<Vec<Bytes>, ReadError> {
+    let mut keys = Vec::new();
+    while let page = snapshot.scan(&range, usize::MAX, Direction::Forward).await?
+        && let Some(last) = page.entries.last()
+    {
+        range = range.after(&last.key);
+        keys.extend(page.entries.into_iter().map(|entry| entry.key));
+    }
+    Ok(keys)
 }
 
 /// `count` texts: `0`, `1`, ...

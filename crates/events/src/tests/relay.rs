@@ -1,10 +1,11 @@
 //! The outbox relay: order and keys of forwarded messages.
 
-use super::{Setup, message};
+use super::{Setup, machine::Machine, message, numbers};
 use crate::{
     AnyBroker, External, ExternalBroker, NewMessage, PublishError, Reader, Relay, SubscribeError,
 };
 use outrigger_kernel::{BoxFuture, Deadline, World};
+use outrigger_keyspace::Space;
 use outrigger_sim::SimWorld;
 use std::{
     sync::{Arc, Mutex},
@@ -73,4 +74,30 @@ async fn relayed_messages_arrive_in_order_with_their_keys() {
         }
         assert_eq!(*to.got.lock().unwrap(), sent, "seed {seed}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_process_takes_over_when_the_relaying_one_dies() {
+    let machine = Machine::new();
+    let world = || Arc::clone(&machine.world) as Arc<dyn World>;
+    let to = Arc::new(Slow { world: Arc::clone(&machine.world), got: Mutex::default() });
+    let start = async |name: &str| {
+        let broker = machine.start(name);
+        let space = broker.shared.space.clone();
+        let to = AnyBroker::External(External::new(Arc::clone(&to) as _, world(), ""));
+        (Relay::start(broker, "t", to, world()).await.unwrap(), space)
+    };
+    let commit = async |(relay, space): &(Relay, Space), texts: &[String]| {
+        let messages = texts.iter().map(|text| message(text)).collect();
+        space.write(relay.plan(messages).await.unwrap()).await.unwrap();
+    };
+    let (first, second, texts) = (start("a").await, start("b").await, numbers(20));
+    commit(&second, &texts[..10]).await;
+    world().sleep(Duration::from_secs(60)).await;
+    machine.kill("a");
+    drop(first);
+    commit(&second, &texts[10..]).await;
+    world().sleep(Duration::from_secs(8)).await;
+    let got: Vec<String> = to.got.lock().unwrap().iter().map(|(_, text)| text.clone()).collect();
+    assert_eq!(got, texts);
 }

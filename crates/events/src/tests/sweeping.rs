@@ -51,7 +51,7 @@ async fn messages_settled_by_every_group_are_deleted() {
 async fn stored(setup: &Setup) -> usize {
     let keys = crate::tables::TopicKeys::new("b", "t");
     let snapshot = setup.space().snapshot(outrigger_keyspace::Level::Linearizable).await.unwrap();
-    crate::sweep::keys(&*snapshot, keys.all()).await.unwrap().len()
+    super::keys(&*snapshot, keys.all()).await.unwrap().len()
 }
 
 #[tokio::test(start_paused = true)]
@@ -85,7 +85,7 @@ async fn a_failed_message_survives_the_deletion_of_its_log() {
     let snapshot = setup.space().snapshot(outrigger_keyspace::Level::Linearizable).await.unwrap();
     for prefix in [group.attempts, group.parked] {
         let range = outrigger_keyspace::KeyRange::prefix(prefix);
-        assert!(crate::sweep::keys(&*snapshot, range).await.unwrap().is_empty());
+        assert!(super::keys(&*snapshot, range).await.unwrap().is_empty());
     }
 }
 

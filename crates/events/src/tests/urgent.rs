@@ -61,8 +61,7 @@ async fn an_urgent_message_overtakes_a_backlog() {
     assert!(handle.stop(LONG).await.settled);
     let keys = crate::tables::TopicKeys::new("b", "t");
     let snapshot = setup.space().snapshot(outrigger_keyspace::Level::Linearizable).await.unwrap();
-    let left =
-        crate::sweep::keys(&*snapshot, keys.urgent_after(outrigger_keyspace::Stamp::default()));
+    let left = super::keys(&*snapshot, keys.urgent_after(outrigger_keyspace::Stamp::default()));
     assert!(left.await.unwrap().is_empty());
 }
 

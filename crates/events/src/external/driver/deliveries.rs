@@ -3,7 +3,7 @@
 use super::{DeadLettered, Driver, InFlightItems};
 use crate::{
     consumers::{Delivery, ReadyMessages, Verdict},
-    dead_letter::{Cause, Provenance},
+    dead_letter::{Cause, Provenance, without_expiration},
     dispatch::deliveries::{Outcome, deliver},
     envelope::Envelope,
     external::{
@@ -123,16 +123,10 @@ impl Driver {
     fn give_up(&mut self, item: Item, cause: Cause, reason: &str) {
         let now = self.world.wall();
         let Received { data, content_type, metadata, .. } = item.message.clone();
+        let is_expired = Envelope::parse(&data).is_ok_and(|event| event.is_expired(now));
+        let cause = if is_expired { Cause::Expired } else { cause };
+        let data = without_expiration(data);
         let mut dead_letter = NewMessage { data, content_type, metadata, ..NewMessage::default() };
-        let mut cause = cause;
-        if let Ok(mut envelope) = Envelope::parse(&dead_letter.data)
-            && envelope.is_expired(now)
-        {
-            // A dead letter must not expire before it can be inspected.
-            cause = Cause::Expired;
-            envelope.remove_expiration();
-            dead_letter.data = envelope.to_json();
-        }
         let attempts = match cause {
             Cause::Dropped | Cause::Exhausted | Cause::Crashed => item.failed.saturating_add(1),
             Cause::Expired | Cause::Damaged => item.failed,

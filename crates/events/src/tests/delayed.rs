@@ -1,0 +1,204 @@
+//! Delayed messages: their order by key, and how they reach an external broker that is slow or fails.
+
+use super::{LONG, Recorder, Setup, message, numbers, options, subscribe};
+use crate::{
+    AnyBroker, External, ExternalBroker, NewMessage, PublishError, Reader, Relay, SubscribeError,
+    later::BATCH,
+};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
+use outrigger_keyspace::Level;
+use outrigger_sim::SimWorld;
+use outrigger_work::planted::{Bug, PLANTED};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A broker that takes messages at once and answers after `latency`. It never answers for the topic `hangs`.
+struct Remote {
+    world: Arc<SimWorld>,
+    latency: Duration,
+    /// It is unavailable for a topic of this name, and refuses a message with this text.
+    failing: Mutex<&'static str>,
+    got: Mutex<Vec<Vec<String>>>,
+}
+
+impl Remote {
+    fn new(setup: &Setup, latency: Duration) -> Arc<Self> {
+        let (world, failing) = (Arc::clone(&setup.world), Mutex::new("nothing"));
+        Arc::new(Self { world, latency, failing, got: Mutex::default() })
+    }
+
+    /// The broker in one more process.
+    fn open(self: &Arc<Self>, setup: &Setup) -> External {
+        External::new(Arc::clone(self) as _, Arc::clone(&self.world) as _, "")
+            .with_store(setup.space(), "app/b")
+    }
+
+    fn texts(&self) -> Vec<String> {
+        self.got.lock().unwrap().concat()
+    }
+}
+
+impl ExternalBroker for Remote {
+    fn publish<'a>(
+        &'a self,
+        topic: &'a str,
+        messages: Vec<NewMessage>,
+        _: Deadline,
+    ) -> BoxFuture<'a, Result<(), PublishError>> {
+        Box::pin(async move {
+            let text = |one: &NewMessage| String::from_utf8(one.data.to_vec()).unwrap();
+            let (texts, failing): (Vec<_>, _) =
+                (messages.iter().map(text).collect(), *self.failing.lock().unwrap());
+            if topic == "hangs" {
+                std::future::pending::<()>().await;
+            } else if topic == failing {
+                return Err(PublishError::Unavailable("it is down".to_owned()));
+            } else if texts.iter().any(|text| text == failing) {
+                return Err(PublishError::External("it is refused".to_owned()));
+            }
+            self.got.lock().unwrap().push(texts);
+            self.world.sleep(self.latency).await;
+            Ok(())
+        })
+    }
+
+    fn read<'a>(
+        &'a self,
+        _: &'a str,
+        _: &'a str,
+        _: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
+        Box::pin(async { Err(SubscribeError::Closed) })
+    }
+}
+
+fn keyed(key: &str, text: &str, not_before: Option<Wall>) -> NewMessage {
+    NewMessage { key: key.to_owned(), not_before, ..message(text) }
+}
+
+async fn publish(setup: &Setup, broker: &External, topic: &str, messages: Vec<NewMessage>) {
+    AnyBroker::External(broker.clone()).publish(topic, messages, setup.soon()).await.unwrap();
+}
+
+/// Whether more than a batch of delayed messages, and those published at their time, arrive in publish order.
+async fn keeps_order(way: &str, has_own_time: bool) -> bool {
+    let setup = Setup::new();
+    let (broker, remote) = (setup.broker(), Remote::new(&setup, Duration::from_millis(5)));
+    let (recorder, external) = (Recorder::acks(&setup), remote.open(&setup));
+    let _subscription = subscribe(&broker, options("t", "g"), &recorder).await;
+    let (to, world) = (AnyBroker::External(external.clone()), Arc::clone(&setup.world));
+    let outbox = crate::Broker::open(setup.space(), "outbox", setup.settings.clone());
+    let relay = Relay::start(outbox, "t", to, world).await.unwrap();
+    let send = async |texts: &[String], due| {
+        let messages = texts.iter().map(|text| keyed("k", text, due)).collect();
+        match way {
+            "embedded" => drop(broker.publish("t", messages, setup.soon()).await.unwrap()),
+            "external" => publish(&setup, &external, "t", messages).await,
+            "outbox" => drop(setup.space().write(broker.plan("t", messages).await.unwrap()).await),
+            _ => drop(setup.space().write(relay.plan(messages).await.unwrap()).await),
+        }
+    };
+    let (texts, due) = (numbers(BATCH.rows + 13), setup.world.wall().plus(SECOND));
+    let (waiting, late) = texts.split_at(BATCH.rows + 10);
+    send(waiting, Some(due)).await;
+    setup.pass(SECOND).await;
+    for text in late.chunks(1) {
+        send(text, Some(due).filter(|_| has_own_time)).await;
+    }
+    setup.pass(60 * SECOND).await;
+    let got = [recorder.texts(), remote.texts()].concat();
+    assert_eq!(got.len(), texts.len());
+    got == texts
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_does_not_overtake_those_of_its_key_that_are_due() {
+    for bug in [None, Some(Bug::OvertakeDelayed)] {
+        PLANTED.set(bug);
+        for way in ["embedded", "outbox", "external", "relay"] {
+            for has_own_time in [true, false] {
+                let is_kept = keeps_order(way, has_own_time).await;
+                assert_eq!(is_kept, bug.is_none(), "{way}, with its own time: {has_own_time}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_topic_delays_no_other_and_keeps_its_order() {
+    let setup = Setup::new();
+    let remote = Remote::new(&setup, Duration::ZERO);
+    *remote.failing.lock().unwrap() = "down";
+    let (broker, start) = (remote.open(&setup), setup.world.wall());
+    let after = |seconds| Some(start.plus(seconds * SECOND));
+    publish(&setup, &broker, "hangs", vec![keyed("k", "never", after(1))]).await;
+    let waiting = vec![keyed("k", "0", after(1)), keyed("k", "1", after(20))];
+    publish(&setup, &broker, "down", waiting).await;
+    publish(&setup, &broker, "up", vec![keyed("k", "other", after(2))]).await;
+    setup.pass(2 * SECOND + SECOND / 10).await;
+    assert_eq!(remote.texts(), ["other"]);
+    setup.pass(40 * SECOND).await;
+    publish(&setup, &broker, "down", vec![keyed("k", "2", after(20))]).await;
+    *remote.failing.lock().unwrap() = "nothing";
+    setup.pass(4 * SECOND).await;
+    assert_eq!(remote.texts(), ["other", "0", "1", "2"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_message_delays_only_its_key() {
+    let setup = Setup::new();
+    let remote = Remote::new(&setup, Duration::ZERO);
+    *remote.failing.lock().unwrap() = "bad";
+    let (broker, due) = (remote.open(&setup), Some(setup.world.wall().plus(SECOND)));
+    let all = [("k", "bad"), ("k", "behind"), ("", "bad"), ("", "a"), ("j", "b"), ("l", "c")];
+    publish(&setup, &broker, "t", all.map(|(key, text)| keyed(key, text, due)).to_vec()).await;
+    setup.pass(60 * SECOND).await;
+    let mut passed = remote.texts();
+    passed.sort();
+    assert_eq!(passed, ["a", "b", "c"]);
+    *remote.failing.lock().unwrap() = "nothing";
+    setup.pass(4 * SECOND).await;
+    assert_eq!(remote.texts().len(), all.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_broker_gets_each_message_once_while_processes_come_and_go() {
+    for seed in 0..5 {
+        let setup = Setup::seeded(seed);
+        let remote = Remote::new(&setup, 15 * SECOND);
+        let (mut broker, texts) = (remote.open(&setup), numbers(6));
+        for text in &texts {
+            let due = Some(setup.world.wall().plus(SECOND));
+            publish(&setup, &broker, "t", vec![keyed("k", text, due)]).await;
+            setup.pass(2 * SECOND).await;
+            let next = remote.open(&setup);
+            setup.pass(u32::try_from(setup.world.random() % 20).unwrap() * SECOND).await;
+            std::mem::replace(&mut broker, next).close().await;
+        }
+        setup.pass(120 * SECOND).await;
+        assert_eq!(remote.texts(), texts, "seed {seed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_are_bounded_by_bytes_and_waiting_costs_no_commit() {
+    let setup = Setup::new();
+    let remote = Remote::new(&setup, SECOND);
+    let (broker, start) = (remote.open(&setup), setup.world.wall());
+    let large = keyed("", &"x".repeat(BATCH.bytes / 2), Some(start.plus(SECOND)));
+    publish(&setup, &broker, "t", vec![large; 8]).await;
+    publish(&setup, &broker, "t", vec![keyed("", "last", Some(start.plus(LONG)))]).await;
+    setup.pass(120 * SECOND).await;
+    assert_eq!(remote.texts().len(), 8);
+    assert!(remote.got.lock().unwrap().iter().all(|batch| batch.len() <= 2));
+    let revision = async || setup.space().snapshot(Level::Linearizable).await.unwrap().revision();
+    let before = revision().await;
+    setup.pass(LONG / 2).await;
+    assert_eq!(revision().await, before);
+    setup.pass(LONG / 2).await;
+    assert_eq!(remote.texts().len(), 9);
+}
