@@ -231,16 +231,14 @@ impl<'a> Topic<'a> {
         Ok(messages)
     }
 
-    /// The writes with which a commit in `space` publishes `events`: directly to the topic if it is in the same space,
+    /// The writes with which a commit in `space` publishes `messages`: directly to the topic if it is in the same space,
     /// and through `relay` otherwise.
     pub(crate) async fn plan(
         &self,
-        events: Vec<NewMessage>,
-        trace: &Trace,
+        messages: Vec<NewMessage>,
         space: Option<&Space>,
         relay: Option<&Relay>,
     ) -> Result<Vec<Write>, Fault> {
-        let messages = self.messages(events, trace).await?;
         let planned = match (&self.component.broker, relay, space) {
             (AnyBroker::Embedded(broker), _, Some(space)) if broker.is_in(space) => {
                 broker.plan(&self.name, messages).await

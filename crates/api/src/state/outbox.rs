@@ -12,7 +12,10 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_coordination::Fence;
-use outrigger_events::{NewMessage, Relay};
+use outrigger_events::{
+    NewMessage, Relay,
+    envelope::{self, Envelope},
+};
 use outrigger_kernel::Deadline;
 use outrigger_state::{Change, Set};
 use std::collections::BTreeMap;
@@ -95,25 +98,28 @@ impl<'a> Transaction<'a> {
         };
         let topic = Topic::find(store.host(), &outbox.pubsub, &outbox.topic)?;
         let count = events.len();
-        let events = events.into_iter().map(|event| event.message(&projections)).collect();
+        let id = || format!("{ID_PREFIX}{}", envelope::fresh_id(&*store.host().world));
+        let (events, additions): (_, Vec<_>) =
+            events.into_iter().map(|event| event.message(&projections, id())).unzip();
+        let mut messages = topic.messages(events, trace).await?;
+        messages.iter_mut().zip(additions).for_each(|(message, added)| added.apply(message));
         let (mut also, mut record) = (Vec::new(), None);
         match (store.space(), &outbox.publisher) {
             (None, Some(publisher)) => {
-                let sibling_key = changes.first().map_or("", Change::key);
-                let messages = topic.messages(events, trace).await?;
-                let (change, packed) = publisher.pack(messages, sibling_key);
+                let (change, pending) =
+                    publisher.pack(messages, changes.first().map_or("", Change::key));
                 changes.push(change);
-                record = Some((publisher, packed));
+                record = Some(pending);
             }
-            (space, _) => {
-                also = topic.plan(events, trace, space, outbox.relay.as_ref()).await?;
-            }
+            (space, _) => also = topic.plan(messages, space, outbox.relay.as_ref()).await?,
         }
         let started = store.host().world.mono();
         let result = store.apply_with(TRANSACT, changes, fences, also, deadline).await;
         topic.planned(count, result.is_ok(), started);
-        if let (Ok(()), Some((publisher, record))) = (&result, record) {
-            publisher.enqueue(record);
+        match (&result, record) {
+            (Ok(()), Some(record)) => record.committed(),
+            (Err(fault), Some(record)) if fault.http().is_client_error() => record.refused(),
+            _ => {}
         }
         result
     }
@@ -125,8 +131,8 @@ impl OutboxEvent {
         Self { key: key.clone(), data: data.clone(), content_type: content_type.clone(), metadata }
     }
 
-    /// Builds the message, with the payload of the key's projection if there is one.
-    fn message(self, projections: &BTreeMap<String, Self>) -> NewMessage {
+    /// Builds the message, with the payload of the key's projection if there is one. `id` is the event's default id.
+    fn message(self, projections: &BTreeMap<String, Self>, id: String) -> (NewMessage, Additions) {
         let Self { key, data, content_type, mut metadata } = self;
         let (data, content_type) = match projections.get(&key) {
             Some(projection) => {
@@ -136,7 +142,8 @@ impl OutboxEvent {
             None => (data, content_type),
         };
         let mut content_type = content_type.unwrap_or_default();
-        let mut attributes = Metadata::new();
+        let (mut attributes, mut as_written) = (Metadata::new(), Metadata::new());
+        metadata.retain(|name, _| !OWN_ATTRIBUTES.iter().any(|own| name.eq_ignore_ascii_case(own)));
         for (name, value) in metadata {
             let lower = name.to_ascii_lowercase();
             let lower = lower.strip_prefix(names::CLOUD_EVENT_METADATA).unwrap_or(&lower);
@@ -147,13 +154,54 @@ impl OutboxEvent {
             } else if PUBLISH_METADATA.iter().any(|known| name.eq_ignore_ascii_case(known)) {
                 attributes.insert(name, value);
             } else if !STATE_METADATA.iter().any(|ours| lower.eq_ignore_ascii_case(ours)) {
+                let is_prefixed = lower.len() < name.len();
+                let is_standard =
+                    name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
+                if !is_prefixed && !is_standard {
+                    as_written.insert(name, value.clone());
+                }
                 attributes.insert(format!("{}{lower}", names::CLOUD_EVENT_METADATA), value);
             }
         }
-        NewMessage { data, content_type, metadata: attributes, ..NewMessage::default() }
+        let has_own_id = attributes.get(ID).is_some_and(|id| !id.is_empty());
+        if !has_own_id {
+            attributes.insert(ID.to_owned(), id);
+        }
+        let message =
+            NewMessage { data, content_type, metadata: attributes, ..NewMessage::default() };
+        (message, Additions { as_written, has_own_id })
     }
 }
 
+/// How the message of an outbox differs from that of a publish.
+struct Additions {
+    /// Attributes whose names a publish would change or drop, such as `outbox.cloudevent.tenant`.
+    as_written: Metadata,
+    /// Whether the operation has the metadata [`ID`].
+    has_own_id: bool,
+}
+
+impl Additions {
+    fn apply(self, message: &mut NewMessage) {
+        if !self.has_own_id {
+            message.metadata.remove(ID);
+        }
+        if !self.as_written.is_empty()
+            && envelope::is_content_type(&message.content_type, envelope::CONTENT_TYPE)
+            && let Ok(mut event) = Envelope::parse(&message.data)
+        {
+            self.as_written.iter().for_each(|(name, value)| event.set_text(name, value));
+            message.data = event.to_json();
+        }
+    }
+}
+
+/// The metadata that sets the id of an event.
+const ID: &str = "cloudevent.id";
+/// The start of the id of an event, unless [`ID`] is given.
+const ID_PREFIX: &str = "outbox-";
+/// Attributes that metadata of the same name does not replace.
+const OWN_ATTRIBUTES: [&str; 3] = ["id", "data", "data_base64"];
 /// Metadata of an operation that is not passed on to its event.
 const STATE_METADATA: [&str; 6] = [
     names::TTL_IN_SECONDS,
@@ -192,8 +240,9 @@ mod tests {
             ("datacontenttype", "application/json"),
             ("outbox.projection", "false"),
         ];
-        let event =
-            OutboxEvent::of(&Set::new("k", "1"), metadata(&given)).message(&BTreeMap::new());
+        let event = OutboxEvent::of(&Set::new("k", "1"), metadata(&given));
+        let (mut event, additions) = event.message(&BTreeMap::new(), "id".to_owned());
+        additions.apply(&mut event);
         assert_eq!(event.content_type, "application/json");
         assert_eq!(
             event.metadata,
@@ -207,7 +256,8 @@ mod tests {
             OutboxEvent::of(&Set::new("k", value), metadata(&[("a", attribute), (attribute, "1")]))
         };
         let projections = BTreeMap::from([("k".to_owned(), event("published", "p"))]);
-        let event = event("saved", "s").message(&projections);
+        let (mut event, additions) = event("saved", "s").message(&projections, "id".to_owned());
+        additions.apply(&mut event);
         assert_eq!(event.data, "published");
         let expected = [("cloudevent.a", "p"), ("cloudevent.p", "1"), ("cloudevent.s", "1")];
         assert_eq!(event.metadata, metadata(&expected));

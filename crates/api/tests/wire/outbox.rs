@@ -152,6 +152,20 @@ async fn publishes(external: External) {
     assert_eq!((&event["data"], &event["type"]), (&json!({ "n": 1 }), &json!("paid")));
     assert_eq!((&event["topic"], &event["source"]), (&json!("orders"), &json!("compat")));
 
+    // Metadata become attributes as they are written, except `id` and `data`.
+    let given = json!({ "outbox.cloudevent.app": "a", "orderId": "7", "data": "d", "id": "i" });
+    let set = upsert(json!({ "key": "a", "value": "2", "metadata": given }));
+    assert_eq!(transact(&node, json!([set])).await.status, 204);
+    let event = events.recv().await.unwrap();
+    assert_eq!(
+        [&event["outbox.cloudevent.app"], &event["orderId"], &event["data"]],
+        ["a", "7", "2"]
+    );
+    assert!(event["id"].as_str().unwrap().starts_with("outbox-"), "{event}");
+    let set = upsert(json!({ "key": "a", "value": 3, "metadata": { "cloudevent.id": "own" } }));
+    assert_eq!(transact(&node, json!([set])).await.status, 204);
+    assert_eq!(events.recv().await.unwrap()["id"], "own");
+
     // With a projection, the published value differs from the saved one.
     let projection =
         |key| json!({ "key": key, "value": "told", "metadata": { "outbox.projection": true } });

@@ -273,6 +273,7 @@ impl StartedRuntime {
         }
         self.processes.stop(left(500)).await;
         self.node.stop_serving().await;
+        self.node.finish_publishing(Deadline::after(&*world, left(1_000))).await;
         self.node.flush_spans(left(1_000)).await;
         self.node.close_store(left(1_000)).await;
         drop(self.announcement.take());

@@ -42,9 +42,9 @@ use crate::{
     },
     telemetry::{self, Exporter},
 };
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use outrigger_api::{
-    BodyMemory, HostStatus, RegisteredNode, RegistryView, Shutdown,
+    BodyMemory, HostStatus, OutboxPublisher, RegisteredNode, RegistryView, Shutdown,
     metrics::{Metrics, NodesReport, StoreReport},
     trace::{NoTelemetry, TelemetrySink},
 };
@@ -441,6 +441,23 @@ impl Node {
     pub(crate) async fn flush_spans(&self, within: Duration) {
         if let Some(Some(exporter)) = self.exporter.get() {
             exporter.close(within, &*self.world).await;
+        }
+    }
+
+    /// Lets outboxes, and the delayed events of external brokers, finish the publishes under way.
+    pub(crate) async fn finish_publishing(&self, deadline: Deadline) {
+        let all: Vec<_> =
+            self.sidecars().iter().map(|one| one.host().components.load_full()).collect();
+        let stores = all.iter().flat_map(|components| components.state.values());
+        let publishers = stores.filter_map(|store| store.outbox.as_ref()?.publisher.as_ref());
+        let brokers = all.iter().flat_map(|components| components.pubsub.values());
+        let externals = brokers.filter_map(|pubsub| match &pubsub.broker {
+            AnyBroker::External(external) => Some(external.close()),
+            AnyBroker::Embedded(_) => None,
+        });
+        let finished = join(join_all(publishers.map(OutboxPublisher::close)), join_all(externals));
+        if outrigger_kernel::within(&*self.world, deadline, finished).await.is_err() {
+            tracing::warn!("events were still being published; they may be published again");
         }
     }
 

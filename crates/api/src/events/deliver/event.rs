@@ -9,7 +9,7 @@ use crate::names;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, uri::PathAndQuery};
 use outrigger_events::{
-    Delivery, Verdict,
+    Delivery, Verdict, dead_letter,
     envelope::{self, Envelope},
     routes::Routes,
 };
@@ -104,7 +104,7 @@ impl EventReader {
     /// Decodes a message and chooses its path. The error is the verdict for an undeliverable message.
     pub(crate) fn open(&self, delivery: Delivery, now: Wall) -> Result<Event, Verdict> {
         let (json, envelope) = if self.raw { self.wrap(&delivery) } else { parse(&delivery.data) }?;
-        if envelope.is_expired(now) {
+        if envelope.is_expired(now) && !delivery.metadata.contains_key(dead_letter::CAUSE) {
             return Err(Verdict::drop("its expiration has passed"));
         }
         let path = match &self.path {
@@ -280,6 +280,9 @@ mod tests {
         drop(reader.open(delivery(&deep), Wall(0)));
         let late = r#"{"id":"1","expiration":"2020-01-01T00:00:00Z"}"#;
         assert!(reader.open(delivery(late), Wall(1_767_225_600_000)).is_err());
+        let mut letter = delivery(late);
+        letter.metadata.insert("dead-letter.cause".to_owned(), "dropped".to_owned());
+        assert_eq!(reader.open(letter, Wall(1_767_225_600_000)).unwrap().id, "1");
     }
 
     #[test]

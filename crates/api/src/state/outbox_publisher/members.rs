@@ -1,0 +1,121 @@
+//! The publishers of one app, listed under one key of the external store.
+//!
+//! The instances of an app may share nothing but that store, so they cannot use the slots of our own. Each publisher
+//! counts up a heartbeat in the list, by compare-and-set, and removes those whose count stands still; no clock is
+//! compared. The oldest member publishes the records of publishers that are not listed.
+
+use super::{Shared, TIMEOUT};
+use outrigger_kernel::Deadline;
+use outrigger_state::{ApplyError, Change, Delete, Set};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, time::Duration};
+
+/// The interval of heartbeats.
+const HEARTBEAT: Duration = Duration::from_secs(2);
+/// A member that misses this many heartbeats is removed.
+const MISSED_MAX: u32 = 3;
+/// How often a change of the list is tried while others change it too.
+const ATTEMPTS: u32 = 10;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Members {
+    /// Oldest first.
+    members: Vec<Member>,
+    /// How many have left or were removed.
+    departures: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Member {
+    id: u32,
+    heartbeats: u64,
+}
+
+impl Members {
+    pub(super) fn has(&self, id: u32) -> bool {
+        self.members.iter().any(|member| member.id == id)
+    }
+
+    pub(super) fn is_led_by(&self, id: u32) -> bool {
+        self.members.first().is_some_and(|oldest| oldest.id == id)
+    }
+
+    fn remove(&mut self, is_gone: impl Fn(&Member) -> bool) {
+        self.departures += self.members.extract_if(.., |member| is_gone(member)).count() as u64;
+    }
+}
+
+impl Shared {
+    fn members_key(&self) -> String {
+        format!("{}publishers", self.prefix)
+    }
+
+    /// The list, and its etag if it is stored.
+    pub(super) async fn members(&self) -> Result<(Members, Option<String>), String> {
+        let found = self.store.get_many(&[self.members_key()]).await;
+        let Some(item) = found.map_err(|error| error.to_string())?.pop().flatten() else {
+            return Ok((Members::default(), None));
+        };
+        Ok((serde_json::from_slice(&item.data).unwrap_or_default(), Some(item.etag)))
+    }
+
+    /// Stays a member until it is stopped. Asks for a scan when it leads and someone may have left records.
+    pub(super) async fn stay_member(&self) {
+        // In a store that cannot list its keys, nobody could take over.
+        while self.store.list(&self.prefix, None, 1).await.is_err() {
+            self.world.sleep(HEARTBEAT).await;
+        }
+        let (mut missed, mut departures) = (BTreeMap::<Member, u32>::new(), None);
+        loop {
+            let beat = |all: &mut Members| {
+                all.remove(|one| missed.get(one).is_some_and(|times| *times >= MISSED_MAX));
+                match all.members.iter_mut().find(|member| member.id == self.id) {
+                    Some(own) => own.heartbeats += 1,
+                    None => all.members.push(Member { id: self.id, heartbeats: 0 }),
+                }
+            };
+            match self.change_members(beat).await {
+                Ok(all) => {
+                    let count = |one: &Member| (*one, missed.get(one).map_or(1, |times| times + 1));
+                    missed = all.members.iter().map(count).collect();
+                    let now = all.is_led_by(self.id).then_some(all.departures);
+                    if std::mem::replace(&mut departures, now) != now && now.is_some() {
+                        self.scan_within(Duration::ZERO);
+                    }
+                }
+                Err(why) => tracing::debug!(why, "the outbox could not store its heartbeat"),
+            }
+            self.world.sleep(HEARTBEAT).await;
+        }
+    }
+
+    /// Leaves the list, so that the others take over at once.
+    pub(super) async fn leave(&self) {
+        if let Err(why) = self.change_members(|all| all.remove(|one| one.id == self.id)).await {
+            tracing::debug!(why, "the outbox could not leave; the others will remove it");
+        }
+    }
+
+    async fn change_members(&self, change: impl Fn(&mut Members)) -> Result<Members, String> {
+        for _ in 0..ATTEMPTS {
+            let ((mut all, etag), key) = (self.members().await?, self.members_key());
+            change(&mut all);
+            let write = match (all.members.is_empty(), etag) {
+                (true, None) => return Ok(all),
+                (true, etag) => Change::Delete(Delete { etag, ..Delete::new(key) }),
+                (false, etag) => {
+                    let set = Set::new(key, serde_json::to_vec(&all).unwrap_or_default());
+                    let content_type = Some("application/json".to_owned());
+                    Change::Set(Set { etag, content_type, ..set.first_write() })
+                }
+            };
+            match self.store.apply(vec![write], Deadline::after(&*self.world, TIMEOUT)).await {
+                Ok(()) => return Ok(all),
+                Err(ApplyError::EtagMismatch { .. }) => {}
+                Err(error) => return Err(error.to_string()),
+            }
+            self.world.sleep(Duration::from_millis(self.world.random() % 50)).await;
+        }
+        Err("other publishers kept changing the list".to_owned())
+    }
+}

@@ -1,0 +1,83 @@
+//! The stored form of the events of one transaction.
+//!
+//! The key is the app's prefix, 16 hexadecimal digits for the time in milliseconds, 8 for the publisher, 8 for its
+//! sequence number, and a hash tag. So the keys of one publisher sort in the order of its transactions.
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use outrigger_events::NewMessage;
+use outrigger_kernel::Wall;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The events of one transaction, and the key under which they are stored.
+pub(super) struct Record {
+    pub(super) key: String,
+    pub(super) events: Vec<NewMessage>,
+}
+
+/// An event as it is written to the store.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct StoredEvent {
+    data: String,
+    content_type: String,
+    metadata: BTreeMap<String, String>,
+    #[serde(default)]
+    key: String,
+    /// In milliseconds since 1970.
+    #[serde(default)]
+    not_before: Option<u64>,
+}
+
+/// The key of a record. Clusters keep it with `sibling_key`, since both have the same hash tag in braces.
+pub(super) fn key(
+    prefix: &str,
+    publisher: u32,
+    (time, sequence): (u64, u32),
+    sibling_key: &str,
+) -> String {
+    let braced = sibling_key.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
+    let tag = braced.map(|(tag, _)| tag).filter(|tag| !tag.is_empty()).unwrap_or(sibling_key);
+    format!("{prefix}{time:016x}{publisher:08x}{sequence:08x}{{{tag}}}")
+}
+
+/// When a record was written, and by which publisher; `None` if `key` is not that of a record.
+pub(super) fn origin(prefix: &str, key: &str) -> Option<(Wall, u32)> {
+    let digits = key.strip_prefix(prefix)?;
+    let time = u64::from_str_radix(digits.get(..16)?, 16).ok()?;
+    Some((Wall(time), u32::from_str_radix(digits.get(16..24)?, 16).ok()?))
+}
+
+impl Record {
+    pub(super) fn read(key: String, value: &[u8]) -> Option<Self> {
+        let stored: Vec<StoredEvent> = serde_json::from_slice(value).ok()?;
+        let message = |stored: StoredEvent| {
+            let StoredEvent { data, content_type, metadata, key, not_before } = stored;
+            let (data, not_before) = (STANDARD.decode(data).ok()?.into(), not_before.map(Wall));
+            let rest = NewMessage::default();
+            Some(NewMessage { data, content_type, metadata, key, not_before, ..rest })
+        };
+        Some(Self { key, events: stored.into_iter().map(message).collect::<Option<_>>()? })
+    }
+
+    pub(super) fn value(&self) -> Vec<u8> {
+        let stored = self.events.iter().map(|event| StoredEvent {
+            data: STANDARD.encode(&event.data),
+            content_type: event.content_type.clone(),
+            metadata: event.metadata.clone(),
+            key: event.key.clone(),
+            not_before: event.not_before.map(|time| time.0),
+        });
+        serde_json::to_vec(&stored.collect::<Vec<_>>()).unwrap_or_default()
+    }
+
+    /// The size of the payloads.
+    pub(super) fn bytes(&self) -> usize {
+        self.events.iter().map(|event| event.data.len()).sum()
+    }
+
+    /// The ordering keys of the events.
+    pub(super) fn ordering_keys(&self) -> impl Iterator<Item = &String> {
+        self.events.iter().map(|event| &event.key).filter(|key| !key.is_empty())
+    }
+}

@@ -1,0 +1,265 @@
+//! The task of a publisher: publishes records in order, and deletes them.
+//!
+//! While the broker is unavailable, the batch is retried and everything waits. A record that the broker refuses stays in
+//! the store for the next scan, and so do later records with one of its ordering keys.
+
+use super::{
+    Shared, TIMEOUT,
+    record::{self, Record},
+};
+use futures_util::future::join_all;
+use outrigger_events::{AnyBroker, PublishError};
+use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_resilience::Backoff;
+use outrigger_state::{Change, Delete};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+/// A batch ends with the record that takes it to this many events, or bytes.
+const BATCH: (usize, usize) = (100, 1024 * 1024);
+/// Most keys that a scan sorts at once.
+const SORTED_MAX: usize = 10_000;
+/// How many keys are listed at once.
+const PAGE: usize = 100;
+/// How long the records of a publisher that is not listed are left alone: it may be about to join.
+const GRACE: Duration = Duration::from_secs(5);
+/// The pause before a scan: after one that left something, after a refusal, and otherwise.
+const SCAN_PAUSES: (Duration, Duration, Duration) =
+    (Duration::from_secs(2), Duration::from_secs(30), Duration::from_secs(600));
+/// The first and the longest pause after a failure.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+
+struct Task<'a> {
+    shared: &'a Shared,
+    broker: AnyBroker,
+    topic: String,
+    /// The ordering keys of the records that wait for the next scan.
+    blocked: BTreeSet<String>,
+    /// Whether the last scan failed; that is logged once.
+    is_scan_failing: bool,
+}
+
+/// The publisher is closing, and does not wait for a failure to end.
+struct GaveUp;
+
+/// Runs until the publisher is closed.
+pub(super) async fn run(shared: Arc<Shared>, broker: AnyBroker, topic: String) {
+    let _running = shared.closed.clone().drop_guard();
+    let (shared, blocked) = (&*shared, BTreeSet::new());
+    let mut task = Task { shared, broker, topic, blocked, is_scan_failing: false };
+    tokio::select! {
+        biased;
+        () = shared.stay_member() => {}
+        _ = task.work() => {}
+    }
+    shared.leave().await;
+}
+
+impl Task<'_> {
+    async fn work(&mut self) -> Result<(), GaveUp> {
+        let Shared { world, changed, closing, .. } = self.shared;
+        loop {
+            let (scan_at, is_behind) = {
+                let backlog = self.shared.backlog();
+                (backlog.scan_at, backlog.has_overflowed && !backlog.queue.is_empty())
+            };
+            let wait = scan_at.map_or(SCAN_PAUSES.2, |at| at.since(world.mono()));
+            // Records that overflowed are younger than those in the queue.
+            if wait.is_zero() && !is_behind && !closing.is_cancelled() {
+                self.scan().await?;
+            }
+            let batch = self.dequeue();
+            if !batch.is_empty() {
+                self.deliver(batch).await?;
+                continue;
+            }
+            tokio::select! {
+                biased;
+                () = closing.cancelled() => return Ok(()),
+                () = changed.notified() => {}
+                () = world.sleep(wait) => {}
+            }
+        }
+    }
+
+    fn dequeue(&self) -> Vec<Record> {
+        let (mut backlog, mut batch) = (self.shared.backlog(), Vec::new());
+        while !is_full(&batch)
+            && let Some(record) = backlog.queue.pop_front()
+        {
+            backlog.queued_bytes -= record.bytes();
+            backlog.known.remove(&record.key);
+            batch.push(record);
+        }
+        batch
+    }
+
+    /// Publishes the stored records that are this publisher's concern and that it does not have in memory.
+    async fn scan(&mut self) -> Result<(), GaveUp> {
+        let shared = self.shared;
+        let newest = {
+            let mut backlog = shared.backlog();
+            (backlog.scan_at, backlog.has_overflowed) = (None, false);
+            Wall(backlog.newest.0)
+        };
+        let mut after = String::new();
+        let outcome = 'scan: loop {
+            let keys = match self.find(&after, newest).await {
+                Ok(keys) => keys,
+                Err(why) => break Err(why),
+            };
+            if after.is_empty() {
+                self.blocked.clear();
+            }
+            let (is_all, mut batch) = (keys.len() < SORTED_MAX, Vec::new());
+            for key in keys {
+                after.clone_from(&key);
+                match shared.store.get_many(std::slice::from_ref(&key)).await {
+                    Ok(mut found) => {
+                        let item = found.pop().flatten();
+                        batch.extend(item.and_then(|item| Record::read(key, &item.data)));
+                    }
+                    Err(error) => break 'scan Err(error.to_string()),
+                }
+                if is_full(&batch) {
+                    self.deliver(std::mem::take(&mut batch)).await?;
+                }
+                if shared.closing.is_cancelled() {
+                    return Err(GaveUp);
+                }
+            }
+            self.deliver(batch).await?;
+            if is_all {
+                break Ok(());
+            }
+        };
+        if let (Err(why), false) = (&outcome, self.is_scan_failing) {
+            let topic = &self.topic;
+            tracing::warn!(
+                topic,
+                why,
+                "the store could not be searched for events of transactions"
+            );
+        }
+        self.is_scan_failing = outcome.is_err();
+        shared.scan_within(if outcome.is_ok() { SCAN_PAUSES.2 } else { SCAN_PAUSES.0 });
+        Ok(())
+    }
+
+    /// The first keys after `after` of own records up to the time `newest`, and of orphans if this publisher leads.
+    async fn find(&self, after: &str, newest: Wall) -> Result<Vec<String>, String> {
+        let Shared { store, prefix, id, world, .. } = self.shared;
+        let (mut found, mut next) = (BTreeMap::new(), None);
+        let (members, _) = self.shared.members().await?;
+        loop {
+            let page = store.list(prefix, next.as_deref(), PAGE).await;
+            let page = page.map_err(|error| error.to_string())?;
+            for key in page.entries.into_iter().map(|entry| entry.key).filter(|key| **key > *after)
+            {
+                let Some((time, owner)) = record::origin(prefix, &key) else { continue };
+                let is_own = owner == *id && !self.shared.backlog().known.contains(&key);
+                let is_orphan = members.is_led_by(*id) && !members.has(owner);
+                if is_own && time <= newest || is_orphan && world.wall().since(time) >= GRACE {
+                    found.insert(key, owner);
+                } else if is_orphan {
+                    self.shared.scan_within(SCAN_PAUSES.0);
+                }
+                if found.len() > SORTED_MAX {
+                    found.pop_last();
+                }
+            }
+            next = page.next;
+            if next.is_none() {
+                break;
+            }
+        }
+        // A publisher may have joined while a large store was listed.
+        let ((members, _), count) = (self.shared.members().await?, found.len());
+        found.retain(|_, owner| owner == id || !members.has(*owner));
+        if found.len() < count {
+            self.shared.scan_within(SCAN_PAUSES.0);
+        }
+        Ok(found.into_keys().collect())
+    }
+
+    /// Publishes and deletes `batch`: at once, or record by record if one is refused or has to wait.
+    async fn deliver(&mut self, batch: Vec<Record>) -> Result<(), GaveUp> {
+        let is_free = !batch.iter().any(|record| self.is_blocked(record));
+        if batch.len() > 1 && is_free && self.publish(&batch).await?.is_ok() {
+            return self.delete(&batch).await;
+        }
+        for record in batch.chunks(1) {
+            if !self.is_blocked(&record[0]) {
+                let Err(error) = self.publish(record).await? else {
+                    self.delete(record).await?;
+                    continue;
+                };
+                let (topic, key) = (&self.topic, &record[0].key);
+                tracing::error!(topic, key, %error, "the events of a transaction were refused; they stay under this key of the state store");
+            }
+            self.blocked.extend(record[0].ordering_keys().cloned());
+            self.shared.scan_within(SCAN_PAUSES.1);
+        }
+        Ok(())
+    }
+
+    fn is_blocked(&self, record: &Record) -> bool {
+        record.ordering_keys().any(|key| self.blocked.contains(key))
+    }
+
+    /// Tries until the broker accepts or refuses the events.
+    async fn publish(&self, batch: &[Record]) -> Result<Result<(), PublishError>, GaveUp> {
+        let mut failures = 0;
+        loop {
+            let events = batch.iter().flat_map(|record| record.events.clone()).collect();
+            match self.broker.publish(&self.topic, events, self.deadline()).await {
+                Err(error) if !error.is_refusal() => self.pause(&mut failures, &error).await?,
+                answer => return Ok(answer),
+            }
+        }
+    }
+
+    /// Tries until the records are deleted, since one that stays would be published again.
+    async fn delete(&self, batch: &[Record]) -> Result<(), GaveUp> {
+        let (Shared { store, world, .. }, mut failures) = (self.shared, 0);
+        loop {
+            let delete = |record: &Record| {
+                store.apply(vec![Change::Delete(Delete::new(&record.key))], self.deadline())
+            };
+            let deleted = within(&**world, self.deadline(), join_all(batch.iter().map(delete)));
+            let why = match deleted.await.map(|all| all.into_iter().collect::<Result<(), _>>()) {
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err(error)) => error.to_string(),
+                Err(elapsed) => elapsed.to_string(),
+            };
+            self.pause(&mut failures, &why).await?;
+        }
+    }
+
+    /// Waits after one more failure, and logs the first.
+    async fn pause(
+        &self,
+        failures: &mut u32,
+        why: &(dyn std::fmt::Display + Sync),
+    ) -> Result<(), GaveUp> {
+        let (Shared { world, closing, .. }, topic) = (self.shared, &self.topic);
+        *failures = failures.saturating_add(1);
+        if *failures == 1 {
+            tracing::warn!(topic, %why, "events of transactions wait: they could not be published yet");
+        }
+        let pause = Backoff::exponential(PAUSES.0, PAUSES.1).delay(*failures, world.random());
+        closing.run_until_cancelled(world.sleep(pause)).await.ok_or(GaveUp)
+    }
+
+    fn deadline(&self) -> Deadline {
+        Deadline::after(&*self.shared.world, TIMEOUT)
+    }
+}
+
+fn is_full(batch: &[Record]) -> bool {
+    batch.iter().map(|record| record.events.len()).sum::<usize>() >= BATCH.0
+        || batch.iter().map(Record::bytes).sum::<usize>() >= BATCH.1
+}

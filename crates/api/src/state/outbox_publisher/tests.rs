@@ -1,0 +1,219 @@
+//! Several publishers of one app on one store, on simulated time.
+
+use super::{OutboxPublisher, QUEUED_MAX};
+use outrigger_events::{
+    AnyBroker, External, ExternalBroker, NewMessage, PublishError, Reader, SubscribeError,
+};
+use outrigger_kernel::{BoxFuture, Deadline, World};
+use outrigger_keyspace::{Space, StoreFault, memory::Memory};
+use outrigger_sim::SimWorld;
+use outrigger_state::{ApplyError, Change, ExternalStore, GetError, Item, Listing, Store};
+use std::{
+    future::pending,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+/// The store and the broker that all instances share.
+struct Systems {
+    world: Arc<dyn World>,
+    store: Store,
+    latency: Duration,
+    /// The broker refuses an event with this text.
+    refused: Mutex<&'static str>,
+    published: Mutex<Vec<String>>,
+}
+
+/// One instance's connections to the systems. After its death, nothing that it does has an effect.
+struct Link {
+    systems: Arc<Systems>,
+    is_dead: AtomicBool,
+    can_list: bool,
+}
+
+impl Link {
+    async fn store(&self) -> &Store {
+        if self.is_dead.load(Ordering::Relaxed) {
+            pending::<()>().await;
+        }
+        &self.systems.store
+    }
+}
+
+impl ExternalStore for Link {
+    fn get_many<'a>(
+        &'a self,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<Option<Item>>, GetError>> {
+        Box::pin(async move { self.store().await.get_many(keys).await })
+    }
+
+    fn apply(&self, changes: Vec<Change>, due: Deadline) -> BoxFuture<'_, Result<(), ApplyError>> {
+        Box::pin(async move { self.store().await.apply(changes, due).await.map(drop) })
+    }
+
+    fn list<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Listing, GetError>> {
+        Box::pin(async move {
+            if !self.can_list {
+                return Err(GetError::Store(StoreFault::Unavailable("no list".to_owned())));
+            }
+            self.store().await.list(prefix, after, limit).await
+        })
+    }
+
+    fn capabilities(&self) -> &'static [&'static str] {
+        &["ETAG", "TRANSACTIONAL"]
+    }
+}
+
+impl ExternalBroker for Link {
+    fn publish<'a>(
+        &'a self,
+        _: &'a str,
+        messages: Vec<NewMessage>,
+        _: Deadline,
+    ) -> BoxFuture<'a, Result<(), PublishError>> {
+        Box::pin(async move {
+            let Systems { world, latency, refused, published, .. } = &*self.systems;
+            world.sleep(*latency).await;
+            self.store().await;
+            if messages.iter().any(|one| one.data == *refused.lock().unwrap()) {
+                return Err(PublishError::External("it is too large".to_owned()));
+            }
+            let text = |one: NewMessage| String::from_utf8(one.data.to_vec()).unwrap();
+            published.lock().unwrap().extend(messages.into_iter().map(text));
+            Ok(())
+        })
+    }
+
+    fn read<'a>(
+        &'a self,
+        _: &'a str,
+        _: &'a str,
+        _: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
+        Box::pin(async { Err(SubscribeError::Closed) })
+    }
+}
+
+impl Systems {
+    fn new(latency_seconds: u64) -> Arc<Self> {
+        let world: Arc<dyn World> = SimWorld::new(1);
+        let space = Space::new(Memory::new(Arc::clone(&world)), Arc::clone(&world));
+        Arc::new(Self {
+            world,
+            store: Store::new(space, "s".to_owned()),
+            latency: Duration::from_secs(latency_seconds),
+            refused: Mutex::new("nothing"),
+            published: Mutex::default(),
+        })
+    }
+
+    fn start(self: &Arc<Self>, can_list: bool) -> (OutboxPublisher, Arc<Link>) {
+        let link = Arc::new(Link { systems: Arc::clone(self), is_dead: false.into(), can_list });
+        let world = || Arc::clone(&self.world);
+        let broker = AnyBroker::External(External::new(Arc::clone(&link) as _, world(), ""));
+        let to = (broker, "t".to_owned());
+        (OutboxPublisher::start(Arc::clone(&link) as _, to, "app", world()), link)
+    }
+
+    /// Commits a transaction with one event. Without `is_answered`, its outcome stays unknown to the publisher.
+    async fn commit(&self, publisher: &OutboxPublisher, event: (&str, &str), is_answered: bool) {
+        let (key, data) = (event.0.to_owned(), event.1.to_owned().into());
+        let (change, record) =
+            publisher.pack(vec![NewMessage { key, data, ..Default::default() }], "k");
+        let due = Deadline::after(&*self.world, Duration::from_secs(1));
+        self.store.apply(vec![change], due).await.unwrap();
+        if is_answered {
+            record.committed();
+        }
+    }
+
+    /// What is published after `seconds` more.
+    async fn after(&self, seconds: u64) -> Vec<String> {
+        self.world.sleep(Duration::from_secs(seconds)).await;
+        self.published.lock().unwrap().clone()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_broker_gets_each_event_once_while_instances_come_and_go() {
+    let systems = Systems::new(25);
+    let (mut instances, mut expected) = (vec![systems.start(true).0], Vec::new());
+    for round in 0..4 {
+        instances.push(systems.start(true).0);
+        for n in 0..6 {
+            expected.push(format!("{round}.{n}"));
+            systems.commit(&instances[n % 2], ("", &expected[expected.len() - 1]), true).await;
+            systems.after(3).await;
+        }
+        instances.remove(round % 2).close().await;
+    }
+    let mut published = systems.after(700).await;
+    published.sort();
+    assert_eq!(published, expected);
+    instances[0].close().await;
+    assert!(systems.store.list("", None, 10).await.unwrap().entries.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_events_of_a_dead_instance_are_published_once_within_seconds() {
+    for dying in 0..3 {
+        let systems = Systems::new(1);
+        let instances = [(); 3].map(|()| systems.start(true));
+        systems.after(60).await;
+        for text in ["0", "1", "2"] {
+            systems.commit(&instances[dying].0, ("k", text), true).await;
+        }
+        instances[dying].1.is_dead.store(true, Ordering::Relaxed);
+        assert_eq!(systems.after(12).await, ["0", "1", "2"]);
+        assert_eq!(systems.after(700).await.len(), 3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_events_than_memory_holds_keep_their_order() {
+    let systems = Systems::new(1);
+    let (publisher, _) = systems.start(true);
+    let texts: Vec<String> = (0..QUEUED_MAX.0 + 500).map(|n| n.to_string()).collect();
+    for (n, text) in texts.iter().enumerate() {
+        systems.commit(&publisher, ("k", text), true).await;
+        if n > QUEUED_MAX.0 + 200 && n % 20 == 0 {
+            systems.after(1).await;
+        }
+    }
+    assert_eq!(systems.after(30).await, texts);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unanswered_transaction_is_found_and_a_refused_event_delays_only_its_key() {
+    let systems = Systems::new(0);
+    let (publisher, _) = systems.start(true);
+    systems.after(60).await;
+    systems.commit(&publisher, ("", "unanswered"), false).await;
+    assert_eq!(systems.after(6).await, ["unanswered"]);
+    *systems.refused.lock().unwrap() = "bad";
+    for event in [("k", "bad"), ("k", "behind"), ("j", "other")] {
+        systems.commit(&publisher, event, true).await;
+    }
+    assert_eq!(systems.after(100).await, ["unanswered", "other"]);
+    *systems.refused.lock().unwrap() = "nothing";
+    assert_eq!(systems.after(31).await, ["unanswered", "other", "bad", "behind"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_cannot_list_its_keys_publishes_too() {
+    let systems = Systems::new(0);
+    let (publisher, _) = systems.start(false);
+    systems.after(1).await;
+    systems.commit(&publisher, ("", "0"), true).await;
+    assert_eq!(systems.after(1).await, ["0"]);
+}
