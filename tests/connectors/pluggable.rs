@@ -3,10 +3,15 @@
 mod program;
 
 use anyhow::{Context, Result, ensure};
-use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, wait::Stopwatch};
+use outrigger_tests::{
+    App, Folder, Node, Reply, Start,
+    app::subscriptions,
+    eventually,
+    wait::{Stopwatch, poll},
+};
 use program::Program;
 use serde_json::{Value, json};
-use std::{io::Write, os::unix::net::UnixListener, thread::Builder};
+use std::{io::Write, os::unix::net::UnixListener, sync::mpsc, thread::Builder, time::Duration};
 
 fn component(kind: &str, name: &str, rest: &str) -> String {
     format!(
@@ -125,6 +130,36 @@ fn events() -> Result<()> {
     ensure!(seen[0]["data"]["id"] == 7, "{seen:?}");
     eventually("an acknowledgement", || (program.count("done") > 0).then_some(()));
     ensure!(program.count("PubSub bus consumerID=plugged") == 1, "{:?}", program.calls());
+    Ok(())
+}
+
+#[test]
+fn an_event_that_is_handled_while_its_subscription_ends_is_acknowledged() -> Result<()> {
+    for is_shutdown in [true, false] {
+        let sockets = Folder::new("plugged")?;
+        let program = Program::start(&sockets.join("mine.sock"))?;
+        let (started, handling) = mpsc::sync_channel(1);
+        let app = App::start(move |incoming| match incoming.path.as_str() {
+            "/dapr/subscribe" => Reply::json(&subscriptions("bus", &["news"])),
+            "/on/news" => {
+                started.send(()).ok();
+                poll::<()>(Duration::from_secs(1), || None);
+                Reply::verdict("SUCCESS")
+            }
+            _ => Reply::status(404),
+        })?;
+        let bus = component("pubsub.mine", "bus", "");
+        let mut node = start(&sockets).app_port(app.port).resource("c.yaml", &bus).ready()?;
+        eventually("a subscription", || (program.count("pulls news") > 0).then_some(()));
+        node.post("/v1.0/publish/bus/news", &json!({ "id": 7 }))?;
+        handling.recv_timeout(Duration::from_secs(30))?;
+        if is_shutdown {
+            node.stop()?;
+        } else {
+            node.home.write("resources/c.yaml", "")?;
+        }
+        eventually("an acknowledgement", || (program.count("done") == 1).then_some(()));
+    }
     Ok(())
 }
 

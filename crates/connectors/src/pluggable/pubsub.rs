@@ -147,7 +147,7 @@ impl ExternalBroker for PluggableBroker {
             let reader: Arc<dyn Reader> = Arc::new(PluggableReader {
                 link,
                 messages: Mutex::new(messages),
-                acks,
+                acks: Mutex::new(Some(acks)),
                 unsettled: std::sync::Mutex::default(),
             });
             Ok(reader)
@@ -185,7 +185,8 @@ struct Unsettled {
 struct PluggableReader {
     link: Arc<Link>,
     messages: Mutex<Messages>,
-    acks: mpsc::Sender<pb::PullMessagesRequest>,
+    /// `None` once the request stream was ended.
+    acks: Mutex<Option<mpsc::Sender<pb::PullMessagesRequest>>>,
     unsettled: std::sync::Mutex<Unsettled>,
 }
 
@@ -230,14 +231,26 @@ impl Reader for PluggableReader {
 
     fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
+            let acks = self.acks.lock().await;
+            let acks = acks.as_ref().ok_or("the subscription has ended")?;
             for receipt in receipts {
                 let id = self.unsettled().ids.remove(&receipt.number);
                 let Some(ack_message_id) = id else { continue };
                 let answer = pb::PullMessagesRequest { ack_message_id, ..Default::default() };
-                let sent = self.acks.send(answer).await;
+                let sent = acks.send(answer).await;
                 sent.map_err(|_| "the pluggable component no longer accepts responses")?;
             }
             Ok(())
+        })
+    }
+
+    /// Acknowledgements are only queued, and dropping the call would reset it and discard them. So the request stream
+    /// is ended behind them, and the call is kept until the component has read that and ends it too.
+    fn give_back(&self, _: Vec<Receipt>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            *self.acks.lock().await = None;
+            let mut messages = self.messages.lock().await;
+            while let Ok(Some(_)) = messages.next().await {}
         })
     }
 }
