@@ -54,6 +54,40 @@ fn invoke_state_and_publish() -> Result<()> {
 }
 
 #[test]
+fn numbers_keep_every_digit() -> Result<()> {
+    const NUMBERS: [&str; 3] =
+        ["1234567890123456789", "1234567890123456789012345", "0.12345678901234567890123"];
+    let (_app, node) = start()?;
+    let list = format!("[{}]", NUMBERS.join(","));
+    let check = |what: &dyn std::fmt::Debug, text: &str| {
+        let words: Vec<&str> = text.split(|c: char| " \n[],'".contains(c)).collect();
+        ensure!(NUMBERS.iter().all(|number| words.contains(number)), "{what:?} gave {text}");
+        Ok(())
+    };
+    let post = |path: &str, body: &str| -> Result<String> {
+        let json = [("content-type", "application/json")];
+        Ok(node.send("POST", path, &json, body.as_bytes())?.text())
+    };
+    stdout_of(&node, &["state", "set", "statestore", "k", &list])?;
+    for format in ["table", "json", "yaml", "env"] {
+        check(&format, &stdout_of(&node, &["state", "get", "statestore", "k", "-o", format])?)?;
+    }
+    let flag = format!(r#"{{"variants":{{"on":{list},"off":0}}}}"#);
+    stdout_of(&node, &["flag", "set", "f", &flag])?;
+    stdout_of(&node, &["flag", "on", "f"])?;
+    let changes = format!(r#"{{"changes":[{{"key":"k","value":{list}}}]}}"#);
+    post("/v1.0-alpha1/configuration/configstore", &changes)?;
+    stdout_of(&node, &["publish", "pubsub", "orders", &list])?;
+    check(&"a pull", &post("/v1.0-alpha1/topics/pubsub/orders/receive", "{}")?)?;
+    for command in
+        [["flag", "get", "f"], ["flag", "evaluate", "f"], ["config", "get", "configstore"]]
+    {
+        check(&command, &stdout_of(&node, &command)?)?;
+    }
+    Ok(())
+}
+
+#[test]
 fn a_topic_can_be_watched() -> Result<()> {
     let (_app, node) = start()?;
     let mut tail = command(&node, &["topic", "tail", "pubsub", "orders", "-n", "1"])?;

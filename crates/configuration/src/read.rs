@@ -3,11 +3,12 @@
 use crate::{
     GetError, Store, Version,
     limits::{ANSWER_BYTES_MAX, CHANGES_KEPT, KEYS_MAX},
-    tables::{CHANGED, CURRENT, HISTORY},
+    tables::{CHANGED, CURRENT, HISTORY, VersionRow},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Wall, logical};
-use outrigger_keyspace::{Corrupt, Direction, Level, Stamp, Value, limits::PAGE_ENTRIES_MAX};
+use outrigger_keyspace::{Corrupt, Direction, Level, Stamp};
+use outrigger_work::{Limit, Scan};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The current version of a key, with its revision and size.
@@ -53,19 +54,9 @@ impl Store {
     pub async fn history(&self, key: &str, limit: usize) -> Result<Vec<Version>, GetError> {
         self.current_key(key)?;
         let snapshot = self.space().snapshot(Level::Linearizable).await?;
-        let (mut range, mut found) = (self.history_range(key), Vec::new());
-        while found.len() < limit {
-            let page = snapshot.scan(&range, limit - found.len(), Direction::Backward).await?;
-            let last = page.entries.last().map(|entry| entry.key.clone());
-            for entry in page.entries {
-                found.push(HISTORY.decode(entry.value.bytes)?.into());
-            }
-            match last {
-                Some(last) if page.more => range.end = Some(last),
-                _ => break,
-            }
-        }
-        Ok(found)
+        let scan = Scan::new(&*snapshot, &HISTORY, self.history_range(key)).backward();
+        let rows = scan.limit(Limit { rows: limit, ..Limit::NONE }).rows().await;
+        Ok(rows.map_err(GetError::Store)?.into_iter().map(|row| row.value.into()).collect())
     }
 
     /// Calls `each` with the current version of each of `keys` (all keys if empty), deletions included, until it
@@ -84,23 +75,18 @@ impl Store {
         let snapshot = self.space().snapshot(Level::Linearizable).await?;
         for (key, stored) in keys.iter().zip(&stored) {
             let Some(value) = snapshot.get(stored).await? else { continue };
-            if !each(key.clone(), self.read(value)?) {
+            let (revision, bytes) = (value.revision, value.bytes.len());
+            if !each(key.clone(), self.observed(CURRENT.decode(value.bytes)?, revision, bytes)) {
                 return Ok(None);
             }
         }
-        let mut range = self.range();
-        let mut more = keys.is_empty();
-        while more {
-            let page = snapshot.scan(&range, PAGE_ENTRIES_MAX, Direction::Forward).await?;
-            more = page.more;
-            if let Some(last) = page.entries.last() {
-                range = range.after(&last.key);
-            }
-            for entry in page.entries {
-                let (_, _, key) = CURRENT.decode_key(&entry.key)?;
-                if !each(key, self.read(entry.value)?) {
-                    return Ok(None);
-                }
+        let mut scan = Scan::new(&*snapshot, &CURRENT, self.range());
+        while keys.is_empty()
+            && let Some(row) = scan.next().await.map_err(GetError::Store)?
+        {
+            let bytes = row.bytes - row.stored_key.len();
+            if !each(row.key.2, self.observed(row.value, row.revision, bytes)) {
+                return Ok(None);
             }
         }
         Ok(Some(ReadPosition { revision: snapshot.revision(), at }))
@@ -131,11 +117,10 @@ impl Store {
         Ok(Some((keys, ReadPosition { revision: snapshot.revision(), at })))
     }
 
-    fn read(&self, value: Value) -> Result<CurrentVersion, GetError> {
-        let (revision, bytes) = (value.revision, value.bytes.len());
-        let version = Version::from(CURRENT.decode(value.bytes)?);
+    fn observed(&self, row: VersionRow, revision: u64, bytes: usize) -> CurrentVersion {
+        let version = Version::from(row);
         // Advance the hybrid clock: everything that the reader does next is stamped later.
         logical::observe(&**self.space().world(), version.stamp);
-        Ok(CurrentVersion { version, revision, bytes })
+        CurrentVersion { version, revision, bytes }
     }
 }

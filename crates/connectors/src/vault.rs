@@ -8,10 +8,10 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderName, StatusCode};
 use outrigger_calls::ClientTls;
 use outrigger_kernel::BoxFuture;
-use outrigger_resources::{Issue, Settings};
+use outrigger_resources::{Issue, Settings, json::Json};
 use outrigger_secrets::{Metadata, Secret, SecretError, SecretStore};
 use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::{Value, value::RawValue};
+use serde_json::value::RawValue;
 use std::{collections::BTreeMap, fs, path::Path, sync::Arc};
 
 const TOKEN: HeaderName = HeaderName::from_static("x-vault-token");
@@ -166,17 +166,13 @@ impl Vault {
         if self.as_text {
             return Ok(Secret::from([(name.to_owned(), content.get().to_owned())]));
         }
-        let values = serde_json::from_str::<BTreeMap<String, Value>>(content.get());
+        let values = serde_json::from_str::<BTreeMap<String, Json>>(content.get());
         let values = values.map_err(|_| {
             SecretError::Unreadable(format!(
                 "the secret {name} is not an object of keys and values"
             ))
         })?;
-        let text = |value| match value {
-            Value::String(text) => text,
-            other => other.to_string(),
-        };
-        Ok(values.into_iter().map(|(name, value)| (name, text(value))).collect())
+        Ok(values.into_iter().map(|(name, value)| (name, value.into_text())).collect())
     }
 
     /// The names of all secrets, with the paths of their folders.

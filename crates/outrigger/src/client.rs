@@ -15,7 +15,7 @@ use hyper_util::{
 };
 use outrigger_calls::{Body, BoxError, body::streamed};
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_resources::spellings::url;
+use outrigger_resources::{json::Json, spellings::url};
 use serde_json::Value;
 use std::{error::Error, fmt, path::PathBuf, sync::Arc, time::Duration};
 use tokio::net::UnixStream;
@@ -188,6 +188,14 @@ impl ApiResponse {
     /// As [`ApiResponse::success`].
     pub(crate) fn json(self, what: &str) -> Result<Value, Failure> {
         Ok(serde_json::from_slice(&self.success(what)?).unwrap_or_default())
+    }
+
+    /// Like [`ApiResponse::json`], for a body with values of the user: their numbers keep every digit.
+    ///
+    /// # Errors
+    /// As [`ApiResponse::success`].
+    pub(crate) fn exact_json(self, what: &str) -> Result<Json, Failure> {
+        Ok(serde_json::from_slice(&self.success(what)?).unwrap_or(Json::NULL))
     }
 
     /// Converts an error response into a failure.

@@ -10,9 +10,11 @@ use crate::node::{
 };
 use outrigger_events::{AnyBroker, Batch, Broker, Consumer, Delivery, SubscribeOptions, Verdict};
 use outrigger_kernel::BoxFuture;
+use outrigger_resources::json::Json;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::{
+    fmt::Display,
     io,
     os::unix::fs::{PermissionsExt, symlink},
     path::{Path, PathBuf},
@@ -184,13 +186,12 @@ pub(crate) async fn forget_tails(broker: &Broker, peers: Option<&PeerProcesses>)
     }
 }
 
-fn shown(delivery: &Delivery) -> Value {
-    let data = serde_json::from_slice(&delivery.data)
-        .unwrap_or_else(|_| Value::String(String::from_utf8_lossy(&delivery.data).into_owned()));
-    json!({ "id": delivery.id, "contentType": delivery.content_type, "message": data })
+fn shown(delivery: &Delivery) -> Json {
+    let about = json!({ "id": delivery.id, "contentType": delivery.content_type });
+    Json::from(about).with("message", Json::or_text(&delivery.data))
 }
 
-async fn send(write: &mut OwnedWriteHalf, value: &Value) -> io::Result<()> {
+async fn send(write: &mut OwnedWriteHalf, value: &(impl Display + Sync)) -> io::Result<()> {
     let mut line = value.to_string();
     line.push('\n');
     write.write_all(line.as_bytes()).await

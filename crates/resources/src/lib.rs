@@ -45,6 +45,7 @@ mod document;
 mod fields;
 mod http_endpoint;
 mod issue;
+pub mod json;
 mod leaves;
 mod load;
 mod manifest;

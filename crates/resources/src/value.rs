@@ -5,6 +5,7 @@ use crate::{
     codes,
     fields::{Fields, Report},
     issue::{Issue, Origin},
+    json::Json,
     yaml::{Node, Value},
 };
 use std::{collections::BTreeMap, fmt};
@@ -179,6 +180,22 @@ pub(crate) fn value_source(report: &mut Report, fields: &mut Fields<'_>) -> Opti
 fn text(node: &Node) -> String {
     match &node.value {
         Value::Scalar(scalar) => scalar.text.clone(),
-        Value::List(_) | Value::Map(_) => node.to_json().to_string(),
+        Value::List(_) | Value::Map(_) => exact(node).to_string(),
+    }
+}
+
+/// `node` as JSON. A number that is written as in JSON keeps its digits.
+fn exact(node: &Node) -> Json {
+    match &node.value {
+        Value::List(items) => Json::Array(items.iter().map(|item| exact(item)).collect()),
+        Value::Map(entries) => {
+            Json::Object(entries.iter().map(|one| (one.key.clone(), exact(&one.node))).collect())
+        }
+        Value::Scalar(scalar) => match node.to_json() {
+            number if number.is_f64() => {
+                serde_json::from_str(&scalar.text).unwrap_or_else(|_| number.into())
+            }
+            other => other.into(),
+        },
     }
 }

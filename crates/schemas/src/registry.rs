@@ -11,6 +11,7 @@ use outrigger_kernel::Deadline;
 use outrigger_keyspace::{
     Direction, KeyRange, Level as Read, Page, Space, StoreFault, TransactError, Tx,
 };
+use outrigger_work::{Row, Scan};
 use std::{collections::BTreeMap, fmt, time::Duration};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -298,22 +299,14 @@ impl Registry {
     /// When the store cannot be read.
     pub async fn list(&self) -> Result<Vec<(String, u32, u32)>, SchemaError> {
         let snapshot = self.space.snapshot(Read::Linearizable).await?;
-        let mut range = VERSIONS.range(&());
-        let mut found = Vec::new();
-        loop {
-            let page = snapshot.scan(&range, usize::MAX, Direction::Forward).await?;
-            for entry in &page.entries {
-                let (subject, number) = VERSIONS.decode_key(&entry.key)?;
-                let version = VERSIONS.decode(entry.value.bytes.clone())?;
-                if !version.is_deleted {
-                    found.push((subject, number, version.id));
-                }
-            }
-            match page.entries.last() {
-                Some(last) if page.more => range = range.after(&last.key),
-                _ => return Ok(found),
+        let (mut scan, mut found) =
+            (Scan::new(&*snapshot, &VERSIONS, VERSIONS.range(&())), Vec::new());
+        while let Some(Row { key: (subject, number), value, .. }) = scan.next().await? {
+            if !value.is_deleted {
+                found.push((subject, number, value.id));
             }
         }
+        Ok(found)
     }
 
     /// Deletes one version of `subject`, or all; returns their numbers. Their schemas stay readable by id.

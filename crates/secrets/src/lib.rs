@@ -5,8 +5,7 @@
 #![forbid(unsafe_code)]
 
 use outrigger_kernel::BoxFuture;
-use outrigger_resources::spellings;
-use serde_json::Value;
+use outrigger_resources::{json::Json, spellings};
 use std::{collections::BTreeMap, path::PathBuf};
 
 /// The values of one secret, by name. Most stores have one value, under the secret's own name.
@@ -87,16 +86,16 @@ impl FileSecrets {
     /// The reason, worded to follow "the secrets file X".
     pub fn parse(text: &[u8], separator: &str, multi_valued: bool) -> Result<Self, String> {
         let text = spellings::text(text).map_err(|error| format!("is {error}"))?;
-        let top: Value =
+        let top: Json =
             serde_json::from_str(&text).map_err(|error| format!("is not JSON: {error}"))?;
-        let Value::Object(top) = top else { return Err("is not a JSON object".to_owned()) };
+        let Json::Object(top) = top else { return Err("is not a JSON object".to_owned()) };
         let separator = if separator.is_empty() { ":" } else { separator };
         let mut secrets = BTreeMap::new();
         for (name, value) in top {
             let mut flat = BTreeMap::new();
             if multi_valued {
                 match value {
-                    Value::Object(fields) => {
+                    Json::Object(fields) => {
                         for (field, value) in fields {
                             flatten(&field, value, separator, &mut flat);
                         }
@@ -116,21 +115,20 @@ impl FileSecrets {
 }
 
 /// Puts every leaf below `name` into `flat`. The recursion is as deep as the JSON parser allows, which is bounded.
-fn flatten(name: &str, value: Value, separator: &str, flat: &mut BTreeMap<String, String>) {
+fn flatten(name: &str, value: Json, separator: &str, flat: &mut BTreeMap<String, String>) {
     match value {
-        Value::Object(fields) => {
+        Json::Object(fields) => {
             for (field, value) in fields {
                 flatten(&format!("{name}{separator}{field}"), value, separator, flat);
             }
         }
-        Value::Array(items) => {
+        Json::Array(items) => {
             for (index, value) in items.into_iter().enumerate() {
                 flatten(&format!("{name}{separator}{index}"), value, separator, flat);
             }
         }
-        Value::String(text) => drop(flat.insert(name.to_owned(), text)),
-        Value::Null => drop(flat.insert(name.to_owned(), String::new())),
-        other => drop(flat.insert(name.to_owned(), other.to_string())),
+        null if null.is_null() => drop(flat.insert(name.to_owned(), String::new())),
+        other => drop(flat.insert(name.to_owned(), other.into_text())),
     }
 }
 

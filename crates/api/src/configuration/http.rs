@@ -14,6 +14,7 @@ use crate::{
 };
 use outrigger_calls::Body;
 use outrigger_configuration::{Action, Change, Signature, Version, limits::HISTORY_MAX};
+use outrigger_resources::json::Json;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -104,7 +105,7 @@ struct UpdateBody {
 struct ChangeBody {
     key: String,
     /// A string is stored as it is, any other JSON value as its text.
-    value: Option<Value>,
+    value: Option<Json>,
     #[serde(default)]
     metadata: BTreeMap<String, String>,
     if_version: Option<Number>,
@@ -138,8 +139,7 @@ impl ChangeBody {
     fn read(self) -> Result<Change, Fault> {
         let Self { key, value, metadata, if_version, restore, delete, forget } = self;
         let action = match (value, restore, delete, forget) {
-            (Some(Value::String(value)), None, false, false) => Action::Set { value, metadata },
-            (Some(value), None, false, false) => Action::Set { value: value.to_string(), metadata },
+            (Some(value), None, false, false) => Action::Set { value: value.into_text(), metadata },
             (None, Some(version), false, false) => Action::Restore { version: version.read()? },
             (None, None, true, false) => Action::Delete,
             (None, None, false, true) => Action::Forget,

@@ -19,6 +19,7 @@ use outrigger_events::{
     envelope::{self, Envelope, is_content_type},
 };
 use outrigger_kernel::World;
+use outrigger_resources::json::Json;
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 use std::{collections::BTreeMap, time::Duration};
@@ -105,9 +106,7 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
     if let [id] = &filter.ids[..] {
         let letter = found.letters.first().ok_or_else(|| not_found(id))?;
         let data = embedded.broker.payload(letter).await.map_err(|error| fault(&error))?;
-        let mut fields = to_json(letter);
-        show_message(&mut fields, &letter.content_type, &data, &letter.metadata);
-        return json(&fields);
+        return json(&with_message(to_json(letter), &letter.content_type, &data, &letter.metadata));
     }
     let letters: Vec<Value> = found.letters.iter().map(to_json).collect();
     json(&json!({ "deadLetters": letters, "next": found.next }))
@@ -210,19 +209,20 @@ fn to_json(letter: &DeadLetter) -> Value {
 }
 
 /// Adds the published message: as JSON, text or Base64.
-pub(super) fn show_message(
-    fields: &mut Value,
+pub(super) fn with_message(
+    mut fields: Value,
     content_type: &str,
     data: &Bytes,
     metadata: &BTreeMap<String, String>,
-) {
+) -> Json {
     fields["contentType"] = content_type.into();
     fields["metadata"] = json!(metadata);
-    match (serde_json::from_slice::<Value>(data), std::str::from_utf8(data)) {
+    let fields = Json::from(fields);
+    match (serde_json::from_slice::<Json>(data), std::str::from_utf8(data)) {
         (Ok(message), _) if !is_content_type(content_type, names::OCTET_STREAM) => {
-            fields["message"] = message;
+            fields.with("message", message)
         }
-        (_, Ok(text)) => fields["message"] = text.into(),
-        _ => fields["messageBase64"] = STANDARD.encode(data).into(),
+        (_, Ok(text)) => fields.with("message", json!(text)),
+        _ => fields.with("messageBase64", json!(STANDARD.encode(data))),
     }
 }

@@ -1,7 +1,7 @@
 //! HTTP routes for pull consumers: receive events under a lease, then settle them or extend the lease.
 
 use super::{
-    dead_letters::show_message, deliver::retry, operation::PubsubComponent, topics::subscribable,
+    dead_letters::with_message, deliver::retry, operation::PubsubComponent, topics::subscribable,
 };
 use crate::{
     clock::rfc3339,
@@ -17,8 +17,9 @@ use outrigger_calls::Body;
 use outrigger_coordination::WAIT_MAX;
 use outrigger_events::{AnyBroker, Pulled, Puller, SubscribeError, SubscribeOptions, Verdict};
 use outrigger_kernel::Deadline;
+use outrigger_resources::json::Json;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::{
     fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -188,7 +189,7 @@ async fn receive(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
             Err(verdict) => drop(puller.settle(&pulled.receipt, verdict)),
         }
     }
-    json(&json!({ "events": events }))
+    json(&Json::from(json!({})).with("events", Json::Array(events)))
 }
 
 fn refused(error: &SubscribeError) -> Fault {
@@ -199,16 +200,15 @@ fn refused(error: &SubscribeError) -> Fault {
     }
 }
 
-fn to_json(pulled: &Pulled) -> Value {
+fn to_json(pulled: &Pulled) -> Json {
     let Pulled { receipt, delivery } = pulled;
-    let mut fields = json!({
+    let fields = json!({
         "receipt": receipt,
         "id": delivery.id,
         "attempt": delivery.attempt,
         "time": rfc3339(delivery.published_at),
     });
-    show_message(&mut fields, &delivery.content_type, &delivery.data, &delivery.metadata);
-    fields
+    with_message(fields, &delivery.content_type, &delivery.data, &delivery.metadata)
 }
 
 async fn settle(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {

@@ -20,7 +20,7 @@ use outrigger_configuration::{
     flags::{Document, Flag, FlagError, rollout::Tally},
     limits::HISTORY_MAX,
 };
-use outrigger_resources::spellings;
+use outrigger_resources::{json::Json, spellings};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -49,8 +49,11 @@ pub(crate) static ROUTES: &[Route] = &[
 async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let store = find(x.host)?;
     let flags = store.flags.current().await.map_err(|error| fault(&store, &error.into()))?;
-    let one = |(name, flag): (&str, &Flag)| json!({ "name": name, "version": flag.version.to_string(), "flag": flag.document });
-    json(&flags.iter().map(one).collect::<Value>())
+    let one = |(name, flag): (&str, &Flag)| {
+        let about = json!({ "name": name, "version": flag.version.to_string() });
+        Json::from(about).with("flag", Json::of(&flag.document))
+    };
+    json(&flags.iter().map(one).collect::<Vec<_>>())
 }
 
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
@@ -61,8 +64,8 @@ async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     if let Some(rollout) = &document.rollout {
         let sums = store.flags.outcomes(name, rollout).await.map_err(to_fault)?;
         let percent = rollout.percent(x.host.world.wall());
-        response["rollout"] =
-            json!({ "percent": percent, "treated": sums.treated, "others": sums.others });
+        let rollout = json!({ "percent": percent, "treated": sums.treated, "others": sums.others });
+        response = response.with("rollout", rollout);
     }
     json(&response)
 }
@@ -119,12 +122,12 @@ fn update_parameters(x: &Exchange<'_>) -> Result<(Option<u64>, Signature), Fault
     Ok((expected, Signature { author: text("author"), note: text("note") }))
 }
 
-fn flag_json(document: &Document, version: &Version) -> Value {
-    json!({
-        "flag": document,
+fn flag_json(document: &Document, version: &Version) -> Json {
+    let about = json!({
         "version": version.number.to_string(),
         "at": clock::rfc3339(version.at),
         "author": version.author,
         "note": version.note,
-    })
+    });
+    Json::from(about).with("flag", Json::of(document))
 }

@@ -15,6 +15,7 @@ use outrigger_calls::Body;
 use outrigger_configuration::flags::{Answer, BadTarget, Flag, FlagSet, Reason, Target};
 use outrigger_kernel::Wall;
 use outrigger_resilience::sticky_key;
+use outrigger_resources::json::Json;
 use serde::Serialize;
 use serde_json::Value;
 use std::sync::Arc;
@@ -38,7 +39,7 @@ struct EvaluationSuccess<'a> {
     /// either.
     variant: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<&'a Value>,
+    value: Option<&'a Json>,
     metadata: FlagMetadata<'a>,
 }
 

@@ -2,8 +2,8 @@
 
 use super::rollout::{self, Rollout, STEPS_MAX};
 use outrigger_conditions::ConditionError;
+use outrigger_resources::json::Json;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
 /// Most variants of a flag.
@@ -20,7 +20,7 @@ pub struct Document {
     pub enabled: bool,
     /// The values by name. By default `on` is true and `off` is false.
     #[serde(default = "on_and_off")]
-    pub variants: BTreeMap<String, Value>,
+    pub variants: BTreeMap<String, Json>,
     /// Evaluated in order; the first rule whose condition holds decides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<Rule>,
@@ -74,8 +74,11 @@ fn off() -> Serve {
     Serve::Variant("off".to_owned())
 }
 
-fn on_and_off() -> BTreeMap<String, Value> {
-    BTreeMap::from([("off".to_owned(), false.into()), ("on".to_owned(), true.into())])
+fn on_and_off() -> BTreeMap<String, Json> {
+    BTreeMap::from([
+        ("off".to_owned(), Json::Plain(false.into())),
+        ("on".to_owned(), Json::Plain(true.into())),
+    ])
 }
 
 impl Default for Document {
@@ -134,8 +137,9 @@ impl Document {
     /// [`BadDocument::Shape`]; all other checks happen when it is compiled ([`super::Flag::compile`]).
     pub fn parse(text: &str) -> Result<Self, BadDocument> {
         // Parse an object first: parsed directly, an empty array would be a flag with all defaults.
-        let fields = serde_json::from_str::<Map<String, Value>>(text);
-        let document = fields.and_then(|fields| serde_json::from_value(Value::Object(fields)));
+        let fields = serde_json::from_str::<BTreeMap<String, Json>>(text);
+        let document =
+            fields.and_then(|fields| serde_json::from_str(&Json::Object(fields).to_string()));
         document.map_err(|error| {
             // Parse again, as the detour lost the positions in the text.
             let with_position = serde_json::from_str::<Self>(text).err();

@@ -7,6 +7,7 @@ use super::{
 use outrigger_conditions::{Condition, Subject};
 use outrigger_kernel::Wall;
 use outrigger_resilience::{sticky_key, sticky_score};
+use outrigger_resources::json::Json;
 use serde_json::Value;
 
 /// The name by which conditions refer to the attributes of the target.
@@ -29,7 +30,7 @@ pub struct Flag {
 #[derive(Debug)]
 struct Variant {
     name: String,
-    value: Value,
+    value: Json,
     /// The variant's hash, against which targeting keys are scored.
     hash: u64,
 }
@@ -79,7 +80,7 @@ pub struct Answer<'a> {
     /// The variant; `None` for the default in the app's code.
     pub variant: Option<&'a str>,
     /// Its value.
-    pub value: Option<&'a Value>,
+    pub value: Option<&'a Json>,
     /// Why this variant was chosen.
     pub reason: Reason,
 }

@@ -10,12 +10,12 @@ use bytes::{BufMut, BytesMut};
 use jiff::{Timestamp, civil, tz::TimeZone};
 use outrigger_bindings::{BindingError, Metadata, Output, Request, Response};
 use outrigger_kernel::{BoxFuture, Deadline};
-use outrigger_resources::{Issue, Settings};
+use outrigger_resources::{Issue, Settings, json::Json};
 use serde_json::{Value, json};
 use std::error::Error;
 use tokio_postgres::{
     SimpleQueryMessage,
-    types::{Format, FromSql, IsNull, Kind, ToSql, Type, to_sql_checked},
+    types::{self, Format, FromSql, IsNull, Kind, ToSql, Type, to_sql_checked},
 };
 use uuid::Uuid;
 
@@ -49,7 +49,7 @@ impl SqlBinding {
         sql: &str,
         values: &[Text],
         due: Deadline,
-    ) -> Result<Value, PostgresFault> {
+    ) -> Result<Json, PostgresFault> {
         let mut lease = self.0.lease(due).await?;
         let rows = lease.run(async |object| object.query_typed(sql, &typed(values)).await).await?;
         let mut table = Vec::with_capacity(rows.len());
@@ -57,11 +57,9 @@ impl SqlBinding {
             let cells = (0..row.len()).map(|at| row.try_get(at));
             let cells: Result<Vec<Option<Cell>>, _> = cells.collect();
             let cells = cells.map_err(|error| self.0.explain(&error))?;
-            table.push(
-                cells.into_iter().map(|cell| cell.map_or(Value::Null, |cell| cell.0)).collect(),
-            );
+            table.push(Cell::array(cells));
         }
-        Ok(Value::Array(table))
+        Ok(Json::Array(table))
     }
 
     async fn execute_request(
@@ -77,7 +75,7 @@ impl SqlBinding {
         let sql =
             sql.ok_or_else(|| BindingError::Invalid("the metadata needs an entry sql".into()))?;
         let params = request.entry("params").filter(|text| !text.trim().is_empty());
-        let params = params.map_or(Ok(Vec::new()), serde_json::from_str::<Vec<Value>>);
+        let params = params.map_or(Ok(Vec::new()), serde_json::from_str::<Vec<Json>>);
         let values = params.map_err(|error| {
             BindingError::Invalid(format!("params of the metadata is not a JSON array: {error}"))
         })?;
@@ -149,12 +147,8 @@ fn complete(message: &SimpleQueryMessage) -> Option<u64> {
 struct Text(Option<String>);
 
 impl Text {
-    fn of(value: Value) -> Self {
-        Self(match value {
-            Value::Null => None,
-            Value::String(text) => Some(text),
-            other => Some(other.to_string()),
-        })
+    fn of(value: Json) -> Self {
+        Self((!value.is_null()).then(|| value.into_text()))
     }
 }
 
@@ -181,16 +175,20 @@ impl ToSql for Text {
 }
 
 /// A column of a row as JSON.
-struct Cell(Value);
+struct Cell(Json);
+
+impl Cell {
+    fn array(cells: Vec<Option<Self>>) -> Json {
+        Json::Array(cells.into_iter().map(|cell| cell.map_or(Json::NULL, |cell| cell.0)).collect())
+    }
+}
 
 impl<'a> FromSql<'a> for Cell {
     fn from_sql(kind: &Type, raw: &'a [u8]) -> Result<Self, Box<dyn Error + Sync + Send>> {
         if let Kind::Array(_) = kind.kind() {
-            let items = Vec::<Option<Self>>::from_sql(kind, raw)?;
-            let items = items.into_iter().map(|item| item.map_or(Value::Null, |item| item.0));
-            return Ok(Self(items.collect()));
+            return Ok(Self(Self::array(Vec::from_sql(kind, raw)?)));
         }
-        Ok(Self(match *kind {
+        Ok(Self(Json::Plain(match *kind {
             Type::BOOL => bool::from_sql(kind, raw)?.into(),
             Type::INT2 => i16::from_sql(kind, raw)?.into(),
             Type::INT4 => i32::from_sql(kind, raw)?.into(),
@@ -198,8 +196,8 @@ impl<'a> FromSql<'a> for Cell {
             Type::OID => u32::from_sql(kind, raw)?.into(),
             Type::FLOAT4 => f32::from_sql(kind, raw)?.into(),
             Type::FLOAT8 => f64::from_sql(kind, raw)?.into(),
-            Type::NUMERIC => numeric(raw).ok_or("a number of an unknown form")?,
-            Type::JSON | Type::JSONB => Value::from_sql(kind, raw)?,
+            Type::NUMERIC => return Ok(Self(numeric(raw).ok_or("a number of an unknown form")?)),
+            Type::JSON | Type::JSONB => return Ok(Self(types::Json::from_sql(kind, raw)?.0)),
             Type::BYTEA => STANDARD.encode(raw).into(),
             Type::UUID => Uuid::from_sql(kind, raw)?.to_string().into(),
             Type::TIMESTAMPTZ => Timestamp::from_sql(kind, raw)?.to_string().into(),
@@ -216,7 +214,7 @@ impl<'a> FromSql<'a> for Cell {
                     return Err(why.into());
                 }
             },
-        }))
+        })))
     }
 
     fn accepts(_: &Type) -> bool {
@@ -229,15 +227,15 @@ fn in_utc(time: civil::DateTime) -> Result<Value, jiff::Error> {
 }
 
 /// Decodes a `NUMERIC`: groups of four digits, the first of which counts 10000 to the power of `weight`.
-fn numeric(raw: &[u8]) -> Option<Value> {
+fn numeric(raw: &[u8]) -> Option<Json> {
     let part = |at: usize| Some(i16::from_be_bytes(raw.get(2 * at..2 * at + 2)?.try_into().ok()?));
     let (count, weight, sign, scale) = (part(0)?, part(1)?, part(2)?, part(3)?);
     let sign = match sign.cast_unsigned() {
         0 => "",
         0x4000 => "-",
-        0xD000 => return Some(json!("Infinity")),
-        0xF000 => return Some(json!("-Infinity")),
-        _ => return Some(json!("NaN")),
+        0xD000 => return Some(json!("Infinity").into()),
+        0xF000 => return Some(json!("-Infinity").into()),
+        _ => return Some(json!("NaN").into()),
     };
     let (count, weight) = (i32::from(count), i32::from(weight));
     let group = |power: i32| match usize::try_from(weight - power) {
@@ -255,7 +253,6 @@ fn numeric(raw: &[u8]) -> Option<Value> {
         }
         text = format!("{text}.{}", &fraction[..scale]);
     }
-    // A value that a float cannot hold exactly is rounded, not rejected.
     serde_json::from_str(&text).ok()
 }
 
@@ -274,15 +271,13 @@ mod tests {
             (&[2, 0, 0x4000, 2, 12, 3400], "-12.34"),
             (&[1, -1, 0, 3, 50], "0.005"),
             (&[1, -2, 0, 6, 100], "0.000001"),
+            (&[7, 6, 0, 0, 1, 2345, 6789, 123, 4567, 8901, 2345], "1234567890123456789012345"),
+            (&[6, 4, 0, 2, 123, 4567, 8901, 2345, 6789, 1000], "1234567890123456789.10"),
         ] {
-            assert_eq!(
-                numeric(&raw(parts)).unwrap().to_string().parse::<f64>(),
-                text.parse::<f64>(),
-                "{text}"
-            );
+            assert_eq!(numeric(&raw(parts)).unwrap().to_string(), text);
         }
         for (sign, text) in [(0xC000_u16, "NaN"), (0xD000, "Infinity"), (0xF000, "-Infinity")] {
-            assert_eq!(numeric(&raw(&[0, 0, sign.cast_signed(), 0])).unwrap(), text);
+            assert_eq!(numeric(&raw(&[0, 0, sign.cast_signed(), 0])).unwrap().into_text(), text);
         }
         assert_eq!(numeric(&[0]), None);
     }

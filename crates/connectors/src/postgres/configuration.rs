@@ -9,9 +9,8 @@ use super::{
 use crate::ConnectorContext;
 use outrigger_configuration::{ExternalStore, ExternalWatch, GetError, Version, limits};
 use outrigger_kernel::{BoxFuture, World};
-use outrigger_resources::{Issue, Settings};
+use outrigger_resources::{Issue, Settings, json::Json};
 use serde::Deserialize;
-use serde_json::Value;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_postgres::types::Type;
 
@@ -83,9 +82,8 @@ fn number(version: &Version) -> i64 {
 }
 
 /// Converts metadata values to text; they may be JSON numbers.
-fn texts(metadata: BTreeMap<String, Value>) -> BTreeMap<String, String> {
-    let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    metadata.into_iter().map(|(name, value)| (name, text(value))).collect()
+fn texts(metadata: BTreeMap<String, Json>) -> BTreeMap<String, String> {
+    metadata.into_iter().map(|(name, value)| (name, value.into_text())).collect()
 }
 
 impl ExternalStore for Configuration {

@@ -15,8 +15,7 @@ use super::{
 use crate::ConnectorContext;
 use outrigger_bindings::{Event, Handler, Input, Metadata, Topic};
 use outrigger_kernel::{BoxFuture, Deadline, within};
-use outrigger_resources::{Issue, Settings};
-use serde_json::Value;
+use outrigger_resources::{Issue, Settings, json};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_postgres::{
     Error, Row,
@@ -176,11 +175,10 @@ impl Outbox {
                 "neither the row nor the component says where it goes (outboxPubsub, outboxTopic)";
             return Ok(Err(why.to_owned()));
         };
-        let given: Option<Json<BTreeMap<String, Value>>> = row.try_get("metadata")?;
+        let given: Option<Json<BTreeMap<String, json::Json>>> = row.try_get("metadata")?;
         let given = given.map(|Json(given)| given).unwrap_or_default().into_iter();
         // Metadata values may be JSON numbers.
-        let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        let mut metadata: Metadata = given.map(|(name, value)| (name, text(value))).collect();
+        let mut metadata: Metadata = given.map(|(name, value)| (name, value.into_text())).collect();
         // A stable id, so that consumers can deduplicate.
         let own = || format!("{}-{}-{id}", self.client.context().component, self.table);
         metadata.entry("cloudevent.id".to_owned()).or_insert_with(own);

@@ -8,7 +8,8 @@ use super::{
 use crate::client::segment;
 use http::Method;
 use outrigger_kernel::World;
-use serde_json::{Value, json};
+use outrigger_resources::json::Json;
+use serde_json::json;
 use std::process::ExitCode;
 
 /// Inspect, redeliver and delete dead letters.
@@ -142,20 +143,17 @@ pub(super) async fn run(args: DeadLetterArgs, context: Context) -> Outcome {
         DeadLetterCommand::Show { at, id, client_args } => {
             let (client, request) = (client_args.runtime.client(&context)?, path(&at));
             let request = format!("{request}?id={}", segment(&id));
-            let reply = client
-                .request_json(Method::GET, &request, "", &format!("dead letter {id}"))
-                .await?;
+            let response = client.send(Method::GET, &request, &[], "").await?;
+            let reply = response.exact_json(&format!("dead letter {id}"))?;
             output::detail(client_args.output.format(), "id", &reply);
         }
         DeadLetterCommand::Redrive { at, ids, all, selection, rate, data: given, client_args } => {
             let mut request = selection_body(&ids, all, &selection);
             if let Some(given) = given {
-                let given = data(&given)?;
-                let text = || Value::from(String::from_utf8_lossy(&given));
-                request["data"] = serde_json::from_slice(&given).unwrap_or_else(|_| text());
+                request = request.with("data", Json::or_text(&data(&given)?));
             }
             if let Some(rate) = rate {
-                request["rate"] = rate.into();
+                request = request.with("rate", json!(rate));
             }
             apply_to_selection(&at, "redrive", "redriven", request, rate, &client_args, &context)
                 .await?;
@@ -169,10 +167,10 @@ pub(super) async fn run(args: DeadLetterArgs, context: Context) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-fn selection_body(ids: &[String], all: bool, selection: &Selection) -> Value {
+fn selection_body(ids: &[String], all: bool, selection: &Selection) -> Json {
     let mut request = json!({ "ids": ids, "all": all });
     selection.fields().for_each(|(name, value)| request[name] = value.as_str().into());
-    request
+    request.into()
 }
 
 /// Prints up to `limit` dead letters, page by page.
@@ -211,7 +209,7 @@ async fn apply_to_selection(
     at: &TopicName,
     action: &str,
     done: &str,
-    mut request: Value,
+    mut request: Json,
     rate: Option<f64>,
     client_args: &ClientArgs,
     context: &Context,
@@ -228,12 +226,13 @@ async fn apply_to_selection(
         if let Some(rate) = rate {
             // The rate counts from the first page, not from each page.
             let passed = world.mono().since(started).as_secs_f64();
-            request["delayInSeconds"] = (moved as f64 / rate - passed).max(0.0).into();
+            request =
+                request.with("delayInSeconds", json!((moved as f64 / rate - passed).max(0.0)));
         }
         if reply["next"].is_null() {
             break;
         }
-        request["after"] = reply["next"].clone();
+        request = request.with("after", reply["next"].clone());
     }
     let mut text = format!("{moved} {done}");
     if stayed > 0 {

@@ -14,8 +14,9 @@ use crate::{
 };
 use bytes::Bytes;
 use http::{Method, StatusCode};
-use outrigger_resources::spellings;
-use serde_json::{Map, Value, json};
+use outrigger_resources::{json::Json, spellings};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 /// Switch features on and off, for all users or for some.
@@ -154,9 +155,9 @@ const EVALUATION_COLUMNS: [Column; 4] = [
 ];
 
 pub(super) async fn run(args: FlagArgs, context: Context) -> Outcome {
-    let get = async |target: TargetArgs, path: &str| -> Result<Value, Failure> {
+    let get = async |target: TargetArgs, path: &str| -> Result<Json, Failure> {
         let client = target.store_client(None, &context)?;
-        client.request_json(Method::GET, &format!("{FLAGS}{path}"), "", WHAT).await
+        client.send(Method::GET, &format!("{FLAGS}{path}"), &[], "").await?.exact_json(WHAT)
     };
     let change = |options: FlagChangeArgs| -> Result<FlagEditor, Failure> {
         let author = segment(context.environment.get("USER").unwrap_or_default());
@@ -165,7 +166,7 @@ pub(super) async fn run(args: FlagArgs, context: Context) -> Outcome {
     };
     match args.subcommand {
         FlagCommand::List { output, target } => {
-            let all = get(target, "").await?;
+            let all = get(target, "").await?.rounded();
             let rows: Vec<Value> = output::items(&all).iter().map(list_row).collect();
             output::rows(output.format(), &LIST_COLUMNS, &rows);
         }
@@ -189,20 +190,23 @@ pub(super) async fn run(args: FlagArgs, context: Context) -> Outcome {
         }
         FlagCommand::Evaluate { name, key, context: attributes, output, target } => {
             let attributes = serde_json::from_str(&attributes);
-            let mut attributes: Map<String, Value> = attributes.map_err(|error| {
+            let mut attributes: BTreeMap<String, Json> = attributes.map_err(|error| {
                 Failure::new("OUTR-0001", Exit::Usage, "the context is not a JSON object")
                     .why(error)
             })?;
-            attributes.extend(key.map(|key| ("targetingKey".to_owned(), key.into())));
+            attributes.extend(key.map(|key| ("targetingKey".to_owned(), json!(key).into())));
             let path = format!("/ofrep/v1/evaluate/flags/{}", segment(&name));
-            let (body, what) =
-                (json!({ "context": attributes }), format!("evaluating the flag {name}"));
+            let (body, what) = (
+                Json::from(json!({})).with("context", Json::Object(attributes)),
+                format!("evaluating the flag {name}"),
+            );
             let client = target.store_client(None, &context)?;
-            let reply = client.request_json(Method::POST, &path, body.to_string(), &what).await?;
+            let reply =
+                client.send(Method::POST, &path, &[], body.to_string()).await?.exact_json(&what)?;
             output::rows(output.format(), &EVALUATION_COLUMNS, &[reply]);
         }
         FlagCommand::History { name, output, target } => {
-            let past = get(target, &format!("/{}/history", segment(&name))).await?;
+            let past = get(target, &format!("/{}/history", segment(&name))).await?.rounded();
             output::rows(output.format(), &HISTORY_COLUMNS, output::items(&past));
         }
         FlagCommand::Delete { name, options } => {
@@ -241,14 +245,19 @@ impl FlagEditor {
         let path = format!("{FLAGS}/{}", segment(name));
         let response = self.client.send(Method::GET, &path, &[], "").await?;
         let is_new = response.status == StatusCode::NOT_FOUND && create;
-        let (mut flag, version) = if is_new {
-            (json!({}), 0)
+        let (old, version) = if is_new {
+            (json!({}).into(), 0)
         } else {
-            let mut reply = response.json(&format!("reading the flag {name}"))?;
-            let version = reply["version"].as_str().and_then(|version| version.parse().ok());
-            (reply["flag"].take(), version.unwrap_or_default())
+            let reply = response.exact_json(&format!("reading the flag {name}"))?;
+            (reply["flag"].clone(), output::cell(&reply["version"]).parse().unwrap_or_default())
         };
+        let mut flag = Json::rounded(&old);
         change(&mut flag);
+        // No edit changes the variants, whose numbers must not be rounded.
+        let flag = match &old["variants"] {
+            variants if variants.is_null() => Json::from(flag),
+            variants => Json::from(flag).with("variants", variants.clone()),
+        };
         self.put(name, flag.to_string().into(), Some(version)).await?;
         if is_new {
             let all = self.client.request_json(Method::GET, FLAGS, "", WHAT).await?;

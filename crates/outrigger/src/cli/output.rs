@@ -3,6 +3,8 @@
 use super::table;
 use clap::ValueEnum;
 use jiff::Timestamp;
+use outrigger_resources::json::Json;
+use serde::Serialize;
 use serde_json::Value;
 use std::io::{self, IsTerminal, Write};
 
@@ -45,10 +47,11 @@ impl OutputArgs {
 pub(super) struct Column(pub(super) &'static str, pub(super) &'static str);
 
 /// Prints `rows`, which are objects. The first column is the name.
-pub(super) fn rows(format: OutputFormat, columns: &[Column], rows: &[Value]) {
+pub(super) fn rows(format: OutputFormat, columns: &[Column], rows: &[impl Serialize]) {
+    let rows: Vec<Json> = rows.iter().map(Json::of).collect();
     match format {
-        OutputFormat::Table => print_table(columns, rows),
-        OutputFormat::Json | OutputFormat::Yaml => document(format, &Value::Array(rows.to_vec())),
+        OutputFormat::Table => print_table(columns, &rows),
+        OutputFormat::Json | OutputFormat::Yaml => document(format, &rows),
         OutputFormat::Jsonl => rows.iter().for_each(|row| line(&row.to_string())),
         OutputFormat::Name => {
             let name = columns.first().map_or("", |column| column.1);
@@ -57,7 +60,8 @@ pub(super) fn rows(format: OutputFormat, columns: &[Column], rows: &[Value]) {
         OutputFormat::Env => {
             for (index, row) in rows.iter().enumerate() {
                 let suffix = if rows.len() > 1 { format!("_{index}") } else { String::new() };
-                for (field, value) in row.as_object().into_iter().flatten() {
+                let Json::Object(fields) = row else { continue };
+                for (field, value) in fields {
                     line(&format!("{}{suffix}={}", shell_name(field), shell_value(&cell(value))));
                 }
             }
@@ -66,17 +70,17 @@ pub(super) fn rows(format: OutputFormat, columns: &[Column], rows: &[Value]) {
 }
 
 /// Prints the result of an action: `message` as the table format, else `done`, or only its field `name`.
-pub(super) fn done(format: OutputFormat, message: &str, name: &str, done: &Value) {
+pub(super) fn done(format: OutputFormat, message: &str, name: &str, done: &impl Serialize) {
     match format {
         OutputFormat::Table => line(message),
-        OutputFormat::Name => line(&cell(&done[name])),
+        OutputFormat::Name => line(&cell(&Json::of(done)[name])),
         OutputFormat::Env => rows(format, &[], std::slice::from_ref(done)),
         format => document(format, done),
     }
 }
 
 /// Prints one object in full, with YAML as the table format. `name` is the field that holds its name.
-pub(super) fn detail(format: OutputFormat, name: &str, value: &Value) {
+pub(super) fn detail(format: OutputFormat, name: &str, value: &impl Serialize) {
     match format {
         OutputFormat::Table => document(OutputFormat::Yaml, value),
         format => done(format, "", name, value),
@@ -84,16 +88,24 @@ pub(super) fn detail(format: OutputFormat, name: &str, value: &Value) {
 }
 
 /// Prints one document: JSON indented for people and one line for programs, or YAML.
-pub(super) fn document(format: OutputFormat, value: &Value) {
+pub(super) fn document(format: OutputFormat, value: &impl Serialize) {
+    let is_for_people = io::stdout().is_terminal() || format == OutputFormat::Table;
     let text = match format {
-        OutputFormat::Yaml => serde_saphyr::to_string(value).unwrap_or_else(|_| value.to_string()),
-        OutputFormat::Jsonl => value.to_string(),
-        _ if io::stdout().is_terminal() || format == OutputFormat::Table => {
-            serde_json::to_string_pretty(value).unwrap_or_else(|_| value.to_string())
-        }
-        _ => value.to_string(),
+        OutputFormat::Yaml => Ok(yaml(&Json::of(value))),
+        _ if is_for_people && format != OutputFormat::Jsonl => serde_json::to_string_pretty(value),
+        _ => serde_json::to_string(value),
     };
-    line(text.trim_end());
+    line(text.unwrap_or_default().trim_end());
+}
+
+/// `value` as YAML. The serializer has no long numbers, so they pass it as words that begin with a unique mark.
+fn yaml(value: &Json) -> String {
+    let (json, mut mark) = (value.to_string(), "digits_".to_owned());
+    while json.contains(&mark) {
+        mark.push('x');
+    }
+    let marked = value.to_value(&mut |digits| format!("{mark}{digits}").into());
+    serde_saphyr::to_string(&marked).map_or(json, |yaml| yaml.replace(&mark, ""))
 }
 
 /// Prints bytes unchanged; on a terminal, adds a final newline if it is missing.
@@ -117,7 +129,7 @@ pub(super) fn note(text: &str) {
     drop(writeln!(io::stderr().lock(), "{text}"));
 }
 
-fn print_table(columns: &[Column], rows: &[Value]) {
+fn print_table(columns: &[Column], rows: &[Json]) {
     let titles = columns.iter().map(|column| column.0.to_owned()).collect();
     let body = rows.iter().map(|row| columns.iter().map(|column| cell(&row[column.1])).collect());
     let cells: Vec<Vec<String>> = std::iter::once(titles).chain(body).collect();
@@ -130,12 +142,8 @@ pub(super) fn items(value: &Value) -> &[Value] {
 }
 
 /// Formats a value for a table cell.
-pub(super) fn cell(value: &Value) -> String {
-    match value {
-        Value::Null => String::new(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
+pub(super) fn cell(value: &impl Serialize) -> String {
+    Some(Json::of(value)).filter(|value| !value.is_null()).map(Json::into_text).unwrap_or_default()
 }
 
 /// Formats Unix milliseconds as an RFC 3339 timestamp.

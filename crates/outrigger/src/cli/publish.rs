@@ -11,8 +11,9 @@ use crate::{
     failure::{Exit, Failure},
 };
 use http::Method;
+use outrigger_resources::json::Json;
 use serde_json::{Map, Value};
-use std::process::ExitCode;
+use std::{collections::BTreeMap, process::ExitCode};
 
 /// Publish an event.
 #[derive(Clone, Debug, clap::Args)]
@@ -98,7 +99,7 @@ fn metadata(given: &str) -> Result<Vec<(String, String)>, Failure> {
         let (name, value) = given.split_once('=').unwrap_or((given, ""));
         return Ok(vec![(name.to_owned(), value.to_owned())]);
     }
-    let read: Map<String, Value> = serde_json::from_str(given).map_err(|error| {
+    let read: BTreeMap<String, Json> = serde_json::from_str(given).map_err(|error| {
         Failure::new("OUTR-0001", Exit::Usage, "the metadata is not a JSON object")
             .at(given)
             .why(error)

@@ -12,7 +12,8 @@ use crate::{
     failure::{Exit, Failure},
 };
 use http::{Method, StatusCode};
-use serde_json::{Value, json};
+use outrigger_resources::json::Json;
+use serde_json::json;
 use std::{process::ExitCode, time::Duration};
 
 /// Read, write, delete or copy state.
@@ -94,17 +95,14 @@ pub(super) async fn run(args: StateArgs, context: Context) -> Outcome {
             if output.format() == OutputFormat::Table {
                 output::raw(&stored);
             } else {
-                let text = || Value::String(String::from_utf8_lossy(&stored).into_owned());
-                let value = serde_json::from_slice(&stored).unwrap_or_else(|_| text());
-                let reply = json!({ "key": key, "value": value, "etag": etag });
+                let reply = Json::from(json!({ "key": key, "etag": etag }));
+                let reply = reply.with("value", Json::or_text(&stored));
                 output::detail(output.format(), "key", &reply);
             }
         }
         KeyCommand::Set { value, etag, ttl, .. } => {
             let given = data(value)?;
-            let value = serde_json::from_slice(&given)
-                .unwrap_or_else(|_| Value::String(String::from_utf8_lossy(&given).into_owned()));
-            let mut item = json!({ "key": key, "value": value });
+            let mut item = json!({ "key": key });
             if let Some(etag) = etag {
                 item["etag"] = etag.as_str().into();
                 item["options"] = json!({ "concurrency": "first-write" });
@@ -115,8 +113,8 @@ pub(super) async fn run(args: StateArgs, context: Context) -> Outcome {
                 item["metadata"] = json!({ "ttlInSeconds": seconds.to_string() });
             }
             let headers = [("content-type", "application/json")];
-            let response =
-                client.send(Method::POST, &path, &headers, json!([item]).to_string()).await?;
+            let item = Json::from(item).with("value", Json::or_text(&given));
+            let response = client.send(Method::POST, &path, &headers, format!("[{item}]")).await?;
             response.success(&format!("setting {key:?} of {store}"))?;
         }
         KeyCommand::Delete { etag, .. } => {

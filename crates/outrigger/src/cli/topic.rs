@@ -15,6 +15,7 @@ use crate::{
 };
 use http::Method;
 use outrigger_kernel::{Deadline, within};
+use outrigger_resources::json::Json;
 use serde_json::{Value, json};
 use std::{io, process::ExitCode};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -245,8 +246,8 @@ async fn tail(
         let Some(line) = lines.next_line().await.map_err(|e| lost(&e))? else {
             return Err(lost(&"the runtime has ended"));
         };
-        let response: Value = serde_json::from_str(&line).map_err(|e| lost(&e))?;
-        if let Some(error) = response.get("error").and_then(Value::as_str) {
+        let response: Json = serde_json::from_str(&line).map_err(|e| lost(&e))?;
+        if let Json::Plain(Value::String(error)) = &response["error"] {
             return Err(Failure::new("OUTR-0021", Exit::NotFound, error));
         }
         show(output.format(), &response);
@@ -255,7 +256,7 @@ async fn tail(
     Ok(ExitCode::SUCCESS)
 }
 
-fn show(format: OutputFormat, response: &Value) {
+fn show(format: OutputFormat, response: &Json) {
     match format {
         OutputFormat::Yaml => output::document(format, response),
         // Only the event, one per line, so that it can be piped into `jq`.

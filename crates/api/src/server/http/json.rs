@@ -8,7 +8,10 @@ use crate::{
 use http::{HeaderValue, StatusCode};
 use outrigger_calls::Body;
 use outrigger_events::envelope::without_bom;
-use outrigger_resources::spellings::{nearest, text};
+use outrigger_resources::{
+    json::Json,
+    spellings::{nearest, text},
+};
 use serde::{
     Deserializer, Serialize,
     de::{Deserialize, DeserializeOwned, Error},
@@ -94,13 +97,11 @@ pub(crate) struct Metadata(pub(crate) BTreeMap<String, String>);
 
 impl<'de> Deserialize<'de> for Metadata {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let members = BTreeMap::<String, Value>::deserialize(deserializer)?.into_iter();
-        let text = |(name, value): (String, Value)| match value {
-            Value::String(text) => Some(Ok((name, text))),
-            Value::Number(number) => Some(Ok((name, number.to_string()))),
-            Value::Bool(switch) => Some(Ok((name, switch.to_string()))),
-            Value::Null => None,
-            Value::Array(_) | Value::Object(_) => {
+        let members = BTreeMap::<String, Json>::deserialize(deserializer)?.into_iter();
+        let text = |(name, value): (String, Json)| match value {
+            Json::Plain(Value::Null) => None,
+            Json::Plain(_) | Json::Digits(_) => Some(Ok((name, value.into_text()))),
+            Json::Array(_) | Json::Object(_) => {
                 Some(Err(Error::custom(format!("the metadata {name:?} is not a string"))))
             }
         };

@@ -19,8 +19,9 @@ use crate::{
     },
 };
 use outrigger_kernel::{Deadline, TokioWorld, World};
+use outrigger_resources::json::Json;
 use outrigger_state::{AnyStore, ApplyError, Change, Concurrency, Item, Listed, Set, Ttl};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
 /// Number of entries that are compared and written together.
@@ -207,7 +208,7 @@ fn is_same(one: &Item, other: &Item) -> bool {
         (Some(one), Some(other)) => one.abs_diff(other) <= 1,
         (one, other) => one == other,
     };
-    let json = |item: &Item| serde_json::from_slice::<Value>(&item.data).ok();
+    let json = |item: &Item| serde_json::from_slice::<Json>(&item.data).ok();
     close && (one.data == other.data || json(one).is_some_and(|value| Some(value) == json(other)))
 }
 
