@@ -370,10 +370,12 @@ impl Node {
         }
     }
 
-    /// Keeps serving for `time`, or until an app is unhealthy.
+    /// Keeps serving for `time`, or until an app is unhealthy, but delivers no new events.
     pub(crate) async fn block(&self, time: Duration) {
         let sidecars = self.sidecars().clone();
         let deadline = Deadline::after(&*self.world, time);
+        let paused = join_all(sidecars.iter().map(|one| one.host().subscriptions.pause()));
+        drop(outrigger_kernel::within(&*self.world, deadline, paused).await);
         while !deadline.expired(self.world.mono())
             && sidecars.iter().all(|one| one.is_app_healthy())
         {
