@@ -101,12 +101,12 @@ impl Workflows {
     /// children of an instance are read after its visit.
     pub(crate) async fn visit_descendants<T, F: Future<Output = Result<T, WorkflowError>>>(
         &self,
-        id: &str,
+        (id, instance): (&str, &Instance),
         visit: impl Fn(Keys, Instance) -> F,
     ) -> Result<Vec<T>, WorkflowError> {
         let root = Keys::new(&self.0.app, id);
         let mut seen = HashSet::from([root.pair()]);
-        let mut open = VecDeque::from(self.requested_children(&root).await?);
+        let mut open = VecDeque::from(self.requested_children(&root, &instance.first_run).await?);
         let mut results = Vec::new();
         let visit = &visit;
         let visit_child = |(origin, child): (Origin, Child)| async move {
@@ -114,11 +114,12 @@ impl Workflows {
             let Some(record) = find(&*snapshot, &origin, &child).await? else { return Ok(None) };
             drop(snapshot);
             let keys = Keys::new(&child.app, &child.instance);
+            let first_run = record.first_run.clone();
             let result = visit(keys.clone(), record).await?;
             Ok::<_, WorkflowError>(Some((
                 keys.pair(),
                 result,
-                self.requested_children(&keys).await?,
+                self.requested_children(&keys, &first_run).await?,
             )))
         };
         while !open.is_empty() {
@@ -133,9 +134,15 @@ impl Workflows {
         Ok(results)
     }
 
-    async fn requested_children(&self, keys: &Keys) -> Result<Vec<(Origin, Child)>, StoreFault> {
+    /// The children of the instance that began with `first_run`; none if another has its id by now.
+    async fn requested_children(
+        &self,
+        keys: &Keys,
+        first_run: &str,
+    ) -> Result<Vec<(Origin, Child)>, StoreFault> {
         let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
-        let Some(record) = current_record(&*snapshot, keys).await? else { return Ok(Vec::new()) };
+        let record = current_record(&*snapshot, keys).await?.filter(|it| it.first_run == first_run);
+        let Some(record) = record else { return Ok(Vec::new()) };
         requested(&*snapshot, keys, &record).await
     }
 }

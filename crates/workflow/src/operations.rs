@@ -128,6 +128,16 @@ impl Workflows {
         output: Option<String>,
         recurse: bool,
     ) -> Result<(), WorkflowError> {
+        self.terminate_found((id, &self.existing(id).await?), output, recurse).await
+    }
+
+    /// Terminates this instance, and none that has its id later.
+    pub(crate) async fn terminate_found(
+        &self,
+        (id, instance): (&str, &Instance),
+        output: Option<String>,
+        recurse: bool,
+    ) -> Result<(), WorkflowError> {
         let event = |recurse| {
             EventType::ExecutionTerminated(pb::ExecutionTerminatedEvent {
                 input: output.clone(),
@@ -135,9 +145,9 @@ impl Workflows {
             })
         };
         // The instance passes this on, so its descendants end even if this process does not get to them.
-        self.control(id, &self.existing(id).await?, event(recurse)).await?;
+        self.control(id, instance, event(recurse)).await?;
         if recurse {
-            self.control_descendants(id, &event(false)).await?;
+            self.control_descendants((id, instance), &event(false)).await?;
         }
         Ok(())
     }
@@ -175,9 +185,10 @@ impl Workflows {
         } else {
             EventType::ExecutionResumed(pb::ExecutionResumedEvent::default())
         };
-        self.control(id, &self.existing(id).await?, event.clone()).await?;
+        let instance = self.existing(id).await?;
+        self.control(id, &instance, event.clone()).await?;
         if recurse {
-            self.control_descendants(id, &event).await?;
+            self.control_descendants((id, &instance), &event).await?;
         }
         Ok(())
     }
@@ -189,14 +200,18 @@ impl Workflows {
         instance.ok_or_else(|| WorkflowError::NotFound(id.to_owned()))
     }
 
-    async fn control_descendants(&self, id: &str, event: &EventType) -> Result<(), WorkflowError> {
+    async fn control_descendants(
+        &self,
+        root: (&str, &Instance),
+        event: &EventType,
+    ) -> Result<(), WorkflowError> {
         let control = |keys: Keys, instance: Instance| async move {
             if instance.has_ended() {
                 return Ok(());
             }
             self.stored_as(&keys.app).control(&keys.instance, &instance, event.clone()).await
         };
-        self.visit_descendants(id, control).await.map(drop)
+        self.visit_descendants(root, control).await.map(drop)
     }
 
     /// Sends a control event to an instance, and waits until it has been applied. This process applies it unless the

@@ -4,6 +4,7 @@ use crate::{
     error::WorkflowError,
     hub::{Hub, Workflows},
     listing::Order,
+    read::record,
     tables::{INSTANCES, Instance, Keys},
 };
 use outrigger_kernel::{Deadline, within};
@@ -52,8 +53,15 @@ impl Workflows {
     /// # Errors
     /// [`WorkflowError::NotFound`], [`WorkflowError::NotEnded`]; when the store cannot be read or written.
     pub async fn purge(&self, id: &str, recurse: bool, force: bool) -> Result<u32, WorkflowError> {
+        let mut instance = self.existing(id).await?;
         if force {
-            self.terminate(id, None, recurse).await?;
+            self.terminate_found((id, &instance), None, recurse).await?;
+            // Once it has ended, it may be purged or replaced at any time.
+            let found = record(&self.0.space, &self.0.app, id).await?;
+            let Some(found) = found.filter(|it| it.first_run == instance.first_run) else {
+                return Ok(0);
+            };
+            instance = found;
         }
         let ended = |keys: Keys, instance: Instance| {
             let is_ended = instance.has_ended();
@@ -64,9 +72,9 @@ impl Workflows {
                 Err(WorkflowError::NotEnded(found.keys.instance))
             })
         };
-        let mut all = vec![ended(Keys::new(&self.0.app, id), self.existing(id).await?).await?];
+        let mut all = vec![ended(Keys::new(&self.0.app, id), instance.clone()).await?];
         if recurse {
-            all.extend(self.visit_descendants(id, ended).await?);
+            all.extend(self.visit_descendants((id, &instance), ended).await?);
         }
         // Children first, so that a purge that fails half way can be repeated.
         all.reverse();
