@@ -15,7 +15,7 @@ use crate::{
     secrets::SecretComponent,
     state::StateComponent,
 };
-use outrigger_resources::type_catalog::HostPort;
+use outrigger_resources::{WorkflowAccessPolicy, type_catalog::HostPort};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Everything an app can address by name.
@@ -43,6 +43,8 @@ pub struct Components {
     pub registered: Vec<Registered>,
     /// Names of the resiliency resources in force, for `metadata`.
     pub resiliencies: Vec<String>,
+    /// The policies for what other apps may do with the app's workflows.
+    pub workflow_access: Vec<WorkflowAccessPolicy>,
     /// The reason why a configured component is not served, by type and name.
     pub left_out: BTreeMap<(String, String), String>,
     /// The middleware for requests to the HTTP API.

@@ -54,7 +54,7 @@ codes! {
         "Add `apiVersion: dapr.io/v1alpha1` and a `kind`, or move the file out of the resources folder."
     UNKNOWN_KIND "OUTR-0109" "Unknown kind"
         "A document has a `kind` that does not exist in its API."
-        "Use Component, Configuration, Subscription, Resiliency or HTTPEndpoint."
+        "Use Component, Configuration, Subscription, Resiliency, HTTPEndpoint or WorkflowAccessPolicy."
     UNKNOWN_VERSION "OUTR-0110" "Unknown version of a kind"
         "A document has an `apiVersion` in which its kind does not exist, so it was left out."
         "Use dapr.io/v1alpha1; subscriptions exist in dapr.io/v2alpha1 too."
@@ -175,6 +175,9 @@ codes! {
     UNFILLED "OUTR-0150" "Template that was not filled in"
         "A file has {{ }} where a value belongs: it is the template of a file, as Helm and others have them."
         "Have the template filled in, or write the value; text with braces of its own needs quotes."
+    PROTECTION_NOT_SERVED "OUTR-0151" "Protection is not supported"
+        "A file asks for a protection that this version does not give. The app would run without it, so the document is refused."
+        "Remove the setting if the app may run without that protection."
 }
 
 #[cfg(test)]

@@ -12,13 +12,13 @@ use crate::{
     spellings::nearest,
     subscription::{Subscription, SubscriptionVersion},
     value::Head,
+    workflow_access::WorkflowAccessPolicy,
     yaml::{Node, Value},
 };
 
 const GROUP: &str = "dapr.io/";
 
-/// Kinds that exist in Dapr and are not served yet.
-const NOT_SERVED: [&str; 2] = ["MCPServer", "WorkflowAccessPolicy"];
+const ACCESS_POLICY: &str = "WorkflowAccessPolicy";
 
 /// Kinds and the versions in which they exist.
 const KINDS: [(&str, &[&str]); 7] = [
@@ -27,9 +27,27 @@ const KINDS: [(&str, &[&str]); 7] = [
     ("Subscription", &["v1alpha1", "v2alpha1"]),
     ("Resiliency", &["v1alpha1"]),
     ("HTTPEndpoint", &["v1alpha1"]),
-    (NOT_SERVED[0], &["v1alpha1"]),
-    (NOT_SERVED[1], &["v1alpha1"]),
+    (ACCESS_POLICY, &["v1alpha1"]),
+    // Not served. It only offers something, so an app without it is no more open.
+    ("MCPServer", &["v1alpha1"]),
 ];
+
+/// The parts of a document of this kind that restrict access.
+fn protections(kind: &str) -> &'static [&'static str] {
+    match kind {
+        "Configuration" => &[
+            "spec.accessControl",
+            "spec.api",
+            "spec.secrets",
+            "spec.httpPipeline",
+            "spec.appHttpPipeline",
+            "spec.components",
+            "spec.mtls",
+        ],
+        ACCESS_POLICY => &["spec"],
+        _ => &[],
+    }
+}
 
 /// Reads a document; a configuration is merged into `base`. Returns `None` if the document is unusable, after reporting
 /// why.
@@ -42,7 +60,7 @@ pub(crate) fn read(report: &mut Report, root: &Node, base: &Configuration) -> Op
     };
     let mut fields = Fields::open(report, root, String::new())?;
     let (kind, version) = identify(report, &mut fields)?;
-    report.restricts(kind == "Configuration");
+    report.protect(protections(kind));
     let head = Head::read(report, &mut fields, kind != "Configuration");
     let origin = report.origin(root.position);
     let body = match kind {
@@ -69,6 +87,10 @@ pub(crate) fn read(report: &mut Report, root: &Node, base: &Configuration) -> Op
             HttpEndpoint::read(report, &mut fields, head)
                 .map(|endpoint| Body::HttpEndpoint(Box::new(endpoint)))
         }
+        ACCESS_POLICY => {
+            let policy = WorkflowAccessPolicy::read(report, &mut fields, head);
+            Some(Body::WorkflowAccessPolicy(Box::new(policy)))
+        }
         _ => {
             let message = format!("{kind} {} is loaded but not supported", head.name);
             report.note(codes::NOT_SERVED, fields.position_of("kind"), message);
@@ -87,21 +109,24 @@ pub(crate) fn read(report: &mut Report, root: &Node, base: &Configuration) -> Op
 fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'static str, &'n str)> {
     let api_version = fields.text(report, "apiVersion");
     let kind = fields.text(report, "kind");
+    // Skipping a document that was meant as an access policy would leave the app open.
+    let is_policy = kind.is_some_and(|kind| nearest(kind, [ACCESS_POLICY]).is_some());
+    let severity = if is_policy { Severity::Error } else { Severity::Warning };
     let (Some(api_version), Some(kind)) = (api_version, kind) else {
         let missing = if api_version.is_none() { "apiVersion" } else { "kind" };
         let message = format!("the document has no {missing}");
         let origin = report.origin(fields.position());
-        let issue = Issue::new(Severity::Warning, codes::NOT_A_RESOURCE, origin, message);
+        let issue = Issue::new(severity, codes::NOT_A_RESOURCE, origin, message);
         report.push(fields.suggest_misspelt_key(issue, missing));
         return None;
     };
     let Some(version) = api_version.strip_prefix(GROUP) else {
-        return foreign(report, fields, api_version, kind);
+        return foreign(report, fields, api_version, kind, severity);
     };
     let Some((known, versions)) = KINDS.iter().find(|(known, _)| *known == kind) else {
         let message = format!("there is no kind {kind} in {api_version}");
         let origin = report.origin(fields.position_of("kind"));
-        let issue = Issue::new(Severity::Warning, codes::UNKNOWN_KIND, origin, message);
+        let issue = Issue::new(severity, codes::UNKNOWN_KIND, origin, message);
         report.push(issue.did_you_mean(nearest(kind, KINDS.iter().map(|(known, _)| *known))));
         return None;
     };
@@ -109,7 +134,7 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
         let message = format!("the kind {kind} does not exist in {api_version}");
         let origin = report.origin(fields.position_of("apiVersion"));
         let newest = versions.last().copied().unwrap_or_default();
-        let issue = Issue::new(Severity::Warning, codes::UNKNOWN_VERSION, origin, message);
+        let issue = Issue::new(severity, codes::UNKNOWN_VERSION, origin, message);
         report.push(issue.remedy(format!("Write apiVersion: {GROUP}{newest}.")));
         return None;
     }
@@ -121,6 +146,7 @@ fn foreign<T>(
     fields: &Fields<'_>,
     api_version: &str,
     kind: &str,
+    severity: Severity,
 ) -> Option<T> {
     let group = api_version.split('/').next().unwrap_or_default();
     let position = fields.position_of("apiVersion");
@@ -128,7 +154,7 @@ fn foreign<T>(
         Some(near) => {
             let message = format!("there is no API {api_version}");
             let origin = report.origin(position);
-            let issue = Issue::new(Severity::Warning, codes::UNKNOWN_VERSION, origin, message);
+            let issue = Issue::new(severity, codes::UNKNOWN_VERSION, origin, message);
             report.push(issue.remedy(format!("Did you mean {near}/v1alpha1?")));
         }
         None => {

@@ -60,13 +60,14 @@ mod subscription;
 mod topic_scopes;
 pub mod type_catalog;
 mod value;
+mod workflow_access;
 mod yaml;
 
 pub use component::{Component, INIT_TIMEOUT_DEFAULT};
 pub use configuration::{
-    AccessControl, Action, ApiAccess, ApiLogging, ApiProtocol, ApiRule, AppPolicy, Configuration,
-    Feature, Handler, Metrics, Mtls, NameResolution, Operation, Otel, OtelProtocol, SecretScope,
-    Tracing, Workflow,
+    API_NAMES, AccessControl, Action, ApiAccess, ApiLogging, ApiProtocol, ApiRule, AppPolicy,
+    Configuration, Feature, Handler, Metrics, Mtls, NameResolution, Operation, Otel, OtelProtocol,
+    SecretScope, Tracing, Workflow,
 };
 pub use http_endpoint::{
     ClientTls, ConnectionLimits, EndpointRecords, HttpEndpoint, Renegotiation,
@@ -90,6 +91,7 @@ pub use settings::Settings;
 pub use subscription::{BulkSubscribe, RouteRule, Routes, Subscription};
 pub use topic_scopes::TopicScopes;
 pub use value::{Head, NamedValue, ValueSource};
+pub use workflow_access::{WorkflowAccessPolicy, WorkflowAccessRule};
 
 #[cfg(test)]
 mod tests;

@@ -13,6 +13,7 @@ use crate::{
     spellings::{self, NotText},
     subscription::Subscription,
     value::Head,
+    workflow_access::WorkflowAccessPolicy,
     yaml::{self, Node, Position},
 };
 use std::{
@@ -51,6 +52,7 @@ impl Body {
             Self::Subscription(subscription) => &subscription.head,
             Self::Resiliency(resiliency) => &resiliency.head,
             Self::HttpEndpoint(endpoint) => &endpoint.head,
+            Self::WorkflowAccessPolicy(policy) => &policy.head,
             Self::Other(other) => &other.head,
         }
     }
@@ -83,6 +85,8 @@ pub enum Body {
     Resiliency(Box<Resiliency>),
     /// Kind `HTTPEndpoint`.
     HttpEndpoint(Box<HttpEndpoint>),
+    /// Kind `WorkflowAccessPolicy`.
+    WorkflowAccessPolicy(Box<WorkflowAccessPolicy>),
     /// A kind that is known to exist but not served.
     Other(Box<Other>),
 }

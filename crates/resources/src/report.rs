@@ -16,29 +16,18 @@ pub(crate) struct Report {
     file: Arc<Path>,
     issues: Vec<Issue>,
     errors: usize,
-    /// Whether the document being read is of a kind that restricts access.
-    restricts: bool,
+    /// The parts of the document being read that restrict access: ignoring a key in them would weaken a restriction.
+    protections: &'static [&'static str],
 }
-
-/// The parts of a `Configuration` that restrict access: ignoring a key in them would weaken a restriction.
-const PROTECTIONS: [&str; 7] = [
-    "spec.accessControl",
-    "spec.api",
-    "spec.secrets",
-    "spec.httpPipeline",
-    "spec.appHttpPipeline",
-    "spec.components",
-    "spec.mtls",
-];
 
 impl Report {
     pub(crate) fn new(file: &Path) -> Self {
-        Self { file: file.into(), issues: Vec::new(), errors: 0, restricts: false }
+        Self { file: file.into(), issues: Vec::new(), errors: 0, protections: &[] }
     }
 
-    /// Sets whether the document that is read next restricts access.
-    pub(crate) fn restricts(&mut self, yes: bool) {
-        self.restricts = yes;
+    /// Sets the parts of the document that is read next that restrict access.
+    pub(crate) fn protect(&mut self, parts: &'static [&'static str]) {
+        self.protections = parts;
     }
 
     /// Whether ignoring the unknown field at `path` would weaken a restriction. `near` is the known name that it
@@ -48,7 +37,7 @@ impl Report {
         let intended_path = match (parent, near) {
             // For any kind: without its scopes a resource applies to every app.
             ("", Some("scopes")) => return true,
-            ("", Some("spec")) => return self.restricts,
+            ("", Some("spec")) => return !self.protections.is_empty(),
             (_, Some(near)) => format!("{parent}.{near}"),
             (_, None) => path.to_owned(),
         };
@@ -56,7 +45,7 @@ impl Report {
             let rest = intended_path.strip_prefix(*part);
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
         };
-        self.restricts && PROTECTIONS.iter().any(within)
+        self.protections.iter().any(within)
     }
 
     /// The issues, sorted by position.

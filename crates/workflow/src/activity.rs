@@ -8,12 +8,14 @@ use crate::{
     hub::{Hub, locked},
     refusal::is_unregistered,
     runner::Signal,
-    turn::{failure, unnumbered_event},
+    time::micros,
+    turn::{failure, from_app, unnumbered_event},
     workers::{Disconnect, REFUSALS_MAX, Response, Sent, too_large},
 };
 use outrigger_kernel::{Deadline, Mono, within};
 use outrigger_proto::workflows::{self as pb, HistoryEvent, history_event::EventType};
 use outrigger_work::planted::Bug;
+use prost_types::Timestamp;
 use std::{
     collections::{BTreeSet, HashMap},
     sync::{Arc, Mutex},
@@ -99,7 +101,12 @@ impl Hub {
         runner: &str,
         mut ticket: Ticket,
         mut request: pb::ActivityRequest,
+        scheduled_at: Option<Timestamp>,
     ) {
+        if let Some(observer) = self.observer.get() {
+            let waited = scheduled_at.map_or(0, |at| self.now_us().saturating_sub(micros(&at)));
+            observer.activity_started(&mut request, Duration::from_micros(waited));
+        }
         let (input, propagated_history) = (request.input.take(), request.propagated_history.take());
         let whole = pb::ActivityRequest { input, propagated_history, ..request.clone() };
         let (hub, runner) = (Arc::clone(self), runner.to_owned());
@@ -192,7 +199,7 @@ impl Attempt {
             let took = hub.world().mono().since(self.sent_at);
             observer.activity_ended(request, response.failure_details.is_none(), took);
         }
-        let result = response.map(|response| outcome(hub.now_us(), request, response));
+        let result = response.map(|response| outcome(hub, request, response));
         let report = Report { run: self.run(), number: request.task_id, result, is_late };
         hub.signal(&self.runner, Signal::Activity(report));
     }
@@ -205,7 +212,8 @@ fn of_activity(response: Response) -> Option<pb::ActivityResponse> {
     }
 }
 
-fn failed(error_type: &str, why: String) -> pb::ActivityResponse {
+/// The response of an activity that the runtime fails.
+pub(crate) fn failed(error_type: &str, why: String) -> pb::ActivityResponse {
     let failure_details = Some(failure(error_type, why));
     pb::ActivityResponse { failure_details, ..pb::ActivityResponse::default() }
 }
@@ -234,7 +242,7 @@ pub(crate) fn request(
 
 /// Converts an activity's response into the event for its workflow.
 pub(crate) fn outcome(
-    now_us: u64,
+    hub: &Hub,
     request: &pb::ActivityRequest,
     response: pb::ActivityResponse,
 ) -> HistoryEvent {
@@ -252,5 +260,5 @@ pub(crate) fn outcome(
             task_execution_id,
         }),
     };
-    unnumbered_event(now_us, event_type)
+    HistoryEvent { router: from_app(&hub.app), ..unnumbered_event(hub.now_us(), event_type) }
 }

@@ -34,6 +34,17 @@ pub enum WorkflowError {
         /// The event's number.
         event: u32,
     },
+    /// A rerun gives a value that its event does not have.
+    #[error("event {event} has no {what} that a rerun could replace")]
+    NotReplaceable {
+        /// The event's number.
+        event: u32,
+        /// What was given: an input, or the id of a child workflow.
+        what: &'static str,
+    },
+    /// The access policy of the app does not allow the request.
+    #[error("access denied by workflow access policy: {0}")]
+    Denied(String),
     /// The request names an app of another namespace.
     #[error("{0:?} is an app of another namespace; workflows reach only those of their own")]
     Namespace(String),

@@ -4,6 +4,7 @@
 //! again since. A child is the instance whose record names the parent's run and event as its [`Origin`].
 
 use crate::{
+    access::{Action, Subject},
     error::WorkflowError,
     history,
     hub::Workflows,
@@ -99,9 +100,13 @@ pub(crate) async fn find(
 impl Workflows {
     /// Calls `visit` for each descendant of the instance, and returns the results, parents before their children. The
     /// children of an instance are read after its visit.
+    ///
+    /// A descendant that the client may not do `action` with is an error. A termination passes over it and its children,
+    /// since there the parent's app decides, not the client.
     pub(crate) async fn visit_descendants<T, F: Future<Output = Result<T, WorkflowError>>>(
         &self,
         (id, instance): (&str, &Instance),
+        action: Action,
         visit: impl Fn(Keys, Instance) -> F,
     ) -> Result<Vec<T>, WorkflowError> {
         let root = Keys::new(&self.0.app, id);
@@ -113,6 +118,10 @@ impl Workflows {
             let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
             let Some(record) = find(&*snapshot, &origin, &child).await? else { return Ok(None) };
             drop(snapshot);
+            match self.0.authorize_in(&child.app, action, Subject::Named(&record.name)).await {
+                Err(WorkflowError::Denied(_)) if action == Action::Terminate => return Ok(None),
+                allowed => allowed?,
+            }
             let keys = Keys::new(&child.app, &child.instance);
             let first_run = record.first_run.clone();
             let result = visit(keys.clone(), record).await?;

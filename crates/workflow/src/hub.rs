@@ -1,6 +1,7 @@
 //! [`Workflows`], the workflow engine of one app in one process, and the state that its tasks share.
 
 use crate::{
+    access::{Access, Action},
     activity::Activities,
     admission::{Admission, Budget},
     error::WorkflowError,
@@ -43,6 +44,9 @@ pub struct Workflows(pub(crate) Arc<Hub>);
 pub(crate) struct Hub {
     pub(crate) space: Space,
     pub(crate) app: String,
+    /// The app whose requests this serves: `app`, unless it was reached from the workflows of another.
+    pub(crate) client: String,
+    pub(crate) access: Access,
     pub(crate) workers: Arc<Workers>,
     pub(crate) ownership: Ownership,
     pub(crate) admission: Admission,
@@ -63,11 +67,23 @@ pub(crate) struct Hub {
 
 /// Receives the outcomes of workflows and activities, for metrics and traces.
 pub trait Observer: Send + Sync + 'static {
+    /// An instance has had its first turn.
+    fn started(&self, instance: &Instance);
+
+    /// A turn over a history of this size in bytes has added `events`.
+    fn turn_ended(&self, instance: &Instance, bytes: usize, events: &[pb::HistoryEvent]);
+
     /// An instance has ended.
     fn ended(&self, id: &str, instance: &Instance);
 
+    /// An activity is handed to a worker, `waited` after it was scheduled. The observer may set its trace context.
+    fn activity_started(&self, request: &mut pb::ActivityRequest, waited: Duration);
+
     /// An activity has ended, `took` after it was handed to its worker. The request lacks its input.
     fn activity_ended(&self, request: &pb::ActivityRequest, succeeded: bool, took: Duration);
+
+    /// The access policy has decided on a call from a workflow of the app `caller`.
+    fn access_decided(&self, caller: &str, action: Action, is_allowed: bool);
 }
 
 /// How long instances are kept after they end; `None` means forever.
@@ -97,7 +113,13 @@ impl Workflows {
     /// Like [`Workflows::new`], with the time after which other processes take over if this one does not respond.
     #[must_use]
     pub fn with_lease(space: Space, app: &str, lease: Duration) -> Self {
+        Self::for_client(space, (app, app), lease)
+    }
+
+    fn for_client(space: Space, (client, app): (&str, &str), lease: Duration) -> Self {
         Self(Arc::new(Hub {
+            client: client.to_owned(),
+            access: Access::default(),
             workers: Arc::new(Workers::new(&**space.world())),
             app: app.to_owned(),
             ownership: Ownership::new(&space, app, lease),
@@ -122,6 +144,7 @@ impl Workflows {
     }
 
     /// The workflows of the app with this id, in the same namespace and store; `None` or an empty id means this app.
+    /// Their operations fail with [`WorkflowError::Denied`] unless its access policy allows them to this app.
     ///
     /// # Errors
     /// [`WorkflowError::Namespace`] if the id names another namespace.
@@ -132,7 +155,10 @@ impl Workflows {
 
     /// The workflows that are stored under the name `app`.
     pub(crate) fn stored_as(&self, app: &str) -> Self {
-        if app == self.0.app { self.clone() } else { Self::new(self.0.space.clone(), app) }
+        if app == self.0.app {
+            return self.clone();
+        }
+        Self::for_client(self.0.space.clone(), (&self.0.client, app), LEASE)
     }
 
     /// The name of the app.
@@ -203,6 +229,7 @@ impl Workflows {
         hub.poll_until(CLOSE_TIMEOUT, || locked(&hub.runners).is_empty()).await;
         hub.ownership.closed.cancel();
         hub.poll_until(CLOSE_TIMEOUT, || !hub.ownership.is_member()).await;
+        hub.retire_policy().await;
     }
 }
 

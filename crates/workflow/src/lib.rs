@@ -14,6 +14,7 @@
 //!
 //! | file | what |
 //! |---|---|
+//! | `access.rs` | what other apps may do |
 //! | `tables.rs` | the stored tables and records |
 //! | `turn.rs` | the result of a turn: pure |
 //! | `runner/` | the task that drives one instance |
@@ -32,6 +33,7 @@
 //! completion) is visible before the turn is on disk.
 #![forbid(unsafe_code)]
 
+mod access;
 mod activity;
 mod admission;
 mod error;
@@ -59,6 +61,7 @@ mod wire;
 mod work_stream;
 mod workers;
 
+pub use access::Action;
 pub use error::WorkflowError;
 pub use hub::{Observer, Retention, Workflows};
 pub use limits::{Limit, Limits};

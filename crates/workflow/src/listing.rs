@@ -1,6 +1,7 @@
 //! Lists workflow instances, by id or by time of creation: all of them, or those of one status.
 
 use crate::{
+    access::{Action, Subject},
     error::WorkflowError,
     hub::{Hub, Workflows},
     purge::commit,
@@ -56,6 +57,7 @@ impl Workflows {
         max: usize,
         status: Option<OrchestrationStatus>,
     ) -> Result<Page, WorkflowError> {
+        self.0.authorize(Action::Get, Subject::All).await?;
         let (app, status) = (&self.0.app, status.and_then(listed));
         let limit = Limit { rows: max.clamp(1, PAGE.rows), ..PAGE };
         let after = after.filter(|after| !after.is_empty());

@@ -1,6 +1,7 @@
 //! Client operations on a workflow instance: start, raise an event, terminate, suspend and resume.
 
 use crate::{
+    access::{Action, Subject},
     error::{ID_BYTES_MAX, WorkflowError},
     hub::Workflows,
     read::record,
@@ -59,6 +60,7 @@ impl Workflows {
         if start.name.is_empty() {
             return Err(WorkflowError::Unnamed);
         }
+        hub.authorize(Action::Schedule, Subject::Named(&start.name)).await?;
         let started = pb::ExecutionStartedEvent {
             name: start.name,
             version: start.version,
@@ -110,7 +112,7 @@ impl Workflows {
         input: Option<String>,
     ) -> Result<(), WorkflowError> {
         let raised = pb::EventRaisedEvent { name: name.to_owned(), input };
-        let instance = self.existing(id).await?;
+        let instance = self.existing(id, Action::Raise).await?;
         if !instance.has_ended() {
             self.send(id, &instance, EventType::EventRaised(raised)).await?;
         }
@@ -128,7 +130,8 @@ impl Workflows {
         output: Option<String>,
         recurse: bool,
     ) -> Result<(), WorkflowError> {
-        self.terminate_found((id, &self.existing(id).await?), output, recurse).await
+        self.terminate_found((id, &self.existing(id, Action::Terminate).await?), output, recurse)
+            .await
     }
 
     /// Terminates this instance, and none that has its id later.
@@ -147,7 +150,7 @@ impl Workflows {
         // The instance passes this on, so its descendants end even if this process does not get to them.
         self.control(id, instance, event(recurse)).await?;
         if recurse {
-            self.control_descendants((id, instance), &event(false)).await?;
+            self.control_descendants((id, instance), Action::Terminate, &event(false)).await?;
         }
         Ok(())
     }
@@ -158,7 +161,12 @@ impl Workflows {
     /// [`WorkflowError::NotFound`] where there is no such instance; see [`WorkflowError`].
     pub async fn suspend(&self, id: &str, reason: Option<String>) -> Result<(), WorkflowError> {
         let event = pb::ExecutionSuspendedEvent { input: reason };
-        self.control(id, &self.existing(id).await?, EventType::ExecutionSuspended(event)).await
+        self.control(
+            id,
+            &self.existing(id, Action::Pause).await?,
+            EventType::ExecutionSuspended(event),
+        )
+        .await
     }
 
     /// Resumes an instance. Returns once it is resumed or has ended.
@@ -167,7 +175,12 @@ impl Workflows {
     /// [`WorkflowError::NotFound`] where there is no such instance; see [`WorkflowError`].
     pub async fn resume(&self, id: &str, reason: Option<String>) -> Result<(), WorkflowError> {
         let event = pb::ExecutionResumedEvent { input: reason };
-        self.control(id, &self.existing(id).await?, EventType::ExecutionResumed(event)).await
+        self.control(
+            id,
+            &self.existing(id, Action::Resume).await?,
+            EventType::ExecutionResumed(event),
+        )
+        .await
     }
 
     /// Suspends or resumes an instance, and with `recurse` its descendants, each parent before its children.
@@ -180,29 +193,35 @@ impl Workflows {
         suspended: bool,
         recurse: bool,
     ) -> Result<(), WorkflowError> {
-        let event = if suspended {
-            EventType::ExecutionSuspended(pb::ExecutionSuspendedEvent::default())
+        let (action, event) = if suspended {
+            (Action::Pause, EventType::ExecutionSuspended(pb::ExecutionSuspendedEvent::default()))
         } else {
-            EventType::ExecutionResumed(pb::ExecutionResumedEvent::default())
+            (Action::Resume, EventType::ExecutionResumed(pb::ExecutionResumedEvent::default()))
         };
-        let instance = self.existing(id).await?;
+        let instance = self.existing(id, action).await?;
         self.control(id, &instance, event.clone()).await?;
         if recurse {
-            self.control_descendants((id, &instance), &event).await?;
+            self.control_descendants((id, &instance), action, &event).await?;
         }
         Ok(())
     }
 
-    /// The record of an instance that must exist.
-    pub(crate) async fn existing(&self, id: &str) -> Result<Instance, WorkflowError> {
+    /// The record of an instance that must exist, for a client that may do `action` with it.
+    pub(crate) async fn existing(
+        &self,
+        id: &str,
+        action: Action,
+    ) -> Result<Instance, WorkflowError> {
         check(id)?;
         let instance = record(&self.0.space, &self.0.app, id).await?;
+        self.0.authorize_for(action, instance.as_ref()).await?;
         instance.ok_or_else(|| WorkflowError::NotFound(id.to_owned()))
     }
 
     async fn control_descendants(
         &self,
         root: (&str, &Instance),
+        action: Action,
         event: &EventType,
     ) -> Result<(), WorkflowError> {
         let control = |keys: Keys, instance: Instance| async move {
@@ -211,7 +230,7 @@ impl Workflows {
             }
             self.stored_as(&keys.app).control(&keys.instance, &instance, event.clone()).await
         };
-        self.visit_descendants(root, control).await.map(drop)
+        self.visit_descendants(root, action, control).await.map(drop)
     }
 
     /// Sends a control event to an instance, and waits until it has been applied. This process applies it unless the

@@ -1,6 +1,7 @@
 //! Purging: deletes the stored state and history of workflow instances.
 
 use crate::{
+    access::{Action, Subject},
     error::WorkflowError,
     hub::{Hub, Workflows},
     listing::Order,
@@ -53,8 +54,9 @@ impl Workflows {
     /// # Errors
     /// [`WorkflowError::NotFound`], [`WorkflowError::NotEnded`]; when the store cannot be read or written.
     pub async fn purge(&self, id: &str, recurse: bool, force: bool) -> Result<u32, WorkflowError> {
-        let mut instance = self.existing(id).await?;
+        let mut instance = self.existing(id, Action::Purge).await?;
         if force {
+            self.0.authorize_for(Action::Terminate, Some(&instance)).await?;
             self.terminate_found((id, &instance), None, recurse).await?;
             // Once it has ended, it may be purged or replaced at any time.
             let found = record(&self.0.space, &self.0.app, id).await?;
@@ -74,7 +76,7 @@ impl Workflows {
         };
         let mut all = vec![ended(Keys::new(&self.0.app, id), instance.clone()).await?];
         if recurse {
-            all.extend(self.visit_descendants((id, &instance), ended).await?);
+            all.extend(self.visit_descendants((id, &instance), Action::Purge, ended).await?);
         }
         // Children first, so that a purge that fails half way can be repeated.
         all.reverse();
@@ -87,6 +89,7 @@ impl Workflows {
     /// # Errors
     /// When the store cannot be read or written.
     pub async fn purge_all(&self, purge: Purge) -> Result<(u32, bool), WorkflowError> {
+        self.0.authorize(Action::Purge, Subject::All).await?;
         let (workflows, count) = (self.clone(), Arc::new(AtomicU32::new(0)));
         let (response, mut done) = oneshot::channel();
         let counted = Arc::clone(&count);

@@ -1,6 +1,7 @@
 //! Reads the state and history of a workflow instance, and waits for its status to change.
 
 use crate::{
+    access::Action,
     error::WorkflowError,
     history,
     hub::Workflows,
@@ -96,6 +97,7 @@ impl Workflows {
         loop {
             let snapshot = space.snapshot(Level::Linearizable).await?;
             let found = current_record(&*snapshot, &keys).await?;
+            self.0.authorize_for(Action::Get, found.as_ref()).await?;
             let status = found.as_ref().map(Instance::status);
             match found {
                 Some(instance) if until.is_met(&instance) => {
@@ -132,7 +134,10 @@ impl Workflows {
     pub async fn history(&self, id: &str) -> Result<Vec<Bytes>, WorkflowError> {
         let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
         let keys = Keys::new(&self.0.app, id);
-        if snapshot.get(&keys.record).await?.is_none() {
+        let record = snapshot.get(&keys.record).await?;
+        let record = record.map(|value| INSTANCES.decode(value.bytes)).transpose()?;
+        self.0.authorize_for(Action::Get, record.as_ref()).await?;
+        if record.is_none() {
             return Err(WorkflowError::NotFound(id.to_owned()));
         }
         Ok(history::encoded(&*snapshot, &keys).await?)

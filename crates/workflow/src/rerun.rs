@@ -2,6 +2,7 @@
 //! steps.
 
 use crate::{
+    access::Action,
     error::WorkflowError,
     history,
     hub::Workflows,
@@ -9,7 +10,7 @@ use crate::{
     runner::Signal,
     tables::{Batch, INSTANCES, Instance, Keys, PendingTimer, Timer, put},
     time::due,
-    turn::{Outgoing, Turn, TurnContext, remote},
+    turn::{Outgoing, Turn, TurnContext, child_span, remote},
 };
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Corrupt, Level, StoreFault, TransactError, Tx};
@@ -17,7 +18,7 @@ use outrigger_proto::workflows::{
     self as pb, HistoryEvent, OrchestrationStatus, history_event::EventType,
 };
 use prost::Message;
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 
@@ -45,10 +46,12 @@ impl Workflows {
         let hub = &self.0;
         let id = if rerun.id.is_empty() { hub.new_id() } else { rerun.id.clone() };
         check(&id)?;
+        rerun.child.as_deref().filter(|child| !child.is_empty()).map_or(Ok(()), check)?;
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
         let source = snapshot.get(&Keys::new(&hub.app, &rerun.of).record).await?;
+        let source = source.map(|value| INSTANCES.decode(value.bytes)).transpose()?;
+        hub.authorize_for(Action::Rerun, source.as_ref()).await?;
         let source = source.ok_or_else(|| WorkflowError::NotFound(rerun.of.clone()))?;
-        let source = INSTANCES.decode(source.bytes)?;
         if !source.has_ended() {
             return Err(WorkflowError::NotEnded(rerun.of));
         }
@@ -63,9 +66,7 @@ impl Workflows {
             new_id: &|| hub.new_id(),
             past: &[],
         };
-        let Some(turn) = copy(&context, &source, events, &rerun, &run) else {
-            return Err(WorkflowError::NoEvent { instance: rerun.of, event: rerun.event });
-        };
+        let turn = copy(&context, &source, &events[..=rerun.position(&events)?], &rerun, &run);
         let keys = Keys::new(&hub.app, &id);
         let body = async |tx: Tx| {
             if tx.get_raw(&keys.record).await?.is_some() {
@@ -95,48 +96,75 @@ impl Workflows {
     }
 }
 
-/// The instance's state and history right after it scheduled the event. The work that was pending at that point is
-/// started again.
+impl Rerun {
+    /// The position of the event in the source's history, if it has all that this request replaces.
+    fn position(&self, events: &[HistoryEvent]) -> Result<usize, WorkflowError> {
+        let event = self.event;
+        let numbered =
+            events.iter().enumerate().filter(|(_, it)| u32::try_from(it.event_id) == Ok(event));
+        for (at, found) in numbered {
+            let what = match found.event_type {
+                Some(EventType::TimerCreated(_)) if self.input.is_some() => "input",
+                Some(EventType::TimerCreated(_) | EventType::TaskScheduled(_))
+                    if self.child.is_some() =>
+                {
+                    "child workflow id"
+                }
+                Some(
+                    EventType::TimerCreated(_)
+                    | EventType::TaskScheduled(_)
+                    | EventType::ChildWorkflowInstanceCreated(_),
+                ) => return Ok(at),
+                _ => continue,
+            };
+            return Err(WorkflowError::NotReplaceable { event, what });
+        }
+        Err(WorkflowError::NoEvent { instance: self.of.clone(), event })
+    }
+}
+
+/// The instance's state and history after the events `kept`, of which the last is the one to rerun. The work that was
+/// pending at that point is started again.
 fn copy(
     context: &TurnContext<'_>,
     source: &Instance,
-    events: Vec<HistoryEvent>,
+    kept: &[HistoryEvent],
     rerun: &Rerun,
     run: &str,
-) -> Option<Turn> {
-    let schedules = |event: &HistoryEvent| {
-        use EventType::{ChildWorkflowInstanceCreated, TaskScheduled, TimerCreated};
-        matches!(
-            event.event_type,
-            Some(TaskScheduled(_) | TimerCreated(_) | ChildWorkflowInstanceCreated(_))
-        )
-    };
+) -> Turn {
     let is_target = |event: &HistoryEvent| u32::try_from(event.event_id) == Ok(rerun.event);
-    let last = events.iter().position(|event| schedules(event) && is_target(event))?;
-    let kept = &events[..=last];
-    let has_ended = |child: i32| kept.iter().any(|event| ended_child(event) == Some(child));
+    let ended: BTreeSet<i32> = kept.iter().filter_map(ended_child).collect();
     let mut turn = Turn { record: initial_record(context, source, run), ..Turn::default() };
     for event in kept {
         let input = rerun.input.clone().filter(|_| is_target(event));
         match &event.event_type {
-            Some(EventType::ChildWorkflowInstanceCreated(child)) if !has_ended(event.event_id) => {
+            Some(EventType::ChildWorkflowInstanceCreated(child))
+                if !ended.contains(&event.event_id) =>
+            {
                 let id = rerun.child.clone().filter(|_| is_target(event));
                 restart_child(context, &mut turn, event, child, id, input);
             }
-            _ => turn.copy_event(context, event.clone(), input, is_target(event), &rerun.of),
+            _ => turn.copy_event(context, event.clone(), input, is_target(event)),
         }
+    }
+    let origin = Some(pb::RerunParentInstanceInfo { instance_id: rerun.of.clone() });
+    match turn.events.last_mut().and_then(|event| event.event_type.as_mut()) {
+        Some(EventType::TaskScheduled(it)) => it.rerun_parent_instance_info = origin,
+        Some(EventType::TimerCreated(it)) => it.rerun_parent_instance_info = origin,
+        Some(EventType::ChildWorkflowInstanceCreated(it)) => it.rerun_parent_instance_info = origin,
+        _ => {}
     }
     let waits = |event: &&HistoryEvent| turn.record.activities.contains(&event.event_id);
     for scheduled in turn.events.iter().filter(waits) {
         if let Some(EventType::TaskScheduled(_)) = scheduled.event_type
             && let Some(app) = target(scheduled)
         {
-            let id = scheduled.event_id;
-            turn.outgoing.push(remote(context, &turn.record, app, id, scheduled));
+            let request = remote(context, &turn, app, scheduled);
+            turn.outgoing.push(request);
         }
     }
     turn.record.events = u32::try_from(turn.events.len()).unwrap_or(u32::MAX);
-    Some(turn)
+    turn
 }
 
 /// The initial record of the copy.
@@ -151,7 +179,8 @@ fn initial_record(context: &TurnContext<'_>, source: &Instance, run: &str) -> In
         first_run: run.to_owned(),
         tags: source.tags.clone(),
         code_version: source.code_version.clone(),
-        trace: source.trace.clone(),
+        trace: source.trace.as_ref().map(|trace| child_span(context, trace)),
+        ancestry: source.ancestry.clone(),
         ..Instance::default()
     };
     record.set_state(OrchestrationStatus::Running);
@@ -195,14 +224,13 @@ fn restart_child(
 }
 
 impl Turn {
-    /// Copies an event from the history of `source`.
+    /// Copies an event from the history of the source.
     fn copy_event(
         &mut self,
         context: &TurnContext<'_>,
         mut event: HistoryEvent,
         input: Option<Option<String>>,
         is_target: bool,
-        source: &str,
     ) {
         let (record, number) = (&mut self.record, event.event_id);
         match &mut event.event_type {
@@ -226,18 +254,13 @@ impl Turn {
                     // A new execution id, so that the activity does not treat the run as a repetition.
                     task.task_execution_id = format!("{}-{number}", record.run);
                 }
+                task.parent_trace_context.clone_from(&record.trace);
                 record.activities.push(number);
             }
             Some(EventType::TimerCreated(timer)) => {
                 let due_us = due(timer.fire_at.as_ref());
                 let pending = |due_us| PendingTimer { number: number.cast_unsigned(), due_us };
                 record.timers.extend(due_us.map(pending));
-            }
-            Some(EventType::ChildWorkflowInstanceCreated(child)) => {
-                let instance_id = source.to_owned();
-                child
-                    .rerun_parent_instance_info
-                    .get_or_insert(pb::RerunParentInstanceInfo { instance_id });
             }
             _ => {
                 record.apply_event(&event);

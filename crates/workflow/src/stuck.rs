@@ -1,6 +1,7 @@
 //! Finds workflow instances that are stuck, and diagnoses why.
 
 use crate::{
+    access::{Action, Subject},
     error::WorkflowError,
     hub::Workflows,
     read::current_record,
@@ -79,6 +80,7 @@ impl Workflows {
     /// # Errors
     /// When the store cannot be read.
     pub async fn stuck(&self) -> Result<(Vec<Stuck>, bool), WorkflowError> {
+        self.0.authorize(Action::Get, Subject::All).await?;
         let has_workers = self.workers() > 0 || self.0.has_members(&self.0.app).await?;
         let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
         let (active, is_complete) =

@@ -15,6 +15,7 @@
 //! | `0x0609` | app, time of creation, instance | [`Mark`]: the index by time |
 //! | `0x060a` | app | [`Mark`]: the index by time is complete, and the status index has the times |
 //! | `0x060b` | app, instance, run, event number | [`Child`]: a child workflow of a run that has continued as new |
+//! | `0x0610` | app, process | [`Policy`]: the access policy of a process of the app |
 //!
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used again.
 
@@ -40,6 +41,7 @@ pub(crate) const ALL_BY_STATUS: Table<(String,), Mark> = Table::new(0x0608);
 pub(crate) const BY_TIME: Table<(String, u64, String), Mark> = Table::new(0x0609);
 pub(crate) const ALL_BY_TIME: Table<(String,), Mark> = Table::new(0x060a);
 pub(crate) const EARLIER_CHILDREN: Table<(String, String, String, u32), Child> = Table::new(0x060b);
+pub(crate) const POLICIES: Table<(String, String), Policy> = Table::new(0x0610);
 
 /// The number of slots over which an app's instances are spread. It is part of keys, so it must never change.
 pub(crate) const SLOTS: u32 = 16;
@@ -245,6 +247,9 @@ pub(crate) struct Message {
     /// For an activity that another app requests: set once it has been handed to a worker.
     #[prost(message, optional, tag = "7")]
     pub(crate) claim: Option<Claim>,
+    /// The app whose workflow has sent the message, if that is another app.
+    #[prost(string, tag = "20")]
+    pub(crate) sender: String,
 }
 
 impl Message {
@@ -275,6 +280,29 @@ pub(crate) struct Child {
     pub(crate) app: String,
     #[prost(string, tag = "2")]
     pub(crate) instance: String,
+}
+
+/// All that other apps may do with an app's workflows and activities.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Policy {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) grants: Vec<Grant>,
+    /// When its process last wrote it, by the store's clock; 0 once that process has shut down.
+    #[prost(uint64, tag = "2")]
+    pub(crate) renewed_ms: u64,
+}
+
+/// Allows `callers` the `operations` on the workflows, or the activities, whose names match the pattern `name`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Grant {
+    #[prost(string, repeated, tag = "1")]
+    pub(crate) callers: Vec<String>,
+    #[prost(string, tag = "2")]
+    pub(crate) name: String,
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) operations: Vec<String>,
+    #[prost(bool, tag = "4")]
+    pub(crate) is_activity: bool,
 }
 
 /// A row of the status index.

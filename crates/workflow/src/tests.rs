@@ -2,12 +2,15 @@
 //!
 //! A crash is simulated by an engine that stops responding at some commit; only committed data survives.
 
+mod access;
 mod activities;
 mod crashes;
 mod events;
 mod fake_worker;
 mod family;
 mod lifecycle;
+mod recorded;
+mod scripted;
 mod stuck;
 
 use crate::{Start, Until, Workflows};

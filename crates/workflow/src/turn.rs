@@ -64,6 +64,11 @@ pub(crate) fn unnumbered_event(now_us: u64, event_type: EventType) -> HistoryEve
     event(UNNUMBERED, now_us, event_type)
 }
 
+/// The router of an event that comes from `app` and stays there.
+pub(crate) fn from_app(app: &str) -> Option<TaskRouter> {
+    Some(TaskRouter { source_app_id: app.to_owned(), ..TaskRouter::default() })
+}
+
 impl PendingTimer {
     /// Whether this is a timer of the workflow's code that is due at `now_us`.
     pub(crate) fn fires_by(&self, now_us: u64) -> bool {
@@ -280,7 +285,7 @@ impl Turn {
             WorkflowActionType::ScheduleTask(task) => {
                 let scheduled = record(scheduled(&self.record, id, task));
                 self.record.activities.push(id);
-                let request = other_app.map(|to| remote(context, &self.record, to, id, &scheduled));
+                let request = other_app.map(|to| remote(context, self, to, &scheduled));
                 self.outgoing.extend(request);
             }
             WorkflowActionType::CreateTimer(timer) => {
@@ -435,6 +440,21 @@ impl Turn {
             tags: record.tags.clone(),
             ..start_event(context, context.instance)
         };
+        // The next run is given this one as an ancestor, in the place of the one before, so that the size has a bound.
+        let scope = record.ancestry.as_mut().map(|ancestry| {
+            ancestry
+                .chunks
+                .pop_if(|it| it.app_id == context.app && it.instance_id == context.instance);
+            ancestry.scope
+        });
+        record.ancestry = propagated_history(
+            context.app,
+            context.instance,
+            record,
+            scope,
+            context.past,
+            &self.events,
+        );
         record.run = run_of(&start_event);
         record.is_new = true;
         record.activities.clear();
@@ -443,8 +463,7 @@ impl Turn {
         record.code_version = None;
         self.cleared.append(&mut record.timers);
         self.timers.clear();
-        let source_app_id = context.app.to_owned();
-        let router = Some(TaskRouter { source_app_id, ..TaskRouter::default() });
+        let router = from_app(context.app);
         let start_event =
             unnumbered_event(context.now_us, EventType::ExecutionStarted(start_event));
         self.next_run = vec![HistoryEvent { router, ..start_event }];
@@ -468,7 +487,8 @@ impl Turn {
             result: output.clone(),
             failure_details: failure.clone(),
         };
-        self.events.push(event(id, context.now_us, EventType::ExecutionCompleted(completed)));
+        let completed = event(id, context.now_us, EventType::ExecutionCompleted(completed));
+        self.events.push(HistoryEvent { router: from_app(context.app), ..completed });
         if let Some(parent) = self.record.parent.clone() {
             let id = parent.task_scheduled_id;
             let event_type = if status == OrchestrationStatus::Completed {
@@ -487,7 +507,10 @@ impl Turn {
             let waiting = parent.workflow_instance.unwrap_or_default();
             let app = parent.app_id.unwrap_or_else(|| context.app.to_owned());
             let run = waiting.execution_id.unwrap_or_default();
-            self.send(app, waiting.instance_id, unnumbered_event(context.now_us, event_type), &run);
+            let router = from_app(context.app)
+                .map(|it| TaskRouter { target_app_id: Some(app.clone()), ..it });
+            let ended = HistoryEvent { router, ..unnumbered_event(context.now_us, event_type) };
+            self.send(app, waiting.instance_id, ended, &run);
         }
         let record = &mut self.record;
         record.set_state(status);
@@ -504,7 +527,7 @@ impl Turn {
 }
 
 /// The trace context of a new child span of `trace`.
-fn child_span(context: &TurnContext<'_>, trace: &pb::TraceContext) -> pb::TraceContext {
+pub(crate) fn child_span(context: &TurnContext<'_>, trace: &pb::TraceContext) -> pb::TraceContext {
     let mut parts: Vec<&str> = trace.trace_parent.split('-').collect();
     let id = (context.new_id)().replace('-', "");
     let [_, _, span, _] = parts[..] else { return trace.clone() };
@@ -550,19 +573,25 @@ fn scheduled(record: &Instance, id: i32, task: pb::ScheduleTaskAction) -> EventT
 /// The message that asks another app to run an activity.
 pub(crate) fn remote(
     context: &TurnContext<'_>,
-    record: &Instance,
+    Turn { record, events, .. }: &Turn,
     app: String,
-    id: i32,
     scheduled: &HistoryEvent,
 ) -> Outgoing {
+    let scope = match &scheduled.event_type {
+        Some(EventType::TaskScheduled(task)) => task.history_propagation_scope,
+        _ => None,
+    };
+    let history =
+        propagated_history(context.app, context.instance, record, scope, context.past, events);
+    let ancestry = history.map(|history| history.encode_to_vec().into()).unwrap_or_default();
     let caller = Caller {
         app: context.app.to_owned(),
         instance: context.instance.to_owned(),
         run: record.run.clone(),
     };
-    let instance = caller.request_id(id);
+    let instance = caller.request_id(scheduled.event_id);
     let event = scheduled.encode_to_vec().into();
-    let message = Message { event, requested_by: Some(caller), ..Message::default() };
+    let message = Message { event, ancestry, requested_by: Some(caller), ..Message::default() };
     Outgoing { app, instance, message }
 }
 
@@ -572,12 +601,13 @@ fn detached(
     app: String,
     new: pb::CreateDetachedWorkflowAction,
 ) -> Outgoing {
+    let parent_trace = new.parent_trace_context.as_ref().or(record.trace.as_ref());
     let mut start_event = pb::ExecutionStartedEvent {
         name: new.name,
         version: new.version,
         input: new.input,
         scheduled_start_timestamp: new.scheduled_start_timestamp,
-        parent_trace_context: new.parent_trace_context.or_else(|| record.trace.clone()),
+        parent_trace_context: parent_trace.map(|trace| child_span(context, trace)),
         tags: new.tags,
         ..start_event(context, &new.instance_id)
     };

@@ -1,6 +1,7 @@
 //! Tells what an instance waits for, and since when. It is read from the history, so any process can tell.
 
 use crate::{
+    access::Action,
     error::WorkflowError,
     history,
     hub::Workflows,
@@ -144,6 +145,7 @@ impl Workflows {
         let keys = Keys::new(&self.0.app, id);
         let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
         let record = current_record(&*snapshot, &keys).await?;
+        self.0.authorize_for(Action::Get, record.as_ref()).await?;
         let Some(record) = record.filter(|record| !record.has_ended()) else {
             return Ok(Vec::new());
         };

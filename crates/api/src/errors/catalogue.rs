@@ -224,6 +224,8 @@ catalogue! {
         "Give the event the name that the workflow's code waits for.";
     WORKFLOW_ANSWER = "ERR_WORKFLOW_ANSWER_UNEXPECTED", "", 409, Aborted,
         "Do not send it again: the work is done already, or is given to a worker again.";
+    WORKFLOW_DENIED = "ERR_WORKFLOW_ACCESS_DENIED", "", 403, PermissionDenied,
+        "Allow the operation in a WorkflowAccessPolicy of the app that has the workflow.";
     WORKFLOW_START = "ERR_START_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_GET = "ERR_GET_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_PAUSE = "ERR_PAUSE_WORKFLOW", "", 500, Internal, "";

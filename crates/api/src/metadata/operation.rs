@@ -100,6 +100,11 @@ pub(super) fn get(host: &Host) -> pb::GetMetadataResponse {
             connected_workers: i32::try_from(workflows.workers()).unwrap_or(i32::MAX),
         }),
         resiliencies: components.resiliencies.iter().map(named).collect(),
+        workflow_access_policies: components
+            .workflow_access
+            .iter()
+            .map(|policy| pb::MetadataWorkflowAccessPolicy { name: policy.head.name.clone() })
+            .collect(),
         ..pb::GetMetadataResponse::default()
     }
 }
@@ -164,6 +169,8 @@ pub(super) fn to_json(all: &pb::GetMetadataResponse) -> Value {
     list("subscriptions", all.subscriptions.iter().map(subscription).collect());
     list("httpEndpoints", all.http_endpoints.iter().map(|e| json!({ "name": e.name })).collect());
     list("resiliencies", all.resiliencies.iter().map(|r| json!({ "name": r.name })).collect());
+    let policies = all.workflow_access_policies.iter();
+    list("workflowAccessPolicies", policies.map(|p| json!({ "name": p.name })).collect());
     if let Some(workflows) = &all.workflows {
         out.insert("workflows".into(), json!({ "connectedWorkers": workflows.connected_workers }));
     }

@@ -1,6 +1,6 @@
 //! gRPC methods of the workflow management API: start, get, pause, resume, terminate, purge, raise an event.
 
-use super::operation::{fault, find, properties, status, trace, unknown};
+use super::operation::{counted, fault, find, properties, start_instance, status, unknown};
 use crate::{
     errors::{Entry, Fault, catalogue, malformed},
     server::grpc::{Answer, Call, Rpc, rpc},
@@ -58,11 +58,10 @@ async fn start(
         name: request.workflow_name,
         input: text(&request.input)?,
         at: at.transpose()?,
-        trace: trace(&x.host, &x.trace),
         ..Start::default()
     };
-    let started = find(&x.host, request.app_id.as_deref())?.start(start).await;
-    let instance_id = started.map_err(|error| fault(&catalogue::WORKFLOW_START, &error))?;
+    let workflows = find(&x.host, request.app_id.as_deref())?;
+    let instance_id = start_instance(&x.host, &x.trace, &workflows, start).await?;
     Ok(Response::new(pb::StartWorkflowResponse { instance_id }))
 }
 
@@ -89,7 +88,7 @@ async fn run_operation<F: Future<Output = Result<(), WorkflowError>>>(
     entry: &'static Entry,
     act: impl FnOnce(Workflows) -> F,
 ) -> Answer<()> {
-    act(find(&x.host, app)?).await.map_err(|error| fault(entry, &error))?;
+    counted(&x.host, entry, act(find(&x.host, app)?)).await?;
     Ok(Response::new(()))
 }
 

@@ -5,7 +5,7 @@
 use super::{
     grpc::text,
     list::list,
-    operation::{fault, find, properties, status, trace, unknown},
+    operation::{counted, fault, find, properties, start_instance, status, unknown},
     timeline::timeline,
     waits::wait,
 };
@@ -21,8 +21,8 @@ use crate::{
 use http::StatusCode;
 use outrigger_calls::Body;
 use outrigger_kernel::Wall;
-use outrigger_workflow::{Rerun, Start, Stuck, Until, WorkflowError};
-use serde_json::{Value, json};
+use outrigger_workflow::{Rerun, Start, Stuck, Until};
+use serde_json::{json, value::RawValue};
 
 const VERSIONS: &[&str] = &["v1.0", "v1.0-beta1", "v1.0-alpha1"];
 
@@ -70,11 +70,10 @@ async fn start(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         name: name.into_owned(),
         input: text(&x.read(body).await?)?,
         tags: x.query.prefixed("tag."),
-        trace: trace(x.host, x.trace),
         ..Start::default()
     };
-    let started = find(x.host, x.query.get("appID").as_deref())?.start(start).await;
-    let id = started.map_err(|error| fault(&catalogue::WORKFLOW_START, &error))?;
+    let workflows = find(x.host, x.query.get("appID").as_deref())?;
+    let id = start_instance(x.host, x.trace, &workflows, start).await?;
     json_as(StatusCode::ACCEPTED, &json!({ "instanceID": id }))
 }
 
@@ -121,7 +120,7 @@ any_case! {
     RerunBody<'a> besides [] {
         event: u32 = "event",
         id: String = "instanceID",
-        input: Value = "input",
+        input: &'a RawValue = "input",
     }
 }
 
@@ -133,7 +132,7 @@ async fn rerun(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         of: id.into_owned(),
         event: parsed.event.unwrap_or_default(),
         id: parsed.id.unwrap_or_default(),
-        input: parsed.input.map(|input| Some(input.to_string())),
+        input: parsed.input.map(|input| Some(input.get().to_owned())),
         child: None,
     };
     let started = find(x.host, x.query.get("appID").as_deref())?.rerun(rerun).await;
@@ -148,19 +147,24 @@ async fn control(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let recurse = x.query.get("non_recursive").is_none_or(|text| text != "true");
     let deep = x.query.get("recursive").is_some_and(|text| text == "true");
     let force = x.query.get("force").is_some_and(|text| text == "true");
-    let (entry, done) = match x.matched.route.name {
+    match x.matched.route.name {
         "TerminateWorkflow" => {
-            (&catalogue::WORKFLOW_TERMINATE, workflows.terminate(&id, None, recurse).await)
+            let terminating = workflows.terminate(&id, None, recurse);
+            counted(x.host, &catalogue::WORKFLOW_TERMINATE, terminating).await?;
         }
         "PauseWorkflow" => {
-            (&catalogue::WORKFLOW_PAUSE, workflows.set_suspended(&id, true, deep).await)
+            let pausing = workflows.set_suspended(&id, true, deep);
+            counted(x.host, &catalogue::WORKFLOW_PAUSE, pausing).await?;
         }
         "ResumeWorkflow" => {
-            (&catalogue::WORKFLOW_RESUME, workflows.set_suspended(&id, false, deep).await)
+            let resuming = workflows.set_suspended(&id, false, deep);
+            counted(x.host, &catalogue::WORKFLOW_RESUME, resuming).await?;
         }
-        _ => (&catalogue::WORKFLOW_PURGE, workflows.purge(&id, recurse, force).await.map(drop)),
-    };
-    done.map_err(|error| fault(entry, &error))?;
+        _ => {
+            let purging = workflows.purge(&id, recurse, force);
+            counted(x.host, &catalogue::WORKFLOW_PURGE, purging).await?;
+        }
+    }
     Ok(accepted())
 }
 
@@ -173,8 +177,7 @@ async fn raise(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         return Err(Fault::new(&catalogue::WORKFLOW_EVENT_UNNAMED, message));
     };
     let input = text(&x.read(body).await?)?;
-    let raised: Result<(), WorkflowError> =
-        find(x.host, x.query.get("appID").as_deref())?.raise(id, event, input).await;
-    raised.map_err(|error| fault(&catalogue::WORKFLOW_RAISE, &error))?;
+    let workflows = find(x.host, x.query.get("appID").as_deref())?;
+    counted(x.host, &catalogue::WORKFLOW_RAISE, workflows.raise(id, event, input)).await?;
     Ok(accepted())
 }

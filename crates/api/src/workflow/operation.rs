@@ -1,5 +1,6 @@
 //! Workflow operations shared by HTTP and gRPC: finding the app's engine, status names, mapping errors.
 
+use super::observer::{Span, Step, Telemetry, below, start_trace};
 use crate::{
     errors::{Entry, Fault, catalogue},
     host::Host,
@@ -7,8 +8,8 @@ use crate::{
 };
 use http::StatusCode;
 use outrigger_keyspace::StoreFault;
-use outrigger_proto::workflows::{OrchestrationStatus, TraceContext};
-use outrigger_workflow::{Found, Instance, WorkflowError, Workflows};
+use outrigger_proto::workflows::OrchestrationStatus;
+use outrigger_workflow::{Found, Instance, Start, WorkflowError, Workflows};
 use std::{collections::BTreeMap, time::Duration};
 use tonic::Code;
 
@@ -20,12 +21,46 @@ pub(super) fn find(host: &Host, app: Option<&str>) -> Result<Workflows, Fault> {
     own.for_app(app).map_err(|error| fault(&catalogue::WORKFLOW_GET, &error))
 }
 
-/// The trace context for a workflow that a request starts: a child span of the request.
-pub(super) fn trace(host: &Host, of: &Trace) -> Option<TraceContext> {
-    let state = of.state_text().map(ToOwned::to_owned);
-    let span_id = format!("{:016x}", of.context.span_id);
-    let own = of.context.child(&*host.world);
-    Some(TraceContext { trace_parent: own.to_string(), span_id, trace_state: state })
+/// Starts an instance for a request with this trace. `start.trace` is the parent context that the client sent, if any.
+pub(super) async fn start_instance(
+    host: &Host,
+    request: &Trace,
+    workflows: &Workflows,
+    mut start: Start,
+) -> Result<String, Fault> {
+    let (began, trace) = (host.world.mono(), start_trace(host, request, start.trace.as_ref()));
+    start.trace = Some(below(&*host.world, trace.context, trace.state_text().map(str::to_owned)));
+    let (name, version, id) = (start.name.clone(), start.version.clone(), start.id.clone());
+    let started = counted(host, &catalogue::WORKFLOW_START, workflows.start(start)).await;
+    if trace.context.sampled {
+        let span = Span {
+            step: Step::Start,
+            name: &name,
+            version: version.as_deref(),
+            instance: started.as_ref().unwrap_or(&id),
+            took: host.world.mono().since(began),
+            failure: started.as_ref().err().map(|fault| fault.code().to_owned()),
+        };
+        Telemetry::of(host).record((trace.context, trace.parent), span);
+    }
+    started
+}
+
+/// Runs an operation that changes an instance, and records it in the metrics. `entry` is the operation's error code.
+pub(super) async fn counted<T>(
+    host: &Host,
+    entry: &'static Entry,
+    operation: impl Future<Output = Result<T, WorkflowError>>,
+) -> Result<T, Fault> {
+    let name = match entry.code {
+        code if code == catalogue::WORKFLOW_START.code => "create_workflow",
+        code if code == catalogue::WORKFLOW_PURGE.code => "purge_workflow",
+        _ => "add_event",
+    };
+    let began = host.world.mono();
+    let done = operation.await;
+    host.metrics.workflow_operation(name, done.is_ok(), host.world.mono().since(began));
+    done.map_err(|error| fault(entry, &error))
 }
 
 /// Converts a workflow error to a fault. `entry` is the operation's code, used unless the error has its own.
@@ -37,10 +72,13 @@ pub(super) fn fault(entry: &'static Entry, error: &WorkflowError) -> Fault {
         WorkflowError::NotFound(_) => Fault::new(&catalogue::WORKFLOW_NOT_FOUND, error.to_string()),
         WorkflowError::Exists(_) => fault.status(StatusCode::CONFLICT, Code::AlreadyExists),
         WorkflowError::NotEnded(_) => fault.status(StatusCode::CONFLICT, Code::FailedPrecondition),
+        WorkflowError::Denied(_) => Fault::new(&catalogue::WORKFLOW_DENIED, error.to_string()),
         WorkflowError::Namespace(_) => {
             Fault::new(&catalogue::WORKFLOW_NAMESPACE, error.to_string())
         }
-        WorkflowError::NoEvent { .. } | WorkflowError::Position(_) => {
+        WorkflowError::NoEvent { .. }
+        | WorkflowError::NotReplaceable { .. }
+        | WorkflowError::Position(_) => {
             fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
         }
         WorkflowError::Store(failure @ StoreFault::Unavailable(_)) if !failure.lacks_majority() => {

@@ -1,6 +1,6 @@
 //! The durabletask gRPC service (`TaskHubSidecarService`), which the workflow SDKs use as workers and as clients.
 
-use super::operation::{fault, find, trace};
+use super::operation::{counted, fault, find, start_instance};
 use crate::{
     errors::{Fault, catalogue},
     server::grpc::{Answer, Call, Rpc, rpc},
@@ -78,10 +78,9 @@ async fn start(
         at: request.scheduled_start_timestamp,
         tags: request.tags,
         is_unique: request.enforce_unique_instance_id,
-        trace: trace(&x.host, &x.trace),
+        trace: request.parent_trace_context,
     };
-    let instance_id = workflows.start(start).await;
-    let instance_id = instance_id.map_err(|error| fault(&catalogue::WORKFLOW_START, &error))?;
+    let instance_id = start_instance(&x.host, &x.trace, &workflows, start).await?;
     Ok(Response::new(pb::CreateInstanceResponse { instance_id }))
 }
 
@@ -130,9 +129,10 @@ fn state(instance_id: String, found: Found, with_payloads: bool) -> pb::Workflow
     let at = |us: u64| (us > 0).then(|| timestamp(us));
     let parent = instance.parent.as_ref();
     let status = instance.status();
+    let version = instance.code_version.or(Some(instance.version));
     pb::WorkflowState {
         instance_id,
-        version: Some(instance.version.clone()).filter(|version| !version.is_empty()),
+        version: version.filter(|version| !version.is_empty()),
         workflow_status: status.into(),
         scheduled_start_timestamp: at(instance.scheduled_us),
         created_timestamp: at(instance.created_us),
@@ -155,8 +155,8 @@ fn state(instance_id: String, found: Found, with_payloads: bool) -> pb::Workflow
 async fn raise(x: Call, request: Request<pb::RaiseEventRequest>) -> Answer<pb::RaiseEventResponse> {
     let request = request.into_inner();
     let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
-    let raised = workflows.raise(&request.instance_id, &request.name, request.input).await;
-    raised.map_err(|error| fault(&catalogue::WORKFLOW_RAISE, &error))?;
+    let raised = workflows.raise(&request.instance_id, &request.name, request.input);
+    counted(&x.host, &catalogue::WORKFLOW_RAISE, raised).await?;
     Ok(Response::new(pb::RaiseEventResponse {}))
 }
 
@@ -166,24 +166,24 @@ async fn terminate(
 ) -> Answer<pb::TerminateResponse> {
     let request = request.into_inner();
     let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
-    let ended = workflows.terminate(&request.instance_id, request.output, request.recursive).await;
-    ended.map_err(|error| fault(&catalogue::WORKFLOW_TERMINATE, &error))?;
+    let ended = workflows.terminate(&request.instance_id, request.output, request.recursive);
+    counted(&x.host, &catalogue::WORKFLOW_TERMINATE, ended).await?;
     Ok(Response::new(pb::TerminateResponse {}))
 }
 
 async fn suspend(x: Call, request: Request<pb::SuspendRequest>) -> Answer<pb::SuspendResponse> {
     let request = request.into_inner();
     let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
-    let suspended = workflows.suspend(&request.instance_id, request.reason).await;
-    suspended.map_err(|error| fault(&catalogue::WORKFLOW_PAUSE, &error))?;
+    let suspended = workflows.suspend(&request.instance_id, request.reason);
+    counted(&x.host, &catalogue::WORKFLOW_PAUSE, suspended).await?;
     Ok(Response::new(pb::SuspendResponse {}))
 }
 
 async fn resume(x: Call, request: Request<pb::ResumeRequest>) -> Answer<pb::ResumeResponse> {
     let request = request.into_inner();
     let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
-    let resumed = workflows.resume(&request.instance_id, request.reason).await;
-    resumed.map_err(|error| fault(&catalogue::WORKFLOW_RESUME, &error))?;
+    let resumed = workflows.resume(&request.instance_id, request.reason);
+    counted(&x.host, &catalogue::WORKFLOW_RESUME, resumed).await?;
     Ok(Response::new(pb::ResumeResponse {}))
 }
 
@@ -194,19 +194,21 @@ async fn purge(
     let request = request.into_inner();
     let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
     let force = request.force.unwrap_or_default();
-    let count = match request.request {
-        Some(purge_request::Request::InstanceId(id)) => {
-            workflows.purge(&id, request.recursive, force).await.map(|count| (count, true))
+    let purging = async {
+        match request.request {
+            Some(purge_request::Request::InstanceId(id)) => {
+                workflows.purge(&id, request.recursive, force).await.map(|count| (count, true))
+            }
+            Some(purge_request::Request::PurgeInstanceFilter(filter)) => {
+                let states = filter.runtime_status().collect();
+                let from_us = filter.created_time_from.as_ref().map(micros);
+                let to_us = filter.created_time_to.as_ref().map(micros);
+                workflows.purge_all(Purge { from_us, to_us, states }).await
+            }
+            None => Err(WorkflowError::Id(0)),
         }
-        Some(purge_request::Request::PurgeInstanceFilter(filter)) => {
-            let states = filter.runtime_status().collect();
-            let from_us = filter.created_time_from.as_ref().map(micros);
-            let to_us = filter.created_time_to.as_ref().map(micros);
-            workflows.purge_all(Purge { from_us, to_us, states }).await
-        }
-        None => Err(WorkflowError::Id(0)),
     };
-    let (count, is_complete) = count.map_err(|error| fault(&catalogue::WORKFLOW_PURGE, &error))?;
+    let (count, is_complete) = counted(&x.host, &catalogue::WORKFLOW_PURGE, purging).await?;
     Ok(Response::new(pb::PurgeInstancesResponse {
         deleted_instance_count: i32::try_from(count).unwrap_or(i32::MAX),
         is_complete: Some(is_complete),

@@ -269,12 +269,15 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
 
 /// The request to rerun from the event `from`. Input that is not JSON is sent as a string.
 fn rerun_body(from: u32, input: Option<&str>) -> Result<String, Failure> {
-    let mut body = json!({ "event": from });
-    if let Some(input) = input.map(data).transpose()? {
-        let text = |_| Value::from(String::from_utf8_lossy(&input));
-        body["input"] = serde_json::from_slice(&input).unwrap_or_else(text);
-    }
-    Ok(body.to_string())
+    let Some(input) = input.map(data).transpose()? else {
+        return Ok(json!({ "event": from }).to_string());
+    };
+    // JSON stays text, so that long numbers keep their digits.
+    let input = match serde_json::from_slice::<&serde_json::value::RawValue>(&input) {
+        Ok(raw) => raw.get().to_owned(),
+        Err(_) => Value::from(String::from_utf8_lossy(&input)).to_string(),
+    };
+    Ok(format!(r#"{{"event":{from},"input":{input}}}"#))
 }
 
 async fn list(
@@ -339,4 +342,13 @@ fn print_started(format: OutputFormat, reply: &Value) {
 
 fn done(format: OutputFormat, id: &str, message: &str) {
     output::done(format, message, "instanceID", &json!({ "instanceID": id }));
+}
+
+#[cfg(test)]
+#[test]
+fn the_input_of_a_rerun_is_sent_as_written() {
+    let long = "[1234567890123456789, 1234567890123456789012345]";
+    for (given, sent) in [(long, long), ("a \"b\"", r#""a \"b\"""#)] {
+        assert_eq!(rerun_body(3, Some(given)).unwrap(), format!(r#"{{"event":3,"input":{sent}}}"#));
+    }
 }

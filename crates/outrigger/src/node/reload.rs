@@ -241,6 +241,7 @@ fn kind(body: &Body) -> &'static str {
         Body::Subscription(_) => "subscription",
         Body::Resiliency(_) => "resiliency",
         Body::HttpEndpoint(_) => "HTTP endpoint",
+        Body::WorkflowAccessPolicy(_) => "workflow access policy",
         Body::Other(_) => "resource",
     }
 }

@@ -155,6 +155,7 @@ impl Sidecar {
             registered: node.registered.clone(),
         });
         drop(sidecar.use_resources(node, built, configuration, &loaded));
+        sidecar.restrict_workflows().await;
         sidecar.apply_profile();
         sidecar.serve(listeners);
         sidecar
@@ -431,6 +432,14 @@ impl Sidecar {
         (state.attached && !state.leaving).then_some(built.subscriptions)
     }
 
+    /// Puts the access policies among the app's resources in force.
+    async fn restrict_workflows(&self) {
+        if let Some(workflows) = self.host.workflows.get() {
+            let components = self.host.components.load_full();
+            workflows.set_access_policies(&components.workflow_access).await;
+        }
+    }
+
     /// Applies reloaded resources, and updates the subscriptions and bindings of an attached app.
     pub(super) async fn refresh(
         &self,
@@ -439,7 +448,9 @@ impl Sidecar {
         configuration: Configuration,
         loaded: &Loaded,
     ) {
-        if let Some(subscriptions) = self.use_resources(node, built, configuration, loaded) {
+        let subscriptions = self.use_resources(node, built, configuration, loaded);
+        self.restrict_workflows().await;
+        if let Some(subscriptions) = subscriptions {
             let components = self.host.components.load_full();
             self.host.subscriptions.reconcile(subscriptions, components).await;
             self.host.bindings.refresh(&self.host);

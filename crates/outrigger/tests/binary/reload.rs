@@ -1,6 +1,6 @@
 //! Hot reload of changed resource files.
 
-use crate::harness::{Sandbox, eventually, http, pause, set};
+use crate::harness::{Sandbox, eventually, free_port, http, pause, set};
 use nix::sys::signal::Signal;
 use std::time::Duration;
 
@@ -79,4 +79,40 @@ fn without_hot_reload_a_hangup_reads_everything_again() {
         assert_eq!(write(port, "other"), 204, "{switch}");
         std::fs::remove_file(other).unwrap();
     }
+}
+
+#[test]
+fn a_workflow_access_policy_holds_in_other_runtimes() {
+    let sandbox = Sandbox::new();
+    let policy = |operation: &str| {
+        let text = format!(
+            "apiVersion: dapr.io/v1alpha1\nkind: WorkflowAccessPolicy\nmetadata: {{name: guard}}\nscopes: [pay]\n\
+             spec: {{rules: [{{callers: [{{appID: app}}], workflows: [{{name: refund, operations: [{operation}]}}]}}]}}\n"
+        );
+        sandbox.file("resources/policy.yaml", &text)
+    };
+    policy("get");
+    let shared = ["--data-dir", "data", "--resources-path", "resources"];
+    let (_caller, port) = sandbox.sidecar(&shared);
+    let pay_port = free_port();
+    let ports = format!("--dapr-http-port={pay_port}");
+    let pay = ["sidecar", "--app-id=pay", "--dapr-grpc-port=0", "--metrics-port=0", &ports];
+    let mut pay = sandbox.start(&[&pay[..], &shared].concat());
+    pay.until("dapr initialized. Status: Running.");
+    let lists =
+        |port| http(port, "GET", "/v1.0/metadata", "").body.contains(r#"[{"name":"guard"}]"#);
+    assert!(lists(pay_port) && !lists(port));
+    let start = || http(port, "POST", "/v1.0/workflows/dapr/refund/start?appID=pay", "");
+    let denied = start();
+    assert!(
+        denied.status == 403 && denied.body.contains("ERR_WORKFLOW_ACCESS_DENIED"),
+        "{denied:?}"
+    );
+    policy("schedule");
+    pay.until("workflow access policy guard changed");
+    assert_eq!(start().status, 202);
+    policy("get");
+    eventually("the policy is in force again", || start().status == 403);
+    pay.stop();
+    assert_eq!(start().status, 403, "while the app is down");
 }

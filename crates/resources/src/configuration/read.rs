@@ -17,23 +17,31 @@ use std::collections::BTreeSet;
 const ACTIONS: [(&str, Action); 2] = [("allow", Action::Allow), ("deny", Action::Deny)];
 
 /// The parts of the API that can be allowed or denied.
-const API_NAMES: [&str; 18] = [
+pub const API_NAMES: [&str; 26] = [
     "actors",
+    "asyncapi",
     "bindings",
     "configuration",
     "conversation",
     "crypto",
+    "dead-letters",
+    "flags",
+    "groups",
     "healthz",
     "invoke",
     "jobs",
     "lock",
     "metadata",
+    "policies",
     "publish",
+    "registry",
+    "schema-registry",
     "secrets",
     "shutdown",
     "state",
     "subscribe",
     "subtlecrypto",
+    "topics",
     "unlock",
     "workflows",
 ];
@@ -157,6 +165,10 @@ pub(super) fn section(
 fn read_feature(report: &mut Report, mut fields: Fields<'_>) -> Feature {
     let name = fields.required(report, "name");
     let enabled = fields.switch(report, "enabled").unwrap_or(false);
+    if enabled && name.eq_ignore_ascii_case("WorkflowHistorySigning") {
+        let message = format!("{name} is enabled, but this build does not sign workflow histories");
+        report.error(codes::PROTECTION_NOT_SERVED, fields.position_of("name"), message);
+    }
     fields.finish(report);
     Feature { name, enabled }
 }
@@ -167,15 +179,18 @@ fn read_api_rules(
     name: &'static str,
 ) -> Option<Vec<ApiRule>> {
     let entries = fields.objects(report, name)?;
-    Some(entries.into_iter().flat_map(|entry| read_api_rule(report, entry)).collect())
+    // A wrong name in the deny list would leave open what it was meant to close.
+    let unknown = if name == "denied" { Severity::Error } else { Severity::Warning };
+    Some(entries.into_iter().flat_map(|entry| read_api_rule(report, entry, unknown)).collect())
 }
 
-fn read_api_rule(report: &mut Report, mut fields: Fields<'_>) -> Vec<ApiRule> {
+/// Reads an entry; `unknown` is the severity of a name that no part of the API has.
+fn read_api_rule(report: &mut Report, mut fields: Fields<'_>, unknown: Severity) -> Vec<ApiRule> {
     let name = fields.required(report, "name");
     if !name.is_empty() && !API_NAMES.contains(&name.as_str()) {
         let origin = report.origin(fields.position_of("name"));
         let message = format!("there is no part of the API called \"{name}\"");
-        let issue = Issue::new(Severity::Warning, codes::BAD_VALUE, origin, message);
+        let issue = Issue::new(unknown, codes::BAD_VALUE, origin, message);
         report.push(issue.did_you_mean(nearest(&name, API_NAMES)));
     }
     let version = read_api_version(report, &mut fields);

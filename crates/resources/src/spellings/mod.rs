@@ -7,11 +7,13 @@
 //! | size | `4Mi`, `4 MB`, `65536` |
 //! | switch | `true`, `yes`, `on`, `y`, `t`, `1` and their opposites, in any case |
 //! | schedule | `*/15 * * * *`, `@every 5m`, `@daily` |
+//! | glob | `order-*`, `v[1-3]` |
 //! | share | `25`, `25%` |
 //! | text | UTF-8 with or without a byte order mark, UTF-16 with one |
 
 mod duration;
 mod encoding;
+mod glob;
 mod schedule;
 mod size;
 mod typo;
@@ -20,6 +22,7 @@ pub mod url;
 pub use duration::{duration, duration_or};
 pub(crate) use encoding::hidden_character;
 pub use encoding::{NotText, text};
+pub use glob::Glob;
 pub use schedule::Schedule;
 pub use size::size;
 pub use typo::nearest;

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use std::path::Path;
 
 /// Files that together contain every mapping of their kinds.
-const SAMPLES: [&str; 7] = [
+const SAMPLES: [&str; 8] = [
     "component-good.yaml",
     "configuration-good.yaml",
     "http-endpoint.yaml",
@@ -16,6 +16,7 @@ const SAMPLES: [&str; 7] = [
     "resiliency.yaml",
     "run-good.yaml",
     "subscription.yaml",
+    "workflow-access-good.yaml",
 ];
 
 /// A sample without its expected output.

@@ -139,7 +139,7 @@ impl Runner {
             let history =
                 propagated_history(app, id, record, task.history_propagation_scope, past, &[]);
             let request = activity::request((id, &record.run), event.event_id, task, history);
-            self.hub.start_activity(id, ticket, request);
+            self.hub.start_activity(id, ticket, request, event.timestamp);
         }
         Ok(())
     }

@@ -80,6 +80,9 @@ pub(super) struct NewEvent {
     pub(super) run: String,
     first_run: String,
     origin: Option<Origin>,
+    /// The app whose workflow has sent it, if that is another, until the access policy has been applied.
+    pub(super) sender: String,
+    is_denied: bool,
     /// For the start of a child workflow: the encoded history that its ancestors propagate.
     pub(super) ancestry: Bytes,
     /// The inbox key, if the event is stored.
@@ -91,12 +94,14 @@ impl NewEvent {
     /// The result of an activity of the run `run`.
     pub(super) fn result(event: HistoryEvent, run: String) -> Self {
         let (first_run, ancestry, bytes) = (String::new(), Bytes::new(), event.encoded_len());
-        Self { event, run, first_run, origin: None, ancestry, row: None, bytes }
+        let (origin, sender) = (None, String::new());
+        Self { event, run, first_run, origin, sender, is_denied: false, ancestry, row: None, bytes }
     }
 
-    /// Whether the event is meant for this instance of `app`, and not for another that has had its id.
+    /// Whether the event is allowed, and meant for this instance of `app`, and not for another that has had its id.
     pub(super) fn is_for(&self, app: &str, record: &Instance) -> bool {
-        (self.run.is_empty() || self.run == record.run)
+        !self.is_denied
+            && (self.run.is_empty() || self.run == record.run)
             && (self.first_run.is_empty() || self.first_run == record.first_run)
             && self.origin.as_ref().is_none_or(|origin| origin.has_started(app, record))
     }
@@ -148,9 +153,10 @@ impl Inbox {
             self.request = Some(Request { row: stored_key, revision, message, event });
             return Ok(());
         }
-        let Message { run, first_run, origin, ancestry, .. } = message;
+        let Message { run, first_run, origin, ancestry, sender, .. } = message;
+        let (row, is_denied) = (Some(stored_key), false);
         let new =
-            NewEvent { event, run, first_run, origin, ancestry, row: Some(stored_key), bytes };
+            NewEvent { event, run, first_run, origin, sender, is_denied, ancestry, row, bytes };
         if is_control(&new.event) {
             self.controls.extend((!is_seen).then_some(new));
         } else if matches!(new.event.event_type, Some(EventType::ExecutionStarted(_))) {
@@ -220,6 +226,16 @@ impl Runner {
             while let Some(row) = rest.next().await? {
                 inbox.add(row, false)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Applies the access policy to the events that workflows of other apps have sent to the instance.
+    pub(super) async fn screen_inbox(&mut self) -> Result<(), StoreFault> {
+        let Some(loaded) = &self.loaded else { return Ok(()) };
+        for new in self.inbox.controls.iter_mut().chain(&mut self.inbox.events) {
+            let sender = std::mem::take(&mut new.sender);
+            new.is_denied |= !self.hub.admits(&sender, &new.event, &loaded.record.name).await?;
         }
         Ok(())
     }

@@ -190,6 +190,7 @@ impl Runner {
         if self.creating.is_none() && self.has_start_request() {
             return self.begin().await;
         }
+        self.screen_inbox().await?;
         if self.record().is_none_or(Instance::has_ended) {
             return self.after_end().await;
         }

@@ -3,18 +3,21 @@
 //! The request is the only message of an inbox without a record. It holds the claim, and the commit that sends the
 //! result to the caller deletes it.
 
-use super::{Next, Runner, save::Commit};
+use super::{Next, Runner, load::NewEvent, save::Commit};
 use crate::{
+    access::DENIED,
     activity,
     admission::Class,
     read,
-    tables::{Claim, Message, put},
+    tables::{Caller, Claim, Message, put},
     turn::Outgoing,
     workers::Kind,
 };
 use bytes::Bytes;
 use outrigger_keyspace::StoreFault;
-use outrigger_proto::workflows::{HistoryEvent, PropagatedHistory, history_event::EventType};
+use outrigger_proto::workflows::{
+    HistoryEvent, PropagatedHistory, TaskScheduledEvent, history_event::EventType,
+};
 use outrigger_work::planted::Bug;
 use prost::Message as _;
 
@@ -38,7 +41,10 @@ impl Runner {
         let mut commit =
             Commit { required: Some((row.clone(), Some(revision))), ..Commit::default() };
         if let Some(result) = self.results.first() {
-            let message = Message::new(&result.event, &caller.run);
+            let message = Message::new(
+                &HistoryEvent { router: event.router, ..result.event.clone() },
+                &caller.run,
+            );
             commit.outgoing.push(Outgoing { app: caller.app, instance: caller.instance, message });
             // The results are dropped once the request is gone.
             return self.commit(Commit { rows: vec![row], ..commit }).await.map(|_| Next::Again);
@@ -52,23 +58,23 @@ impl Runner {
             let has_ended = || hub.has_claim_ended(&claim.session, &id);
             slot.is_none() || !has_ended() && !Bug::IgnoreActivityClaims.is_planted()
         });
-        let Some(EventType::TaskScheduled(task)) = event.event_type.filter(|_| !is_claimed) else {
+        let Some(EventType::TaskScheduled(task)) =
+            event.event_type.as_ref().filter(|_| !is_claimed)
+        else {
             return Ok(Next::Wait);
         };
         let mut ticket = None;
         if slot.is_some() && !is_running {
-            let waiting = read::record(&hub.space, &caller.app, &caller.instance).await?;
-            let is_wanted = waiting.is_some_and(|it| {
-                it.run == caller.run && !it.has_ended() && it.activities.contains(&number)
-            });
-            if !is_wanted && !Bug::StartActivitiesAfterEnd.is_planted() {
-                return self
-                    .commit(Commit { rows: vec![row], ..commit })
-                    .await
-                    .map(|_| Next::Again);
+            if !self.is_wanted(&caller, number).await? {
+                commit.rows.push(row);
+                return self.commit(commit).await.map(|_| Next::Again);
             }
             let bytes = message.event.len() + message.ancestry.len();
             ticket = self.ticket(Class::new(Kind::Activity, &task.name, bytes), bytes, false);
+            if ticket.is_some() && !hub.admits(&caller.app, &event, "").await? {
+                self.deny(caller, number, task.clone());
+                return Ok(Next::Again);
+            }
         }
         let claims = slot.is_some() && (is_running || ticket.is_some());
         let claim = session.filter(|_| claims).map(|session| Claim {
@@ -88,9 +94,27 @@ impl Runner {
         {
             let ancestry = Some(message.ancestry).filter(|ancestry| !ancestry.is_empty());
             let history = ancestry.and_then(|ancestry| PropagatedHistory::decode(ancestry).ok());
-            let request = activity::request((&caller.instance, &caller.run), number, task, history);
-            hub.start_activity(&id, ticket, request);
+            let request =
+                activity::request((&caller.instance, &caller.run), number, task.clone(), history);
+            hub.start_activity(&id, ticket, request, event.timestamp);
         }
         Ok(Next::Again)
+    }
+
+    /// Whether the caller still waits for its activity `number`.
+    async fn is_wanted(&self, caller: &Caller, number: i32) -> Result<bool, StoreFault> {
+        let waiting = read::record(&self.hub.space, &caller.app, &caller.instance).await?;
+        let waits = waiting.is_some_and(|it| {
+            it.run == caller.run && !it.has_ended() && it.activities.contains(&number)
+        });
+        Ok(waits || Bug::StartActivitiesAfterEnd.is_planted())
+    }
+
+    /// Gives the requested activity the result that the access policy denies it.
+    fn deny(&mut self, caller: Caller, number: i32, task: TaskScheduledEvent) {
+        let request = activity::request((&caller.instance, &caller.run), number, task, None);
+        let denied = activity::failed(DENIED.0, DENIED.1.to_owned());
+        let result = activity::outcome(&self.hub, &request, denied);
+        self.results.push(NewEvent::result(result, caller.run));
     }
 }

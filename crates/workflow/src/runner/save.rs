@@ -84,6 +84,9 @@ impl Runner {
     ) -> Result<bool, StoreFault> {
         let Turn { mut record, events, outgoing, mut timers, cleared, next_run } = turn;
         commit.outgoing.extend(outgoing);
+        let is_first = self.record().is_some_and(|it| it.started_us < record.started_us);
+        let past = self.loaded.iter().filter(|it| !it.record.is_new).flat_map(|it| &it.events);
+        let bytes = past.map(|it| it.bytes).chain(encoded.iter().map(Bytes::len)).sum();
         if next_run.is_empty() {
             self.append(&mut record, &events, encoded, &mut commit);
         } else {
@@ -107,10 +110,16 @@ impl Runner {
         if !self.commit(commit).await? {
             return Ok(false);
         }
-        if let (Some(observer), Some(record)) = (self.hub.observer.get(), self.record())
-            && record.has_ended()
-        {
-            observer.ended(&self.keys.instance, record);
+        if let (Some(observer), Some(record)) = (self.hub.observer.get(), self.record()) {
+            if is_first {
+                observer.started(record);
+            }
+            if !encoded.is_empty() {
+                observer.turn_ended(record, bytes, &events);
+            }
+            if record.has_ended() {
+                observer.ended(&self.keys.instance, record);
+            }
         }
         self.created(Ok(()));
         Ok(true)
@@ -255,7 +264,10 @@ impl Runner {
         writes.extend((own.is_none() && (keeps_mark || has_timers)).then(|| keys.notice_write()));
         let mut slots: BTreeMap<_, _> = own.into_iter().map(|slot| (slot.number, slot)).collect();
         let mut woken = Vec::new();
-        for Outgoing { app, instance, message } in commit.outgoing.drain(..) {
+        for Outgoing { app, instance, mut message } in commit.outgoing.drain(..) {
+            if app != keys.app {
+                message.sender.clone_from(&keys.app);
+            }
             let to = Keys::new(&app, &instance);
             writes.extend(to.enqueue_writes(&message));
             if let Some(slot) = self.hub.slot(to.slot).filter(|_| app == keys.app) {

@@ -4,10 +4,11 @@
 
 use super::{
     Next, Runner,
-    load::{Events, Loaded},
+    load::{Events, Loaded, NewEvent},
     save::Commit,
 };
 use crate::{
+    access::DENIED,
     error::WorkflowError,
     tables::{Batch, Instance, Message, Origin, PendingTimer, START_TIMER, put},
     time::micros,
@@ -81,6 +82,16 @@ pub(crate) fn beginning(event: &HistoryEvent, ancestry: &Bytes, now_us: u64) -> 
     Some(record)
 }
 
+/// The app whose workflow has sent a start message; empty if the message does not say.
+fn sender_of(start: &NewEvent) -> &str {
+    match &start.event.event_type {
+        Some(EventType::ExecutionStarted(it)) if start.sender.is_empty() => {
+            it.parent_instance.as_ref().map_or("", |parent| parent.app_id())
+        }
+        _ => &start.sender,
+    }
+}
+
 impl Runner {
     pub(super) fn has_start_request(&self) -> bool {
         !self.inbox.starts.is_empty() || !self.start_requests.is_empty()
@@ -93,6 +104,11 @@ impl Runner {
         };
         let (exists, is_free) = (self.loaded.is_some(), self.record().is_none_or(is_over));
         if let Some(start) = self.inbox.starts.pop_front() {
+            if !self.hub.admits(sender_of(&start), &start.event, "").await? {
+                return self
+                    .refuse_child(start.event, start.row, (DENIED.0, DENIED.1.into()))
+                    .await;
+            }
             if !is_free {
                 let why = WorkflowError::Exists(self.keys.instance.clone()).to_string();
                 return self.refuse_child(start.event, start.row, ("WorkflowExists", why)).await;

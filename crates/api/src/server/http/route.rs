@@ -204,6 +204,13 @@ mod tests {
     use http::Method;
 
     #[test]
+    fn allow_and_deny_lists_can_name_every_route() {
+        let mut unnamed: Vec<&str> = TABLE.iter().map(|row| row.api).collect();
+        unnamed.retain(|api| !outrigger_resources::API_NAMES.contains(api));
+        assert_eq!(unnamed, [""; 0]);
+    }
+
+    #[test]
     fn table() {
         check(
             "\

@@ -41,6 +41,8 @@ const SIZE_BYTES: &[f64] = &[
     4_294_967_296.0,
 ];
 
+const RATIO: &[f64] = &[0.1, 0.25, 0.5, 0.75, 0.9, 0.95, 0.99, 1.0, 1.5, 2.0];
+
 /// The maximum number of values of one label in a family; `SERIES_MAX` limits the combinations. Further user-chosen
 /// values (topics, app ids) are aggregated as `other`, so that no caller can fill the memory or a scrape.
 const VALUES_MAX: usize = 200;
@@ -151,6 +153,10 @@ static JOB: LabelNames<1> = of_component(["operation"]);
 static JOB_RESULT: LabelNames<2> = of_component(["operation", "success"]);
 static WORKFLOW: LabelNames<2> = of_component(["workflow_name", "status"]);
 static ACTIVITY: LabelNames<2> = of_component(["activity_name", "status"]);
+static WORKFLOW_NAME: LabelNames<1> = of_component(["workflow_name"]);
+static WORKFLOW_OPERATION: LabelNames<2> = of_component(["operation", "status"]);
+static WORKFLOW_ACTIVITY: LabelNames<2> = of_component(["workflow_name", "activity_name"]);
+static WORKFLOW_ACCESS: LabelNames<3> = plain(["src_app_id", "operation", "type"]);
 static EGRESS: LabelNames<3> = of_component(["component", "success", "topic"]);
 static INGRESS: LabelNames<4> = of_component(["component", "process_status", "status", "topic"]);
 static BULK_INGRESS: LabelNames<3> = of_component(["component", "process_status", "topic"]);
@@ -178,7 +184,7 @@ macro_rules! families {
 
         impl Families {
             pub(crate) fn register(registry: &mut Registry, latency_ms: &Arc<[f64]>) -> Self {
-                let bounds = BucketBounds { latency_ms, size_bytes: &Arc::from(SIZE_BYTES) };
+                let bounds = BucketBounds { latency_ms, size_bytes: &Arc::from(SIZE_BYTES), ratio: &Arc::from(RATIO) };
                 Self {
                     $($field: MetricFamily::register(registry, ($name, $help), &$labels, &[$(bounds.$bounds)?]),)*
                 }
@@ -194,6 +200,7 @@ macro_rules! families {
 struct BucketBounds<'a> {
     latency_ms: &'a Arc<[f64]>,
     size_bytes: &'a Arc<[f64]>,
+    ratio: &'a Arc<[f64]>,
 }
 
 families! {
@@ -232,6 +239,15 @@ families! {
     workflow_latency: Histograms<2> = "dapr_runtime_workflow_execution_latency", WORKFLOW, latency_ms, "Workflows from their start to their end, in milliseconds";
     activity: Counters<2> = "dapr_runtime_workflow_activity_execution_count", ACTIVITY, "Activities of workflows that were run";
     activity_latency: Histograms<2> = "dapr_runtime_workflow_activity_execution_latency", ACTIVITY, latency_ms, "Activities from their scheduling to their end, in milliseconds";
+    workflow_operation: Counters<2> = "dapr_runtime_workflow_operation_count", WORKFLOW_OPERATION, "Requests that start or purge a workflow, or send it an event";
+    workflow_operation_latency: Histograms<2> = "dapr_runtime_workflow_operation_latency", WORKFLOW_OPERATION, latency_ms, "Requests that start or purge a workflow, or send it an event, in milliseconds";
+    workflow_scheduling: Histograms<1> = "dapr_runtime_workflow_scheduling_latency", WORKFLOW_NAME, latency_ms, "Workflows from when they were due to their first turn, in milliseconds";
+    workflow_payload: Histograms<1> = "dapr_runtime_workflow_payload_size_ratio", WORKFLOW_NAME, ratio, "The history of a workflow at each turn, as a share of the maximum body size";
+    workflow_allowed: Counters<3> = "dapr_runtime_workflow_acl_action_allowed_total", WORKFLOW_ACCESS, "Calls from workflows of other apps that the access policy allowed";
+    workflow_denied: Counters<3> = "dapr_runtime_workflow_acl_action_denied_total", WORKFLOW_ACCESS, "Calls from workflows of other apps that the access policy denied";
+    activity_operation: Counters<2> = "dapr_runtime_workflow_activity_operation_count", ACTIVITY, "Activities handed to a worker";
+    activity_operation_latency: Histograms<2> = "dapr_runtime_workflow_activity_operation_latency", ACTIVITY, latency_ms, "Activities from their scheduling until a worker gets them, in milliseconds";
+    activity_payload: Histograms<2> = "dapr_runtime_workflow_activity_payload_size_ratio", WORKFLOW_ACTIVITY, ratio, "Scheduled activities with their input, as a share of the maximum body size";
     crypto: Counters<3> = "dapr_component_crypto_count", OPERATION, "Operations with keys";
     crypto_latency: Histograms<3> = "dapr_component_crypto_latencies", OPERATION, latency_ms, "Operations with keys, in milliseconds";
     egress: Counters<3> = "dapr_component_pubsub_egress_count", EGRESS, "Messages published";

@@ -91,6 +91,11 @@ impl AtomicHistogram {
         }
     }
 
+    /// Records `part` as a share of `whole`, rounded up to thousandths.
+    pub(crate) fn observe_ratio(&self, part: usize, whole: usize) {
+        self.observe_milli((part as u64).saturating_mul(1000).div_ceil(whole.max(1) as u64));
+    }
+
     /// Records a value given in thousandths.
     fn observe_milli(&self, milli: u64) {
         let value = lossy(milli) / 1000.0;

@@ -15,6 +15,7 @@ pub(crate) mod policies;
 mod reports;
 #[cfg(test)]
 mod tests;
+mod workflows;
 
 pub use reports::{ClusterReport, EngineReport, FolderReport, NodesReport, StoreReport};
 
@@ -328,18 +329,6 @@ impl AppMetrics {
         let by_result = if ok { &families.job_success } else { &families.job_failure };
         by_result.of(app, [operation.into()]).add(1);
         families.job_latency.of(app, [operation.into(), ok.into()]).observe(took);
-    }
-
-    pub(crate) fn workflow_ended(&self, name: &str, status: &'static str, took: Duration) {
-        let families = &self.node.families;
-        let labels = [LabelValue::shared(name), status.into()];
-        self.timed(&families.workflow, &families.workflow_latency, labels, took);
-    }
-
-    pub(crate) fn activity_ended(&self, name: &str, ok: bool, took: Duration) {
-        let families = &self.node.families;
-        let labels = [LabelValue::shared(name), if ok { "success" } else { "failed" }.into()];
-        self.timed(&families.activity, &families.activity_latency, labels, took);
     }
 
     pub(crate) fn published(&self, component: &Arc<str>, topic: &str, ok: bool, took: Duration) {

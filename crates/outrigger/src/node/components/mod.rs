@@ -132,6 +132,9 @@ pub(super) async fn build(
         match body {
             Body::HttpEndpoint(endpoint) => builder.add_endpoint(endpoint)?,
             Body::Subscription(subscription) => subscriptions.push((**subscription).clone()),
+            Body::WorkflowAccessPolicy(policy) => {
+                builder.built.workflow_access.push((**policy).clone());
+            }
             Body::Other(other) => builder.notices.push(format!(
                 "{} {} is left out: this build does not serve that kind",
                 other.kind, other.head.name
