@@ -17,6 +17,7 @@
 //! **A new adapter** implements [`Block`]. Its app reports each execution with [`Ledger::start`](ledger::Ledger::start).
 //! Its clients tell the ledger what must happen next, and what has ended.
 
+mod events;
 mod jobs;
 mod ledger;
 mod model;
