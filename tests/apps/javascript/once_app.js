@@ -57,7 +57,7 @@ async function main() {
   app.post("/begin", async ({ body: name }, response) => {
     await workflows.scheduleNewWorkflow(parent, name, name);
     assert.ifError((await server.client.pubsub.publish("pubsub", "work", { name })).error);
-    const job = { method: "POST", body: JSON.stringify({ dueTime: "10ms", data: {} }) };
+    const job = { method: "POST", body: JSON.stringify({ dueTime: "10ms" }) };
     assert.ok((await fetch(`http://127.0.0.1:${env.DAPR_HTTP_PORT}/v1.0-alpha1/jobs/job-${name}`, job)).ok);
     response.end();
   });
