@@ -46,7 +46,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 31] = [
+const MEASURES: [(&str, Measure); 32] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("idle", measure::idle::run),
@@ -78,6 +78,7 @@ const MEASURES: [(&str, Measure); 31] = [
     ("workflows", measure::workflows::run),
     ("instances", measure::instances::run),
     ("backlog", measure::backlog::run),
+    ("large-backlog", measure::backlog::large),
 ];
 
 /// The benchmarks that the name `resilience` selects.
@@ -124,7 +125,7 @@ fn all(names: &[String]) -> Result<()> {
     );
     if process::part(1_000_000) != 1_000_000 {
         println!(
-            "only a part of `queue`, `large`, `instances` and `backlog`: to try them out, not to measure\n"
+            "only a part of `queue`, `large`, `instances` and the backlogs: to try them out, not to measure\n"
         );
     }
     report::heading();

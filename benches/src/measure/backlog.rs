@@ -44,7 +44,6 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         small("that wait for an event, with a worker", waiting(count)?),
         small("that are pending when a worker connects", pending(count)?),
         small(&format!("whose activities queue behind a limit of {LIMIT}"), queued(count)?),
-        large(part(1_000))?,
     ])
 }
 
@@ -76,8 +75,8 @@ fn queued(count: u64) -> Result<u64> {
     backlog.finish(count)
 }
 
-fn large(count: u64) -> Result<Figure> {
-    let backlog = Backlog::new("{}")?;
+pub(crate) fn large() -> Result<Vec<Figure>> {
+    let (count, backlog) = (part(1_000), Backlog::new("{}")?);
     backlog.start("calls", count, &format!("\"{}\"", "x".repeat(LARGE_BYTES - 2)))?;
     let (begun, worker) = (Instant::now(), work(backlog.channel.clone(), backlog.counts.clone()));
     drop(backlog.runtime.spawn(async {
@@ -86,7 +85,7 @@ fn large(count: u64) -> Result<Figure> {
     let bytes = backlog.finish(count)?;
     let question = format!("{count} pending instances of 3 MB worked off: highest resident memory");
     let figure = Figure::new(&question, format!("{} MiB, in {:.0?}", bytes >> 20, begun.elapsed()));
-    Ok(figure.goal("under 1 GiB", bytes < 1 << 30))
+    Ok(vec![figure.goal("under 1 GiB", bytes < 1 << 30)])
 }
 
 /// What the worker has seen.
@@ -206,7 +205,12 @@ async fn work(channel: Channel, counts: Arc<Counts>) -> Result<()> {
     let mut client = TaskHubSidecarServiceClient::new(channel).max_decoding_message_size(16 << 20);
     let items = client.get_work_items(GetWorkItemsRequest::default()).await?.into_inner();
     let items = items.map_err(anyhow::Error::from);
-    items.try_for_each_concurrent(None, |item| answer(client.clone(), item, &counts)).await
+    // Like the SDKs, it logs a refused answer and goes on.
+    let one = async |item| {
+        answer(client.clone(), item, &counts).await.unwrap_or_else(|error| eprintln!("{error:#}"));
+        Ok(())
+    };
+    items.try_for_each_concurrent(None, one).await
 }
 
 async fn answer(
