@@ -95,7 +95,7 @@ mod tests {
             ("*", &["", "a-b.c"], &["a/b"]),
             (
                 "order-*-v?",
-                &["order--v1", "order-eu-v-vü"],
+                &["order--v1", "order-eu-v-v\u{fc}"],
                 &["order-v1", "order-a-v", "order-a-v/"],
             ),
             ("a*b*c", &["abc", "abbcbc"], &["abcb", "a/bc"]),
