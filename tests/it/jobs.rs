@@ -37,7 +37,10 @@ fn names_and_numbers_arrive_as_written_and_results_are_shown() -> Result<()> {
     ensure!(call.path == format!("/job/{name}") && call.body == data.as_bytes(), "{call:?}");
     for arguments in [&["show", name][..], &["show", name, "--json"], &["list", "-o", "yaml"]] {
         let shown = stdout_of(&node, &[&["job"], arguments].concat())?;
-        ensure!(shown.contains(data) && shown.contains("nextTime"), "{shown}");
+        ensure!(
+            shown.matches("1234567890123456789").count() == 2 && shown.contains("nextTime"),
+            "{shown}"
+        );
     }
 
     let policy = json!({ "constant": { "interval": "0s", "max_retries": 2 } });

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 const VALUE: &str = "type.googleapis.com/google.protobuf.Value";
 const STRING_VALUE: &str = "type.googleapis.com/google.protobuf.StringValue";
 const BYTES_VALUE: &str = "type.googleapis.com/google.protobuf.BytesValue";
-/// The deepest nesting of a payload.
-const DEPTH_MAX: usize = 128;
+/// The deepest nesting of a payload, so that a job with it is within the limit of JSON parsers.
+const DEPTH_MAX: usize = 126;
 /// A double holds every integer up to this one.
 const EXACT_INTEGER_MAX: u64 = 1 << 53;
 /// The most significant digits that a double is ever printed with.
@@ -72,7 +72,7 @@ fn compact(json: &str) -> String {
 }
 
 fn to_value(json: &str, depth: usize) -> serde_json::Result<Value> {
-    if depth > DEPTH_MAX {
+    if depth == DEPTH_MAX && json.starts_with(['[', '{']) {
         return Err(Error::custom(format!("it is nested more than {DEPTH_MAX} levels deep")));
     }
     let inner = |json: &RawValue| to_value(json.get(), depth + 1);

@@ -10,9 +10,10 @@ use crate::{
     failure::{Exit, Failure},
 };
 use http::Method;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use serde_json::{Value, json, value::RawValue};
-use std::{collections::BTreeMap, process::ExitCode};
+use outrigger_resources::json::Json;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::process::ExitCode;
 
 /// Schedule calls of an app.
 #[derive(Clone, Debug, clap::Args)]
@@ -79,109 +80,40 @@ const JOBS: [Column; 4] = [
     Column("LAST RESULT", "last"),
 ];
 
-/// A job whose fields are JSON text, so that the numbers in its data keep every digit.
-#[derive(Deserialize, Serialize)]
-struct Job(BTreeMap<String, Box<RawValue>>);
-
 #[derive(Deserialize)]
 struct Page {
-    jobs: Vec<Job>,
+    jobs: Vec<Json>,
     next: Option<String>,
 }
 
-impl Job {
-    fn to_json(&self) -> String {
-        serde_json::to_string(self).unwrap_or_default()
-    }
-
-    /// YAML, with the data as JSON, which YAML includes.
-    fn to_yaml(&self) -> String {
-        let mut fields = self.fields();
-        let data = fields.as_object_mut().and_then(|fields| fields.remove("data"));
-        let data = data.as_ref().and_then(Value::as_str).unwrap_or("null");
-        format!("{}data: {data}", serde_saphyr::to_string(&fields).unwrap_or_default())
-    }
-
-    /// Its fields, with the data as a string of JSON.
-    fn fields(&self) -> Value {
-        let field = |(name, json): (&String, &RawValue)| match name.as_str() {
-            "data" => (name.clone(), Value::from(json.get())),
-            _ => (name.clone(), json.get().parse().unwrap_or_default()),
-        };
-        Value::Object(self.0.iter().map(|(name, json)| field((name, json))).collect())
-    }
-
-    fn row(&self) -> Value {
-        let job = self.fields();
-        // To the second.
-        let time = |time: &Value| Some(format!("{}Z", time.as_str()?.get(..19)?));
-        let last = &job["lastResult"];
-        let last = time(&last["time"]).map(|time| match last["error"].as_str() {
-            Some(error) => format!("failed {time}, attempt {}: {error}", last["attempt"]),
-            None => format!("succeeded {time}"),
-        });
-        let running = job.get("runningSince").map(|_| "running".to_owned());
-        let next = running.or_else(|| time(&job["nextTime"]));
-        json!({ "name": job["name"], "next": next, "schedule": job["schedule"], "last": last })
-    }
-}
-
-async fn get<T: DeserializeOwned>(client: &Client, uri: &str, what: &str) -> Result<T, Failure> {
-    let body = client.send(Method::GET, uri, &[], "").await?.success(what)?;
-    serde_json::from_slice(&body).map_err(|error| {
-        Failure::new("OUTR-0021", Exit::Failed, format!("{what}: the answer cannot be read"))
-            .why(error)
-    })
-}
-
 /// All jobs whose names begin with `prefix`, read page by page.
-async fn list(client: &Client, prefix: &str) -> Result<Vec<Job>, Failure> {
+async fn list(client: &Client, prefix: &str) -> Result<Vec<Json>, Failure> {
     let first = format!("/v1.0-alpha1/jobs?prefix={}", segment(prefix));
     let (mut jobs, mut uri) = (Vec::new(), first.clone());
     loop {
-        let page: Page = get(client, &uri, "jobs").await?;
+        let body = client.send(Method::GET, &uri, &[], "").await?.success("jobs")?;
+        let page: Page = serde_json::from_slice(&body).map_err(|error| {
+            Failure::new("OUTR-0021", Exit::Failed, "jobs: the answer cannot be read").why(error)
+        })?;
         jobs.extend(page.jobs);
         let Some(next) = page.next else { return Ok(jobs) };
         uri = format!("{first}&after={}", segment(&next));
     }
 }
 
-fn print_list(format: OutputFormat, jobs: &[Job]) {
-    let rows = |row: fn(&Job) -> Value| jobs.iter().map(row).collect::<Vec<_>>();
-    match format {
-        OutputFormat::Table | OutputFormat::Name => output::rows(format, &JOBS, &rows(Job::row)),
-        OutputFormat::Env => output::rows(format, &JOBS, &rows(Job::fields)),
-        OutputFormat::Jsonl => jobs.iter().for_each(|job| output::line(&job.to_json())),
-        OutputFormat::Yaml if !jobs.is_empty() => {
-            let item = |job: &Job| format!("- {}", job.to_yaml().replace('\n', "\n  "));
-            jobs.iter().for_each(|job| output::line(&item(job)));
-        }
-        OutputFormat::Json | OutputFormat::Yaml => {
-            output::line(&serde_json::to_string(jobs).unwrap_or_default());
-        }
-    }
-}
-
-fn print_one(format: OutputFormat, job: &Job) {
-    match format {
-        OutputFormat::Table | OutputFormat::Yaml => output::line(&job.to_yaml()),
-        OutputFormat::Json | OutputFormat::Jsonl => output::line(&job.to_json()),
-        OutputFormat::Name | OutputFormat::Env => output::detail(format, "name", &job.fields()),
-    }
-}
-
-/// The request that adds a job.
-#[derive(Serialize)]
-struct NewJob {
-    #[serde(flatten)]
-    fields: Value,
-    data: Option<Box<RawValue>>,
-}
-
-/// `given` if it is JSON, else a JSON string of it.
-fn as_json(given: &[u8]) -> Option<Box<RawValue>> {
-    let text = || serde_json::value::to_raw_value(&String::from_utf8_lossy(given));
-    serde_json::from_slice(given).or_else(|_| text()).ok()
+/// A job as a row of the table.
+fn row(job: &Json) -> Value {
+    let job = job.rounded();
+    // To the second.
+    let time = |time: &Value| Some(format!("{}Z", time.as_str()?.get(..19)?));
+    let last = &job["lastResult"];
+    let last = time(&last["time"]).map(|time| match last["error"].as_str() {
+        Some(error) => format!("failed {time}, attempt {}: {error}", last["attempt"]),
+        None => format!("succeeded {time}"),
+    });
+    let running = job.get("runningSince").map(|_| "running".to_owned());
+    let next = running.or_else(|| time(&job["nextTime"]));
+    json!({ "name": job["name"], "next": next, "schedule": job["schedule"], "last": last })
 }
 
 pub(super) async fn run(args: JobArgs, context: Context) -> Outcome {
@@ -189,11 +121,17 @@ pub(super) async fn run(args: JobArgs, context: Context) -> Outcome {
     match args.subcommand {
         JobCommand::List { prefix, client_args } => {
             let jobs = list(&client_args.runtime.client(&context)?, &prefix).await?;
-            print_list(client_args.output.format(), &jobs);
+            match client_args.output.format() {
+                format @ OutputFormat::Table => {
+                    output::rows(format, &JOBS, &jobs.iter().map(row).collect::<Vec<_>>())
+                }
+                format => output::rows(format, &JOBS, &jobs),
+            }
         }
         JobCommand::Show { name, client_args } => {
             let (client, what) = (client_args.runtime.client(&context)?, format!("job {name}"));
-            print_one(client_args.output.format(), &get(&client, &path(&name), &what).await?);
+            let job = client.send(Method::GET, &path(&name), &[], "").await?.exact_json(&what)?;
+            output::detail(client_args.output.format(), "name", &job);
         }
         JobCommand::Add {
             name,
@@ -208,8 +146,9 @@ pub(super) async fn run(args: JobArgs, context: Context) -> Outcome {
             let fields = json!({
                 "schedule": schedule, "dueTime": due, "repeats": repeats, "missed": missed, "overwrite": overwrite,
             });
-            let data = given.as_deref().map(data).transpose()?.and_then(|given| as_json(&given));
-            let job = serde_json::to_string(&NewJob { fields, data }).unwrap_or_default();
+            let data = given.as_deref().map(data).transpose()?;
+            let data = data.map_or(Json::NULL, |given| Json::or_text(&given));
+            let job = Json::of(&fields).with("data", data).to_string();
             let (client, what) = (client_args.runtime.client(&context)?, format!("job {name}"));
             client.request_json(Method::POST, &path(&name), job, &what).await?;
             let message = format!("{name} was added");
