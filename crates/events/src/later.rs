@@ -31,6 +31,8 @@ use tokio::sync::watch;
 pub(crate) const BATCH: Limit = Limit { rows: 1_000, bytes: 1024 * 1024 };
 /// How long a publish waits for due messages.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+/// How soon all processes have seen a new delayed message.
+const NOTICED_WITHIN: Duration = Duration::from_millis(50);
 /// The longest sleep, since the wall clock may be changed meanwhile.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 const NEVER: Wall = Wall(u64::MAX);
@@ -164,6 +166,22 @@ impl Delayed {
         };
         let world = &**self.space.world();
         matches!(within(world, Deadline::after(world, CATCH_UP_MAX), waiting).await, Ok(Ok(())))
+    }
+
+    /// The due times of those `messages` that have a key and are delayed.
+    pub(crate) fn dues_with_keys(&self, messages: &[NewMessage]) -> Vec<Wall> {
+        let dues =
+            messages.iter().filter(|one| !one.key.is_empty()).filter_map(|one| one.not_before);
+        dues.filter(|due| *due > self.space.world().wall()).collect()
+    }
+
+    /// After messages with these due times were stored: waits until those have been moved that are due before all
+    /// processes have seen them. Otherwise the next publish could overtake them.
+    pub(crate) async fn settle(&self, topic: &str, dues: Vec<Wall>) {
+        let noticed = self.space.world().wall().plus(NOTICED_WITHIN);
+        if let Some(due) = dues.into_iter().filter(|due| *due <= noticed).max() {
+            self.catch_up(topic, &[], due).await;
+        }
     }
 
     /// Waits until the `parts` of `range` have no rows.

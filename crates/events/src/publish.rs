@@ -46,6 +46,7 @@ impl Broker {
         deadline: Deadline,
     ) -> Result<Vec<Stamp>, PublishError> {
         let count = u16::try_from(messages.len()).unwrap_or(u16::MAX);
+        let dues = self.shared.delayed.dues_with_keys(&messages);
         let (mut prepared, announce) = self.prepare(topic, messages, deadline).await?;
         if prepared.writes.is_empty() || prepared.is_immediate() && !self.shared.keeps(topic) {
             return Ok(Vec::new());
@@ -63,6 +64,9 @@ impl Broker {
         };
         if announce {
             self.shared.known_topics.insert(topic, prepared.keys);
+        }
+        if !dues.is_empty() {
+            Box::pin(self.shared.delayed.settle(topic, dues)).await;
         }
         Ok(places)
     }
