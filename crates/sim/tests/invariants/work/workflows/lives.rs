@@ -99,9 +99,15 @@ impl Shop {
             if is_replaced { "replaced" } else { "purged" }
         ));
         let purges = |kind| kind == Kind::ForcePurge || kind == Kind::Purge && !life.is_live();
-        // A child that has had no turn may still lose its id to another instance.
-        let is_refused = flow.parent.is_some() && life.status == Some(Status::Pending);
-        if is_replaced && (!life.is_live() || is_refused) {
+        if is_replaced && flow.parent.is_some() && life.status == Some(Status::Pending) {
+            // A child is shown as soon as its start is requested. If another start wins, its request waits.
+            for what in [&flow.name, &flow.run_name(0)] {
+                ledger.excuse(&format!("{what} does not run"), true);
+            }
+            locked(&self.lives)[number] = Life::default();
+            return;
+        }
+        if is_replaced && !life.is_live() {
             ledger.seen("an id that is used again");
         } else if !self.is_asked(number, purges) {
             ledger.broken(format!("{} is deleted, but no request was for it", flow.name));
