@@ -16,7 +16,7 @@
 //! |---|---|
 //! | `access.rs` | what other apps may do |
 //! | `tables.rs` | the stored tables and records |
-//! | `turn.rs` | the result of a turn: pure |
+//! | `turn/` | the result of a turn: pure |
 //! | `runner/` | the task that drives one instance |
 //! | `admission.rs`, `limits.rs` | when a turn or activity may start; the queues of instances that wait for that |
 //! | `workers.rs`, `activity.rs`, `refusal.rs` | the connected workers, and their work in flight |
