@@ -36,6 +36,15 @@ async fn an_unknown_version_and_a_missing_worker_are_diagnosed() {
     // Long enough for the process to leave the group.
     setup.pass(10).await;
     assert_eq!(found().await, Some(("a".to_owned(), Obstacle::NoWorker)));
+    // The right worker connects while the instance is suspended.
+    workflows.suspend("a", None).await.unwrap();
+    setup.add_worker(&workflows);
+    setup.pass(10).await;
+    workflows.resume("a", None).await.unwrap();
+    setup.pass(1).await;
+    assert!(
+        workflows.get("a", crate::Until::Now, false).await.unwrap().unwrap().instance.has_ended()
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -181,6 +181,8 @@ pub(crate) fn control(
     }
     // The history may have events that a worker has put aside during the suspension.
     record.needs_turn = !record.is_suspended && !Bug::ForgetTurnAfterResume.is_planted();
+    // A worker that can run it may have connected during the suspension.
+    record.is_stalled &= record.is_suspended;
     events.push(event);
     Turn::without_worker(context, record, events)
 }
