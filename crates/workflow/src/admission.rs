@@ -160,7 +160,13 @@ impl Hub {
             permits = Some(self.permits(kind, &global).await?);
         }
         let memory = if class.is_large { self.admission.memory.take(bytes).await } else { None };
-        let reservation = self.reserve(class).await;
+        let is_workerless = || (permits.is_some() && self.workers.count() == 0).then_some(());
+        let reservation = tokio::select! {
+            biased;
+            reservation = self.reserve(class) => reservation,
+            // The workers have left meanwhile, and those of other processes need the permits.
+            () = self.workers.when(is_workerless) => return None,
+        };
         let is_valid =
             permits.as_ref().is_none_or(|held| Some(&held.session) == self.session().as_ref());
         is_valid.then(|| Ticket { class: class.clone(), reservation, memory, _permits: permits })
