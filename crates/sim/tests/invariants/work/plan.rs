@@ -11,9 +11,9 @@ pub(super) const HOUR: Duration = Duration::from_secs(3_600);
 
 /// The time constants of `work`, `workflow`, `jobs`, `events`, and of the groups, locks and transactions under them, in
 /// milliseconds.
-const CONSTANTS_MS: [u32; 18] = [
+const CONSTANTS_MS: [u32; 19] = [
     10, 30, 50, 100, 200, 300, 500, 1_000, 1_500, 2_000, 4_000, 5_000, 10_000, 20_000, 30_000,
-    60_000, 3_600_000, 86_400_000,
+    60_000, 600_000, 3_600_000, 86_400_000,
 ];
 
 /// The settings of a run.
