@@ -2,7 +2,9 @@
 
 use crate::{RETRY_DELAY, until_done};
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use outrigger_coordination::{Assignment, Fence, Groups, Joining, Running, SessionError, Sessions};
+use outrigger_coordination::{
+    Assignment, Fence, GroupError, Groups, Joining, Running, SessionError, Sessions,
+};
 use outrigger_kernel::{Deadline, TaskHandle};
 use outrigger_keyspace::Space;
 use std::{collections::BTreeMap, fmt, pin::pin, time::Duration};
@@ -120,6 +122,9 @@ impl Slots {
                     if !std::mem::replace(&mut is_failing, true) {
                         tracing::warn!(group = joining.group, %error, "the store failed; retrying");
                     }
+                    // An interrupted request has opened a session of which this loop has not heard. Joining without one
+                    // replaces it.
+                    joining.session.take_if(|_| matches!(error, GroupError::Replaced(_)));
                     tasks.clear();
                     continue;
                 }
