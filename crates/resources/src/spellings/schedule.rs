@@ -54,6 +54,15 @@ impl Schedule {
         }
         let parser = CronParser::builder().sloppy_ranges(true).build();
         let cron = parser.parse(&with_plain_steps(text)).map_err(|error| error.to_string())?;
+        // The parser accepts a field that matches nothing, and then searches for its time without end.
+        let matches_any = |end, matches: &dyn Fn(u32) -> bool| (0..end).any(matches);
+        let pattern = &cron.pattern;
+        if !matches_any(60, &|second| pattern.second_match(second).unwrap_or_default())
+            || !matches_any(60, &|minute| pattern.minute_match(minute).unwrap_or_default())
+            || !matches_any(24, &|hour| pattern.hour_match(hour).unwrap_or_default())
+        {
+            return Err("its seconds, minutes or hours have no value".to_owned());
+        }
         Ok(Self::At(Box::new(cron), zone))
     }
 
@@ -209,6 +218,9 @@ mod tests {
             "* * * *",
             "* * * * * * *",
             "61 * * * *",
+            ", * * * *",
+            "0 0 ,, * * *",
+            "0 0 22-2/2 * * *",
             "@every",
             "@every x",
             "@every -1s",
