@@ -106,6 +106,15 @@ pub trait Handler: Send + Sync + 'static {
     /// Why the app did not handle the event. The source redelivers it, if it can.
     fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>>;
 
+    /// Like [`Handler::handle`], but does not wait for an app that is away: for an event that another instance can be
+    /// given instead. Returns `false` if the app has not received it.
+    fn handle_unless_away(&self, event: Event) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            drop(self.handle(event).await);
+            true
+        })
+    }
+
     /// Publishes `event` on behalf of the app, instead of delivering it.
     ///
     /// # Errors

@@ -55,7 +55,15 @@ impl Jobs {
                     _ if !may_claim => None,
                     Some(mut job) if job.timer_ms() == *time_ms => {
                         job.run.take_if(|_| is_first && Bug::ForgetJobAttempts.is_planted());
-                        self.change(&tx, name, job, |job| job.when_due(claim))
+                        let due = self.change(&tx, name, job, |job| job.when_due(claim));
+                        if due.as_ref().is_none_or(|job| job.claim.is_none()) {
+                            tracing::info!(
+                                app = self.app,
+                                job = name,
+                                "a job is not called: its time has passed"
+                            );
+                        }
+                        due
                     }
                     _ => {
                         tx.delete(&DUE, timer);

@@ -38,7 +38,7 @@ use outrigger_proto::{
 };
 use outrigger_resilience::Class;
 use outrigger_resources::spellings::url;
-use outrigger_work::{Away, Caller};
+use outrigger_work::{Away, Caller, NoAnswer};
 use serde_json::value::RawValue;
 use std::{sync::Arc, time::Duration};
 use tokio_util::task::TaskTracker;
@@ -75,17 +75,23 @@ pub(super) async fn subscribes(host: &Host, component: &BindingComponent) -> Res
     Ok(status.is_success() || status == StatusCode::METHOD_NOT_ALLOWED)
 }
 
-/// Delivers `event` to the app, and waits for it while it is away. `requests` tracks the times at which the app has the
-/// event. Returns the app's response, or the reason why it did not handle the event.
+/// Why the app has not handled an event, with the reason.
+pub(super) enum Unhandled {
+    /// It is away, and was not waited for.
+    Away(String),
+    Failed(String),
+}
+
+/// Delivers `event` to the app, and returns its response. With `waits`, an app that is away is waited for.
 pub(super) async fn deliver(
     host: &Arc<Host>,
     component: &BindingComponent,
     event: Event,
-    presence: &Presence,
-    requests: &TaskTracker,
-) -> Result<Option<Bytes>, String> {
+    (presence, requests): (&Presence, &TaskTracker),
+    waits: bool,
+) -> Result<Option<Bytes>, Unhandled> {
     let (Some(channel), Some(input)) = (&host.app, &component.input) else {
-        return Err("the app has no port".to_owned());
+        return Err(Unhandled::Failed("the app has no port".to_owned()));
     };
     let (world, name) = (&*host.world, &component.name);
     let (started, entry) = (Started::now(world), |name: &str| event.metadata.get(name));
@@ -100,8 +106,16 @@ pub(super) async fn deliver(
     let deadline = Deadline::after(world, host.settings.call_timeout);
     let (policy, state) = input.inbound.watched(Direction::Inbound, host, ("Binding", name));
     let caller = Caller { world, policy, state: &state, leaving: &presence.leaving };
-    let response = caller.call(deadline, class, |due| requests.track_future(call.send(due)));
-    let response = response.await.map_err(|missing| missing.to_string());
+    let attempt = |due| requests.track_future(call.send(due));
+    let response = if waits {
+        caller.call(deadline, class, attempt).await
+    } else {
+        caller.try_call(deadline, class, attempt).await
+    };
+    let response = match response {
+        Err(NoAnswer::Away(reason)) if !waits => return Err(Unhandled::Away(reason)),
+        response => response.map_err(|missing| missing.to_string()),
+    };
     let response = response.and_then(|response| response.map_err(|failure| failure.1));
     host.metrics.input_binding_called(name, response.is_ok(), started.elapsed(world));
     if trace.context.sampled {
@@ -119,8 +133,9 @@ pub(super) async fn deliver(
             links: Vec::new(),
         });
     }
-    let (content, actions) = response.inspect_err(|reason| {
+    let (content, actions) = response.map_err(|reason| {
         tracing::warn!(binding = %name, reason, "the app did not handle an event of a binding");
+        Unhandled::Failed(reason)
     })?;
     if let Some(actions) = actions
         && let Err(fault) = actions.execute(host, &trace).await

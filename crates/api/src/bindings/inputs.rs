@@ -5,7 +5,7 @@
 //! acknowledge them. Unfinished events are redelivered if the source supports that.
 
 use super::{
-    deliver::{deliver, subscribes},
+    deliver::{Unhandled, deliver, subscribes},
     operation::BindingComponent,
 };
 use crate::{
@@ -245,6 +245,18 @@ impl AppHandler {
         self.host.upgrade().filter(|_| !self.presence.leaving.is_cancelled()).ok_or(CLOSED)
     }
 
+    async fn deliver(&self, event: Event, waits: bool) -> Result<Option<Bytes>, Unhandled> {
+        let _in_flight = self.events.token();
+        let host = self.host().map_err(|closed| Unhandled::Away(closed.to_owned()))?;
+        // Use the current component: its policy may have changed since the source started.
+        let now = host.components.load().bindings.get(&*self.component.name).cloned();
+        let component = now.as_ref().unwrap_or(&self.component);
+        let result =
+            deliver(&host, component, event, (&self.presence, &self.requests), waits).await;
+        *self.last_ended() = Some(host.world.mono());
+        result
+    }
+
     fn last_ended(&self) -> MutexGuard<'_, Option<Mono>> {
         self.last_ended.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -253,14 +265,15 @@ impl AppHandler {
 impl Handler for AppHandler {
     fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
         Box::pin(async move {
-            let (_in_flight, host) = (self.events.token(), self.host()?);
-            // Use the current component: its policy may have changed since the source started.
-            let now = host.components.load().bindings.get(&*self.component.name).cloned();
-            let component = now.as_ref().unwrap_or(&self.component);
-            let result = deliver(&host, component, event, &self.presence, &self.requests).await;
-            *self.last_ended() = Some(host.world.mono());
-            result
+            let handled = self.deliver(event, true).await;
+            handled.map_err(|(Unhandled::Away(reason) | Unhandled::Failed(reason))| reason)
         })
+    }
+
+    fn handle_unless_away(&self, event: Event) -> BoxFuture<'_, bool> {
+        Box::pin(
+            async move { !matches!(self.deliver(event, false).await, Err(Unhandled::Away(_))) },
+        )
     }
 
     fn publish(&self, topic: Topic, event: Event) -> BoxFuture<'_, Result<(), String>> {

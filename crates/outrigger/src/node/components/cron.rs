@@ -19,6 +19,8 @@ const CALLS_MAX: usize = 64;
 const PAUSE: Duration = Duration::from_millis(500);
 /// The name of the job; each binding has its own job store.
 const JOB: &str = "tick";
+/// The name of the job that repeats a tick which found its app away, on whichever instance has its app.
+const RETURNED: &str = "returned tick";
 
 /// A cron binding.
 pub(super) struct Cron {
@@ -49,13 +51,17 @@ impl Cron {
             Ok(_) | Err(JobError::NotFound(_)) => {}
             Err(error) => return Err(error),
         }
-        let job = NewJob {
-            schedule: Some(self.schedule.clone()),
-            failure_policy: Some(FailurePolicy { retries: Some(0), pause_ms: 0 }),
-            missed: Some(Missed::None),
-            ..NewJob::default()
-        };
-        self.jobs.add(JOB, job, true).await
+        self.jobs.add(JOB, NewJob { schedule: Some(self.schedule.clone()), ..tick() }, true).await
+    }
+
+    /// Gives the app a tick, or returns the tick to the store if the app is away.
+    async fn deliver(&self, handler: &dyn Handler) {
+        if !handler.handle_unless_away(self.event()).await {
+            let job = NewJob { due: Some(self.world.wall()), ..tick() };
+            if let Err(error) = self.jobs.add(RETURNED, job, true).await {
+                tracing::warn!(%error, "a cron binding skipped a call: its app is away");
+            }
+        }
     }
 
     fn event(&self) -> Event {
@@ -68,6 +74,12 @@ impl Cron {
     }
 }
 
+/// A job that is neither retried nor made up for when it is long overdue.
+fn tick() -> NewJob {
+    let failure_policy = Some(FailurePolicy { retries: Some(0), pause_ms: 0 });
+    NewJob { failure_policy, missed: Some(Missed::None), ..NewJob::default() }
+}
+
 impl Input for Cron {
     fn run(&self, handler: Arc<dyn Handler>) -> BoxFuture<'_, String> {
         Box::pin(async move {
@@ -76,7 +88,8 @@ impl Input for Cron {
                 tracing::warn!(%fault, "a cron binding is waiting for the store");
                 self.world.sleep(PAUSE).await;
             }
-            let (ticks, mut ticking) = mpsc::channel(1);
+            // Room for a tick of each of the two jobs.
+            let (ticks, mut ticking) = mpsc::channel(2);
             let stop = CancellationToken::new();
             let _stops_when_dropped = stop.clone().drop_guard();
             let jobs = self.jobs.clone();
@@ -88,9 +101,9 @@ impl Input for Cron {
             loop {
                 tokio::select! {
                     Some(()) = ticking.recv(), if calls.len() < CALLS_MAX => {
-                        calls.push(handler.handle(self.event()));
+                        calls.push(self.deliver(&*handler));
                     }
-                    Some(_) = calls.next() => {}
+                    Some(()) = calls.next() => {}
                     else => return "the runtime is shutting down".to_owned(),
                 }
             }
@@ -140,6 +153,7 @@ mod tests {
         sync::{Arc, Mutex},
         time::Duration,
     };
+    use tokio_util::sync::CancellationToken;
 
     struct App {
         world: Arc<dyn World>,
@@ -196,6 +210,47 @@ mod tests {
         assert_eq!(called.len(), 3, "{called:?}");
         assert!(called.iter().all(|(at, _)| at % 20_000 < 10), "{called:?}");
         assert!(called[0].1.metadata["readTimeUTC"].ends_with(" +0000 UTC"));
+    }
+
+    /// An app that turns out to be away when it is called.
+    struct Absent(CancellationToken);
+
+    impl Handler for Absent {
+        fn handle(&self, _: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
+            Box::pin(std::future::pending())
+        }
+
+        fn handle_unless_away(&self, _: Event) -> BoxFuture<'_, bool> {
+            self.0.cancel();
+            Box::pin(async { false })
+        }
+
+        fn until_ready(&self) -> BoxFuture<'_, ()> {
+            let is_away = self.0.is_cancelled();
+            Box::pin(async move {
+                if is_away {
+                    std::future::pending().await
+                }
+            })
+        }
+
+        fn until_unready(&self) -> BoxFuture<'_, ()> {
+            Box::pin(self.0.cancelled())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tick_that_finds_its_app_away_goes_to_another_instance() {
+        let app = App::new();
+        let first = app.cron("@every 1m");
+        let second = async {
+            app.world.sleep(Duration::from_secs(65)).await;
+            app.called("@every 1m", 1, Duration::from_secs(10)).await
+        };
+        tokio::select! {
+            why = first.run(Arc::new(Absent(CancellationToken::new()))) => panic!("{why}"),
+            called = second => assert_eq!(called.len(), 1),
+        }
     }
 
     #[tokio::test(start_paused = true)]
