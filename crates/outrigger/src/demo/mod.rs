@@ -147,6 +147,7 @@ async fn play(
                 screen.note("runtime killed with SIGKILL, and all services with it");
                 let down_since = world.mono();
                 runtime.kill_and_restart().await.context("the runtime did not come back")?;
+                next_kill = next_kill.max(world.mono().plus(CHAOS_EVERY / 2));
                 let down = world.mono().since(down_since);
                 screen.note(&format!("runtime and services are back after {down:.1?}"));
             }

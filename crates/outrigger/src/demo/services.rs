@@ -10,7 +10,7 @@
 //! answer or acknowledge. A kill between the two repeats a step that changes nothing.
 
 use super::{
-    STOCK_AT_START, ledger_key, order,
+    ACCOUNTS, ITEMS, STOCK_AT_START, ledger_key, order,
     steps::{EVENT, STEPS, StartLog, Step},
     web::{Dapr, StateWrite, serve},
 };
@@ -18,11 +18,12 @@ use anyhow::{Context, Result, bail};
 use http::StatusCode;
 use outrigger_kernel::World;
 use serde_json::{Value, json};
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use tokio::sync::{Mutex, MutexGuard};
 
 pub(super) const NAMES: [&str; 5] = ["gateway", "orders", "inventory", "payments", "shipping"];
-/// How often a step tries its state transaction, which conflicts with those of other orders.
-const TRIES_MAX: u32 = 50;
+/// How often a step tries its state transaction, which can conflict with that of a killed predecessor.
+const TRIES_MAX: u32 = 10;
 
 /// Runs service `name` until the process is killed. Ports come from the environment the runtime gives its apps.
 pub(crate) async fn run(name: &str, world: Arc<dyn World>) -> Result<()> {
@@ -33,7 +34,11 @@ pub(crate) async fn run(name: &str, world: Arc<dyn World>) -> Result<()> {
     std::fs::write(folder.join(format!("{name}.pid")), std::process::id().to_string())?;
     let starts = StartLog::open(&folder)?;
     let dapr = Dapr::new(port("DAPR_HTTP_PORT")?, world.clone());
-    let service = Arc::new(Service { name, starts, dapr: dapr.clone(), world: world.clone() });
+    let stocks = ITEMS.iter().map(|item| format!("stock-{item}"));
+    let shared = stocks.chain((0..ACCOUNTS).map(|account| format!("ledger-{account}")));
+    let locks = shared.map(|key| (key, Mutex::new(()))).collect();
+    let service =
+        Arc::new(Service { name, starts, locks, dapr: dapr.clone(), world: world.clone() });
     let served = serve(port("APP_PORT")?, service, world);
     if name != "orders" {
         return served.await;
@@ -50,6 +55,8 @@ fn port(variable: &str) -> Result<u16> {
 pub(super) struct Service {
     name: &'static str,
     starts: StartLog,
+    /// One for each key that many orders change. Without them, the conflicts in a backlog grow with its square.
+    locks: BTreeMap<String, Mutex<()>>,
     dapr: Dapr,
     world: Arc<dyn World>,
 }
@@ -157,6 +164,7 @@ impl Service {
     /// Takes `quantity` from the stock of the order's item, together with `record`.
     async fn take(&self, order: &Value, quantity: i64, record: StateWrite) -> Result<Reply> {
         let key = format!("stock-{}", order["item"].as_str().unwrap_or("unknown"));
+        let _alone = self.lock(&key).await?;
         let stock = self.dapr.state(&key).await?;
         let left = stock.as_ref().map_or(STOCK_AT_START, |(v, _)| v.as_i64().unwrap_or(0));
         self.write(&[record, StateWrite::new(&key, json!(left - quantity)).over(stock)]).await
@@ -173,6 +181,7 @@ impl Service {
             return Ok(success());
         }
         let account = ledger_key(id);
+        let _alone = self.lock(&account).await?;
         let ledger = self.dapr.state(&account).await?;
         let sum = |name: &str| ledger.as_ref().and_then(|(v, _)| v[name].as_i64()).unwrap_or(0);
         let line = json!({ "count": sum("count") + 1, "total_cents": sum("total_cents") + amount });
@@ -201,6 +210,10 @@ impl Service {
         order["status"] = json!(status);
         order["ended_at_ms"] = json!(self.world.wall().0);
         self.write(&[StateWrite::new(&key, order).over(Some((Value::Null, etag)))]).await
+    }
+
+    async fn lock(&self, key: &str) -> Result<MutexGuard<'_, ()>> {
+        Ok(self.locks.get(key).with_context(|| format!("there is no {key}"))?.lock().await)
     }
 
     async fn write(&self, writes: &[StateWrite]) -> Result<Reply> {

@@ -17,8 +17,8 @@ use tokio::net::TcpListener;
 
 /// No body in the demo is larger.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
-/// Timeout of a call to the runtime; far longer than the slowest step, which a timeout would repeat.
-const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout of a call to the runtime; far longer than a step takes in a backlog, since a timeout would repeat it.
+const CALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A client of the HTTP API of a service's sidecar.
 #[derive(Clone)]
