@@ -54,7 +54,7 @@ use outrigger_keyspace::{
     CommitError, Direction, KeyRange, Level, Space, Stamp, TransactError, Tx, Watch,
 };
 use std::{
-    collections::HashMap,
+    collections::BTreeMap,
     future::pending,
     sync::{
         Arc,
@@ -104,7 +104,7 @@ struct Dispatcher {
     claimed: Claimed,
     ledger: Ledger,
     consumers: Consumers,
-    in_flight: HashMap<u64, InFlight>,
+    in_flight: BTreeMap<u64, InFlight>,
     /// `None` until a consumer crashes.
     suspects: Option<Suspects>,
     /// The messages and bytes in flight.
@@ -406,7 +406,7 @@ impl Dispatcher {
 impl Drop for Dispatcher {
     /// Cancels the deliveries in flight.
     fn drop(&mut self) {
-        for task in self.in_flight.drain().filter_map(|(_, delivered)| delivered.task) {
+        for task in self.in_flight.values_mut().filter_map(|delivered| delivered.task.take()) {
             task.abort();
         }
     }

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall};
 use outrigger_keyspace::{KeyRange, Level, Record, Space, Stamp, TransactError, Tx, Watch, Write};
 use outrigger_work::{Row, Scan};
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::mpsc;
 
 /// The inputs of a dispatcher.
@@ -107,7 +107,7 @@ impl Dispatcher {
             claimed: opened.claimed,
             ledger,
             consumers: Consumers::default(),
-            in_flight: HashMap::new(),
+            in_flight: BTreeMap::new(),
             suspects: None,
             in_flight_size: (0, 0),
             deliveries: 0,
