@@ -4,7 +4,7 @@
 //! - a cancelled order is not charged and holds no stock;
 //! - charges on the ledger are as many as charge records, and their sums agree: no order was charged twice;
 //! - what left the stock is what was reserved: nothing was taken twice;
-//! - every step of an order started once, and at most once more for each kill while it was under way.
+//! - every step of an order started once, and at most once more for each kill while the order was under way.
 
 use super::{
     ACCOUNTS, ITEMS, STOCK_AT_START,
@@ -106,7 +106,8 @@ pub(super) async fn run(
     let orders = load.orders();
     let mut report = AuditReport { sent: orders.len(), ..AuditReport::default() };
     let accepted = orders.iter().filter(|(_, order)| order.accepted);
-    let outcomes: BTreeMap<_, _> = accepted.map(|(id, order)| (&**id, order.outcome())).collect();
+    let outcomes: BTreeMap<_, _> =
+        accepted.map(|(id, order)| (&**id, (order.outcome(), order.sent))).collect();
     report.accepted = outcomes.len();
     report.executions = Executions::read(folder, &outcomes, kills)?;
     let keys = |kind: &str| orders.keys().map(|id| format!("{kind}-{id}")).collect::<Vec<_>>();

@@ -5,7 +5,7 @@
 //! [`IN_FLIGHT_MAX`] are in flight; further orders are counted as skipped, never queued.
 
 use super::{ITEMS, web::Dapr};
-use outrigger_kernel::{Deadline, World};
+use outrigger_kernel::{Deadline, Wall, World};
 use serde_json::json;
 use std::{
     collections::BTreeMap,
@@ -33,6 +33,7 @@ pub(super) struct Order {
     pub(super) accepted: bool,
     /// Whether it can be paid. If not, it is to be cancelled.
     pub(super) payable: bool,
+    pub(super) sent: Wall,
     ended: bool,
     given_up: bool,
 }
@@ -51,7 +52,16 @@ impl Order {
         accepted: bool,
         payable: bool,
     ) -> Self {
-        Self { item, quantity, amount_cents, accepted, payable, ended: false, given_up: false }
+        Self {
+            item,
+            quantity,
+            amount_cents,
+            accepted,
+            payable,
+            sent: Wall(0),
+            ended: false,
+            given_up: false,
+        }
     }
 }
 
@@ -151,6 +161,7 @@ impl Load {
             amount_cents: quantity * 1_250,
             accepted: false,
             payable: !self.world.random().is_multiple_of(20),
+            sent: self.world.wall(),
             ended: false,
             given_up: false,
         };

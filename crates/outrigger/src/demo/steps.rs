@@ -15,8 +15,8 @@ use std::{
 
 /// The file of starts, in the demo's folder.
 const FILE: &str = "starts.log";
-/// A call that is on its way when its caller is killed starts a step up to this long after the kill.
-const IN_TRANSIT_MS: u64 = 1_000;
+/// A process may live this long after the time that is noted for its kill.
+const DYING_MS: u64 = 1_000;
 
 /// A step of an order: an activity of its workflow, or the handler of an event.
 pub(super) struct Step {
@@ -75,24 +75,25 @@ pub(super) struct Executions {
     /// For each of [`STEPS`], how often it was asked for and how often it started.
     counts: [(usize, usize); STEPS.len()],
     kills: usize,
-    /// Steps that started more often than once, and once more for each kill while they were under way.
+    /// Steps that started more often than once, and once more for each kill while their order was under way.
     pub(super) too_often: Vec<String>,
     /// Steps that an order needs and that did not start, and steps that it must not have and that did.
     pub(super) misplaced: Vec<String>,
 }
 
 impl Executions {
-    /// Counts the starts in the demo's `folder`. `outcomes` has the final status that each accepted order is to reach.
+    /// Counts the starts in the demo's `folder`. `outcomes` has the final status that each accepted order is to reach,
+    /// and when it was sent.
     pub(super) fn read(
         folder: &Path,
-        outcomes: &BTreeMap<&str, &str>,
+        outcomes: &BTreeMap<&str, (&str, Wall)>,
         kills: &[Wall],
     ) -> Result<Self> {
         let log = fs::read_to_string(folder.join(FILE)).context("the starts cannot be read")?;
         Ok(Self::count(&log, outcomes, kills))
     }
 
-    fn count(log: &str, outcomes: &BTreeMap<&str, &str>, kills: &[Wall]) -> Self {
+    fn count(log: &str, outcomes: &BTreeMap<&str, (&str, Wall)>, kills: &[Wall]) -> Self {
         let mut starts = BTreeMap::<_, Vec<u64>>::new();
         for line in log.lines() {
             if let [at, name, order, event] = line.split('\t').collect::<Vec<_>>()[..]
@@ -105,7 +106,9 @@ impl Executions {
         for (&(order, step, _), times) in &starts {
             found.counts[step].0 += 1;
             found.counts[step].1 += times.len();
-            let under_way = times[0].saturating_sub(IN_TRANSIT_MS)..=times[times.len() - 1];
+            // Not from the step's first start: the call of a killed worker can reach a restarted service seconds later.
+            let sent = outcomes.get(order).map_or(0, |(_, sent)| sent.0);
+            let under_way = sent.saturating_sub(DYING_MS)..=times[times.len() - 1];
             if times.len() > 1 + kills.iter().filter(|kill| under_way.contains(&kill.0)).count() {
                 let (name, times) = (STEPS[step].name, times.len());
                 found.too_often.push(format!("{order}: '{name}' started {times} times"));
@@ -115,7 +118,7 @@ impl Executions {
         starts.keys().for_each(|&(order, step, _)| *asked.entry((order, step)).or_default() += 1);
         let repeated = starts.iter().filter(|(_, times)| times.len() > 1);
         let repeated: BTreeSet<&str> = repeated.map(|((order, ..), _)| *order).collect();
-        for (order, outcome) in outcomes {
+        for (order, (outcome, _)) in outcomes {
             for (index, Step { name, outcomes, .. }) in STEPS.iter().enumerate() {
                 match (asked.get(&(*order, index)), outcomes.contains(outcome)) {
                     (None, true) => found.misplaced.push(format!("{order}: no '{name}'")),
@@ -169,20 +172,24 @@ mod tests {
 
     fn count(more: &str, outcome: &str, kills: &[u64]) -> Executions {
         let kills: Vec<Wall> = kills.iter().copied().map(Wall).collect();
-        Executions::count(&format!("{SHIPPED}{more}"), &[("a", outcome)].into(), &kills)
+        Executions::count(
+            &format!("{SHIPPED}{more}"),
+            &[("a", (outcome, Wall(9_900)))].into(),
+            &kills,
+        )
     }
 
     #[test]
-    fn a_step_may_start_once_more_for_each_kill_while_it_was_under_way() {
+    fn a_step_may_start_once_more_for_each_kill_while_its_order_was_under_way() {
         assert_eq!(count("", "shipped", &[]).summary(), "every step ran once: 5 steps, 5 starts");
         let twice = "13000\tcharge the card\ta\t\n";
-        for unrelated in [&[][..], &[9_000], &[13_001]] {
+        for unrelated in [&[][..], &[8_000], &[13_001]] {
             let found = count(twice, "shipped", unrelated);
             assert_eq!(found.too_often, ["a: 'charge the card' started 2 times"]);
         }
         assert!(count(twice, "shipped", &[12_500]).too_often.is_empty());
         assert_eq!(count(&twice.repeat(2), "shipped", &[12_500]).too_often.len(), 1);
-        assert!(count(&twice.repeat(2), "shipped", &[11_990, 12_500]).too_often.is_empty());
+        assert!(count(&twice.repeat(2), "shipped", &[10_500, 12_500]).too_often.is_empty());
     }
 
     #[test]
