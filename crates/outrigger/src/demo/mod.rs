@@ -24,7 +24,7 @@ use crate::lifecycle::signals::Signals;
 use anyhow::{Context, Result};
 use audit::AuditReport;
 use load::Load;
-use outrigger_kernel::{Mono, World};
+use outrigger_kernel::World;
 use runtime::ChildRuntime;
 use screen::{Key, Screen};
 use std::{process::ExitCode, sync::Arc, time::Duration};
@@ -36,7 +36,7 @@ pub(crate) const STOCK_AT_START: i64 = 1_000_000;
 const ITEMS: [&str; 5] = ["anchor", "paddle", "rope", "sail", "tiller"];
 /// How many ledger accounts the charges are spread over.
 const ACCOUNTS: u64 = 8;
-/// How long orders in flight may take to finish after the load stops.
+/// After the load stops, how long the demo waits for the next order to finish.
 const SETTLE_MAX: Duration = Duration::from_secs(60);
 /// Interval between kills with `--chaos`.
 const CHAOS_EVERY: Duration = Duration::from_secs(4);
@@ -157,7 +157,7 @@ async fn play(
     }
     load.stop();
     screen.note("no more orders; those under way are finishing");
-    settle(&load, screen, &**world, world.mono().plus(SETTLE_MAX)).await;
+    settle(&load, screen, &**world).await;
     screen.show(&load.stats(), Duration::ZERO);
     let dapr = web::Dapr::new(runtime.gateway_port(), world.clone());
     audit::run(&load, &dapr, runtime.folder(), &kills)
@@ -165,10 +165,15 @@ async fn play(
         .context("the audit could not be finished")
 }
 
-/// Waits until every accepted order has reached its final status, or until `limit`.
-async fn settle(load: &Load, screen: &mut Screen, world: &dyn World, limit: Mono) {
+/// Waits until every accepted order has reached its final status, or none has for [`SETTLE_MAX`].
+async fn settle(load: &Load, screen: &mut Screen, world: &dyn World) {
+    let (mut ended, mut limit) = (0, world.mono().plus(SETTLE_MAX));
     while world.mono() < limit && !load.settled() {
-        screen.show(&load.stats(), Duration::ZERO);
+        let stats = load.stats();
+        if stats.shipped + stats.cancelled > ended {
+            (ended, limit) = (stats.shipped + stats.cancelled, world.mono().plus(SETTLE_MAX));
+        }
+        screen.show(&stats, Duration::ZERO);
         world.sleep(Duration::from_millis(200)).await;
     }
 }
