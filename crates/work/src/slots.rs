@@ -204,6 +204,12 @@ impl Slots {
         true
     }
 
+    /// The name of this process among the members of the group.
+    #[must_use]
+    pub fn member(&self) -> &str {
+        &self.joining.member
+    }
+
     /// The sessions of the group's store, to check a claim within a transaction.
     #[must_use]
     pub fn sessions(&self) -> &Sessions {

@@ -47,6 +47,8 @@ pub(crate) struct Report {
     pub(crate) result: Option<HistoryEvent>,
     /// Whether an earlier report has given this attempt up.
     pub(crate) is_late: bool,
+    /// Whether the result only says that no worker of this process knows the activity.
+    pub(crate) is_unknown: bool,
 }
 
 impl Activities {
@@ -187,9 +189,13 @@ impl Attempt {
 
     /// Whether the worker does not know the activity, and another one may.
     fn is_for_another(&self, sent: &Sent, response: &pb::ActivityResponse) -> bool {
+        self.is_unknown(response)
+            && self.hub.workers.lacks_activity(sent.worker, &self.request.name)
+    }
+
+    fn is_unknown(&self, response: &pb::ActivityResponse) -> bool {
         let name = &self.request.name;
         response.failure_details.as_ref().is_some_and(|failure| is_unregistered(failure, name))
-            && self.hub.workers.lacks_activity(sent.worker, name)
             && !Bug::AskOneWorker.is_planted()
     }
 
@@ -199,8 +205,10 @@ impl Attempt {
             let took = hub.world().mono().since(self.sent_at);
             observer.activity_ended(request, response.failure_details.is_none(), took);
         }
+        let is_unknown = response.as_ref().is_some_and(|response| self.is_unknown(response));
         let result = response.map(|response| outcome(hub, request, response));
-        let report = Report { run: self.run(), number: request.task_id, result, is_late };
+        let report =
+            Report { run: self.run(), number: request.task_id, result, is_late, is_unknown };
         hub.signal(&self.runner, Signal::Activity(report));
     }
 }

@@ -135,9 +135,9 @@ impl Hub {
         loop {
             let (instance, bytes) = next;
             // The next owner of the slot queues the instance again.
-            let is_owned = self.slot(slot_of(&instance)).is_some();
-            let ticket = if is_owned { self.ticket(class, bytes).await } else { None };
-            let has_failed = is_owned && ticket.is_none();
+            let is_ours = self.slot(slot_of(&instance)).is_some() || self.is_offered(&instance);
+            let ticket = if is_ours { self.ticket(class, bytes).await } else { None };
+            let has_failed = is_ours && ticket.is_none();
             if has_failed {
                 self.world().sleep(RETRY_DELAY).await;
             }

@@ -20,7 +20,7 @@
 //! | `runner/` | the task that drives one instance |
 //! | `admission.rs`, `limits.rs` | when a turn or activity may start; the queues of instances that wait for that |
 //! | `workers.rs`, `activity.rs`, `refusal.rs` | the connected workers, and their work in flight |
-//! | `ownership.rs` | which instances this process drives, and what wakes them |
+//! | `ownership.rs`, `offers.rs` | which instances this process drives, and what wakes them |
 //! | `family.rs`, `namespace.rs` | which instances are children; which apps an id reaches |
 //! | `operations.rs`, `purge.rs`, `rerun.rs`, `read.rs`, `waits.rs`, `listing.rs`, `stuck.rs` | client operations |
 //!
@@ -43,6 +43,7 @@ mod hub;
 mod limits;
 mod listing;
 mod namespace;
+mod offers;
 mod operations;
 mod ownership;
 mod purge;

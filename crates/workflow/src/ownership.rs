@@ -51,6 +51,8 @@ pub(crate) struct Ownership {
     /// Cancelled when it gives up its claims too.
     pub(crate) closed: CancellationToken,
     waking: Arc<Semaphore>,
+    /// The instances that have offers, with the revisions of those.
+    pub(crate) offered: Mutex<BTreeMap<String, u64>>,
     /// The sessions that have claims, each with the instances that wait for its end; `None` once it has ended.
     claimants: Mutex<BTreeMap<String, Option<BTreeSet<String>>>>,
 }
@@ -67,8 +69,14 @@ impl Ownership {
             draining: CancellationToken::new(),
             closed: CancellationToken::new(),
             waking: Arc::new(Semaphore::new(WAKING_MAX)),
+            offered: Mutex::default(),
             claimants: Mutex::default(),
         }
+    }
+
+    /// The name of this process in the group.
+    pub(crate) fn member(&self) -> &str {
+        self.slots.member()
     }
 
     pub(crate) fn is_member(&self) -> bool {
@@ -86,6 +94,11 @@ impl Hub {
     /// The session of this process; `None` while it has neither workers nor activities in flight.
     pub(crate) fn session(&self) -> Option<String> {
         locked(&self.ownership.session).clone()
+    }
+
+    /// Changes when a worker connects or disconnects.
+    pub(crate) fn worker_changes(&self) -> watch::Receiver<()> {
+        self.ownership.workers.subscribe()
     }
 
     /// Joins the group if this process has workers, and gives stalled instances another try.
@@ -127,14 +140,18 @@ impl Hub {
                 let stop = async {
                     draining.run_until_cancelled(self.until_workerless()).await.unwrap_or(())
                 };
-                slots.run(stop, |slot| Arc::clone(self).own(Arc::new(slot))).await;
+                tokio::select! {
+                    biased;
+                    () = slots.run(stop, |slot| Arc::clone(self).own(Arc::new(slot))) => {}
+                    () = self.follow_offers() => {}
+                }
                 continue;
             }
             is_assigned.send_replace(true);
             if self.workers.count() == 0 && self.is_idle() {
                 return;
             }
-            let mut workers = self.ownership.workers.subscribe();
+            let mut workers = self.worker_changes();
             let pause = Deadline::after(&**self.world(), WORKERLESS_GRACE);
             let waiting = within(&**self.world(), pause, workers.changed());
             let _changed = closed.run_until_cancelled(waiting).await;
@@ -142,7 +159,7 @@ impl Hub {
     }
 
     async fn until_workerless(&self) {
-        let (world, mut changes) = (&**self.world(), self.ownership.workers.subscribe());
+        let (world, mut changes) = (&**self.world(), self.worker_changes());
         loop {
             if self.workers.count() > 0 {
                 drop(changes.changed().await);
@@ -172,7 +189,7 @@ impl Hub {
 
     /// Wakes the marked instances: at first, and whenever the workers have changed.
     async fn follow_marks(self: &Arc<Self>, slot: &Slot) {
-        let mut workers = self.ownership.workers.subscribe();
+        let mut workers = self.worker_changes();
         loop {
             let mut left = Some(MARKS.range(&(self.app.clone(), slot.number)));
             while let Some(range) = left {
@@ -243,7 +260,7 @@ impl Hub {
     }
 
     /// Wakes an instance once few enough others are being woken. With `retries`, a stalled one is tried again.
-    async fn wake_in_turn(self: &Arc<Self>, instance: &str, retries: bool) {
+    pub(crate) async fn wake_in_turn(self: &Arc<Self>, instance: &str, retries: bool) {
         let pace = Arc::clone(&self.ownership.waking).acquire_owned().await.ok();
         self.signal(instance, Signal::Woken { pace, retries });
     }
@@ -271,13 +288,13 @@ impl Hub {
         }
     }
 
-    /// Whether the group of `app` has a member, which means that a process has had a worker in the last seconds.
-    pub(crate) async fn has_members(&self, app: &str) -> Result<bool, StoreFault> {
+    /// The members of the group of `app`: the processes that have had a worker in the last seconds.
+    pub(crate) async fn members(&self, app: &str) -> Result<Vec<String>, StoreFault> {
         match self.locks.groups().status(app, Deadline::after(&**self.world(), TIMEOUT)).await {
-            Ok(status) => Ok(!status.members.is_empty()),
+            Ok(status) => Ok(status.members.into_iter().map(|member| member.name).collect()),
             Err(GroupError::Store(fault)) => Err(fault),
             // The group has never existed.
-            Err(_) => Ok(false),
+            Err(_) => Ok(Vec::new()),
         }
     }
 }

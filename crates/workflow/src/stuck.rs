@@ -24,6 +24,8 @@ const INSPECTED_MAX: usize = 32;
 const TURNS_MAX: usize = 200;
 /// A single failure of an activity is not reported, since the retry may succeed.
 const FAILURES_MIN: u32 = 2;
+/// An activity that is interrupted less often is not reported, since a deploy does that.
+const INTERRUPTIONS_MIN: u32 = 3;
 
 /// An instance that makes no progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +83,7 @@ impl Workflows {
     /// When the store cannot be read.
     pub async fn stuck(&self) -> Result<(Vec<Stuck>, bool), WorkflowError> {
         self.0.authorize(Action::Get, Subject::All).await?;
-        let has_workers = self.workers() > 0 || self.0.has_members(&self.0.app).await?;
+        let has_workers = self.workers() > 0 || !self.0.members(&self.0.app).await?.is_empty();
         let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
         let (active, is_complete) =
             active_instances(&*snapshot, &self.0.app, self.0.now_us()).await?;
@@ -100,7 +102,8 @@ impl Workflows {
             } else if let Some(app) = self.absent_app(&id, &instance).await? {
                 Some(Obstacle::NoWorkerOf(app))
             } else {
-                failing(&last_events(&*snapshot, &keys).await?)
+                let events = last_events(&*snapshot, &keys).await?;
+                failing(&events).or_else(|| interrupted(&instance, &events))
             };
             stuck.extend(why.map(|why| Stuck { id, name: instance.name, why }));
         }
@@ -122,7 +125,7 @@ impl Workflows {
             _ => None,
         });
         for app in apps.collect::<BTreeSet<_>>() {
-            if !self.0.has_members(&app).await? {
+            if self.0.members(&app).await?.is_empty() {
                 return Ok(Some(app));
             }
         }
@@ -219,6 +222,19 @@ pub(crate) fn failing(events: &[HistoryEvent]) -> Option<Obstacle> {
     let ((activity, _), Failures { times, error, .. }) =
         still.max_by_key(|(_, failures)| failures.times)?;
     Some(Obstacle::Failing { activity: activity.clone(), times, error })
+}
+
+/// An activity that keeps losing its worker, as one does that crashes it.
+fn interrupted(instance: &Instance, events: &[HistoryEvent]) -> Option<Obstacle> {
+    events.iter().find_map(|event| {
+        let Some(EventType::TaskScheduled(task)) = &event.event_type else { return None };
+        let times = *instance.interruptions.get(&event.event_id)?;
+        (times >= INTERRUPTIONS_MIN).then(|| Obstacle::Failing {
+            activity: task.name.clone(),
+            times,
+            error: "its worker or its runtime was lost while it ran".to_owned(),
+        })
+    })
 }
 
 /// Whether the timer may be the delay before a retry. Older SDKs do not report the purpose of their timers.

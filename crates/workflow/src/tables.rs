@@ -15,6 +15,7 @@
 //! | `0x0609` | app, time of creation, instance | [`Mark`]: the index by time |
 //! | `0x060a` | app | [`Mark`]: the index by time is complete, and the status index has the times |
 //! | `0x060b` | app, instance, run, event number | [`Child`]: a child workflow of a run that has continued as new |
+//! | `0x060c` | app, instance | [`Offered`]: the instance has work that any process may do |
 //! | `0x0610` | app, process | [`Policy`]: the access policy of a process of the app |
 //!
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used again.
@@ -22,8 +23,8 @@
 use bytes::Bytes;
 use outrigger_keyspace::{KeyRange, Record, Stamp, Table, Write};
 use outrigger_proto::workflows::{
-    ChildWorkflowInstanceFailedEvent, HistoryEvent, OrchestrationStatus, ParentInstanceInfo,
-    PropagatedHistory, TaskFailureDetails, TraceContext,
+    ChildWorkflowInstanceFailedEvent, ExecutionStalledEvent, HistoryEvent, OrchestrationStatus,
+    ParentInstanceInfo, PropagatedHistory, TaskFailureDetails, TraceContext,
 };
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
@@ -41,6 +42,7 @@ pub(crate) const ALL_BY_STATUS: Table<(String,), Mark> = Table::new(0x0608);
 pub(crate) const BY_TIME: Table<(String, u64, String), Mark> = Table::new(0x0609);
 pub(crate) const ALL_BY_TIME: Table<(String,), Mark> = Table::new(0x060a);
 pub(crate) const EARLIER_CHILDREN: Table<(String, String, String, u32), Child> = Table::new(0x060b);
+pub(crate) const OFFERS: Table<(String, String), Offered> = Table::new(0x060c);
 pub(crate) const POLICIES: Table<(String, String), Policy> = Table::new(0x0610);
 
 /// The number of slots over which an app's instances are spread. It is part of keys, so it must never change.
@@ -144,6 +146,34 @@ pub struct Instance {
     /// Why the instance is stalled.
     #[prost(string, tag = "30")]
     pub stall_reason: String,
+    /// The work that the workers of a process have lacked the code for.
+    #[prost(message, repeated, tag = "31")]
+    pub offers: Vec<Offer>,
+    /// By event number, how often an activity without a result has lost its worker or its process.
+    #[prost(btree_map = "int32, uint32", tag = "32")]
+    pub interruptions: BTreeMap<i32, u32>,
+}
+
+/// A turn or an activity that any process may run, not only the owner of its instance.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Offer {
+    /// The event number of the activity; -1 for the next turn.
+    #[prost(int32, tag = "1")]
+    pub number: i32,
+    /// The processes whose workers lack the code for it.
+    #[prost(string, repeated, tag = "2")]
+    pub declined_by: Vec<String>,
+    /// Why the instance stalls if all decline its turn. Without this, it fails then.
+    #[prost(message, optional, tag = "3")]
+    pub stall: Option<ExecutionStalledEvent>,
+}
+
+/// The row of an instance that has offers. It is written again whenever they change.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Offered {
+    /// Whether the only offer is a turn that all processes have declined.
+    #[prost(bool, tag = "1")]
+    pub(crate) is_stalled: bool,
 }
 
 /// Activities that one process has handed to its workers. No other process starts them while its session is alive.
@@ -431,6 +461,15 @@ impl Keys {
             writes.extend(now.map(|us| put(key(us), &Mark {})));
         }
         writes
+    }
+
+    /// The write that shows the other processes the offers of `record`.
+    pub(crate) fn offers_write(&self, record: &Instance) -> Write {
+        let key = OFFERS.key(&self.pair());
+        match record.offers.len() {
+            0 => Write::Delete { key },
+            count => put(key, &Offered { is_stalled: record.is_stalled && count == 1 }),
+        }
     }
 
     /// The write that sets a timer.

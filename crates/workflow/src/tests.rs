@@ -12,6 +12,7 @@ mod lifecycle;
 mod recorded;
 mod scripted;
 mod stuck;
+mod versions;
 
 use crate::{Start, Until, Workflows};
 use fake_worker::ActivityLog;

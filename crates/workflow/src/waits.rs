@@ -58,7 +58,7 @@ pub enum Awaited {
         name: String,
         /// The app that runs it, if that is another one.
         app: Option<String>,
-        /// 1, plus the number of failures in a row with the same input.
+        /// 1, plus the number of failures in a row with the same input, and of the times it has lost its worker.
         attempt: u32,
         /// Whether it has been handed to a worker; otherwise it is queued.
         is_running: bool,
@@ -176,6 +176,9 @@ impl Workflows {
         };
         let mut waits = Vec::from_iter(first.map(|(what, since_us)| Wait { what, since_us }));
         for (number, mut wait) in open.waits.into_iter().take(WAITS_MAX - waits.len()) {
+            if let Awaited::Activity { attempt, .. } = &mut wait.what {
+                *attempt += record.interruptions.get(&number).unwrap_or(&0);
+            }
             if let Awaited::Activity { app, is_running, .. } = &mut wait.what
                 && let Some(since_us) =
                     claimed(&*snapshot, &keys, &record, number, app.as_deref()).await?

@@ -8,6 +8,7 @@ use crate::{
     activity,
     admission::{Class, Ticket},
     history::decoded,
+    offers::TURN,
     tables::{Claim, Instance, Message},
     turn::{Outgoing, activity_of, propagated_history},
     workers::Kind,
@@ -25,7 +26,7 @@ impl Runner {
         let Some(mut record) = record.cloned() else { return Ok(None) };
         let mut commit = Commit::default();
         let taken = self.release_claims(&mut record, &mut commit);
-        if self.is_owner() && taken.len() < record.activities.len() && !self.load_events().await? {
+        if self.has_unclaimed(&record, &taken) && !self.load_events().await? {
             return Ok(Some(Next::Again));
         }
         self.add_claims(&mut record, &taken, &mut commit);
@@ -37,6 +38,15 @@ impl Runner {
         self.commit(commit).await.map(|_| Some(Next::Again))
     }
 
+    /// Whether `record` has an activity that is not `taken`, and that this process may run.
+    fn has_unclaimed(&self, record: &Instance, taken: &HashSet<i32>) -> bool {
+        let is_open = |number| number != TURN && !taken.contains(&number);
+        if self.is_owner() {
+            return taken.len() < record.activities.len();
+        }
+        self.hub.takes_offers() && record.offers.iter().any(|offer| is_open(offer.number))
+    }
+
     /// Removes the claims that are over: those of activities that have ended, that this process no longer runs, or whose
     /// process has gone. Returns the activities that must not be started, since they are claimed or have a result.
     pub(super) fn release_claims(
@@ -44,6 +54,9 @@ impl Runner {
         record: &mut Instance,
         commit: &mut Commit,
     ) -> HashSet<i32> {
+        let pending: HashSet<i32> = record.activities.iter().copied().collect();
+        record.offers.retain(|offer| offer.number == TURN || pending.contains(&offer.number));
+        record.interruptions.retain(|number, _| pending.contains(number));
         if record.activities.is_empty() && !Bug::RefuseIdAfterEnd.is_planted() {
             record.claims.clear();
         }
@@ -51,7 +64,6 @@ impl Runner {
             return HashSet::new();
         }
         let (hub, id) = (&self.hub, &self.keys.instance);
-        let pending: HashSet<i32> = record.activities.iter().copied().collect();
         let new = self.inbox.events.iter().chain(&self.results).filter(|new| new.run == record.run);
         let finished = new.filter_map(|new| activity_of(&new.event));
         let is_known =
@@ -60,16 +72,21 @@ impl Runner {
         let (session, running) = (hub.session(), hub.activities.in_flight(id, &record.run));
         for claim in &mut record.claims {
             claim.activities.retain(|number| pending.contains(number));
+            let mut lost = Vec::new();
             if Some(&claim.session) == session.as_ref() {
-                claim.activities.retain(|it| running.contains(it) || taken.contains(it));
+                let is_over = |it: &mut i32| !running.contains(it) && !taken.contains(it);
+                lost.extend(claim.activities.extract_if(.., is_over));
             } else if !claim.activities.is_empty()
                 && self.is_owner()
                 && (hub.has_claim_ended(&claim.session, id)
                     || Bug::IgnoreActivityClaims.is_planted())
             {
-                claim.activities.clear();
+                lost.append(&mut claim.activities);
                 // That process may have stored results before it left.
                 commit.has_read_inbox = true;
+            }
+            for number in lost {
+                *record.interruptions.entry(number).or_default() += 1;
             }
             taken.extend(&claim.activities);
         }
@@ -86,14 +103,14 @@ impl Runner {
     ) {
         self.are_activities_settled = true;
         // The unread part of the inbox may have results.
-        let session = self.hub.session().filter(|_| self.is_owner() && !self.inbox.has_backlog);
-        let Some(session) = session.filter(|_| taken.len() < record.activities.len()) else {
-            return;
-        };
+        let session = self.hub.session().filter(|_| !self.inbox.has_backlog);
+        let Some(session) = session.filter(|_| self.has_unclaimed(record, taken)) else { return };
         let running = self.hub.activities.in_flight(&self.keys.instance, &record.run);
         let pending: HashSet<i32> = record.activities.iter().copied().collect();
         // Those that this process has started under an earlier session.
-        let unclaimed = |number: &i32| pending.contains(number) && !taken.contains(number);
+        let unclaimed = |number: &i32| {
+            pending.contains(number) && !taken.contains(number) && self.may_run(record, *number)
+        };
         let mut activities: Vec<i32> = running.iter().copied().filter(unclaimed).collect();
         let Some(mut events) = self.loaded.as_mut().and_then(|loaded| loaded.events.take()) else {
             return;
@@ -103,11 +120,13 @@ impl Runner {
             self.tickets.iter().map(|ticket| ticket.class.clone()).collect();
         let mut queued = BTreeSet::new();
         for (number, scheduled) in &events.scheduled {
-            if taken.contains(number) || running.contains(number) {
+            if taken.contains(number) || running.contains(number) || !self.may_run(record, *number)
+            {
                 continue;
             }
             let class = Class::new(Kind::Activity, &scheduled.name, scheduled.bytes);
-            if queued.contains(&class) {
+            let is_declined = record.offer(*number).is_some_and(|it| self.hub.has_declined(it));
+            if queued.contains(&class) || is_declined && !self.retries && !served.contains(&class) {
                 continue;
             }
             if let Some(ticket) =
@@ -123,8 +142,8 @@ impl Runner {
             loaded.events = Some(events);
         }
         if !activities.is_empty() {
+            commit.is_fenced |= activities.iter().any(|number| record.offer(*number).is_none());
             record.claims.push(Claim { session, since_us: self.hub.now_us(), activities });
-            commit.is_fenced = true;
         }
     }
 

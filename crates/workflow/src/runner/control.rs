@@ -2,13 +2,20 @@
 
 use super::{Next, Runner, load::NewEvent, save::Commit};
 use crate::{
+    access::Action,
+    error::WorkflowError,
     family,
-    tables::{Message, PURGE_TIMER},
+    hub::Workflows,
+    tables::{Instance, Message, PURGE_TIMER, PendingTimer},
     turn::{self, Outgoing},
 };
 use outrigger_keyspace::{Level, StoreFault, Write};
 use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
 use outrigger_work::planted::Bug;
+use std::{future::ready, sync::Arc};
+
+/// The shortest and the longest delay of a purge that has to wait for descendants: a second and an hour.
+const PURGE_DELAY_US: (u64, u64) = (1_000_000, 3_600_000_000);
 
 impl Runner {
     /// Applies the next control event; `None` if there is none.
@@ -81,11 +88,34 @@ impl Runner {
         }) else {
             return self.tidy().await;
         };
+        if Box::pin(self.links_running_workflows(record)).await? {
+            let (mut record, waited) = (record.clone(), now_us.saturating_sub(record.ended_us));
+            let due_us = now_us + waited.clamp(PURGE_DELAY_US.0, PURGE_DELAY_US.1);
+            let timer = PendingTimer { number: PURGE_TIMER, due_us };
+            let due = std::mem::replace(&mut record.timers, vec![timer]).into_iter();
+            commit.writes.extend(due.map(|due| Write::Delete { key: self.keys.timer(due) }));
+            commit.writes.push(self.keys.timer_write(timer));
+            commit.record = Some(record);
+            return self.commit(commit).await.map(|_| Next::Again);
+        }
         commit.writes = self.keys.cleanup_writes(record);
         commit.writes.extend(self.keys.index_writes(Some(record.indexed()), None));
         commit.writes.push(Write::Delete { key: self.keys.record.clone() });
         self.commit(commit).await?;
         self.invalidate();
         Ok(Next::Again)
+    }
+
+    /// Whether the instance is a child with a descendant that has not ended, which its ancestors find only through it.
+    async fn links_running_workflows(&self, record: &Instance) -> Result<bool, StoreFault> {
+        if record.parent.is_none() || !record.has_children {
+            return Ok(false);
+        }
+        let (workflows, root) = (Workflows(Arc::clone(&self.hub)), (&*self.keys.instance, record));
+        let has_ended = |_, found: Instance| ready(Ok(found.has_ended()));
+        match workflows.visit_descendants(root, Action::Terminate, has_ended).await {
+            Err(WorkflowError::Store(fault)) => Err(fault),
+            ended => Ok(ended.is_ok_and(|ended| ended.contains(&false))),
+        }
     }
 }

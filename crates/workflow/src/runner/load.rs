@@ -74,6 +74,7 @@ impl Events {
 }
 
 /// An event that no turn has processed yet.
+#[derive(Default)]
 pub(super) struct NewEvent {
     pub(super) event: HistoryEvent,
     /// Whom it is for, as in a [`Message`].
@@ -83,6 +84,8 @@ pub(super) struct NewEvent {
     /// The app whose workflow has sent it, if that is another, until the access policy has been applied.
     pub(super) sender: String,
     is_denied: bool,
+    /// For the failure of an activity that the workers do not know: whether other processes may know it.
+    pub(super) is_unknown: bool,
     /// For the start of a child workflow: the encoded history that its ancestors propagate.
     pub(super) ancestry: Bytes,
     /// The inbox key, if the event is stored.
@@ -92,10 +95,8 @@ pub(super) struct NewEvent {
 
 impl NewEvent {
     /// The result of an activity of the run `run`.
-    pub(super) fn result(event: HistoryEvent, run: String) -> Self {
-        let (first_run, ancestry, bytes) = (String::new(), Bytes::new(), event.encoded_len());
-        let (origin, sender) = (None, String::new());
-        Self { event, run, first_run, origin, sender, is_denied: false, ancestry, row: None, bytes }
+    pub(super) fn result(event: HistoryEvent, run: String, is_unknown: bool) -> Self {
+        Self { bytes: event.encoded_len(), event, run, is_unknown, ..Self::default() }
     }
 
     /// Whether the event is allowed, and meant for this instance of `app`, and not for another that has had its id.
@@ -154,9 +155,8 @@ impl Inbox {
             return Ok(());
         }
         let Message { run, first_run, origin, ancestry, sender, .. } = message;
-        let (row, is_denied) = (Some(stored_key), false);
-        let new =
-            NewEvent { event, run, first_run, origin, sender, is_denied, ancestry, row, bytes };
+        let (row, rest) = (Some(stored_key), NewEvent::default());
+        let new = NewEvent { event, run, first_run, origin, sender, ancestry, row, bytes, ..rest };
         if is_control(&new.event) {
             self.controls.extend((!is_seen).then_some(new));
         } else if matches!(new.event.event_type, Some(EventType::ExecutionStarted(_))) {

@@ -11,7 +11,7 @@
 //! instance takes no memory.
 //!
 //! Any process may have a runner for an instance, to create it, apply a control event or store an activity's result.
-//! Only the owner of the slot runs turns and starts activities.
+//! Only the owner of the slot runs turns and starts activities, unless it has offered them to the others.
 //!
 //! | file | what |
 //! |---|---|
@@ -21,11 +21,13 @@
 //! | `control.rs` | terminating, suspending and resuming; what follows the end |
 //! | `turns.rs` | running a turn on a worker |
 //! | `activities.rs` | claiming and starting the instance's activities |
+//! | `declines.rs` | work that the workers lack the code for |
 //! | `remote.rs` | an activity that another app has requested |
 //! | `save.rs` | commits |
 
 mod activities;
 mod control;
+mod declines;
 mod load;
 mod remote;
 mod save;
@@ -106,7 +108,7 @@ pub(crate) struct Runner {
     reading: Option<OwnedSemaphorePermit>,
     pace: Option<OwnedSemaphorePermit>,
     last_worker: Option<u64>,
-    /// Whether a stalled instance is offered to the workers again.
+    /// Whether work that the workers could not run is sent to them again.
     retries: bool,
     /// How many times in a row a worker could not receive the turn, and when that last happened.
     refusals: (u32, Mono),
@@ -166,8 +168,8 @@ impl Runner {
             }
             Signal::Activity(report) => {
                 self.hub.activities.reported(&self.keys.instance, &report);
-                let Report { run, result, .. } = report;
-                self.results.extend(result.map(|event| NewEvent::result(event, run)));
+                let Report { run, result, is_unknown, .. } = report;
+                self.results.extend(result.map(|event| NewEvent::result(event, run, is_unknown)));
             }
             Signal::Ticket(ticket) => {
                 self.retries |= ticket.class.kind == Kind::Turn;
@@ -195,6 +197,9 @@ impl Runner {
             return self.after_end().await;
         }
         if let Some(next) = self.apply_control().await? {
+            return Ok(next);
+        }
+        if let Some(next) = self.decline_activity().await? {
             return Ok(next);
         }
         if let Some(next) = self.turn().await? {

@@ -115,6 +115,6 @@ impl Runner {
         let request = activity::request((&caller.instance, &caller.run), number, task, None);
         let denied = activity::failed(DENIED.0, DENIED.1.to_owned());
         let result = activity::outcome(&self.hub, &request, denied);
-        self.results.push(NewEvent::result(result, caller.run));
+        self.results.push(NewEvent::result(result, caller.run, false));
     }
 }

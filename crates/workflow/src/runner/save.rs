@@ -254,6 +254,9 @@ impl Runner {
                 commit.required = row.map(|row| (row, None));
             }
             writes.push(put(keys.record.clone(), record));
+            if record.offer_state() != loaded.record.offer_state() {
+                writes.push(keys.offers_write(record));
+            }
             writes.extend(keys.index_writes(loaded.indexed, Some(record.indexed())));
             writes.extend((record.needs_owner() && !loaded.is_needed).then(|| keys.mark_write()));
         }

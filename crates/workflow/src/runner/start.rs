@@ -8,7 +8,7 @@ use super::{
     save::Commit,
 };
 use crate::{
-    access::DENIED,
+    access::{Action, DENIED, Subject},
     error::WorkflowError,
     tables::{Batch, Instance, Message, Origin, PendingTimer, START_TIMER, put},
     time::micros,
@@ -17,8 +17,8 @@ use crate::{
 use bytes::Bytes;
 use outrigger_keyspace::{StoreFault, Write};
 use outrigger_proto::workflows::{
-    ChildWorkflowInstanceFailedEvent, HistoryEvent, OrchestrationStatus, PropagatedHistory,
-    history_event::EventType,
+    ChildWorkflowInstanceFailedEvent, ExecutionStartedEvent, HistoryEvent, OrchestrationStatus,
+    PropagatedHistory, history_event::EventType,
 };
 use outrigger_work::planted::Bug;
 use prost::Message as _;
@@ -103,8 +103,16 @@ impl Runner {
             known.has_ended() && (known.claims.is_empty() || !Bug::RefuseIdAfterEnd.is_planted())
         };
         let (exists, is_free) = (self.loaded.is_some(), self.record().is_none_or(is_over));
+        // Another app may replace only an instance that it could have started.
+        let replaced = self.record().filter(|_| is_free).map(|known| known.name.clone());
         if let Some(start) = self.inbox.starts.pop_front() {
-            if !self.hub.admits(sender_of(&start), &start.event, "").await? {
+            let mut is_allowed = self.hub.admits(sender_of(&start), &start.event, "").await?;
+            if let Some(name) = replaced.filter(|_| is_allowed) {
+                let started = ExecutionStartedEvent { name, ..ExecutionStartedEvent::default() };
+                let event = unnumbered_event(0, EventType::ExecutionStarted(started));
+                is_allowed = self.hub.admits(sender_of(&start), &event, "").await?;
+            }
+            if !is_allowed {
                 return self
                     .refuse_child(start.event, start.row, (DENIED.0, DENIED.1.into()))
                     .await;
@@ -115,10 +123,16 @@ impl Runner {
             }
             self.prepare(start.event, &start.ancestry, None, start.row);
         } else if let Some(request) = self.start_requests.pop_front() {
-            if is_free && !(exists && request.is_unique) {
-                self.prepare(request.event.clone(), &Bytes::new(), Some(request), None);
-            } else {
-                request.answer(Err(WorkflowError::Exists(self.keys.instance.clone())));
+            let allowed = match replaced {
+                _ if !is_free || exists && request.is_unique => {
+                    Err(WorkflowError::Exists(self.keys.instance.clone()))
+                }
+                Some(name) => self.hub.authorize(Action::Schedule, Subject::Named(&name)).await,
+                None => Ok(()),
+            };
+            match allowed {
+                Ok(()) => self.prepare(request.event.clone(), &Bytes::new(), Some(request), None),
+                refused => request.answer(refused),
             }
         }
         Ok(Next::Again)

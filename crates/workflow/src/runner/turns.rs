@@ -1,4 +1,4 @@
-//! Runs a turn: collects its events, offers it to the workers until one can run it, and commits the result.
+//! Runs a turn: collects its events, sends it to the workers until one can run it, and commits the result.
 
 use super::{Next, Runner, save::Commit};
 use crate::{
@@ -6,10 +6,11 @@ use crate::{
     error::WorkflowError,
     history::decoded,
     hub::Hub,
+    offers::TURN,
     refusal::{self, Refusal},
     tables::{Instance, PendingTimer, START_TIMER},
     time::micros,
-    turn::{self, Turn, conclude, turn_started},
+    turn::{Turn, conclude, turn_started},
     wire::TurnRequest,
     workers::{Disconnect, Kind, REFUSALS_MAX, Response, Task, too_large},
 };
@@ -41,11 +42,17 @@ struct Input {
 /// What the workers have made of a turn.
 enum Outcome {
     Response(u64, pb::WorkflowResponse),
-    Stalled(StalledReason, String),
+    /// No worker knows the workflow, and one has failed it with this response.
+    Unknown(pb::WorkflowResponse),
+    Stalled(pb::ExecutionStalledEvent),
     /// The worker has disconnected, apparently because it cannot receive a turn of this size in bytes.
     TooLarge(usize),
     /// The worker has disconnected, or the instance has changed meanwhile.
     Abandoned,
+}
+
+fn stalled(reason: StalledReason, why: String) -> pb::ExecutionStalledEvent {
+    pb::ExecutionStalledEvent { reason: reason.into(), description: Some(why) }
 }
 
 async fn elapsed(timer: &mut Option<BoxFuture<'static, ()>>) {
@@ -83,7 +90,7 @@ impl Runner {
         }
         (self.reading, self.pace, self.retries) = (None, None, false);
         if let Some(input) = self.input() {
-            self.run_turn(ticket, input).await?;
+            Box::pin(self.run_turn(ticket, input)).await?;
         }
         Ok(Some(Next::Again))
     }
@@ -92,8 +99,10 @@ impl Runner {
     fn has_turn(&self, record: &Instance) -> bool {
         let now_us = self.hub.now_us();
         let is_early = |timer: &PendingTimer| timer.number == START_TIMER && timer.due_us > now_us;
+        let is_declined =
+            record.offer(TURN).map_or(record.is_stalled, |it| self.hub.has_declined(it));
         let is_held = record.is_suspended && !Bug::ForgetTurnAfterResume.is_planted()
-            || record.is_stalled && !self.retries
+            || is_declined && !self.retries
             || record.is_new && record.timers.iter().any(is_early);
         let has_events = !self.inbox.events.is_empty() || !self.results.is_empty();
         let is_due = record.is_new
@@ -101,7 +110,7 @@ impl Runner {
             || record.is_stalled
             || has_events
             || record.timers.iter().any(|timer| timer.fires_by(now_us));
-        is_due && !is_held && self.is_owner()
+        is_due && !is_held && self.may_run(record, TURN)
     }
 
     /// Collects the new events in the order in which they happened, so that an event that came after its timeout is late
@@ -150,12 +159,20 @@ impl Runner {
                 (self.last_worker, self.refusals.0) = (Some(worker), 0);
                 response
             }
-            Outcome::Stalled(reason, why) => return self.stall(reason, why).await,
+            Outcome::Unknown(_) if Box::pin(self.decline_turn(None)).await? => return Ok(()),
+            Outcome::Unknown(response) => response,
+            Outcome::Stalled(stall) => {
+                return Box::pin(self.decline_turn(Some(stall))).await.map(drop);
+            }
             Outcome::TooLarge(bytes) => {
                 self.refusals = (self.refusals.0 + 1, self.hub.world().mono());
-                if self.refusals.0 >= REFUSALS_MAX || record.is_stalled {
+                let is_last = self.refusals.0 >= REFUSALS_MAX || record.is_stalled;
+                if let Some(mut stored) = self.record().filter(|_| is_last).cloned() {
                     self.retries = false;
-                    return self.stall(StalledReason::PayloadSizeExceeded, too_large(bytes)).await;
+                    // It is not offered, since it would end the streams of all workers.
+                    stored.withdraw(TURN);
+                    let stall = stalled(StalledReason::PayloadSizeExceeded, too_large(bytes));
+                    return Box::pin(self.hold(stored, Some(stall))).await;
                 }
                 return Ok(());
             }
@@ -192,16 +209,7 @@ impl Runner {
     /// The commit that deletes the first `count` events of the inbox.
     fn consume(&mut self, count: usize) -> Commit {
         let rows = self.inbox.events.drain(..count).filter_map(|new| new.row).collect();
-        Commit { rows, is_fenced: true, ..Commit::default() }
-    }
-
-    async fn stall(&mut self, reason: StalledReason, why: String) -> Result<(), StoreFault> {
-        let is_news = |record: &&Instance| !record.is_stalled || record.stall_reason != why;
-        let Some(record) = self.record().filter(is_news).cloned() else { return Ok(()) };
-        let turn = self.with_context(|context| turn::stall(context, record, reason, why));
-        let commit = Commit { is_fenced: true, ..Commit::default() };
-        self.retries |= !self.save(turn, &[], commit).await?;
-        Ok(())
+        Commit { rows, is_fenced: !self.is_turn_offered(), ..Commit::default() }
     }
 
     /// Has the workers run the turn. Meanwhile answers clients, and stores a new instance if its first turn is slow.
@@ -222,7 +230,7 @@ impl Runner {
         };
         let events = self.loaded.iter().flat_map(|loaded| &loaded.events).next();
         let task = Task { request, past: events.map(|it| it.past.clone()).unwrap_or_default() };
-        let mut outcome = pin!(offer(&hub, ticket, &task, record, last));
+        let mut outcome = pin!(ask_each(&hub, ticket, &task, record, last));
         let world = hub.world();
         let mut creation = self.creating.is_some().then(|| world.sleep(CREATE_DELAY));
         let (mut is_held, mut tickets) = (true, None);
@@ -261,7 +269,8 @@ impl Runner {
         }
         let has_changed = self.is_stale && self.refresh().await?;
         (self.reading, self.pace) = (None, None);
-        if has_changed || !self.is_owner() || !self.inbox.controls.is_empty() {
+        let may_run = self.record().is_some_and(|record| self.may_run(record, TURN));
+        if has_changed || !may_run || !self.inbox.controls.is_empty() {
             return Ok(false);
         }
         if !self.start_requests.is_empty() {
@@ -275,8 +284,8 @@ impl Runner {
     }
 }
 
-/// Offers a turn to one worker after the other, until one can run it.
-async fn offer(
+/// Sends a turn to one worker after the other, until one can run it.
+async fn ask_each(
     hub: &Hub,
     ticket: &mut Ticket,
     task: &Task,
@@ -295,9 +304,9 @@ async fn offer(
         };
         outcome = match (refusal::of_turn(record, &response), outcome) {
             (None, _) => return Outcome::Response(sent.worker, response),
-            (Some(Refusal::Stall(reason, why)), _) => Outcome::Stalled(reason, why),
+            (Some(Refusal::Stall(reason, why)), _) => Outcome::Stalled(stalled(reason, why)),
             (Some(Refusal::Unknown), stalled @ Outcome::Stalled(..)) => stalled,
-            (Some(Refusal::Unknown), _) => Outcome::Response(sent.worker, response),
+            (Some(Refusal::Unknown), _) => Outcome::Unknown(response),
         };
         if Bug::AskOneWorker.is_planted() {
             break;

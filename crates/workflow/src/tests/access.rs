@@ -160,3 +160,21 @@ async fn a_policy_holds_while_its_app_is_down_and_ends_with_its_last_process() {
     setup.pass(600).await;
     assert_eq!(setup.engine_revision(), revision, "an app without a policy writes nothing");
 }
+
+#[tokio::test(start_paused = true)]
+async fn another_app_replaces_only_an_instance_that_it_could_have_started() {
+    let setup = Setup::new();
+    let (shop, pay) = (setup.app("shop"), setup.app("pay"));
+    pay.set_access_policies(&policy("refund", &["schedule"])).await;
+    setup.scripted(&shop);
+    setup.scripted(&pay);
+    for (id, name) in [("a:0000", "audit"), ("b", "refund")] {
+        pay.start(start(id, name, "")).await.unwrap();
+        end(&pay, id).await;
+    }
+    let theirs = shop.for_app(Some("pay")).unwrap();
+    assert!(is_denied(theirs.start(start("a:0000", "refund", "")).await));
+    theirs.start(start("b", "refund", "")).await.unwrap();
+    shop.start(start("a", "order", "child:pay:refund:")).await.unwrap();
+    assert_eq!(end(&shop, "a").await.1.unwrap(), "WorkflowAccessPolicyDenied");
+}

@@ -197,3 +197,19 @@ async fn large_instances_are_in_flight_a_few_at_a_time_and_delay_no_small_one() 
         assert_eq!(end(&workflows, &format!("large-{number}")).await.0, "Completed");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_activity_that_keeps_crashing_its_worker_is_counted_and_listed_as_stuck() {
+    let setup = Setup::new();
+    let workflows = setup.without_worker(i64::MAX);
+    workflows.start(start("a", "sequence", "1")).await.unwrap();
+    for _ in 0..3 {
+        drop(first_activity(&workflows, "a").await);
+        setup.pass(2).await;
+    }
+    let _running = first_activity(&workflows, "a").await;
+    let waits = awaited(&workflows, "a").await;
+    assert!(matches!(waits[..], [Awaited::Activity { attempt: 4, .. }]), "{waits:?}");
+    let stuck = workflows.stuck().await.unwrap().0;
+    assert!(matches!(stuck[0].why, crate::Obstacle::Failing { times: 3, .. }), "{stuck:?}");
+}

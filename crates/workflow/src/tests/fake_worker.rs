@@ -149,6 +149,7 @@ fn run(name: &str, replay: &mut Replay) -> Option<Result<String, String>> {
             let next = if input == "0" { add(&input, 1) } else { replay.activity(9, &input)? };
             (input != "2").then_some(Err(next))
         }
+        "grandparent" => replay.child(0, "parent", &input).and(None),
         "deaf" => None,
         _ => Some(Ok(input)),
     }

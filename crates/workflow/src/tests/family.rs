@@ -65,3 +65,20 @@ async fn instances_are_listed_by_time_page_by_page() {
         assert_eq!(pages, expected, "{order:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn retention_keeps_a_child_until_its_descendants_have_ended() {
+    let setup = Setup::new();
+    let workflows = setup.process(i64::MAX);
+    let terminated = Some(std::time::Duration::from_secs(5));
+    workflows.set_retention(crate::Retention { terminated, ..Default::default() });
+    workflows.start(start("a", "grandparent", "1")).await.unwrap();
+    setup.pass(2).await;
+    workflows.terminate("a:0000", None, false).await.unwrap();
+    setup.pass(60).await;
+    workflows.terminate("a", None, true).await.unwrap();
+    let ids = ["a", "a:0000", "a:0000:0000"].map(str::to_owned);
+    assert_eq!(all(&workflows).await, ids.map(|id| (id, true)));
+    setup.pass(70).await;
+    assert_eq!(all(&workflows).await, []);
+}

@@ -8,12 +8,13 @@ pub(crate) use actions::{child_span, propagated_history, remote, run_of};
 
 use crate::{
     namespace,
+    offers::TURN,
     tables::{Instance, Message, PURGE_TIMER, PendingTimer, START_TIMER},
     time::timestamp,
 };
 use bytes::Bytes;
 use outrigger_proto::workflows::{
-    self as pb, HistoryEvent, OrchestrationStatus, StalledReason, TaskFailureDetails, TaskRouter,
+    self as pb, HistoryEvent, OrchestrationStatus, TaskFailureDetails, TaskRouter,
     history_event::EventType,
 };
 use outrigger_work::planted::Bug;
@@ -183,6 +184,7 @@ pub(crate) fn control(
     record.needs_turn = !record.is_suspended && !Bug::ForgetTurnAfterResume.is_planted();
     // A worker that can run it may have connected during the suspension.
     record.is_stalled &= record.is_suspended;
+    record.withdraw(TURN);
     events.push(event);
     Turn::without_worker(context, record, events)
 }
@@ -191,11 +193,9 @@ pub(crate) fn control(
 pub(crate) fn stall(
     context: &TurnContext<'_>,
     mut record: Instance,
-    reason: StalledReason,
-    why: String,
+    stalled: pb::ExecutionStalledEvent,
 ) -> Turn {
-    (record.is_stalled, record.stall_reason) = (true, why.clone());
-    let stalled = pb::ExecutionStalledEvent { reason: reason.into(), description: Some(why) };
+    (record.is_stalled, record.stall_reason) = (true, stalled.description().to_owned());
     let stalled = unnumbered_event(context.now_us, EventType::ExecutionStalled(stalled));
     Turn::without_worker(context, record, vec![stalled])
 }
@@ -236,6 +236,7 @@ impl Turn {
     ) -> Self {
         (record.is_stalled, record.needs_turn, record.updated_us) = (false, false, context.now_us);
         record.stall_reason.clear();
+        record.withdraw(TURN);
         if std::mem::take(&mut record.is_new) {
             record.set_state(OrchestrationStatus::Running);
             if record.started_us == 0 {

@@ -1,0 +1,129 @@
+//! Two versions of an app, each with a runtime of its own.
+
+use super::{Setup, end, fake_worker, start};
+use crate::{WORKER_CONCURRENCY, Work, Workflows, turn::failure};
+use futures_util::StreamExt;
+use outrigger_kernel::World;
+use outrigger_proto::workflows::{
+    self as pb, OrchestrationStatus, workflow_action::WorkflowActionType as Action,
+};
+
+/// What the old version does not know.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Lacks {
+    Version,
+    Workflow,
+    Activity,
+}
+
+/// A process with a worker of the old version. It knows no activity, and fails those that it is given.
+fn old(setup: &Setup, lacks: Lacks) -> Workflows {
+    let process = setup.without_worker(i64::MAX);
+    let (workflows, mut items) = (process.clone(), process.connect(&[], WORKER_CONCURRENCY));
+    let unknown = |name| Some(failure("NotRegistered", format!("there is no {name}")));
+    let working = async move {
+        while let Some(item) = items.next().await {
+            match item.work.unwrap() {
+                Work::Turn(request) => {
+                    let mut response =
+                        fake_worker::turn(&mut Default::default(), request, item.completion_token);
+                    let refusal = match lacks {
+                        Lacks::Version => {
+                            Some(Action::WorkflowVersionNotAvailable(Default::default()))
+                        }
+                        Lacks::Workflow => {
+                            Some(Action::CompleteWorkflow(pb::CompleteWorkflowAction {
+                                workflow_status: OrchestrationStatus::Failed.into(),
+                                failure_details: unknown("sequence"),
+                                ..Default::default()
+                            }))
+                        }
+                        Lacks::Activity => None,
+                    };
+                    if refusal.is_some() {
+                        let workflow_action_type = refusal;
+                        response.actions =
+                            vec![pb::WorkflowAction { workflow_action_type, ..Default::default() }];
+                    }
+                    workflows.turn_done(response)
+                }
+                Work::Activity(request) => workflows.activity_done(pb::ActivityResponse {
+                    instance_id: request.workflow_instance.unwrap().instance_id,
+                    task_id: request.task_id,
+                    failure_details: unknown("add"),
+                    completion_token: item.completion_token,
+                    ..Default::default()
+                }),
+                Work::Ping(_) => true,
+            };
+        }
+    };
+    drop(setup.world.spawn("old worker", Box::pin(working)));
+    process
+}
+
+const IDS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
+
+async fn start_all(workflows: &Workflows) {
+    for id in IDS {
+        workflows.start(start(id, "sequence", "1")).await.unwrap();
+    }
+}
+
+async fn statuses(workflows: &Workflows) -> Vec<OrchestrationStatus> {
+    let all = workflows.list((crate::Order::Id, None), 10, None).await.unwrap().0;
+    all.into_iter().map(|(_, instance)| instance.status()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_goes_to_the_process_that_has_its_code_and_runs_once() {
+    for lacks in [Lacks::Version, Lacks::Workflow, Lacks::Activity] {
+        let setup = Setup::new();
+        let processes = [old(&setup, lacks), old(&setup, lacks), setup.process(i64::MAX)];
+        setup.add_worker(&setup.without_worker(i64::MAX));
+        setup.pass(10).await;
+        start_all(&processes[0]).await;
+        setup.pass(3).await;
+        assert_eq!(statuses(&processes[0]).await, [OrchestrationStatus::Completed; 8], "{lacks:?}");
+        assert_eq!(*setup.log.runs.lock().unwrap(), 3 * IDS.len(), "{lacks:?}");
+        for id in IDS {
+            let history = format!("{:?}", processes[0].history(id).await.unwrap());
+            assert!(!history.contains("ExecutionStalled"), "{history}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_instances_go_on_when_another_process_gets_their_version() {
+    let setup = Setup::new();
+    let processes = [old(&setup, Lacks::Version), old(&setup, Lacks::Workflow)];
+    setup.pass(10).await;
+    start_all(&processes[0]).await;
+    setup.pass(60).await;
+    assert_eq!(statuses(&processes[0]).await, [OrchestrationStatus::Stalled; 8]);
+    let new = setup.process(i64::MAX);
+    for id in IDS {
+        assert_eq!(end(&new, id).await.1.as_deref(), Some("4"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_no_process_knows_fails_also_if_one_leaves_without_having_tried() {
+    for lacks in [Lacks::Workflow, Lacks::Activity] {
+        let setup = Setup::new();
+        let processes = [old(&setup, lacks), old(&setup, lacks)];
+        let leaving = setup.without_worker(i64::MAX);
+        let silent = leaving.connect(&[], WORKER_CONCURRENCY);
+        setup.pass(10).await;
+        start_all(&processes[0]).await;
+        drop(silent);
+        setup.pass(40).await;
+        for id in IDS {
+            let found = crate::read::record(&processes[0].0.space, "shop", id).await;
+            let instance = found.unwrap().unwrap();
+            assert_eq!((instance.offers.len(), instance.activities.len()), (0, 0), "{instance:?}");
+            let has_failed = instance.status() == OrchestrationStatus::Failed;
+            assert_eq!(has_failed, lacks == Lacks::Workflow);
+        }
+    }
+}
