@@ -17,7 +17,7 @@ use outrigger_sim::Stream;
 use outrigger_workflow::{Start, Until, WorkflowError};
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::Ordering},
     time::Duration,
 };
 
@@ -83,7 +83,10 @@ impl Invariant for Ends {
         // Where clocks are set back by an hour, a timer may take an hour longer.
         let is_timed = swarm.jumps.is_some();
         let forms = FORMS.into_iter().filter(|(name, ..)| !is_timed || *name != "timer").collect();
-        Self { forms, ended: Mutex::default(), activity_log: Arc::default() }
+        // Activities take time, so that faults interrupt some.
+        let activity_log = Arc::<ActivityLog>::default();
+        activity_log.duration_ms.store(300, Ordering::SeqCst);
+        Self { forms, ended: Mutex::default(), activity_log }
     }
 
     async fn work(self: Arc<Self>, member: Member) {
