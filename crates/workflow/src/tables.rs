@@ -254,7 +254,7 @@ pub(crate) struct Batch {
 }
 
 /// An event in an instance's inbox.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Message {
     /// The encoded `HistoryEvent`.
     #[prost(bytes = "bytes", tag = "1")]
@@ -277,6 +277,9 @@ pub(crate) struct Message {
     /// For an activity that another app requests: set once it has been handed to a worker.
     #[prost(message, optional, tag = "7")]
     pub(crate) claim: Option<Claim>,
+    /// For an activity that another app requests: set once the workers of a process have not known it.
+    #[prost(message, optional, tag = "8")]
+    pub(crate) offer: Option<Offer>,
     /// The app whose workflow has sent the message, if that is another app.
     #[prost(string, tag = "20")]
     pub(crate) sender: String,
@@ -463,12 +466,12 @@ impl Keys {
         writes
     }
 
-    /// The write that shows the other processes the offers of `record`.
-    pub(crate) fn offers_write(&self, record: &Instance) -> Write {
+    /// The write that tells the other processes that the instance has `count` offers.
+    pub(crate) fn offers_write(&self, count: usize, is_stalled: bool) -> Write {
         let key = OFFERS.key(&self.pair());
-        match record.offers.len() {
+        match count {
             0 => Write::Delete { key },
-            count => put(key, &Offered { is_stalled: record.is_stalled && count == 1 }),
+            _ => put(key, &Offered { is_stalled: is_stalled && count == 1 }),
         }
     }
 

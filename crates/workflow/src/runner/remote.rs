@@ -29,26 +29,25 @@ pub(super) struct Request {
     pub(super) event: HistoryEvent,
 }
 
+impl Request {
+    /// A commit that depends on the request being as it was read.
+    fn commit(&self) -> Commit {
+        Commit { required: Some((self.row.clone(), Some(self.revision))), ..Commit::default() }
+    }
+}
+
 impl Runner {
     pub(super) async fn serve(&mut self) -> Result<Next, StoreFault> {
-        let Some(Request { row, revision, mut message, event }) = self.inbox.request.take() else {
-            return Ok(Next::Wait);
-        };
+        let Some(request) = self.inbox.request.take() else { return Ok(Next::Wait) };
         // The request is read again for each step.
         self.is_stale = true;
+        if !self.results.is_empty() {
+            return self.answer(request).await;
+        }
+        let (mut commit, deletion) = (request.commit(), self.deletion(&request));
+        let Request { row, mut message, event, .. } = request;
         let (hub, id) = (std::sync::Arc::clone(&self.hub), self.keys.instance.clone());
         let (caller, number) = (message.requested_by.clone().unwrap_or_default(), event.event_id);
-        let mut commit =
-            Commit { required: Some((row.clone(), Some(revision))), ..Commit::default() };
-        if let Some(result) = self.results.first() {
-            let message = Message::new(
-                &HistoryEvent { router: event.router, ..result.event.clone() },
-                &caller.run,
-            );
-            commit.outgoing.push(Outgoing { app: caller.app, instance: caller.instance, message });
-            // The results are dropped once the request is gone.
-            return self.commit(Commit { rows: vec![row], ..commit }).await.map(|_| Next::Again);
-        }
         let (slot, session) = (hub.slot(self.keys.slot), hub.session());
         let is_running = !hub.activities.in_flight(&id, &caller.run).is_empty();
         let is_claimed = message.claim.as_ref().is_some_and(|claim| {
@@ -63,11 +62,13 @@ impl Runner {
         else {
             return Ok(Next::Wait);
         };
+        let offer = message.offer.as_ref();
+        let may_run = slot.is_some() || offer.is_some() && hub.takes_offers();
+        let is_declined = offer.is_some_and(|offer| hub.has_declined(offer));
         let mut ticket = None;
-        if slot.is_some() && !is_running {
+        if may_run && !is_running && (!is_declined || self.retries || !self.tickets.is_empty()) {
             if !self.is_wanted(&caller, number).await? {
-                commit.rows.push(row);
-                return self.commit(commit).await.map(|_| Next::Again);
+                return self.commit(deletion).await.map(|_| Next::Again);
             }
             let bytes = message.event.len() + message.ancestry.len();
             ticket = self.ticket(Class::new(Kind::Activity, &task.name, bytes), bytes, false);
@@ -76,7 +77,7 @@ impl Runner {
                 return Ok(Next::Again);
             }
         }
-        let claims = slot.is_some() && (is_running || ticket.is_some());
+        let claims = may_run && (is_running || ticket.is_some());
         let claim = session.filter(|_| claims).map(|session| Claim {
             session,
             since_us: hub.now_us(),
@@ -85,7 +86,7 @@ impl Runner {
         if claim.is_none() && message.claim.is_none() {
             return Ok(Next::Wait);
         }
-        (commit.is_fenced, message.claim) = (claim.is_some(), claim);
+        (commit.is_fenced, message.claim) = (claim.is_some() && offer.is_none(), claim);
         commit.writes.push(put(row, &message));
         commit.keeps_mark = true;
         self.reading = None;
@@ -99,6 +100,37 @@ impl Runner {
             hub.start_activity(&id, ticket, request, event.timestamp);
         }
         Ok(Next::Again)
+    }
+
+    /// Sends the result to the caller, unless it only says that the activity is unknown here and others may know it.
+    async fn answer(&mut self, mut request: Request) -> Result<Next, StoreFault> {
+        let Some(result) = self.results.first() else { return Ok(Next::Again) };
+        let mut offer = request.message.offer.clone().unwrap_or_default();
+        if result.is_unknown && !self.hub.decline(&mut offer).await? {
+            let session = self.hub.session();
+            request.message.claim.take_if(|claim| Some(&claim.session) == session.as_ref());
+            request.message.offer = Some(offer);
+            let writes =
+                vec![put(request.row.clone(), &request.message), self.keys.offers_write(1, false)];
+            if self.commit(Commit { writes, keeps_mark: true, ..request.commit() }).await? {
+                self.results.remove(0);
+                self.retries = false;
+            }
+            return Ok(Next::Again);
+        }
+        let mut commit = self.deletion(&request);
+        let Caller { app, instance, run } = request.message.requested_by.unwrap_or_default();
+        let event = HistoryEvent { router: request.event.router, ..result.event.clone() };
+        commit.outgoing.push(Outgoing { app, instance, message: Message::new(&event, &run) });
+        // The results are dropped once the request is gone.
+        self.commit(commit).await.map(|_| Next::Again)
+    }
+
+    /// The commit that deletes the request.
+    fn deletion(&self, request: &Request) -> Commit {
+        let offer = request.message.offer.iter();
+        let writes = offer.map(|_| self.keys.offers_write(0, false)).collect();
+        Commit { writes, rows: vec![request.row.clone()], ..request.commit() }
     }
 
     /// Whether the caller still waits for its activity `number`.

@@ -255,7 +255,7 @@ impl Runner {
             }
             writes.push(put(keys.record.clone(), record));
             if record.offer_state() != loaded.record.offer_state() {
-                writes.push(keys.offers_write(record));
+                writes.push(keys.offers_write(record.offers.len(), record.is_stalled));
             }
             writes.extend(keys.index_writes(loaded.indexed, Some(record.indexed())));
             writes.extend((record.needs_owner() && !loaded.is_needed).then(|| keys.mark_write()));

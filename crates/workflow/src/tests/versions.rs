@@ -127,3 +127,20 @@ async fn what_no_process_knows_fails_also_if_one_leaves_without_having_tried() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_activity_of_another_app_goes_to_the_process_that_knows_it() {
+    let setup = Setup::new();
+    let (_old, caller) = ([Lacks::Activity; 2].map(|it| old(&setup, it)), setup.app("blog"));
+    setup.scripted(&caller);
+    setup.pass(10).await;
+    caller.start(start("early", "order", "activity:shop:add")).await.unwrap();
+    assert_eq!(end(&caller, "early").await.1.unwrap(), "NotRegistered");
+    let ran = setup.scripted(&setup.app("shop"));
+    setup.pass(10).await;
+    for id in IDS {
+        caller.start(start(id, "order", "activity:shop:add")).await.unwrap();
+        assert_eq!(end(&caller, id).await.1.unwrap(), "add");
+    }
+    assert_eq!(ran.lock().unwrap().len(), IDS.len());
+}
