@@ -107,6 +107,18 @@ pub trait Reader: Send + Sync + 'static {
     /// The system's error message. The reader is then discarded, and a new one is opened after a backoff.
     fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>>;
 
+    /// Announces an attempt to handle a message; [`Reader::settle`] or [`Reader::put_off`] follows. Until then a system
+    /// that moves lanes between members can hold the lane back.
+    ///
+    /// Returns `false` if the lane has been taken from this member. Then no waiting message with the same
+    /// [`Receipt::group`] may be handled or settled.
+    fn begin(&self, _receipt: Receipt) -> bool {
+        true
+    }
+
+    /// An attempt has ended without a result: the message waits again, and so do the later ones of its lane.
+    fn put_off(&self, _receipt: Receipt) {}
+
     /// Settles messages, so that the group never reads them again. Messages of one lane are settled in the order in
     /// which they were read, others in any order: if the system stores only an offset, the connector advances it to the
     /// first unsettled message.

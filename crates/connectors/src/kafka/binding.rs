@@ -7,12 +7,16 @@ use super::{
     registry::{Registry, SCHEMA_TYPE},
 };
 use crate::ConnectorContext;
-use futures_util::future::join_all;
+use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_bindings::{Binding, BindingError, Event, Handler, Input, Output, Request, Response};
 use outrigger_events::{NewMessage, PublishError, Reader, Received};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 /// Default delay before a message is redelivered.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -22,6 +26,10 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of messages read at once. The app handles one message of each partition at a time.
 const READ_MAX: usize = 100;
+/// No more is read while the unhandled messages take this much memory.
+const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// What a message is taken to need beside its data.
+const MESSAGE_OVERHEAD: usize = 1024;
 
 /// The binding that a component describes.
 pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Binding, Issue> {
@@ -118,48 +126,81 @@ impl Topics {
 
     /// Delivers messages until the reader fails: partitions concurrently, each in order.
     async fn deliver(&self, reader: &dyn Reader, handler: &dyn Handler) -> String {
-        loop {
-            let messages = match reader.next(READ_MAX).await {
-                Ok(messages) => messages,
-                Err(why) => return why,
-            };
-            let mut lanes: BTreeMap<_, Vec<Received>> = BTreeMap::new();
-            for message in messages {
-                lanes.entry(message.lane).or_default().push(message);
-            }
-            let handling = lanes.into_values().map(|lane| async move {
-                for message in lane {
-                    let receipt = message.receipt;
-                    self.handle(message, handler).await;
-                    reader.settle(vec![receipt]).await?;
+        // The messages that wait, for each partition that has one in `handling`.
+        let mut lanes: BTreeMap<Option<u64>, VecDeque<Received>> = BTreeMap::new();
+        let (mut handling, mut held) = (FuturesUnordered::new(), 0);
+        let weight = |message: &Received| message.data.len() + MESSAGE_OVERHEAD;
+        let handle = |message: Received| async move {
+            (message.lane, weight(&message), self.handle(message, reader, handler).await)
+        };
+        let mut reading = reader.next(READ_MAX);
+        let why = loop {
+            tokio::select! {
+                biased;
+                Some((lane, bytes, settled)) = handling.next() => {
+                    if let Err(why) = settled {
+                        break why;
+                    }
+                    held -= bytes;
+                    match lanes.get_mut(&lane).and_then(VecDeque::pop_front) {
+                        Some(message) => handling.push(handle(message)),
+                        None => drop(lanes.remove(&lane)),
+                    }
                 }
-                Ok(())
-            });
-            if let Some(why) = join_all(handling).await.into_iter().find_map(Result::err) {
-                return why;
+                read = &mut reading, if held < HELD_BYTES_MAX => {
+                    let messages = match read {
+                        Ok(messages) => messages,
+                        Err(why) => break why,
+                    };
+                    for message in messages {
+                        held += weight(&message);
+                        if let Some(waiting) = lanes.get_mut(&message.lane) {
+                            waiting.push_back(message);
+                        } else {
+                            lanes.insert(message.lane, VecDeque::new());
+                            handling.push(handle(message));
+                        }
+                    }
+                    reading = reader.next(READ_MAX);
+                }
             }
-        }
+        };
+        while handling.next().await.is_some() {}
+        why
     }
 
-    async fn handle(&self, message: Received, handler: &dyn Handler) {
-        let component = &*self.cluster.context.component;
-        if let Some(why) = message.damage {
-            return tracing::warn!(component, id = message.id, why, "a message is skipped");
-        }
+    /// Delivers a message and settles it, unless its partition is revoked first.
+    async fn handle(
+        &self,
+        message: Received,
+        reader: &dyn Reader,
+        handler: &dyn Handler,
+    ) -> Result<(), String> {
+        let (component, receipt) = (&*self.cluster.context.component, message.receipt);
         let event = Event { data: message.data, metadata: message.metadata };
-        let mut retry_delay = self.retry_delay;
-        while let Err(why) = handler.handle(event.clone()).await {
-            let Some(wait) = &mut retry_delay else {
-                tracing::warn!(
-                    component,
-                    why,
-                    "the app did not handle a message, which is skipped"
-                );
-                return;
-            };
-            tracing::debug!(component, why, "a message is redelivered to the app");
-            self.cluster.context.world.sleep(*wait).await;
-            *wait = (*wait * 2).min(RETRY_DELAY_MAX);
+        let mut wait = self.retry_delay.unwrap_or(RETRY_DELAY);
+        loop {
+            handler.until_ready().await;
+            if !reader.begin(receipt) {
+                return Ok(());
+            }
+            if let Some(why) = &message.damage {
+                tracing::warn!(component, id = message.id, why, "a message is skipped");
+                break;
+            }
+            if self.retry_delay.is_none() {
+                // Only a message that the app has received may be skipped.
+                if handler.handle_unless_away(event.clone()).await {
+                    break;
+                }
+            } else {
+                let Err(why) = handler.handle(event.clone()).await else { break };
+                tracing::debug!(component, why, "a message is redelivered to the app");
+            }
+            reader.put_off(receipt);
+            self.cluster.context.world.sleep(wait).await;
+            wait = (wait * 2).min(RETRY_DELAY_MAX);
         }
+        reader.settle(vec![receipt]).await
     }
 }

@@ -9,6 +9,7 @@
 //! Keys, headers and partitioning match Dapr's components, so that both runtimes can share topics and
 //! consumer groups.
 
+mod assignment;
 mod avro;
 mod binding;
 mod broker;

@@ -4,15 +4,17 @@
 //! keeps up, and pauses the partitions when it does not.
 
 use super::{
-    cluster::Cluster, fault::KafkaFault, offsets::OffsetTracker, record, registry::Registry,
+    assignment::{Assignment, Fetched, RebalanceListener},
+    cluster::Cluster,
+    fault::KafkaFault,
+    offsets::Epoch,
+    record,
+    registry::Registry,
 };
 use krafka::{
     CloseOptions, Kafka, KrafkaError, Offset, PartitionId,
     admin::{DescribeClusterOptions, DescribeTopicsOptions},
-    consumer::{
-        AutoOffsetReset, Consumer, ConsumerRebalanceListener, ConsumerRecord, OffsetAndMetadata,
-        TopicPartition,
-    },
+    consumer::{AutoOffsetReset, Consumer},
     error::ErrorCode,
 };
 use outrigger_events::{Reader, Receipt, Received};
@@ -20,18 +22,15 @@ use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World, within};
 use std::{
     collections::VecDeque,
     future::pending,
-    sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
     time::Duration,
 };
-use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc};
+use tokio::sync::{Mutex as AsyncMutex, mpsc};
 
 /// How long a new member waits for its assignment before it continues without one.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a new topic may be unknown, or without a leader.
-const NEW_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const NEW_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of an empty poll.
 const POLL: Duration = Duration::from_secs(2);
 /// How long the app may keep messages waiting before the partitions are paused.
@@ -39,7 +38,8 @@ const PAUSE_AFTER: Duration = Duration::from_secs(1);
 /// Shortest time between two offset commits.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 /// First and longest delay after a failed request.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+pub(super) const BACKOFF: (Duration, Duration) =
+    (Duration::from_millis(50), Duration::from_secs(1));
 /// Interval of the check for failed brokers.
 const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long leaving the group may take.
@@ -104,13 +104,12 @@ pub(super) async fn open(
     let mut first = Vec::new();
     let joining = async {
         while !assignment.has_joined.load(Ordering::Acquire) {
-            first.extend(consumer.poll(POLL).await?);
+            first.extend(assignment.track(consumer.poll(POLL).await?));
         }
         Ok(())
     };
     let joined = within(&**world, Deadline::after(&**world, JOIN_TIMEOUT), joining).await;
     joined.unwrap_or(Ok(())).map_err(fault)?;
-    assignment.track(&first);
 
     let (sender, receiver) = mpsc::channel(1);
     let poller = Poller {
@@ -158,113 +157,6 @@ async fn denied(kafka: &Kafka, topic: &str) -> Option<KrafkaError> {
     is_denied.then(|| KrafkaError::Broker { code: DENIED, message: topic.to_owned() })
 }
 
-/// A member's assignment and its offsets.
-struct Assignment {
-    world: Arc<dyn World>,
-    topic: Box<str>,
-    offsets: Mutex<OffsetTracker>,
-    consumer: OnceLock<Weak<Consumer>>,
-    has_joined: AtomicBool,
-    /// Signals an acknowledgement.
-    settled: Notify,
-}
-
-impl Assignment {
-    fn new(topic: &str, world: Arc<dyn World>) -> Self {
-        Self {
-            world,
-            topic: topic.into(),
-            offsets: Mutex::default(),
-            consumer: OnceLock::new(),
-            has_joined: AtomicBool::new(false),
-            settled: Notify::new(),
-        }
-    }
-
-    fn offsets(&self) -> MutexGuard<'_, OffsetTracker> {
-        self.offsets.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn track(&self, records: &[ConsumerRecord]) {
-        let mut offsets = self.offsets();
-        records.iter().for_each(|record| offsets.track(record.partition, record.offset));
-    }
-
-    /// Commits the offsets that have advanced.
-    async fn commit(&self, consumer: &Consumer) -> Result<(), KrafkaError> {
-        let uncommitted = self.offsets().uncommitted();
-        if !uncommitted.is_empty() {
-            self.commit_offsets(consumer, &uncommitted).await?;
-            self.offsets().mark_committed(&uncommitted);
-        }
-        Ok(())
-    }
-
-    async fn commit_offsets(
-        &self,
-        consumer: &Consumer,
-        positions: &[(PartitionId, Offset)],
-    ) -> Result<(), KrafkaError> {
-        let named = positions.iter().map(|(partition, offset)| {
-            (TopicPartition::new(&*self.topic, *partition), OffsetAndMetadata::new(*offset))
-        });
-        consumer.commit_offsets(named).await
-    }
-
-    /// Commits an initial offset for each partition of a new group, so that it misses nothing from now on, even if it reads nothing until
-    /// another member has the partition.
-    async fn commit_initial(&self, partitions: &[TopicPartition]) -> Result<(), KrafkaError> {
-        let Some(consumer) = self.consumer.get().and_then(Weak::upgrade) else { return Ok(()) };
-        let names = partitions.iter().map(|one| (one.topic(), one.partition()));
-        let known = consumer.committed(&names.collect::<Vec<_>>()).await?;
-        let mut positions = Vec::new();
-        for one in partitions {
-            if known.contains_key(&(one.topic().to_owned(), one.partition())) {
-                continue;
-            }
-            // A new topic may have no leader yet.
-            let position = async {
-                loop {
-                    match consumer.position(one.topic(), one.partition()).await {
-                        Some(offset) => return offset,
-                        None => self.world.sleep(BACKOFF.0).await,
-                    }
-                }
-            };
-            let soon = Deadline::after(&*self.world, NEW_TOPIC_TIMEOUT);
-            positions
-                .extend(within(&*self.world, soon, position).await.map(|at| (one.partition(), at)));
-        }
-        if positions.is_empty() { Ok(()) } else { self.commit_offsets(&consumer, &positions).await }
-    }
-}
-
-/// Handles rebalances.
-struct RebalanceListener(Arc<Assignment>);
-
-impl ConsumerRebalanceListener for RebalanceListener {
-    async fn on_partitions_assigned(&self, partitions: &[TopicPartition]) {
-        if let Err(error) = self.0.commit_initial(partitions).await {
-            tracing::warn!(topic = &*self.0.topic, %error, "the initial offsets of a new group are not committed");
-        }
-        self.0.has_joined.store(true, Ordering::Release);
-    }
-
-    async fn on_partitions_revoked(&self, partitions: &[TopicPartition]) {
-        if let Some(consumer) = self.0.consumer.get().and_then(Weak::upgrade)
-            && let Err(error) = self.0.commit(&consumer).await
-        {
-            tracing::debug!(topic = &*self.0.topic, %error, "messages may be read again");
-        }
-        self.on_partitions_lost(partitions).await;
-    }
-
-    async fn on_partitions_lost(&self, partitions: &[TopicPartition]) {
-        let mut offsets = self.0.offsets();
-        partitions.iter().for_each(|one| offsets.revoke(one.partition()));
-    }
-}
-
 /// The background task that polls and commits.
 struct Poller {
     cluster: Arc<Cluster>,
@@ -272,11 +164,11 @@ struct Poller {
     cluster_client: Option<Kafka>,
     consumer: Arc<Consumer>,
     assignment: Arc<Assignment>,
-    sender: mpsc::Sender<Result<Vec<ConsumerRecord>, String>>,
+    sender: mpsc::Sender<Result<Vec<Fetched>, String>>,
 }
 
 impl Poller {
-    async fn run(self, first: Vec<ConsumerRecord>) {
+    async fn run(self, first: Vec<Fetched>) {
         tokio::select! {
             Err(error) = self.read(first) => {
                 let _gone = self.sender.send(Err(self.cluster.fault(&error).to_string())).await;
@@ -290,7 +182,7 @@ impl Poller {
         &*self.cluster.context.world
     }
 
-    async fn read(&self, mut ready: Vec<ConsumerRecord>) -> Result<(), KrafkaError> {
+    async fn read(&self, mut ready: Vec<Fetched>) -> Result<(), KrafkaError> {
         let mut is_paused = false;
         loop {
             if ready.is_empty() {
@@ -324,14 +216,11 @@ impl Poller {
     }
 
     /// The next records, or none. Retries retriable errors.
-    async fn poll(&self, wait: Duration) -> Result<Vec<ConsumerRecord>, KrafkaError> {
+    async fn poll(&self, wait: Duration) -> Result<Vec<Fetched>, KrafkaError> {
         let mut backoff = BACKOFF.0;
         loop {
             match self.consumer.poll(wait).await {
-                Ok(records) => {
-                    self.assignment.track(&records);
-                    return Ok(records);
-                }
+                Ok(records) => return Ok(self.assignment.track(records)),
                 Err(error) if error.is_retriable() => {
                     tracing::debug!(topic = &*self.assignment.topic, %error, "polling Kafka again");
                     self.world().sleep(backoff).await;
@@ -391,13 +280,14 @@ pub(super) struct KafkaReader {
 }
 
 struct Incoming {
-    receiver: mpsc::Receiver<Result<Vec<ConsumerRecord>, String>>,
-    waiting: VecDeque<ConsumerRecord>,
+    receiver: mpsc::Receiver<Result<Vec<Fetched>, String>>,
+    waiting: VecDeque<Fetched>,
 }
 
 impl KafkaReader {
     /// Aborts the poller task; `false` if it was already stopped.
     fn stop(&self) -> bool {
+        self.assignment.offsets().put_off_all();
         let task = self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
         task.map(TaskHandle::abort).is_some()
     }
@@ -415,10 +305,14 @@ impl Reader for KafkaReader {
             let count = max.min(incoming.waiting.len());
             let mut next: Vec<_> = incoming.waiting.drain(..count).collect();
             // Drop records of revoked partitions.
-            next.retain(|record| {
-                self.assignment.offsets().is_in_flight(record.partition, record.offset)
+            next.retain(|(epoch, record)| {
+                self.assignment.offsets().is_in_flight(record.partition, record.offset, *epoch)
             });
-            let next = next.into_iter().map(|one| record::incoming(one, &self.cluster.options));
+            let next = next.into_iter().map(|(epoch, record)| {
+                let mut message = record::incoming(record, &self.cluster.options);
+                message.receipt.group |= u64::from(epoch) << Epoch::BITS;
+                message
+            });
             let mut next: Vec<Received> = next.collect();
             if let Some(registry) = &self.registry {
                 for message in &mut next {
@@ -429,12 +323,22 @@ impl Reader for KafkaReader {
         })
     }
 
+    fn begin(&self, receipt: Receipt) -> bool {
+        position(receipt).is_some_and(|(partition, offset, epoch)| {
+            self.assignment.offsets().begin(partition, offset, epoch)
+        })
+    }
+
+    fn put_off(&self, receipt: Receipt) {
+        if let Some((partition, offset, _)) = position(receipt) {
+            self.assignment.offsets().put_off(partition, offset);
+        }
+    }
+
     fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
         let mut offsets = self.assignment.offsets();
-        for Receipt { group, number } in receipts {
-            if let (Ok(partition), Ok(offset)) = (group.try_into(), number.try_into()) {
-                offsets.settle(partition, offset);
-            }
+        for (partition, offset, _) in receipts.into_iter().filter_map(position) {
+            offsets.settle(partition, offset);
         }
         drop(offsets);
         self.assignment.settled.notify_one();
@@ -458,6 +362,12 @@ impl Drop for KafkaReader {
             drop(self.cluster.context.world.spawn("kafka reader leaves", Box::pin(leaving)));
         }
     }
+}
+
+/// What a receipt stands for. Its group has the epoch in the upper half, and the partition in the lower.
+fn position(Receipt { group, number }: Receipt) -> Option<(PartitionId, Offset, Epoch)> {
+    let (partition, epoch) = (group & u64::from(Epoch::MAX), group >> Epoch::BITS);
+    Some((partition.try_into().ok()?, number.try_into().ok()?, epoch.try_into().ok()?))
 }
 
 /// Leaves the group, so that its partitions are reassigned at once.

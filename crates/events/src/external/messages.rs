@@ -179,6 +179,32 @@ impl Messages {
         self.open(item.lane);
     }
 
+    /// The latest receipt of `item`, which may have been read again.
+    pub(super) fn receipt(&self, item: &Item) -> Receipt {
+        self.known.get(&item.id).map_or(item.message.receipt, |known| known.receipt)
+    }
+
+    /// Forgets `item`, which was just taken, and the messages that wait behind it with receipts of the same group.
+    pub(super) fn revoke(&mut self, item: &Item) {
+        let group = self.receipt(item).group;
+        self.returned(item);
+        self.known.remove(&item.id);
+        if let Some(lane) = self.lanes.get_mut(&item.lane) {
+            lane.waiting.retain(|next| {
+                let stays = self.known.get(&next.id).is_none_or(|one| one.receipt.group != group);
+                if !stays {
+                    self.known.remove(&next.id);
+                    self.held.0 -= 1;
+                    self.held.1 -= next.message.data.len();
+                }
+                stays
+            });
+            lane.unsettled.retain(|id| self.known.contains_key(id));
+        }
+        self.advance(item.lane);
+        self.open(item.lane);
+    }
+
     /// Requeues `items` in this order, each with the earliest time of its retry, if any.
     pub(super) fn put_back(&mut self, items: Vec<(Item, Option<Mono>)>) {
         let lanes: BTreeSet<LaneId> = items.iter().map(|(item, _)| item.lane).collect();

@@ -172,6 +172,12 @@ impl Reader for Hand {
         })
     }
 
+    fn begin(&self, receipt: Receipt) -> bool {
+        let topics = self.log.topics.lock().unwrap();
+        let holder = topics[&self.topic].held.get(&usize::try_from(receipt.number).unwrap());
+        holder.is_none_or(|holder| holder != "successor")
+    }
+
     fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             // So that it can go down meanwhile.
@@ -245,6 +251,31 @@ async fn every_message_is_handled_and_settled_once() {
     seen.sort_unstable();
     assert_eq!(seen, (0..500).collect::<Vec<_>>());
     assert_eq!((log.settled("t"), log.topics.lock().unwrap()["t"].faults.len()), (500, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_of_a_revoked_lane_starts_until_it_is_read_again() {
+    let setup = Setup::new();
+    let log = Log::new(&setup, 1);
+    let broker = external(&log);
+    let is_failing = AtomicBool::new(true);
+    let recorder = Recorder::new(&setup, move |_| {
+        if is_failing.swap(false, Ordering::Relaxed) { Verdict::retry("no") } else { Verdict::Ack }
+    });
+    let wide = SubscribeOptions { max_in_flight: 16, ..options("t", "g") };
+    let handle = subscribe(&broker, wide, &recorder).await;
+    publish(&setup, &broker, &numbers(3)).await;
+    recorder.count(1).await;
+    let hold = |held| log.topics.lock().unwrap().get_mut("t").unwrap().held = held;
+    hold((0..3).map(|number| (number, "successor".to_owned())).collect());
+    setup.pass(Duration::from_secs(5)).await;
+    assert_eq!((recorder.texts().len(), log.settled("t")), (1, 0));
+    hold(BTreeMap::new());
+    log.set_up(true);
+    setup.pass(Duration::from_secs(5)).await;
+    assert_eq!(recorder.texts(), ["0", "0", "1", "2"]);
+    assert!(handle.stop(LONG).await.settled);
+    assert_eq!(log.settled("t"), 3);
 }
 
 #[tokio::test(start_paused = true)]

@@ -38,7 +38,10 @@ impl Driver {
                 && let Some(mut item) = self.messages.take(items.last())
             {
                 let only_for = item.message.metadata.remove(REDRIVE_GROUP);
-                if only_for.is_some_and(|group| group != self.broker.group(self.group())) {
+                let receipt = self.messages.receipt(&item);
+                if self.reader.as_ref().is_some_and(|reader| !reader.begin(receipt)) {
+                    self.messages.revoke(&item);
+                } else if only_for.is_some_and(|group| group != self.broker.group(self.group())) {
                     self.messages.done(&item);
                 } else if let Some(damage) = item.message.damage.clone() {
                     self.give_up(item, Cause::Damaged, &damage);
@@ -103,8 +106,15 @@ impl Driver {
                 }
             }
         }
-        self.messages.put_back(again);
+        self.put_back(again);
         self.consumers.returned(&self.subscriber.clone(), count, abandoned, 1);
+    }
+
+    fn put_back(&mut self, items: Vec<(Item, Option<Mono>)>) {
+        if let Some(reader) = &self.reader {
+            items.iter().for_each(|(item, _)| reader.put_off(self.messages.receipt(item)));
+        }
+        self.messages.put_back(items);
     }
 
     /// Schedules a retry after a failed attempt, or gives up if the retries are exhausted.
@@ -164,7 +174,7 @@ impl Driver {
                 let (topic, id) = (&*self.topic, &*item.id);
                 tracing::warn!(topic, id, error, "a dead letter could not be published");
                 let due = self.world.mono().plus(DEAD_LETTER_PAUSE);
-                self.messages.put_back(vec![(item, Some(due))]);
+                self.put_back(vec![(item, Some(due))]);
             }
         }
     }
