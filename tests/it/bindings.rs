@@ -26,17 +26,22 @@ fn components() -> String {
 
 #[test]
 fn a_cron_binding_calls_the_app_and_its_response_is_applied() -> Result<()> {
-    let app = App::start(|incoming| match (incoming.method.as_str(), incoming.path.as_str()) {
-        ("OPTIONS", "/tick" | "/on/other") => Reply::status(200),
-        ("POST", "/tick") => Reply::json(&json!({
-            "storeName": "memory",
-            "state": [{ "key": "ticked", "value": { "n": 1 } }],
-            "to": ["files"],
-            "data": "from the clock!",
-        })),
-        ("POST", "/on/other") => Reply::status(200),
-        _ => Reply::status(404),
-    })?;
+    let is_warm = std::sync::atomic::AtomicBool::new(false);
+    let app =
+        App::start(move |incoming| match (incoming.method.as_str(), incoming.path.as_str()) {
+            ("OPTIONS", "/tick") if !is_warm.swap(true, std::sync::atomic::Ordering::Relaxed) => {
+                Reply::status(503)
+            }
+            ("OPTIONS", "/tick" | "/on/other") => Reply::status(200),
+            ("POST", "/tick") => Reply::json(&json!({
+                "storeName": "memory",
+                "state": [{ "key": "ticked", "value": { "n": 1 } }],
+                "to": ["files"],
+                "data": "from the clock!",
+            })),
+            ("POST", "/on/other") => Reply::status(200),
+            _ => Reply::status(404),
+        })?;
     let other = "{name: schedule, value: '* * * * * *'}, {name: route, value: /on/other}";
     let unwanted =
         component("unwanted", "bindings.cron", "{name: schedule, value: '@every 100ms'}");

@@ -49,7 +49,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The route label in metrics, instead of the app's own paths.
 const ROUTE: &str = "binding";
 
-/// Whether the app subscribes to the events of `component`. Fails with the reason if the app does not respond.
+/// Whether the app subscribes to the events of `component`. Fails with the reason if the app does not say.
 pub(super) async fn subscribes(host: &Host, component: &BindingComponent) -> Result<bool, String> {
     if component.input.as_ref().is_some_and(|input| input.source.publishes()) {
         return Ok(true);
@@ -72,7 +72,11 @@ pub(super) async fn subscribes(host: &Host, component: &BindingComponent) -> Res
     let request = request.header(CONTENT_TYPE, names::JSON).body(body::empty());
     let response = channel.probe(request.map_err(|error| error.to_string())?, due);
     let status = response.await.map_err(|error| error.to_string())?.status();
-    Ok(status.is_success() || status == StatusCode::METHOD_NOT_ALLOWED)
+    match status {
+        StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED => Ok(false),
+        _ if status.is_success() || status == StatusCode::METHOD_NOT_ALLOWED => Ok(true),
+        _ => Err(format!("the app answered OPTIONS with {status}")),
+    }
 }
 
 /// Why the app has not handled an event, with the reason.
@@ -110,10 +114,17 @@ pub(super) async fn deliver(
     let response = if waits {
         caller.call(deadline, class, attempt).await
     } else {
-        caller.try_call(deadline, class, attempt).await
+        match caller.try_call(deadline, class, attempt).await {
+            // An open breaker does not mean that the app is away.
+            Err(NoAnswer::Open(_)) => caller.call(deadline, class, attempt).await,
+            response => response,
+        }
     };
     let response = match response {
         Err(NoAnswer::Away(reason)) if !waits => return Err(Unhandled::Away(reason)),
+        Err(open @ NoAnswer::Open(_)) if !waits && presence.leaving.is_cancelled() => {
+            return Err(Unhandled::Away(open.to_string()));
+        }
         response => response.map_err(|missing| missing.to_string()),
     };
     let response = response.and_then(|response| response.map_err(|failure| failure.1));

@@ -31,6 +31,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 const ACK_GRACE: Duration = Duration::from_millis(200);
 /// The initial and maximum backoff for asking an unresponsive app whether it subscribes.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// After how many such attempts a warning is logged.
+const WARN_AT_ROUND: u32 = 8;
 /// What a source is told about an event that comes after the binding has stopped.
 const CLOSED: &str = "input binding is closed";
 
@@ -161,7 +163,7 @@ impl InputTask {
         }
     }
 
-    /// Whether the app subscribes to the binding. Retries until the app responds.
+    /// Whether the app subscribes to the binding. Retries until the app says yes or no.
     async fn is_wanted(&self) -> bool {
         let backoff = Backoff::exponential(BACKOFF.0, BACKOFF.1);
         let mut round = 0_u32;
@@ -169,6 +171,9 @@ impl InputTask {
             let Some(host) = self.host.upgrade() else { return false };
             match subscribes(&host, &self.component).await {
                 Ok(wanted) => return wanted,
+                Err(reason) if round == WARN_AT_ROUND => {
+                    tracing::warn!(binding = %self.component.name, reason, "the app has not said whether it subscribes to the binding; asking again");
+                }
                 Err(reason) => {
                     tracing::debug!(binding = %self.component.name, reason, "could not ask the app whether it subscribes to the binding");
                 }
