@@ -19,7 +19,7 @@ use outrigger_kernel::{Deadline, Wall, logical, within};
 use outrigger_keyspace::{
     Direction, KeyRange, Level, Record, Space, StoreFault, TransactError, Tx, Write,
 };
-use outrigger_work::{Limit, TimeUnit, Timers, planted::Bug, until_done};
+use outrigger_work::{Limit, Scan, TimeUnit, Timers, planted::Bug, until_done};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -35,6 +35,10 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 const NOTICED_WITHIN: Duration = Duration::from_millis(50);
 /// The longest sleep, since the wall clock may be changed meanwhile.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
+/// How long a due message that may be of any namespace is left to the default one.
+const ADOPTED_AFTER: Duration = Duration::from_secs(2);
+/// How often such messages are looked for.
+const ADOPTION_INTERVAL: Duration = Duration::from_secs(10);
 const NEVER: Wall = Wall(u64::MAX);
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 
@@ -85,7 +89,7 @@ impl Delayed {
             }
             bytes += entry.key.len() + entry.value.bytes.len();
             due.end = Some(due.after(&entry.key).start);
-            let Later { topic, message } = Later::decode_record(entry.value.bytes)?;
+            let Later { topic, message, .. } = Later::decode_record(entry.value.bytes)?;
             match Message::decode_record(message) {
                 Ok(message) => batch.push((topic, message)),
                 Err(_) => {
@@ -99,6 +103,56 @@ impl Delayed {
             tx.write(Write::DeleteRange { range: due });
         }
         Ok(())
+    }
+
+    /// Takes over the overdue messages under the name `unscoped` that may be of any namespace, until it is stopped.
+    pub(crate) async fn adopt(&self, unscoped: &str) {
+        let (from, world) = (Self::new(self.space.clone(), unscoped), &**self.space.world());
+        loop {
+            let pause = until_done(world, "delayed messages", || self.adopt_overdue(&from)).await;
+            world.sleep(pause).await;
+        }
+    }
+
+    /// Returns how long it is until the next look.
+    async fn adopt_overdue(&self, from: &Self) -> Result<Duration, StoreFault> {
+        let world = &**self.space.world();
+        let mut left = from.due(world.wall().plus(ADOPTION_INTERVAL));
+        loop {
+            let snapshot = self.space.snapshot(Level::Linearizable).await?;
+            let rows = Scan::new(&*snapshot, &LATER, left.clone()).limit(BATCH).rows().await?;
+            drop(snapshot);
+            let Some(last) = rows.last() else { return Ok(ADOPTION_INTERVAL) };
+            left = left.after(&last.stored_key);
+            let now = world.wall();
+            let wait = |due_ms| Wall(due_ms).plus(ADOPTED_AFTER).since(now);
+            let unscoped = rows.iter().filter(|row| !row.value.is_scoped);
+            let (overdue, coming): (Vec<_>, Vec<_>) =
+                unscoped.partition(|row| wait(row.key.1).is_zero());
+            let take = async |tx: Tx| {
+                for row in &overdue {
+                    let found: Result<_, TransactError<StoreFault>> =
+                        tx.get(&LATER, &row.key).await;
+                    if found?.is_some() {
+                        let key = LATER.key(&(self.name.clone(), row.key.1, row.key.2));
+                        tx.write(Write::Put {
+                            key,
+                            value: row.value.encode_record(),
+                            expires_at: None,
+                        });
+                        tx.write(Write::Delete { key: row.stored_key.clone() });
+                    }
+                }
+                Ok::<_, TransactError<StoreFault>>(())
+            };
+            if !overdue.is_empty() {
+                let taken = self.space.transact(Deadline::after(world, COMMIT_WITHIN), take).await;
+                taken.map_err(TransactError::into_error)?;
+            }
+            if let Some(next) = coming.first() {
+                return Ok(wait(next.key.1));
+            }
+        }
     }
 
     async fn follow_first_due(&self) {

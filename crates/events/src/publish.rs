@@ -251,7 +251,7 @@ pub(crate) fn store_delayed(broker: &str, topic: &str, message: Bytes, due: Wall
     Write::PutStamped {
         prefix: LATER.start_with(&(broker.to_owned(), due.0)),
         suffix: Bytes::new(),
-        value: Later { topic: topic.to_owned(), message }.encode_record(),
+        value: Later { topic: topic.to_owned(), message, is_scoped: true }.encode_record(),
         expires_at: None,
     }
 }

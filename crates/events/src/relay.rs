@@ -25,6 +25,7 @@ use std::{
     },
     time::Duration,
 };
+use tokio_util::sync::CancellationToken;
 
 /// The group that reads the topic of a relay.
 const GROUP: &str = "relay";
@@ -32,6 +33,8 @@ const GROUP: &str = "relay";
 const IN_ORDER: &str = "relay";
 /// The metadata entry that carries a relayed message's original key.
 const KEY: &str = "relay.key";
+/// The metadata entry of a message whose relay serves one namespace. A message without it may be of any.
+const SCOPED: &str = "relay.scoped";
 /// Messages that are published at once.
 const BATCH: u32 = 100;
 /// The timeout of a publish to the other broker.
@@ -45,6 +48,8 @@ pub struct Relay {
     topic: String,
     /// Holds the subscription.
     task: Option<TaskHandle>,
+    /// See [`Relay::adopt`].
+    adopted: Option<Box<Self>>,
 }
 
 impl Relay {
@@ -58,12 +63,43 @@ impl Relay {
         to: AnyBroker,
         world: Arc<dyn World>,
     ) -> Result<Self, SubscribeError> {
+        Self::forward(broker, topic, (to, false), world).await
+    }
+
+    /// Also forwards the messages in `broker`, that of the default namespace, which may be of any namespace. This ends
+    /// at the first message that is known to be of the default one.
+    ///
+    /// # Errors
+    /// See [`SubscribeError`].
+    pub async fn adopt(
+        &mut self,
+        broker: Arc<Broker>,
+        to: AnyBroker,
+        world: Arc<dyn World>,
+    ) -> Result<(), SubscribeError> {
+        self.adopted = Some(Box::new(Self::forward(broker, &self.topic, (to, true), world).await?));
+        Ok(())
+    }
+
+    async fn forward(
+        broker: Arc<Broker>,
+        topic: &str,
+        (to, is_guest): (AnyBroker, bool),
+        world: Arc<dyn World>,
+    ) -> Result<Self, SubscribeError> {
+        let ended = CancellationToken::new();
+        let guest = is_guest.then(|| ended.clone());
         let mut options = SubscribeOptions::new(topic, GROUP);
         options.batch = Some(Batch { max_messages: BATCH, max_wait: Duration::ZERO });
         options.retry.backoff = Backoff::exponential(PAUSES.0, PAUSES.1);
         let (topic, is_failing) = (topic.to_owned(), AtomicBool::new(false));
-        let forwarder =
-            Arc::new(Forwarder { to, topic: topic.clone(), world: Arc::clone(&world), is_failing });
+        let forwarder = Arc::new(Forwarder {
+            to,
+            topic: topic.clone(),
+            world: Arc::clone(&world),
+            is_failing,
+            guest,
+        });
         let mut subscription =
             broker.subscribe(options.clone(), Arc::clone(&forwarder) as _).await?;
         let here = Arc::clone(&broker);
@@ -82,8 +118,9 @@ impl Relay {
                 subscription = next;
             }
         };
+        let subscribed = async move { ended.run_until_cancelled(subscribed).await.unwrap_or(()) };
         let task = Some(world.spawn("outbox relay", Box::pin(subscribed)));
-        Ok(Self { broker, topic, task })
+        Ok(Self { broker, topic, task, adopted: None })
     }
 
     /// Whether [`Relay::plan`] can be part of a commit in `space`.
@@ -99,6 +136,7 @@ impl Relay {
     pub async fn plan(&self, mut messages: Vec<NewMessage>) -> Result<Vec<Write>, PublishError> {
         for message in &mut messages {
             let key = std::mem::replace(&mut message.key, IN_ORDER.to_owned());
+            message.metadata.insert(SCOPED.to_owned(), String::new());
             if !key.is_empty() {
                 message.metadata.insert(KEY.to_owned(), key);
             }
@@ -126,12 +164,19 @@ struct Forwarder {
     world: Arc<dyn World>,
     /// Whether the last publish failed; an outage is logged once.
     is_failing: AtomicBool,
+    /// Ends the subscription, if that is to the broker of another namespace.
+    guest: Option<CancellationToken>,
 }
 
 impl Consumer for Forwarder {
-    fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
+    fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         Box::pin(async move {
             let count = batch.len();
+            let scoped = batch.iter_mut().filter_map(|one| one.metadata.remove(SCOPED)).count();
+            if let Some(guest) = self.guest.as_ref().filter(|_| scoped > 0) {
+                guest.cancel();
+                return vec![Verdict::retry("it is of another namespace".to_owned()); count];
+            }
             let message = |mut delivery: Delivery| NewMessage {
                 data: delivery.data,
                 content_type: delivery.content_type,

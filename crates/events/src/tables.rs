@@ -525,6 +525,9 @@ pub(crate) struct Later {
     /// A [`Message`], as stored.
     #[prost(bytes = "bytes", tag = "2")]
     pub(crate) message: Bytes,
+    /// Whether the broker's name in the key tells the namespace. If not, a name without one may stand for any.
+    #[prost(bool, tag = "3")]
+    pub(crate) is_scoped: bool,
 }
 
 /// Records how much was deleted from the front of a partition.

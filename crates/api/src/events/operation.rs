@@ -231,6 +231,17 @@ impl<'a> Topic<'a> {
         Ok(messages)
     }
 
+    /// Refuses a key that the embedded broker would refuse, for messages that reach it only after their commit.
+    pub(crate) fn check_keys(&self, messages: &[NewMessage]) -> Result<(), Fault> {
+        let mut lengths = messages.iter().map(|message| message.key.len()).enumerate();
+        match lengths.find(|(_, bytes)| *bytes > outrigger_events::limits::NAME_BYTES_MAX) {
+            Some((index, bytes)) if !self.component.broker.is_external() => {
+                Err(self.not_published(&PublishError::TooLong { what: "key", index, bytes }))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// The writes with which a commit in `space` publishes `messages`: directly to the topic if it is in the same space,
     /// and through `relay` otherwise.
     pub(crate) async fn plan(

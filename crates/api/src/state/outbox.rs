@@ -102,6 +102,7 @@ impl<'a> Transaction<'a> {
         let (events, additions): (_, Vec<_>) =
             events.into_iter().map(|event| event.message(&projections, id())).unzip();
         let mut messages = topic.messages(events, trace).await?;
+        topic.check_keys(&messages)?;
         messages.iter_mut().zip(additions).for_each(|(message, added)| added.apply(message));
         let (mut also, mut record) = (Vec::new(), None);
         match (store.space(), &outbox.publisher) {

@@ -100,7 +100,14 @@ async fn node(external: External) -> (Node, mpsc::Receiver<Value>, SubscriptionH
         let outside: Arc<dyn ExternalStore> = Arc::new(FakeExternalStore(embedded));
         let to = (Arc::clone(&broker).into(), "orders".to_owned());
         let world = Arc::clone(&node.world);
-        publisher = Some(OutboxPublisher::start(Arc::clone(&outside), to, "compat", world));
+        let prefix = outrigger_state::KeyPrefix::Namespace;
+        publisher = Some(OutboxPublisher::start(
+            Arc::clone(&outside),
+            to,
+            ("", "compat", "s"),
+            &prefix,
+            world,
+        ));
         store = AnyStore::External(outside);
     }
     let state = StateComponent {

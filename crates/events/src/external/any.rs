@@ -142,12 +142,23 @@ impl External {
     /// there.
     #[must_use]
     pub fn with_store(self, space: Space, name: &str) -> Self {
+        self.with_store_in(space, None, name)
+    }
+
+    /// As [`External::with_store`], with delayed messages and message ids that belong to `namespace` alone. `None` is the
+    /// default namespace.
+    #[must_use]
+    pub fn with_store_in(self, space: Space, namespace: Option<&str>, name: &str) -> Self {
+        let scoped = namespace.map_or_else(|| name.to_owned(), |it| format!("{it}/{name}"));
+        let unscoped = namespace.map(|_| name.to_owned());
         let copies = format!("{name}/dead-letters");
         let dead_letters = Broker::open(space.clone(), &copies, BrokerSettings::default());
-        let outgoing = Arc::new(Outgoing::new(space, name, Arc::clone(&self.broker)));
+        let outgoing = Arc::new(Outgoing::new(space, &scoped, Arc::clone(&self.broker)));
         let (closing, closed) = (CancellationToken::new(), CancellationToken::new());
-        let (publishing, running) =
-            (Box::pin(Arc::clone(&outgoing).run(closing.clone())), closed.clone().drop_guard());
+        let (publishing, running) = (
+            Box::pin(Arc::clone(&outgoing).run(unscoped, closing.clone())),
+            closed.clone().drop_guard(),
+        );
         let task = async move {
             publishing.await;
             drop(running);

@@ -75,8 +75,9 @@ impl Outgoing {
         Ok(())
     }
 
-    /// Publishes due messages until `closing`, and then finishes the batches in flight.
-    pub(super) async fn run(self: Arc<Self>, closing: CancellationToken) {
+    /// Publishes due messages until `closing`, and then finishes the batches in flight. `unscoped` is the broker's name
+    /// without its namespace, if it has one.
+    pub(super) async fn run(self: Arc<Self>, unscoped: Option<String>, closing: CancellationToken) {
         let enqueue = |(topic, message): (String, Message)| Write::PutStamped {
             prefix: outgoing_of_key(&self.delayed.name, &topic, &message.key),
             suffix: Bytes::new(),
@@ -91,6 +92,7 @@ impl Outgoing {
             biased;
             () = self.take_part(&closing) => {}
             () = self.delayed.run(|batch| batch.into_iter().map(enqueue).collect()) => {}
+            () = self.delayed.adopt(unscoped.as_deref().unwrap_or_default()), if unscoped.is_some() => {}
             () = is_overdue => {}
         }
     }

@@ -4,9 +4,10 @@ use super::{LONG, Recorder, Setup, message, numbers, options, subscribe};
 use crate::{
     AnyBroker, External, ExternalBroker, NewMessage, PublishError, Reader, Relay, SubscribeError,
     later::BATCH,
+    tables::{LATER, Later},
 };
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
-use outrigger_keyspace::Level;
+use outrigger_keyspace::{Level, Record, Stamp, Write};
 use outrigger_sim::SimWorld;
 use outrigger_work::planted::{Bug, PLANTED};
 use std::{
@@ -201,4 +202,36 @@ async fn batches_are_bounded_by_bytes_and_waiting_costs_no_commit() {
     assert_eq!(revision().await, before);
     setup.pass(LONG / 2).await;
     assert_eq!(remote.texts().len(), 9);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_namespace_publishes_its_own_messages_and_those_stored_without_one() {
+    let setup = Setup::new();
+    let open = |namespace| {
+        let remote = Remote::new(&setup, Duration::ZERO);
+        let broker = External::new(Arc::clone(&remote) as _, Arc::clone(&setup.world) as _, "");
+        (broker.with_store_in(setup.space(), namespace, "app/b"), remote)
+    };
+    let (default, prod, staging) = (open(None), open(Some("prod")), open(Some("staging")));
+    let due = setup.world.wall().plus(5 * SECOND);
+    for (broker, text) in [(&default.0, "default"), (&prod.0, "prod"), (&staging.0, "staging")] {
+        publish(&setup, broker, "t", vec![keyed("", text, Some(due))]).await;
+    }
+    default.0.close().await;
+    setup.pass(30 * SECOND).await;
+    assert_eq!(staging.1.texts(), ["staging"]);
+    staging.0.close().await;
+
+    let stored = crate::tables::Message { data: "unscoped".into(), ..Default::default() };
+    let later = Later { topic: "t".to_owned(), message: stored.encode_record(), is_scoped: false };
+    let key = LATER.key(&("app/b".to_owned(), due.plus(40 * SECOND).0, Stamp::default()));
+    let put = Write::Put { key, value: later.encode_record(), expires_at: None };
+    setup.space().write(vec![put]).await.unwrap();
+    setup.pass(14 * SECOND).await;
+    assert_eq!(prod.1.texts(), ["prod"]);
+    setup.pass(6 * SECOND).await;
+    let default = open(None);
+    setup.pass(30 * SECOND).await;
+    assert_eq!(prod.1.texts(), ["prod", "unscoped"]);
+    assert_eq!(default.1.texts(), ["default"]);
 }

@@ -101,3 +101,27 @@ async fn another_process_takes_over_when_the_relaying_one_dies() {
     let got: Vec<String> = to.got.lock().unwrap().iter().map(|(_, text)| text.clone()).collect();
     assert_eq!(got, texts);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_namespace_relays_messages_stored_without_one_but_not_those_of_the_default() {
+    let setup = Setup::new();
+    let world = || Arc::clone(&setup.world) as Arc<dyn World>;
+    let slow = || Arc::new(Slow { world: Arc::clone(&setup.world), got: Mutex::default() });
+    let to =
+        |slow: &Arc<Slow>| AnyBroker::External(External::new(Arc::clone(slow) as _, world(), ""));
+    let (unscoped, of_prod, of_default) = (setup.broker(), slow(), slow());
+    unscoped.publish("t", vec![message("unscoped")], setup.soon()).await.unwrap();
+    let scoped = crate::Broker::open(setup.space(), "prod", setup.settings.clone());
+    let mut prod = Relay::start(scoped, "t", to(&of_prod), world()).await.unwrap();
+    prod.adopt(Arc::clone(&unscoped), to(&of_prod), world()).await.unwrap();
+    setup.pass(Duration::from_secs(20)).await;
+    let default = Relay::start(unscoped, "t", to(&of_default), world()).await.unwrap();
+    for (relay, text) in [(&prod, "prod"), (&default, "default")].repeat(4) {
+        setup.space().write(relay.plan(vec![message(text)]).await.unwrap()).await.unwrap();
+        setup.pass(Duration::from_secs(10)).await;
+    }
+    let texts =
+        |slow: &Slow| slow.got.lock().unwrap().iter().map(|it| it.1.clone()).collect::<Vec<_>>();
+    assert_eq!(texts(&of_prod), ["unscoped", "prod", "prod", "prod", "prod"]);
+    assert_eq!(texts(&of_default), ["default"; 4]);
+}

@@ -1,4 +1,4 @@
-//! The publishers of one app, listed under one key of the external store.
+//! The publishers of one component of an app, listed under one key of the external store.
 //!
 //! The instances of an app may share nothing but that store, so they cannot use the slots of our own. Each publisher
 //! counts up a heartbeat in the list, by compare-and-set, and removes those whose count stands still; no clock is
@@ -47,7 +47,7 @@ impl Members {
 
 impl Shared {
     fn members_key(&self) -> String {
-        format!("{}publishers", self.prefix)
+        format!("{}publishers{}", self.prefix, self.scope)
     }
 
     /// The list, and its etag if it is stored.

@@ -8,7 +8,8 @@
 //!
 //! State and events are in one transaction of that store, so the events exist exactly when the state does, and they are
 //! published at least once. The key of a record names the publisher that wrote it, and only that one publishes it while
-//! it lives, however slow the broker is.
+//! it lives, however slow the broker is. It also names the namespace and the component, since several of them may use one
+//! database and publish to different places.
 //!
 //! | file | what |
 //! |---|---|
@@ -23,8 +24,8 @@ mod task;
 mod tests;
 
 use outrigger_events::{AnyBroker, NewMessage};
-use outrigger_kernel::{Mono, World};
-use outrigger_state::{Change, ExternalStore, Set};
+use outrigger_kernel::{Mono, Wall, World};
+use outrigger_state::{Change, ExternalStore, KeyPrefix, Set};
 use record::Record;
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -51,6 +52,12 @@ struct Shared {
     world: Arc<dyn World>,
     /// The start of the keys of the app's records.
     prefix: String,
+    /// The part of a key that names the namespace and the component.
+    scope: String,
+    app: String,
+    /// The start of the keys of the component's state.
+    key_prefix: String,
+    started: Wall,
     /// The name of this publisher.
     id: u32,
     backlog: Mutex<Backlog>,
@@ -82,22 +89,30 @@ pub(super) struct PendingRecord<'a> {
 }
 
 impl OutboxPublisher {
-    /// Starts publishing to `topic` of `broker` the events of the transactions of `app` on `store`, including events
-    /// that ended publishers have left there.
+    /// Starts publishing to `topic` of `broker` the events of the transactions of `app` in `namespace` on `store`, which
+    /// it knows as `component`. That includes events that ended publishers have left there.
     #[must_use]
     pub fn start(
         store: Arc<dyn ExternalStore>,
         (broker, topic): (AnyBroker, String),
-        app: &str,
+        (namespace, app, component): (&str, &str, &str),
+        key_prefix: &KeyPrefix,
         world: Arc<dyn World>,
     ) -> Self {
+        let key_prefix = key_prefix.start(app, namespace, component);
+        let namespace = if namespace.is_empty() { "default" } else { namespace };
+        let started = world.wall();
         let shared = Arc::new(Shared {
             store,
             // Keys of apps have at most one such separator, so they cannot collide with these.
             prefix: format!("outbox||{app}||"),
+            scope: format!("||{namespace}||{component}"),
+            app: app.to_owned(),
+            key_prefix,
+            started,
             id: u32::try_from(world.random() >> 32).unwrap_or_default(),
             world,
-            backlog: Mutex::default(),
+            backlog: Mutex::new(Backlog { newest: (started.0, 0), ..Backlog::default() }),
             changed: Notify::new(),
             closing: CancellationToken::new(),
             closed: CancellationToken::new(),
@@ -124,7 +139,7 @@ impl OutboxPublisher {
         let mut backlog = shared.backlog();
         let (time, sequence) = backlog.newest;
         backlog.newest = (time.max(shared.world.wall().0), sequence.wrapping_add(1));
-        let key = record::key(&shared.prefix, shared.id, backlog.newest, sibling_key);
+        let key = shared.record_key(backlog.newest, sibling_key);
         backlog.known.insert(key.clone());
         drop(backlog);
         let record = Record { key, events };

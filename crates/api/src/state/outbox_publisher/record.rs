@@ -1,8 +1,10 @@
 //! The stored form of the events of one transaction.
 //!
 //! The key is the app's prefix, 16 hexadecimal digits for the time in milliseconds, 8 for the publisher, 8 for its
-//! sequence number, and a hash tag. So the keys of one publisher sort in the order of its transactions.
+//! sequence number, the scope (namespace and component), and a hash tag. So the keys of one publisher sort in the order of
+//! its transactions. A stored key may lack the scope; then its tag and its events are the only signs of whose it is.
 
+use super::Shared;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use outrigger_events::NewMessage;
 use outrigger_kernel::Wall;
@@ -29,23 +31,37 @@ struct StoredEvent {
     not_before: Option<u64>,
 }
 
-/// The key of a record. Clusters keep it with `sibling_key`, since both have the same hash tag in braces.
-pub(super) fn key(
-    prefix: &str,
-    publisher: u32,
-    (time, sequence): (u64, u32),
-    sibling_key: &str,
-) -> String {
-    let braced = sibling_key.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
-    let tag = braced.map(|(tag, _)| tag).filter(|tag| !tag.is_empty()).unwrap_or(sibling_key);
-    format!("{prefix}{time:016x}{publisher:08x}{sequence:08x}{{{tag}}}")
+/// What the key of a record says.
+pub(super) struct Origin {
+    pub(super) time: Wall,
+    pub(super) publisher: u32,
+    pub(super) has_scope: bool,
 }
 
-/// When a record was written, and by which publisher; `None` if `key` is not that of a record.
-pub(super) fn origin(prefix: &str, key: &str) -> Option<(Wall, u32)> {
-    let digits = key.strip_prefix(prefix)?;
-    let time = u64::from_str_radix(digits.get(..16)?, 16).ok()?;
-    Some((Wall(time), u32::from_str_radix(digits.get(16..24)?, 16).ok()?))
+impl Shared {
+    /// The key of a record. Clusters keep it with `sibling_key`, since both have the same hash tag in braces.
+    pub(super) fn record_key(&self, (time, sequence): (u64, u32), sibling_key: &str) -> String {
+        let Self { prefix, id, scope, .. } = self;
+        let braced = sibling_key.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
+        let tag = braced.map(|(tag, _)| tag).filter(|tag| !tag.is_empty()).unwrap_or(sibling_key);
+        format!("{prefix}{time:016x}{id:08x}{sequence:08x}{scope}{{{tag}}}")
+    }
+
+    /// `None` if `key` is not that of a record, or shows that it belongs to another namespace or component.
+    pub(super) fn origin(&self, key: &str) -> Option<Origin> {
+        let (digits, rest) = key.strip_prefix(&self.prefix)?.split_at_checked(32)?;
+        let time = Wall(u64::from_str_radix(digits.get(..16)?, 16).ok()?);
+        let publisher = u32::from_str_radix(digits.get(16..24)?, 16).ok()?;
+        let (is_ours, has_scope) = if let Some(tag) = rest.strip_prefix('{') {
+            // With `keyPrefix: namespace`, the tag starts with the namespace and the app.
+            let start = tag.split_once("||").and_then(|(start, _)| start.strip_suffix(&self.app));
+            let has_namespace = start.is_some_and(|start| start.ends_with('.'));
+            (!has_namespace || tag.starts_with(&self.key_prefix), false)
+        } else {
+            (rest.strip_prefix(&self.scope)?.starts_with('{'), true)
+        };
+        is_ours.then_some(Origin { time, publisher, has_scope })
+    }
 }
 
 impl Record {
@@ -58,6 +74,18 @@ impl Record {
             Some(NewMessage { data, content_type, metadata, key, not_before, ..rest })
         };
         Some(Self { key, events: stored.into_iter().map(message).collect::<Option<_>>()? })
+    }
+
+    /// Whether an envelope in the record names a topic other than `topic`.
+    pub(super) fn names_other_topic(&self, topic: &str) -> bool {
+        #[derive(Deserialize)]
+        struct Address {
+            topic: String,
+            #[serde(rename = "pubsubname")]
+            _broker: String,
+        }
+        let address = |event: &NewMessage| serde_json::from_slice::<Address>(&event.data).ok();
+        self.events.iter().filter_map(address).any(|address| address.topic != topic)
     }
 
     pub(super) fn value(&self) -> Vec<u8> {

@@ -1,17 +1,18 @@
 //! The task of a publisher: publishes records in order, and deletes them.
 //!
 //! While the broker is unavailable, the batch is retried and everything waits. A record that the broker refuses stays in
-//! the store for the next scan, and so do later records with one of its ordering keys.
+//! the store for the next scan, and so do later records with one of its ordering keys. A publisher's own records also
+//! wait for those that others wrote before it started, so that a restart keeps the order of a key.
 
 use super::{
     Shared, TIMEOUT,
-    record::{self, Record},
+    record::{Origin, Record},
 };
 use futures_util::future::join_all;
 use outrigger_events::{AnyBroker, PublishError};
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_resilience::Backoff;
-use outrigger_state::{Change, Delete};
+use outrigger_state::{Change, Delete, Listed};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -38,6 +39,8 @@ struct Task<'a> {
     topic: String,
     /// The ordering keys of the records that wait for the next scan.
     blocked: BTreeSet<String>,
+    /// The ordering keys of the records that others wrote before this publisher started, and have yet to publish.
+    inherited: BTreeSet<String>,
     /// Whether the last scan failed; that is logged once.
     is_scan_failing: bool,
 }
@@ -48,8 +51,8 @@ struct GaveUp;
 /// Runs until the publisher is closed.
 pub(super) async fn run(shared: Arc<Shared>, broker: AnyBroker, topic: String) {
     let _running = shared.closed.clone().drop_guard();
-    let (shared, blocked) = (&*shared, BTreeSet::new());
-    let mut task = Task { shared, broker, topic, blocked, is_scan_failing: false };
+    let (shared, blocked, inherited) = (&*shared, BTreeSet::new(), BTreeSet::new());
+    let mut task = Task { shared, broker, topic, blocked, inherited, is_scan_failing: false };
     tokio::select! {
         biased;
         () = shared.stay_member() => {}
@@ -60,7 +63,11 @@ pub(super) async fn run(shared: Arc<Shared>, broker: AnyBroker, topic: String) {
 
 impl Task<'_> {
     async fn work(&mut self) -> Result<(), GaveUp> {
-        let Shared { world, changed, closing, .. } = self.shared;
+        let Shared { store, prefix, world, changed, closing, .. } = self.shared;
+        let listed = within(&**world, self.deadline(), store.list(prefix, None, 1));
+        if let Some(Ok(Ok(_))) = closing.run_until_cancelled(listed).await {
+            self.shared.scan_within(Duration::ZERO);
+        }
         loop {
             let (scan_at, is_behind) = {
                 let backlog = self.shared.backlog();
@@ -107,12 +114,12 @@ impl Task<'_> {
         };
         let mut after = String::new();
         let outcome = 'scan: loop {
-            let keys = match self.find(&after, newest).await {
-                Ok(keys) => keys,
+            let (keys, inherited) = match self.find(&after, newest).await {
+                Ok(found) => found,
                 Err(why) => break Err(why),
             };
             if after.is_empty() {
-                self.blocked.clear();
+                (self.blocked, self.inherited) = (BTreeSet::new(), inherited);
             }
             let (is_all, mut batch) = (keys.len() < SORTED_MAX, Vec::new());
             for key in keys {
@@ -150,22 +157,42 @@ impl Task<'_> {
     }
 
     /// The first keys after `after` of own records up to the time `newest`, and of orphans if this publisher leads.
-    async fn find(&self, after: &str, newest: Wall) -> Result<Vec<String>, String> {
-        let Shared { store, prefix, id, world, .. } = self.shared;
-        let (mut found, mut next) = (BTreeMap::new(), None);
+    /// Also returns the ordering keys of the other records that are older than this publisher.
+    async fn find(
+        &self,
+        after: &str,
+        newest: Wall,
+    ) -> Result<(Vec<String>, BTreeSet<String>), String> {
+        let Shared { store, prefix, id, world, started, .. } = self.shared;
+        let (mut found, mut inherited, mut next) = (BTreeMap::new(), BTreeSet::new(), None);
         let (members, _) = self.shared.members().await?;
         loop {
             let page = store.list(prefix, next.as_deref(), PAGE).await;
             let page = page.map_err(|error| error.to_string())?;
-            for key in page.entries.into_iter().map(|entry| entry.key).filter(|key| **key > *after)
-            {
-                let Some((time, owner)) = record::origin(prefix, &key) else { continue };
+            for Listed { key, item } in page.entries.into_iter().filter(|one| *one.key > *after) {
+                let Some(Origin { time, publisher: owner, has_scope }) = self.shared.origin(&key)
+                else {
+                    continue;
+                };
+                let record = || Record::read(key.clone(), &item.data);
+                // It is left to the component with that topic. If none takes it, the topic was changed.
+                if !has_scope
+                    && world.wall().since(*started) < SCAN_PAUSES.2
+                    && record().is_some_and(|record| record.names_other_topic(&self.topic))
+                {
+                    continue;
+                }
                 let is_own = owner == *id && !self.shared.backlog().known.contains(&key);
                 let is_orphan = members.is_led_by(*id) && !members.has(owner);
                 if is_own && time <= newest || is_orphan && world.wall().since(time) >= GRACE {
                     found.insert(key, owner);
-                } else if is_orphan {
-                    self.shared.scan_within(SCAN_PAUSES.0);
+                } else {
+                    if owner != *id && time < *started && inherited.len() < SORTED_MAX {
+                        inherited.extend(record().iter().flat_map(Record::ordering_keys).cloned());
+                    }
+                    if is_orphan {
+                        self.shared.scan_within(SCAN_PAUSES.0);
+                    }
                 }
                 if found.len() > SORTED_MAX {
                     found.pop_last();
@@ -179,10 +206,10 @@ impl Task<'_> {
         // A publisher may have joined while a large store was listed.
         let ((members, _), count) = (self.shared.members().await?, found.len());
         found.retain(|_, owner| owner == id || !members.has(*owner));
-        if found.len() < count {
+        if found.len() < count || !inherited.is_empty() {
             self.shared.scan_within(SCAN_PAUSES.0);
         }
-        Ok(found.into_keys().collect())
+        Ok((found.into_keys().collect(), inherited))
     }
 
     /// Publishes and deletes `batch`: at once, or record by record if one is refused or has to wait.
@@ -207,7 +234,10 @@ impl Task<'_> {
     }
 
     fn is_blocked(&self, record: &Record) -> bool {
-        record.ordering_keys().any(|key| self.blocked.contains(key))
+        let is_own =
+            || self.shared.origin(&record.key).is_some_and(|it| it.publisher == self.shared.id);
+        let waits = |key| self.blocked.contains(key) || self.inherited.contains(key) && is_own();
+        record.ordering_keys().any(waits)
     }
 
     /// Tries until the broker accepts or refuses the events.

@@ -7,7 +7,9 @@ use outrigger_events::{
 use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_keyspace::{Space, StoreFault, memory::Memory};
 use outrigger_sim::SimWorld;
-use outrigger_state::{ApplyError, Change, ExternalStore, GetError, Item, Listing, Store};
+use outrigger_state::{
+    ApplyError, Change, ExternalStore, GetError, Item, KeyPrefix, Listing, Set, Store,
+};
 use std::{
     future::pending,
     sync::{
@@ -32,6 +34,8 @@ struct Link {
     systems: Arc<Systems>,
     is_dead: AtomicBool,
     can_list: bool,
+    /// What is put before the events that it publishes.
+    label: String,
 }
 
 impl Link {
@@ -88,7 +92,7 @@ impl ExternalBroker for Link {
             if messages.iter().any(|one| one.data == *refused.lock().unwrap()) {
                 return Err(PublishError::External("it is too large".to_owned()));
             }
-            let text = |one: NewMessage| String::from_utf8(one.data.to_vec()).unwrap();
+            let text = |one: NewMessage| self.label.clone() + str::from_utf8(&one.data).unwrap();
             published.lock().unwrap().extend(messages.into_iter().map(text));
             Ok(())
         })
@@ -118,11 +122,31 @@ impl Systems {
     }
 
     fn start(self: &Arc<Self>, can_list: bool) -> (OutboxPublisher, Arc<Link>) {
-        let link = Arc::new(Link { systems: Arc::clone(self), is_dead: false.into(), can_list });
+        self.start_as(("", "s"), "", can_list)
+    }
+
+    /// Starts a publisher for a namespace and a component, whose topic has the component's name.
+    fn start_as(
+        self: &Arc<Self>,
+        (namespace, name): (&str, &str),
+        label: &str,
+        can_list: bool,
+    ) -> (OutboxPublisher, Arc<Link>) {
+        let (systems, label) = (Arc::clone(self), label.to_owned());
+        let link = Arc::new(Link { systems, is_dead: false.into(), can_list, label });
         let world = || Arc::clone(&self.world);
         let broker = AnyBroker::External(External::new(Arc::clone(&link) as _, world(), ""));
-        let to = (broker, "t".to_owned());
-        (OutboxPublisher::start(Arc::clone(&link) as _, to, "app", world()), link)
+        let to = (broker, name.to_owned());
+        (
+            OutboxPublisher::start(
+                Arc::clone(&link) as _,
+                to,
+                (namespace, "app", name),
+                &KeyPrefix::Namespace,
+                world(),
+            ),
+            link,
+        )
     }
 
     /// Commits a transaction with one event. Without `is_answered`, its outcome stays unknown to the publisher.
@@ -216,4 +240,57 @@ async fn a_store_that_cannot_list_its_keys_publishes_too() {
     systems.after(1).await;
     systems.commit(&publisher, ("", "0"), true).await;
     assert_eq!(systems.after(1).await, ["0"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_are_not_taken_over_by_another_namespace_or_component() {
+    let systems = Systems::new(1);
+    let _others = [("staging", "s"), ("", "s"), ("prod", "s2")]
+        .map(|it| systems.start_as(it, "wrong ", true));
+    let (first, link) = systems.start_as(("prod", "s"), "", true);
+    systems.after(5).await;
+    systems.commit(&first, ("", "paid"), true).await;
+    link.is_dead.store(true, Ordering::Relaxed);
+    assert_eq!(systems.after(700).await, [""; 0]);
+    let _second = systems.start_as(("prod", "s"), "", true);
+    assert_eq!(systems.after(12).await, ["paid"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_without_a_scope_go_where_their_tag_and_envelope_point() {
+    let systems = Systems::new(1);
+    let event = |topic: &str| format!(r#"{{"pubsubname":"p","topic":"{topic}"}}"#);
+    for (n, (tag, topic)) in [("app", "s2"), ("prod.app", "s"), ("app", "gone")].iter().enumerate()
+    {
+        let events = vec![NewMessage { data: event(topic).into(), ..Default::default() }];
+        let record = super::Record { key: format!("outbox||app||{n:032x}{{{tag}||k}}"), events };
+        let due = Deadline::after(&*systems.world, Duration::from_secs(1));
+        let set = Change::Set(Set::new(&record.key, record.value()));
+        systems.store.apply(vec![set], due).await.unwrap();
+    }
+    let _other = systems.start_as(("staging", "s"), "", true);
+    assert_eq!(systems.after(20).await, [""; 0]);
+    for (count, (namespace, name)) in [("staging", "s2"), ("prod", "s")].into_iter().enumerate() {
+        let _owner = systems.start_as((namespace, name), "", true);
+        assert_eq!(systems.after(20).await[count..], [event(name)]);
+    }
+    assert_eq!(systems.after(700).await[2..], [event("gone")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_keeps_the_order_of_a_key() {
+    for is_crash in [false, true] {
+        let systems = Systems::new(0);
+        let (first, link) = systems.start(true);
+        systems.after(5).await;
+        systems.commit(&first, ("k", "0"), false).await;
+        link.is_dead.store(is_crash, Ordering::Relaxed);
+        drop(first);
+        systems.after(1).await;
+        let (second, _) = systems.start(true);
+        for event in [("k", "1"), ("j", "other"), ("k", "2")] {
+            systems.commit(&second, event, true).await;
+        }
+        assert_eq!(systems.after(12).await, ["other", "0", "1", "2"]);
+    }
 }

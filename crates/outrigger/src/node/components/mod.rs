@@ -316,6 +316,11 @@ impl Builder<'_> {
         Ok(values)
     }
 
+    /// The app's namespace, unless that is the default one.
+    fn namespace(&self) -> Option<&str> {
+        Some(&*self.app.namespace).filter(|namespace| !matches!(*namespace, "" | "default"))
+    }
+
     fn env(&self, name: &str) -> Option<String> {
         let own = self.app.environment.get(name);
         own.or_else(|| self.node.environment.get(name)).map(ToOwned::to_owned)
@@ -396,7 +401,7 @@ impl Builder<'_> {
         };
         let external = match &store {
             AnyStore::External(store) => {
-                outbox.iter_mut().for_each(|outbox| self.start_outbox_publisher(outbox, store));
+                self.start_outbox_publisher(outbox.as_mut(), name, &prefix, store);
                 Some(store.capabilities())
             }
             AnyStore::Embedded(_) => None,
@@ -447,11 +452,12 @@ impl Builder<'_> {
                 )?;
                 let opened = opened.ok_or_else(|| no_connector(component))?;
                 let in_flight = opened.in_flight();
-                let mut broker =
-                    External::new(opened, Arc::clone(&self.node.world), &settings.whole());
+                let whole = format!("{}\n{}", self.app.namespace, settings.whole());
+                let mut broker = External::new(opened, Arc::clone(&self.node.world), &whole);
                 if let Ok(space) = self.node.engines.space(Backend::Engine) {
                     // Prefixed with the app id, since other apps may use this name for another system.
-                    broker = broker.with_store(space, &format!("{}/{name}", self.app.id));
+                    let name = format!("{}/{name}", self.app.id);
+                    broker = broker.with_store_in(space, self.namespace(), &name);
                 }
                 (broker.or_same(self.node.broker(Some(&self.app.id), name)), in_flight)
             }

@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use outrigger_api::{Outbox, OutboxPublisher};
 use outrigger_events::{AnyBroker, Relay};
 use outrigger_resources::{Component, Settings};
-use outrigger_state::ExternalStore;
+use outrigger_state::{ExternalStore, KeyPrefix};
 use std::sync::Arc;
 
 impl Builder<'_> {
@@ -62,10 +62,19 @@ impl Builder<'_> {
         let relay = match &broker {
             AnyBroker::Embedded(same) if same.is_in(&space) => None,
             _ => {
-                // No component has a colon in its name, so this name cannot collide.
-                let here = self.node.engines.broker(backend, &format!("outbox:{name}"))?;
-                let relay = Relay::start(here, &topic, broker, Arc::clone(&self.node.world)).await;
-                Some(relay.map_err(|error| super::unusable(component, &error))?)
+                // No component has a colon in its name, so these names cannot collide.
+                let open =
+                    |name: &str| self.node.engines.broker(backend, &format!("outbox:{name}"));
+                let world = || Arc::clone(&self.node.world);
+                let unusable = |error| super::unusable(component, &error);
+                let scoped = self.namespace().map(|namespace| format!("{namespace}/{name}"));
+                let here = open(scoped.as_ref().unwrap_or(name))?;
+                let mut relay =
+                    Relay::start(here, &topic, broker.clone(), world()).await.map_err(unusable)?;
+                if scoped.is_some() {
+                    relay.adopt(open(name)?, broker, world()).await.map_err(unusable)?;
+                }
+                Some(relay)
             }
         };
         Ok(Outbox { pubsub, topic, relay, publisher: None })
@@ -74,12 +83,16 @@ impl Builder<'_> {
     /// Starts publishing the events that transactions write to an external state store.
     pub(super) fn start_outbox_publisher(
         &self,
-        outbox: &mut Outbox,
+        outbox: Option<&mut Outbox>,
+        name: &str,
+        prefix: &KeyPrefix,
         store: &Arc<dyn ExternalStore>,
     ) {
+        let Some(outbox) = outbox else { return };
         let Some(broker) = self.built.pubsub.get(&outbox.pubsub) else { return };
         let to = (broker.broker.clone(), outbox.topic.clone());
         let (store, world) = (Arc::clone(store), Arc::clone(&self.node.world));
-        outbox.publisher = Some(OutboxPublisher::start(store, to, &self.app.id, world));
+        let scope = (&*self.app.namespace, &*self.app.id, name);
+        outbox.publisher = Some(OutboxPublisher::start(store, to, scope, prefix, world));
     }
 }
