@@ -27,6 +27,8 @@ use std::{
 const LATE_RESULT_WITHIN: Duration = Duration::from_secs(600);
 /// An app and its runtime that are stopped together get their signals within this time of each other.
 const SIGNALS_APART: Duration = Duration::from_secs(1);
+/// How long a worker that has closed its stream, but not its connection, takes to finish its activities.
+const WORKER_DRAIN: Duration = Duration::from_secs(30);
 /// The maximum number of oversized activities whose refusals are counted.
 const OVERSIZED_MAX: usize = 1_024;
 
@@ -47,7 +49,7 @@ pub(crate) struct Report {
     pub(crate) result: Option<HistoryEvent>,
     /// Whether an earlier report has given this attempt up.
     pub(crate) is_late: bool,
-    /// Whether the result only says that no worker of this process knows the activity.
+    /// Whether no worker has begun the activity. A result then says that no worker of this process knows it.
     pub(crate) is_unknown: bool,
 }
 
@@ -121,7 +123,7 @@ impl Hub {
             Some(sent) => {
                 drop(self.world().spawn("activity", Box::pin(attempt.wait(ticket, sent))))
             }
-            None => attempt.report(None, false),
+            None => attempt.give_back(),
         }
     }
 }
@@ -145,8 +147,11 @@ impl Attempt {
             }
         };
         drop(ticket);
+        if response.as_ref().is_some_and(|response| self.is_for_another(&sent, response)) {
+            return self.give_back();
+        }
         let is_lost = response.is_none();
-        self.report(response.filter(|response| !self.is_for_another(&sent, response)), false);
+        self.report(response, false);
         if is_lost && let Some(response) = self.late_response(&mut sent, LATE_RESULT_WITHIN).await {
             self.report(Some(response), true);
         }
@@ -160,18 +165,27 @@ impl Attempt {
             disconnect = &mut sent.disconnect => disconnect.ok()?,
         };
         match disconnect {
-            Disconnect::Gone => match self.late_response(sent, SIGNALS_APART).await {
-                None if self.hub.leaving.is_cancelled() => {
-                    self.late_response(sent, LATE_RESULT_WITHIN).await
-                }
-                response => response,
-            },
+            Disconnect::Gone => self.last_response(sent).await,
             Disconnect::OtherTooLarge => self.late_response(sent, LATE_RESULT_WITHIN).await,
             Disconnect::TooLarge(bytes) => {
                 let is_last = self.hub.activities.is_too_large(&self.request.task_execution_id);
                 is_last.then(|| failed("PayloadSizeExceeded", too_large(bytes)))
             }
         }
+    }
+
+    /// Waits for the response of a worker that has closed its stream, for as long as it seems to be stopping in order.
+    async fn last_response(&self, sent: &mut Sent) -> Option<pb::ActivityResponse> {
+        for _ in 0..WORKER_DRAIN.as_secs() / SIGNALS_APART.as_secs() {
+            match self.late_response(sent, SIGNALS_APART).await {
+                None if self.hub.leaving.is_cancelled() => {
+                    return self.late_response(sent, LATE_RESULT_WITHIN).await;
+                }
+                None if sent.connection.strong_count() > 0 => {}
+                response => return response,
+            }
+        }
+        None
     }
 
     async fn late_response(
@@ -197,6 +211,13 @@ impl Attempt {
         let name = &self.request.name;
         response.failure_details.as_ref().is_some_and(|failure| is_unregistered(failure, name))
             && !Bug::AskOneWorker.is_planted()
+    }
+
+    /// Reports that the activity has not begun, and is for another worker.
+    fn give_back(&self) {
+        let (run, number) = (self.run(), self.request.task_id);
+        let report = Report { run, number, result: None, is_late: false, is_unknown: true };
+        self.hub.signal(&self.runner, Signal::Activity(report));
     }
 
     fn report(&self, response: Option<pb::ActivityResponse>, is_late: bool) {

@@ -21,7 +21,7 @@ use outrigger_work::LEASE;
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
     time::Duration,
 };
 use tokio::sync::{Semaphore, mpsc};
@@ -172,9 +172,22 @@ impl Workflows {
     /// [`WORKER_CONCURRENCY`](crate::WORKER_CONCURRENCY).
     #[must_use]
     pub fn connect(&self, capabilities: &[i32], concurrency: [usize; 2]) -> WorkStream {
+        self.connect_draining(capabilities, concurrency, Weak::new())
+    }
+
+    /// Like [`Workflows::connect`], for a worker that stops by closing its stream and then finishing its activities. They
+    /// are left to it for up to 30 seconds, as long as `connection` is alive.
+    #[must_use]
+    pub fn connect_draining(
+        &self,
+        capabilities: &[i32],
+        concurrency: [usize; 2],
+        connection: Weak<()>,
+    ) -> WorkStream {
         let hub = Arc::clone(&self.0);
         let on_end = move || hub.workers_changed();
-        let stream = self.0.workers.connect(self.0.world(), (capabilities, concurrency), on_end);
+        let stream =
+            self.0.workers.connect(self.0.world(), (capabilities, concurrency), connection, on_end);
         self.0.workers_changed();
         stream
     }

@@ -9,7 +9,7 @@ use outrigger_proto::workflows::{
 pub(crate) enum Refusal {
     /// If no worker can, the instance stalls with this reason.
     Stall(StalledReason, String),
-    /// The worker does not know the workflow. If none does, the instance fails as the response says.
+    /// The worker does not know the workflow, which has not begun. If none does, the instance fails as the response says.
     Unknown,
 }
 
@@ -32,7 +32,12 @@ pub(crate) fn of_turn(record: &Instance, response: &pb::WorkflowResponse) -> Opt
     }
     let patches = version.map_or(&[][..], |version| &version.patches);
     let why = match failure {
-        Some(failure) if is_unregistered(failure, &record.name) => return Some(Refusal::Unknown),
+        Some(failure) if is_unregistered(failure, &record.name) => {
+            // The name of a workflow that has begun is no mistake: its code is away.
+            let why = format!("Workflow not available: {}", record.name);
+            let stall = Refusal::Stall(StalledReason::VersionNotAvailable, why);
+            return Some(if record.started_us > 0 { stall } else { Refusal::Unknown });
+        }
         // SDKs report this as a failure of the workflow, but the instance can go on once the code is restored.
         Some(failure) if is_divergence(failure) => format!(
             "NonDeterminismError: restore the workflow's code, or terminate the instance: {:.1000}",

@@ -224,11 +224,15 @@ pub(crate) fn failing(events: &[HistoryEvent]) -> Option<Obstacle> {
     Some(Obstacle::Failing { activity: activity.clone(), times, error })
 }
 
-/// An activity that keeps losing its worker, as one does that crashes it.
+/// An activity that keeps losing its worker, as one does that crashes it, or that has lost the last worker that knew it.
 fn interrupted(instance: &Instance, events: &[HistoryEvent]) -> Option<Obstacle> {
     events.iter().find_map(|event| {
         let Some(EventType::TaskScheduled(task)) = &event.event_type else { return None };
         let times = *instance.interruptions.get(&event.event_id)?;
+        let is_claimed = instance.claims.iter().any(|it| it.activities.contains(&event.event_id));
+        if instance.offer(event.event_id).is_some() && !is_claimed {
+            return Some(Obstacle::Stalled(format!("Activity not available: {}", task.name)));
+        }
         (times >= INTERRUPTIONS_MIN).then(|| Obstacle::Failing {
             activity: task.name.clone(),
             times,

@@ -16,7 +16,7 @@ use prost::Message as _;
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
     pin::pin,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, Weak},
 };
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -65,6 +65,7 @@ type Subject = (String, Option<i32>);
 struct Worker {
     number: u64,
     items: mpsc::Sender<(WorkItem, Option<Memory>)>,
+    connection: Weak<()>,
     keeps_history: bool,
     returns_tokens: bool,
     concurrency: [usize; 2],
@@ -107,6 +108,8 @@ pub(crate) struct Sent {
     workers: Arc<Workers>,
     token: u64,
     pub(crate) worker: u64,
+    /// Alive while the worker may be finishing its work, although it has closed its stream.
+    pub(crate) connection: Weak<()>,
     pub(crate) response: oneshot::Receiver<Response>,
     pub(crate) disconnect: oneshot::Receiver<Disconnect>,
 }
@@ -273,6 +276,7 @@ impl Workers {
         // The channel holds the worker's full concurrency, so sending fails only if it is closed.
         chosen.items.try_send((item, memory)).ok()?;
         chosen.in_flight[kind] += 1;
+        let connection = Weak::clone(&chosen.connection);
         state.next += 1;
         state.unsent[kind] -= usize::from(!std::mem::replace(&mut reservation.is_sent, true));
         let ((responder, response), (on_disconnect, disconnect)) =
@@ -281,7 +285,7 @@ impl Workers {
         let on_disconnect = Some(on_disconnect);
         let item = InFlight { worker, subject, run, bytes, response: responder, on_disconnect };
         state.in_flight.insert(token, item);
-        Some(Sent { workers: Arc::clone(self), token, worker, response, disconnect })
+        Some(Sent { workers: Arc::clone(self), token, worker, connection, response, disconnect })
     }
 
     /// Accepts a worker's response. Returns `false` if nobody waits for it.
@@ -328,6 +332,7 @@ impl Workers {
         self: &Arc<Self>,
         world: &Arc<dyn World>,
         (capabilities, concurrency): (&[i32], [usize; 2]),
+        connection: Weak<()>,
         on_end: impl FnOnce() + Send + 'static,
     ) -> WorkStream {
         let can = |wanted: pb::WorkerCapability| capabilities.contains(&wanted.into());
@@ -338,6 +343,7 @@ impl Workers {
         state.workers.push(Worker {
             number,
             items,
+            connection,
             keeps_history: can(pb::WorkerCapability::StatefulHistory),
             returns_tokens: false,
             concurrency,

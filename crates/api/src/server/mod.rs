@@ -132,15 +132,18 @@ pub fn serve_grpc(
     let world = Arc::clone(&host.world);
     let server = Server::new(Arc::clone(&world), host.settings.drain, limits);
     let router = GrpcRouter::new(host, stop.clone());
-    let answer = move |request: Request<Incoming>| {
-        if grpc::is_light(request.uri().path()) {
-            streams::mark_light();
-        }
-        let router = router.clone();
-        // Boxed: every future around it would otherwise hold it twice, and copy it.
-        Box::pin(async move { router.answer(request).await })
+    let connect = move |socket| {
+        let (router, open) = (router.clone(), Arc::new(()));
+        let answer = move |request: Request<Incoming>| {
+            if grpc::is_light(request.uri().path()) {
+                streams::mark_light();
+            }
+            let router = router.for_connection(&open);
+            // Boxed: every future around it would otherwise hold it twice, and copy it.
+            Box::pin(async move { router.answer(request).await })
+        };
+        connection(&builder, &world, socket, answer)
     };
-    let connect = move |socket| connection(&builder, &world, socket, answer.clone());
     Box::pin(server.serve(listener, stop, "grpc connection", connect))
 }
 

@@ -225,8 +225,12 @@ async fn work(x: Call, request: Request<pb::GetWorkItemsRequest>) -> Answer<Item
     let workflows = find(&x.host, None)?;
     let agent = request.metadata().get("user-agent").and_then(|agent| agent.to_str().ok());
     let is_javascript = agent.is_some_and(|agent| agent.contains("grpc-node-js"));
-    let concurrency = if is_javascript { JAVASCRIPT_CONCURRENCY } else { WORKER_CONCURRENCY };
-    let items = workflows.connect(&request.into_inner().capabilities, concurrency);
+    let capabilities = request.into_inner().capabilities;
+    let items = if is_javascript {
+        workflows.connect_draining(&capabilities, JAVASCRIPT_CONCURRENCY, x.connection.clone())
+    } else {
+        workflows.connect(&capabilities, WORKER_CONCURRENCY)
+    };
     Ok(Response::new(Box::pin(items.map(Ok).take_until(x.stop.clone().cancelled_owned()))))
 }
 

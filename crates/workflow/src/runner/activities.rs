@@ -85,7 +85,7 @@ impl Runner {
                 // That process may have stored results before it left.
                 commit.has_read_inbox = true;
             }
-            for number in lost {
+            for number in lost.into_iter().filter(|number| !self.given_back.contains(number)) {
                 *record.interruptions.entry(number).or_default() += 1;
             }
             taken.extend(&claim.activities);

@@ -59,7 +59,7 @@ impl Runner {
     }
 
     /// Declines an activity that the workers do not know; `None` if there is none. If nobody knows it, the worker's
-    /// failure is its result.
+    /// failure is its result, unless it has begun before: then it waits for its code to return.
     pub(super) async fn decline_activity(&mut self) -> Result<Option<Next>, StoreFault> {
         let unknown = self.results.iter().position(|result| result.is_unknown);
         let (Some(at), Some(record)) = (unknown, self.record()) else { return Ok(None) };
@@ -67,7 +67,8 @@ impl Runner {
         let number = activity_of(&result.event).unwrap_or_default();
         let is_awaited = result.run == record.run && record.activities.contains(&number);
         let mut offer = record.withdraw(number).unwrap_or(Offer { number, ..Offer::default() });
-        if !is_awaited || self.hub.decline(&mut offer).await? {
+        let has_begun = record.interruptions.contains_key(&number);
+        if !is_awaited || self.hub.decline(&mut offer).await? && !has_begun {
             self.results[at].is_unknown = false;
             return Ok(Some(Next::Again));
         }

@@ -47,7 +47,11 @@ use load::{Inbox, Loaded, NewEvent};
 use outrigger_kernel::{Deadline, Mono, within};
 use outrigger_keyspace::StoreFault;
 use start::Creating;
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 /// How long a waiting instance stays in memory, if the cache has room for it.
@@ -98,6 +102,8 @@ pub(crate) struct Runner {
     inbox: Inbox,
     /// Results of activities that are not stored yet.
     results: Vec<NewEvent>,
+    /// The activities that have come back without having begun, which is no interruption.
+    given_back: BTreeSet<i32>,
     /// Clients' requests to start the instance.
     start_requests: VecDeque<StartRequest>,
     creating: Option<Creating>,
@@ -129,6 +135,7 @@ impl Runner {
             loaded: None,
             inbox: Inbox::default(),
             results: Vec::new(),
+            given_back: BTreeSet::new(),
             start_requests: VecDeque::new(),
             creating: None,
             tickets: Vec::new(),
@@ -168,7 +175,9 @@ impl Runner {
             }
             Signal::Activity(report) => {
                 self.hub.activities.reported(&self.keys.instance, &report);
-                let Report { run, result, is_unknown, .. } = report;
+                let Report { run, number, result, is_unknown, .. } = report;
+                self.given_back.remove(&number);
+                self.given_back.extend((is_unknown && result.is_none()).then_some(number));
                 self.results.extend(result.map(|event| NewEvent::result(event, run, is_unknown)));
             }
             Signal::Ticket(ticket) => {

@@ -15,7 +15,10 @@ async fn awaited(workflows: &Workflows, id: &str) -> Vec<Awaited> {
 }
 
 /// Connects a worker that runs turns, and returns it with the first activity that it is given.
-async fn first_activity(workflows: &Workflows, id: &str) -> (WorkStream, pb::ActivityResponse) {
+pub(super) async fn first_activity(
+    workflows: &Workflows,
+    id: &str,
+) -> (WorkStream, pb::ActivityResponse) {
     let mut items = workflows.connect(&[], WORKER_CONCURRENCY);
     let response = next_activity(workflows, &mut items, id).await;
     (items, response)
@@ -212,4 +215,23 @@ async fn an_activity_that_keeps_crashing_its_worker_is_counted_and_listed_as_stu
     assert!(matches!(waits[..], [Awaited::Activity { attempt: 4, .. }]), "{waits:?}");
     let stuck = workflows.stuck().await.unwrap().0;
     assert!(matches!(stuck[0].why, crate::Obstacle::Failing { times: 3, .. }), "{stuck:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_draining_worker_keeps_its_activity_while_it_is_connected_but_not_for_ever() {
+    for closes_after in [20, 1_000] {
+        let (setup, connection) = (Setup::new(), std::sync::Arc::new(()));
+        let workflows = setup.without_worker(i64::MAX);
+        workflows.start(start("a", "sequence", "1")).await.unwrap();
+        let open = std::sync::Arc::downgrade(&connection);
+        let mut items = workflows.connect_draining(&[], WORKER_CONCURRENCY, open);
+        next_activity(&workflows, &mut items, "a").await;
+        drop(items);
+        setup.add_worker(&workflows);
+        setup.pass(closes_after.min(29)).await;
+        assert_eq!(runs(&setup), 0);
+        let _open = (closes_after > 30).then_some(connection);
+        setup.pass(2).await;
+        assert_eq!(runs(&setup), 3);
+    }
 }

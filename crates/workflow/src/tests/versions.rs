@@ -144,3 +144,21 @@ async fn an_activity_of_another_app_goes_to_the_process_that_knows_it() {
     }
     assert_eq!(ran.lock().unwrap().len(), IDS.len());
 }
+
+#[tokio::test(start_paused = true)]
+async fn work_that_has_begun_waits_while_its_code_is_away() {
+    for lacks in [Lacks::Workflow, Lacks::Activity] {
+        let setup = Setup::new();
+        let canary = setup.without_worker(i64::MAX);
+        canary.start(start("a", "sequence", "1")).await.unwrap();
+        let (items, result) = super::activities::first_activity(&canary, "a").await;
+        drop(items);
+        assert!(lacks == Lacks::Activity || canary.activity_done(result));
+        let other = old(&setup, lacks);
+        setup.pass(65).await;
+        let stuck = other.stuck().await.unwrap().0;
+        assert!(matches!(stuck[0].why, crate::Obstacle::Stalled(_)), "{stuck:?}");
+        setup.add_worker(&canary);
+        assert!(end(&other, "a").await.1.is_some());
+    }
+}

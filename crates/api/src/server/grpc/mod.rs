@@ -36,7 +36,7 @@ use prost::Message;
 use std::{
     collections::HashMap,
     convert::Infallible,
-    sync::{Arc, LazyLock},
+    sync::{Arc, LazyLock, Weak},
     task::{Context, Poll},
 };
 use tokio_stream::Stream;
@@ -124,6 +124,8 @@ pub(crate) struct Call {
     pub(crate) started: Started,
     /// Cancelled when the server stops; ends work that outlives its call.
     pub(crate) stop: CancellationToken,
+    /// Alive while the call's connection is open.
+    pub(crate) connection: Weak<()>,
     method: Option<(&'static str, &'static Rpc)>,
 }
 
@@ -140,6 +142,7 @@ impl Call {
             named_deadline,
             started: Started::now(world),
             stop: router.stop.clone(),
+            connection: Weak::clone(&router.connection),
             method: None,
             host,
         }
@@ -288,6 +291,7 @@ pub(crate) struct GrpcRouter {
     host: Arc<Host>,
     stop: CancellationToken,
     health: HealthServer<GrpcHealth>,
+    connection: Weak<()>,
 }
 
 impl GrpcRouter {
@@ -295,7 +299,12 @@ impl GrpcRouter {
     pub(crate) fn new(host: Arc<Host>, stop: CancellationToken) -> Self {
         let health = HealthServer::new(GrpcHealth(Arc::clone(&host)));
         let health = health.accept_compressed(CompressionEncoding::Gzip);
-        Self { host, stop, health }
+        Self { host, stop, health, connection: Weak::new() }
+    }
+
+    /// The same services, for a call on the connection that holds `open`.
+    pub(crate) fn for_connection(&self, open: &Arc<()>) -> Self {
+        Self { connection: Arc::downgrade(open), ..self.clone() }
     }
 
     /// Serves one call. Errors become a response with a status.
