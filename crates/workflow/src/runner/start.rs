@@ -10,12 +10,13 @@ use super::{
 use crate::{
     access::{Action, DENIED, Subject},
     error::WorkflowError,
+    family,
     tables::{Batch, Instance, Message, Origin, PendingTimer, START_TIMER, put},
     time::micros,
     turn::{Outgoing, failure, run_of, unnumbered_event},
 };
 use bytes::Bytes;
-use outrigger_keyspace::{StoreFault, Write};
+use outrigger_keyspace::{Level, StoreFault, Write};
 use outrigger_proto::workflows::{
     ChildWorkflowInstanceFailedEvent, ExecutionStartedEvent, HistoryEvent, OrchestrationStatus,
     PropagatedHistory, history_event::EventType,
@@ -121,7 +122,13 @@ impl Runner {
                 let why = WorkflowError::Exists(self.keys.instance.clone()).to_string();
                 return self.refuse_child(start.event, start.row, ("WorkflowExists", why)).await;
             }
+            let orphans = self.orphans(&start.event).await?;
             self.prepare(start.event, &start.ancestry, None, start.row);
+            let unstored = self.creating.as_mut().and_then(|it| it.unstored.as_mut());
+            if let (Some(loaded), Some(unstored)) = (&mut self.loaded, unstored) {
+                loaded.record.has_children = !orphans.is_empty();
+                unstored.cleanup.extend(orphans);
+            }
         } else if let Some(request) = self.start_requests.pop_front() {
             let allowed = match replaced {
                 _ if !is_free || exists && request.is_unique => {
@@ -136,6 +143,31 @@ impl Runner {
             }
         }
         Ok(Next::Again)
+    }
+
+    /// If `start` replaces a child of the same run of a parent, as a retry does: the writes that pass its children on,
+    /// so that they remain descendants of the parent.
+    async fn orphans(&self, start: &HistoryEvent) -> Result<Vec<Write>, StoreFault> {
+        let (Some(EventType::ExecutionStarted(start)), Some(known)) =
+            (&start.event_type, self.record())
+        else {
+            return Ok(Vec::new());
+        };
+        let [old, new] = [&known.parent, &start.parent_instance].map(|parent| {
+            parent
+                .as_ref()
+                .map(|it| Origin::of(it, &self.keys.app))
+                .map(|it| (it.app, it.instance, it.run))
+        });
+        let mut writes = Vec::new();
+        if known.has_children && old.is_some() && old == new {
+            let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
+            for (origin, child) in family::requested(&*snapshot, &self.keys, known).await? {
+                let exists = family::find(&*snapshot, &origin, &child).await?.is_some();
+                writes.extend(exists.then(|| put(origin.key(), &child)));
+            }
+        }
+        Ok(writes)
     }
 
     /// Puts a new instance into memory, in the place of the one that has had its id.

@@ -85,7 +85,9 @@ impl Replay {
 
     pub(super) fn child(&mut self, id: i32, name: &str, input: &str) -> Option<String> {
         let (name, input) = (name.to_owned(), Some(input.to_owned()));
-        let child = pb::CreateChildWorkflowAction { name, input, ..Default::default() };
+        let instance_id = if name == "attempt" { name.clone() } else { String::new() };
+        let child =
+            pb::CreateChildWorkflowAction { instance_id, name, input, ..Default::default() };
         self.schedule(id, Action::CreateChildWorkflow(child));
         self.found(|event| match event {
             EventType::ChildWorkflowInstanceCompleted(done) if done.task_scheduled_id == id => {
@@ -150,6 +152,11 @@ fn run(name: &str, replay: &mut Replay) -> Option<Result<String, String>> {
             (input != "2").then_some(Err(next))
         }
         "grandparent" => replay.child(0, "parent", &input).and(None),
+        "retrier" => {
+            replay.child(0, "attempt", "1").and_then(|_| replay.child(1, "attempt", "2")).and(None)
+        }
+        // The first attempt leaves a child behind.
+        "attempt" => (input == "1").then(|| replay.child(0, "deaf", &input)).map(|_| Ok(input)),
         "deaf" => None,
         _ => Some(Ok(input)),
     }

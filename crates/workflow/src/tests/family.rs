@@ -82,3 +82,15 @@ async fn retention_keeps_a_child_until_its_descendants_have_ended() {
     setup.pass(70).await;
     assert_eq!(all(&workflows).await, []);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_children_of_a_child_that_was_retried_remain_descendants() {
+    let setup = Setup::new();
+    let workflows = setup.process(i64::MAX);
+    workflows.start(start("a", "retrier", "1")).await.unwrap();
+    setup.pass(2).await;
+    workflows.terminate("a", None, true).await.unwrap();
+    let ids = ["a", "attempt", "attempt:0000"].map(str::to_owned);
+    assert_eq!(all(&workflows).await, ids.map(|id| (id, true)));
+    assert_eq!(workflows.purge("a", true, false).await, Ok(3));
+}
