@@ -218,8 +218,9 @@ async fn purge(
 /// The stream of work items for a connected worker.
 type Items = Pin<Box<dyn Stream<Item = Result<WorkItem, Status>> + Send>>;
 
-/// The JavaScript SDK's worker drops work items beyond 110 turns and activities in flight.
-const JAVASCRIPT_CONCURRENCY: [usize; 2] = [32, 64];
+/// The JavaScript SDK's worker runs 10 work items at once, queues 100 and drops the rest. Activities must not wait in
+/// that queue, where they can be neither withdrawn nor given to another worker, and must leave room for a turn.
+const JAVASCRIPT_CONCURRENCY: [usize; 2] = [32, 9];
 
 async fn work(x: Call, request: Request<pb::GetWorkItemsRequest>) -> Answer<Items> {
     let workflows = find(&x.host, None)?;
