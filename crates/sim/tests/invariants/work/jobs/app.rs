@@ -50,6 +50,8 @@ impl App {
         model.ledger.expect(&end, model.ledger.now() + takes, scheduler.excuses(call));
         scheduler.update(self.node, |app| app.1 += 1);
         let _running = OnDrop(|| scheduler.update(self.node, |app| app.1 -= 1));
+        scheduler.count_calls(number, 1);
+        let _counted = OnDrop(|| scheduler.count_calls(number, -1));
         if call.2 > 0 {
             model.ledger.seen("a retry");
         }

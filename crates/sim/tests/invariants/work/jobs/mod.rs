@@ -109,6 +109,8 @@ struct State {
     runs: BTreeMap<(usize, u32), (Duration, Duration)>,
     /// The job that each name certainly has, unless that job has ended by itself.
     current: BTreeMap<String, usize>,
+    /// How many calls of each job are in flight.
+    in_flight: BTreeMap<usize, isize>,
     /// Whether the app of each node takes calls, and how many it has in flight.
     apps: [(bool, usize); 3],
 }
@@ -303,7 +305,17 @@ impl Scheduler {
     }
 
     fn expect(&self, call: Call, due: Duration) {
-        self.model.ledger.expect(&name(call), due, self.excuses(call));
+        let mut excuses = self.excuses(call);
+        excuses.push(format!("job {} is in a call", call.0));
+        self.model.ledger.expect(&name(call), due, excuses);
+    }
+
+    /// Counts the calls of a job in flight. After a fault, its next call may have to wait for a repeat of the last one.
+    fn count_calls(&self, job: usize, change: isize) {
+        let mut state = locked(&self.state);
+        let calls = state.in_flight.entry(job).or_default();
+        *calls += change;
+        self.model.ledger.excuse(&format!("job {job} is in a call"), *calls > 0);
     }
 
     /// Checks that a call is due, and for the right time.
