@@ -7,7 +7,7 @@ use access::Access;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::{StatusCode, header::AUTHORIZATION};
 use outrigger_kernel::BoxFuture;
-use outrigger_resources::{Issue, Settings};
+use outrigger_resources::{Issue, Settings, spellings::url::query_value};
 use outrigger_secrets::{Metadata, Secret, SecretError, SecretStore};
 use serde::{Deserialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
@@ -121,8 +121,7 @@ impl KubernetesSecrets {
         let secrets_path = self.secrets_path(metadata)?;
         let (mut all, mut next) = (BTreeMap::new(), String::new());
         loop {
-            let target =
-                format!("{secrets_path}?limit={PAGE}&continue={}", path(&next).unwrap_or_default());
+            let target = format!("{secrets_path}?limit={PAGE}&continue={}", query_value(&next));
             let list = self.read::<SecretList>(&target).await?;
             let list = list.ok_or_else(|| format!("there is nothing at {secrets_path}"))?;
             for stored in list.items {
