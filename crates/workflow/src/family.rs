@@ -9,11 +9,11 @@ use crate::{
     history,
     hub::Workflows,
     read::current_record,
-    tables::{Child, EARLIER_CHILDREN, Instance, Keys, Origin},
+    tables::{Child, EARLIER_CHILDREN, Instance, Keys, Origin, put},
 };
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use outrigger_keyspace::{Level, Snapshot, StoreFault};
+use outrigger_keyspace::{Level, Snapshot, StoreFault, Write};
 use outrigger_proto::workflows::{HistoryEvent, ParentInstanceInfo, history_event::EventType};
 use outrigger_work::{Scan, planted::Bug};
 use std::collections::{HashSet, VecDeque};
@@ -63,7 +63,11 @@ pub(crate) fn requested_by(
     };
     let (app, instance) = keys.pair();
     let target = event.router.as_ref().and_then(|router| router.target_app_id.clone());
-    let child = Child { app: target.unwrap_or(app.clone()), instance: child.instance_id.clone() };
+    let child = Child {
+        app: target.unwrap_or(app.clone()),
+        instance: child.instance_id.clone(),
+        origin: None,
+    };
     Some((Origin { app, instance, run: run.to_owned(), number: event.event_id }, child))
 }
 
@@ -80,11 +84,33 @@ pub(crate) async fn requested(
     let mut earlier = Scan::new(snapshot, &EARLIER_CHILDREN, EARLIER_CHILDREN.range(&keys.pair()));
     while let Some(row) = earlier.next().await? {
         let (app, instance, run, number) = row.key;
-        children.push((Origin { app, instance, run, number: number.cast_signed() }, row.value));
+        let origin = Origin { app, instance, run, number: number.cast_signed() };
+        children.push((row.value.origin.clone().unwrap_or(origin), row.value));
     }
     let add = |event| children.extend(requested_by(keys, &record.run, &event));
     history::for_each(snapshot, keys, add).await?;
     Ok(children)
+}
+
+/// The writes with which the instance that has started `record` at `parent` adopts its children, if it is still that run.
+pub(crate) async fn adoption(
+    snapshot: &dyn Snapshot,
+    parent: &Origin,
+    keys: &Keys,
+    record: &Instance,
+) -> Result<Vec<Write>, StoreFault> {
+    let mut writes = Vec::new();
+    let adopter = current_record(snapshot, &Keys::new(&parent.app, &parent.instance)).await?;
+    if adopter.is_some_and(|adopter| adopter.run == parent.run) {
+        for (origin, child) in requested(snapshot, keys, record).await? {
+            if find(snapshot, &origin, &child).await?.is_some() {
+                let place =
+                    Origin { run: origin.run.clone(), number: origin.number, ..parent.clone() };
+                writes.push(put(place.key(), &Child { origin: Some(origin), ..child }));
+            }
+        }
+    }
+    Ok(writes)
 }
 
 /// The record of the child, if it exists and was started at `origin`.

@@ -124,9 +124,7 @@ impl Runner {
             }
             let orphans = self.orphans(&start.event).await?;
             self.prepare(start.event, &start.ancestry, None, start.row);
-            let unstored = self.creating.as_mut().and_then(|it| it.unstored.as_mut());
-            if let (Some(loaded), Some(unstored)) = (&mut self.loaded, unstored) {
-                loaded.record.has_children = !orphans.is_empty();
+            if let Some(unstored) = self.creating.as_mut().and_then(|it| it.unstored.as_mut()) {
                 unstored.cleanup.extend(orphans);
             }
         } else if let Some(request) = self.start_requests.pop_front() {
@@ -145,29 +143,21 @@ impl Runner {
         Ok(Next::Again)
     }
 
-    /// If `start` replaces a child of the same run of a parent, as a retry does: the writes that pass its children on,
-    /// so that they remain descendants of the parent.
+    /// If `start` replaces a child of the same parent, as a retry does: the writes with which that parent adopts the
+    /// children of the replaced one, so that they remain its descendants.
     async fn orphans(&self, start: &HistoryEvent) -> Result<Vec<Write>, StoreFault> {
-        let (Some(EventType::ExecutionStarted(start)), Some(known)) =
-            (&start.event_type, self.record())
+        let known = self.record().filter(|known| known.has_children);
+        let (Some(EventType::ExecutionStarted(start)), Some(known)) = (&start.event_type, known)
         else {
             return Ok(Vec::new());
         };
-        let [old, new] = [&known.parent, &start.parent_instance].map(|parent| {
-            parent
-                .as_ref()
-                .map(|it| Origin::of(it, &self.keys.app))
-                .map(|it| (it.app, it.instance, it.run))
-        });
-        let mut writes = Vec::new();
-        if known.has_children && old.is_some() && old == new {
-            let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
-            for (origin, child) in family::requested(&*snapshot, &self.keys, known).await? {
-                let exists = family::find(&*snapshot, &origin, &child).await?.is_some();
-                writes.extend(exists.then(|| put(origin.key(), &child)));
-            }
-        }
-        Ok(writes)
+        let new = start.parent_instance.as_ref().map(|it| Origin::of(it, &self.keys.app));
+        let is_same = |old: &Origin| new.as_ref().is_some_and(|new| new.run == old.run);
+        let Some(parent) = known.origin(&self.keys.app).filter(is_same) else {
+            return Ok(Vec::new());
+        };
+        let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
+        family::adoption(&*snapshot, &parent, &self.keys, known).await
     }
 
     /// Puts a new instance into memory, in the place of the one that has had its id.

@@ -89,6 +89,9 @@ async fn the_children_of_a_child_that_was_retried_remain_descendants() {
     let workflows = setup.process(i64::MAX);
     workflows.start(start("a", "retrier", "1")).await.unwrap();
     setup.pass(2).await;
+    // It is no child of the second attempt.
+    workflows.terminate("attempt", None, true).await.unwrap();
+    assert_eq!(all(&workflows).await[2], ("attempt:0000".to_owned(), false));
     workflows.terminate("a", None, true).await.unwrap();
     let ids = ["a", "attempt", "attempt:0000"].map(str::to_owned);
     assert_eq!(all(&workflows).await, ids.map(|id| (id, true)));
