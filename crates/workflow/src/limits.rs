@@ -6,12 +6,15 @@
 use crate::{hub::Hub, workers::Kind};
 use outrigger_coordination::{LockError, LockRequest, Locks, Mode, PERMITS_MAX};
 use outrigger_kernel::{Deadline, World};
+use outrigger_keyspace::limits::TRANSACTION_AGE_MAX;
 use outrigger_work::RETRY_DELAY;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The timeout of one request for a permit, which is then repeated.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often the permit of a request with an unknown outcome is released.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The limits for turns and activities.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,6 +59,8 @@ pub(crate) struct Permits {
     /// The session under which they are held.
     pub(crate) session: String,
     held: Vec<String>,
+    /// Whether a request has failed whose commit may still happen.
+    is_uncertain: bool,
 }
 
 impl Hub {
@@ -63,7 +68,8 @@ impl Hub {
     pub(crate) async fn permits(&self, kind: Kind, limits: &[(&str, u32)]) -> Option<Permits> {
         let (locks, world) = (self.locks.clone(), Arc::clone(self.world()));
         let (owner, session) = (self.new_id(), self.session()?);
-        let mut permits = Permits { locks, world, owner, session, held: Vec::new() };
+        let mut permits =
+            Permits { locks, world, owner, session, held: Vec::new(), is_uncertain: false };
         for (name, of) in limits {
             let key = format!("{}\n{}\n{name}", self.app, kind as usize);
             let request = LockRequest {
@@ -79,6 +85,7 @@ impl Hub {
             let deadline = Deadline::after(&*permits.world, LOCK_TIMEOUT);
             if let Err(error) = self.locks.acquire(&request, deadline).await {
                 tracing::debug!(%error, "no permit for a workflow yet");
+                permits.is_uncertain = matches!(error, LockError::Store(_));
                 return None;
             }
         }
@@ -90,15 +97,26 @@ impl Drop for Permits {
     fn drop(&mut self) {
         let (locks, world) = (self.locks.clone(), Arc::clone(&self.world));
         let (owner, held) = (std::mem::take(&mut self.owner), std::mem::take(&mut self.held));
+        // A request that has failed may still be committed, or be in the queue and get its permit later.
+        let late =
+            if self.is_uncertain { LOCK_TIMEOUT + TRANSACTION_AGE_MAX } else { Duration::ZERO };
+        let over = Deadline::after(&*world, late);
         let releasing = async move {
-            for resource in held {
-                // The session may live for months, so a permit that is not released would lower the limit.
-                let deadline = || Deadline::after(&*world, LOCK_TIMEOUT);
-                while let Err(LockError::Store(_)) =
-                    locks.release(&resource, &owner, None, deadline()).await
-                {
-                    world.sleep(RETRY_DELAY).await;
+            loop {
+                let is_last = late.is_zero() || over.expired(world.mono());
+                for resource in &held {
+                    // The session may live for months, so a permit that is not released would lower the limit.
+                    let deadline = || Deadline::after(&*world, LOCK_TIMEOUT);
+                    while let Err(LockError::Store(_)) =
+                        locks.release(resource, &owner, None, deadline()).await
+                    {
+                        world.sleep(RETRY_DELAY).await;
+                    }
                 }
+                if is_last {
+                    return;
+                }
+                world.sleep(RELEASE_INTERVAL).await;
             }
         };
         drop(self.world.spawn("workflow permit", Box::pin(releasing)));
