@@ -152,6 +152,9 @@ pub struct Instance {
     /// By event number, how often an activity without a result has lost its worker or its process.
     #[prost(btree_map = "int32, uint32", tag = "32")]
     pub interruptions: BTreeMap<i32, u32>,
+    /// For a rerun: the task execution ids of copied activities, by the ids under which the SDK retries them.
+    #[prost(btree_map = "string, string", tag = "33")]
+    pub execution_ids: BTreeMap<String, String>,
 }
 
 /// A turn or an activity that any process may run, not only the owner of its instance.
@@ -280,6 +283,9 @@ pub(crate) struct Message {
     /// For an activity that another app requests: set once the workers of a process have not known it.
     #[prost(message, optional, tag = "8")]
     pub(crate) offer: Option<Offer>,
+    /// For an activity that another app requests: whether it has lost a worker or a process that was running it.
+    #[prost(bool, tag = "9")]
+    pub(crate) has_begun: bool,
     /// The app whose workflow has sent the message, if that is another app.
     #[prost(string, tag = "20")]
     pub(crate) sender: String,

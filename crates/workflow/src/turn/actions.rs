@@ -42,7 +42,7 @@ impl Turn {
             }
             WorkflowActionType::CreateTimer(timer) => {
                 let due_us = due(timer.fire_at.as_ref());
-                record(created(timer));
+                record(created(&self.record, timer));
                 let pending =
                     due_us.map(|due_us| PendingTimer { number: id.cast_unsigned(), due_us });
                 self.record.timers.extend(pending);
@@ -309,7 +309,7 @@ fn scheduled(record: &Instance, id: i32, task: pb::ScheduleTaskAction) -> EventT
     let task_execution_id = match task.task_execution_id {
         // Deterministic, so that it is the same when the turn is repeated.
         given if given.is_empty() => format!("{}-{id}", record.run),
-        given => given,
+        given => record.execution_id(&given).to_owned(),
     };
     EventType::TaskScheduled(pb::TaskScheduledEvent {
         name: task.name,
@@ -375,12 +375,14 @@ fn detached(
     Outgoing { app, instance: new.instance_id, message }
 }
 
-fn created(timer: pb::CreateTimerAction) -> EventType {
+fn created(record: &Instance, timer: pb::CreateTimerAction) -> EventType {
     use pb::{create_timer_action::Origin as Asked, timer_created_event::Origin as Kept};
     let origin = timer.origin.map(|origin| match origin {
         Asked::CreateTimer(origin) => Kept::CreateTimer(origin),
         Asked::ExternalEvent(origin) => Kept::ExternalEvent(origin),
-        Asked::ActivityRetry(origin) => Kept::ActivityRetry(origin),
+        Asked::ActivityRetry(origin) => Kept::ActivityRetry(pb::TimerOriginActivityRetry {
+            task_execution_id: record.execution_id(&origin.task_execution_id).to_owned(),
+        }),
         Asked::ChildWorkflowRetry(origin) => Kept::ChildWorkflowRetry(origin),
     });
     EventType::TimerCreated(pb::TimerCreatedEvent {

@@ -3,6 +3,7 @@
 //! Pure: the same inputs always give the same result.
 
 mod actions;
+mod retries;
 
 pub(crate) use actions::{child_span, propagated_history, remote, run_of};
 
@@ -154,6 +155,7 @@ pub(crate) fn conclude(
         record.patches = version.patches;
     }
     record.custom_status = response.custom_status.or(record.custom_status.take());
+    record.link_retries(context.past, &events, &response.actions);
     let mut turn = Turn::begin(context, record, events);
     let mut routers = response.actions.iter().filter_map(|action| action.router.as_ref());
     if let Some(error) = routers.find_map(|router| namespace::target(context.app, router).err()) {

@@ -1,0 +1,104 @@
+//! Gives all attempts of an activity one task execution id, so that it can serve as an idempotency key.
+//!
+//! The SDKs do that themselves, except in a rerun: the Python SDK derives its ids from the id of the instance, so it
+//! retries a copied activity under an id that the first attempt did not have.
+
+use crate::{history::decoded, tables::Instance};
+use bytes::Bytes;
+use outrigger_proto::workflows::{
+    self as pb, HistoryEvent, create_timer_action::Origin, history_event::EventType,
+    workflow_action::WorkflowActionType,
+};
+
+impl Instance {
+    /// The task execution id of the activity that the SDK knows by the id `given`.
+    pub(super) fn execution_id<'a>(&'a self, given: &'a str) -> &'a str {
+        self.execution_ids.get(given).map_or(given, String::as_str)
+    }
+
+    /// Links the retries among `actions` whose ids no attempt has had to the failures among the `new` events. An SDK
+    /// retries in the order of the failures. If it retries only some of them, nothing is linked.
+    pub(super) fn link_retries(
+        &mut self,
+        past: &[Bytes],
+        new: &[HistoryEvent],
+        actions: &[pb::WorkflowAction],
+    ) {
+        let mut failed: Vec<&str> = new.iter().filter_map(failure).collect();
+        let mut unknown = Vec::new();
+        for given in actions.iter().filter_map(retry) {
+            match failed.iter().position(|id| *id == self.execution_id(given)) {
+                Some(at) => drop(failed.remove(at)),
+                None => unknown.push(given),
+            }
+        }
+        if unknown.is_empty() || failed.is_empty() {
+            return;
+        }
+        for event in past.iter().filter_map(|event| decoded(event).ok()) {
+            unknown.retain(|given| failure(&event) != Some(self.execution_id(given)));
+        }
+        if unknown.len() == failed.len() {
+            let pairs = unknown.into_iter().zip(failed);
+            self.execution_ids.extend(pairs.map(|(given, id)| (given.to_owned(), id.to_owned())));
+        }
+    }
+}
+
+/// The execution id of the activity whose failure `event` reports.
+fn failure(event: &HistoryEvent) -> Option<&str> {
+    match &event.event_type {
+        Some(EventType::TaskFailed(failed)) => Some(&failed.task_execution_id),
+        _ => None,
+    }
+}
+
+/// The execution id of the activity whose next attempt `action` waits for.
+fn retry(action: &pb::WorkflowAction) -> Option<&str> {
+    match &action.workflow_action_type {
+        Some(WorkflowActionType::CreateTimer(pb::CreateTimerAction {
+            origin: Some(Origin::ActivityRetry(retry)),
+            ..
+        })) => Some(retry.task_execution_id.as_str()).filter(|id| !id.is_empty()),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::turn::unnumbered_event;
+    use prost::Message;
+
+    /// The links after a turn with the failures `new`, in which the SDK sets retry timers for `retried`.
+    fn links(past: &[&str], new: &[&str], retried: &[&str]) -> Vec<String> {
+        let failed = |id: &&str| {
+            let failed =
+                pb::TaskFailedEvent { task_execution_id: (*id).to_owned(), ..Default::default() };
+            unnumbered_event(0, EventType::TaskFailed(failed))
+        };
+        let timer = |id: &&str| {
+            let retry = pb::TimerOriginActivityRetry { task_execution_id: (*id).to_owned() };
+            let origin = Some(Origin::ActivityRetry(retry));
+            let timer = pb::CreateTimerAction { origin, ..Default::default() };
+            let workflow_action_type = Some(WorkflowActionType::CreateTimer(timer));
+            pb::WorkflowAction { workflow_action_type, ..Default::default() }
+        };
+        let past: Vec<Bytes> = past.iter().map(|id| failed(id).encode_to_vec().into()).collect();
+        let (new, actions): (Vec<_>, Vec<_>) =
+            (new.iter().map(failed).collect(), retried.iter().map(timer).collect());
+        let mut record = Instance::default();
+        record.link_retries(&past, &new, &actions);
+        record.execution_ids.iter().map(|(given, id)| format!("{given}={id}")).collect()
+    }
+
+    #[test]
+    fn a_retry_gets_the_id_of_its_own_first_attempt_and_of_no_other() {
+        assert_eq!(links(&[], &["a"], &["x"]), ["x=a"]);
+        assert_eq!(links(&[], &["a", "b", "c"], &["x", "b", "y"]), ["x=a", "y=c"]);
+        assert_eq!(links(&[], &["a"], &["a"]), [""; 0]);
+        assert_eq!(links(&[], &["a", "b"], &["x"]), [""; 0]);
+        // The Go SDK sets the timer only when the workflow awaits the activity.
+        assert_eq!(links(&["a"], &["b"], &["a"]), [""; 0]);
+    }
+}
