@@ -5,13 +5,13 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_coordination::{
     Assignment, Fence, GroupError, Groups, Joining, Running, SessionError, Sessions,
 };
-use outrigger_kernel::{Deadline, TaskHandle};
+use outrigger_kernel::{Deadline, TaskHandle, within};
 use outrigger_keyspace::Space;
 use std::{collections::BTreeMap, fmt, pin::pin, time::Duration};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-/// How long an unresponsive process keeps its slots and its claims, by default.
+/// How long an unresponsive process keeps its slots, by default. It keeps its claims twice as long.
 pub const LEASE: Duration = Duration::from_secs(4);
 /// How long a slot's task may take to end when the slot is to move.
 const DRAIN: Duration = Duration::from_secs(10);
@@ -65,7 +65,7 @@ impl Slots {
         }
     }
 
-    /// Sets how long an unresponsive process keeps its slots and claims.
+    /// Sets how long an unresponsive process keeps its slots. It keeps its claims twice as long.
     #[must_use]
     pub fn with_lease(mut self, lease: Duration) -> Self {
         self.joining.lifetime = lease;
@@ -178,30 +178,34 @@ impl Slots {
         until_done(&**self.space.world(), group, open).await.id
     }
 
-    /// Renews `session` until `work` has ended, and then closes it. Returns `false`, and drops `work`, if the session
-    /// has expired before.
-    pub async fn keep_session(&self, session: &str, work: impl Future<Output = ()>) -> bool {
-        let (world, lease) = (&**self.space.world(), self.joining.lifetime);
+    /// Renews `session` until `work` has ended, and then closes it. If it expires meanwhile, it is opened again, so that
+    /// the claims that nobody has taken away yet stay valid.
+    pub async fn keep_session(&self, session: &str, work: impl Future<Output = ()>) {
+        let (world, Joining { member, lifetime: lease, .. }) =
+            (&**self.space.world(), &self.joining);
+        let renew = async || {
+            let deadline = Deadline::after(world, *lease / 3);
+            match self.sessions.renew(session, deadline).await {
+                Err(SessionError::Gone) => {
+                    self.sessions.reopen(session, member, *lease, self.deadline()).await.is_ok()
+                }
+                renewed => renewed.is_ok(),
+            }
+        };
         let renewing = async {
-            let mut pause = lease / 3;
+            let mut pause = *lease / 3;
             loop {
                 world.sleep(pause).await;
-                pause = match self.sessions.renew(session, Deadline::after(world, lease / 3)).await
-                {
-                    Ok(_) => lease / 3,
-                    Err(SessionError::Gone) => return,
-                    Err(_) => RETRY_DELAY.min(lease / 10),
-                };
+                pause = if renew().await { *lease / 3 } else { RETRY_DELAY.min(*lease / 10) };
             }
         };
         tokio::select! {
             biased;
             () = work => {}
-            () = renewing => return false,
+            () = renewing => {}
         }
         // If this fails, the session expires.
         drop(self.sessions.close(session, self.deadline()).await);
-        true
     }
 
     /// The name of this process among the members of the group.
@@ -217,16 +221,27 @@ impl Slots {
     }
 
     /// Waits until the session of a claim has ended, so that its work must be started again.
+    ///
+    /// All sessions expire while the store is away. So one that has expired counts as ended only if its process has not
+    /// opened it again a lease after the store has told so.
     pub async fn session_ended(&self, session: &str) {
         let (world, mut changes) = (&**self.space.world(), self.sessions.watch(session));
         let status = || self.sessions.status(session, self.deadline());
-        while let Some(status) = until_done(world, &self.joining.group, status).await {
-            let left = status.alive.expires_at.since(self.space.now());
-            tokio::select! {
-                biased;
-                _ = changes.changed() => {}
-                () = world.sleep(left.max(Duration::from_millis(50))) => {}
+        let (lease, mut expires_at, mut was_missing) = (self.joining.lifetime, None, false);
+        loop {
+            if let Some(status) = until_done(world, &self.joining.group, status).await {
+                (expires_at, was_missing) = (Some(status.alive.expires_at), false);
+                let left = status.alive.expires_at.since(self.space.now());
+                let until = Deadline::after(world, left.max(Duration::from_millis(50)));
+                let _changed = within(world, until, changes.changed()).await;
+                continue;
             }
+            // The margin is for a renewal that the store has lost in a crash.
+            let is_closed = expires_at.is_some_and(|at| self.space.now().plus(lease / 2) < at);
+            if is_closed || std::mem::replace(&mut was_missing, true) {
+                return;
+            }
+            world.sleep(lease).await;
         }
     }
 

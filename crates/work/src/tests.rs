@@ -131,7 +131,7 @@ async fn a_slot_moves_after_its_task_has_drained_and_when_its_member_leaves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_ends_with_its_work_or_a_lease_after_its_process() {
+async fn a_session_ends_with_its_work_or_two_leases_after_its_process() {
     let (world, space) = setup();
     let slots = Slots::new(&space, "store", "app", 1);
     let soon = |seconds| Deadline::after(&*world, seconds * SECOND);
@@ -140,14 +140,22 @@ async fn a_session_ends_with_its_work_or_a_lease_after_its_process() {
         slots.session_ended(&session).await;
         world.mono().since(start).as_secs()
     };
-    assert_eq!(
-        tokio::join!(slots.keep_session(&session, world.sleep(60 * SECOND)), ended),
-        (true, 60)
-    );
+    assert_eq!(tokio::join!(slots.keep_session(&session, world.sleep(60 * SECOND)), ended).1, 60);
 
     let session = slots.open_session().await;
     assert!(within(&*world, soon(9), slots.keep_session(&session, pending())).await.is_err());
-    assert!(within(&*world, soon(1), slots.session_ended(&session)).await.is_err());
-    assert!(within(&*world, soon(4), slots.session_ended(&session)).await.is_ok());
-    assert!(!slots.keep_session(&session, pending()).await);
+    assert!(within(&*world, soon(6), slots.session_ended(&session)).await.is_err());
+    assert!(within(&*world, soon(5), slots.session_ended(&session)).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_that_has_expired_during_an_outage_goes_on() {
+    let (world, space) = setup();
+    let slots = Slots::new(&space, "store", "app", 1);
+    let session = slots.open_session().await;
+    world.sleep(60 * SECOND).await;
+    tokio::select! {
+        () = slots.session_ended(&session) => panic!("its claims are taken away"),
+        () = slots.keep_session(&session, world.sleep(60 * SECOND)) => {}
+    }
 }

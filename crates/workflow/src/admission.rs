@@ -167,8 +167,7 @@ impl Hub {
             // The workers have left meanwhile, and those of other processes need the permits.
             () = self.workers.when(is_workerless) => return None,
         };
-        let is_valid =
-            permits.as_ref().is_none_or(|held| Some(&held.session) == self.session().as_ref());
+        let is_valid = permits.as_ref().is_none_or(|held| held.session.is_alive());
         is_valid.then(|| Ticket { class: class.clone(), reservation, memory, _permits: permits })
     }
 

@@ -13,7 +13,7 @@ use crate::{
     work_stream::WorkStream,
     workers::{Response, Workers},
 };
-use outrigger_coordination::Locks;
+use outrigger_coordination::{Locks, RenewedSession};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::Space;
 use outrigger_proto::workflows::{self as pb, OrchestrationStatus};
@@ -62,6 +62,7 @@ pub(crate) struct Hub {
     limits: Mutex<Arc<Limits>>,
     /// Provides the permits for global concurrency limits, and the status of the group.
     pub(crate) locks: Locks,
+    pub(crate) permit_session: tokio::sync::Mutex<Option<Arc<RenewedSession>>>,
     pub(crate) observer: OnceLock<Box<dyn Observer>>,
 }
 
@@ -133,6 +134,7 @@ impl Workflows {
             retention: Mutex::default(),
             limits: Mutex::default(),
             locks: Locks::new(space.clone(), ownership::STORE),
+            permit_session: tokio::sync::Mutex::default(),
             observer: OnceLock::new(),
             space,
         }))

@@ -1,10 +1,12 @@
 //! Limits on workflows and activities: how many run at once, in one process and in all, and for how long.
 //!
-//! Global limits are permits in the store, held under the process's group session, so they are freed when the process
+//! Global limits are permits in the store, held under a session of the process, so they are freed when the process
 //! exits. An app without global limits pays nothing for them.
 
 use crate::{hub::Hub, workers::Kind};
-use outrigger_coordination::{LockError, LockRequest, Locks, Mode, PERMITS_MAX};
+use outrigger_coordination::{
+    LockError, LockRequest, Locks, Mode, PERMITS_MAX, RenewedSession, SessionRenewer,
+};
 use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::limits::TRANSACTION_AGE_MAX;
 use outrigger_work::RETRY_DELAY;
@@ -57,7 +59,7 @@ pub(crate) struct Permits {
     world: Arc<dyn World>,
     owner: String,
     /// The session under which they are held.
-    pub(crate) session: String,
+    pub(crate) session: Arc<RenewedSession>,
     held: Vec<String>,
     /// Whether a request has failed whose commit may still happen.
     is_uncertain: bool,
@@ -67,7 +69,7 @@ impl Hub {
     /// Acquires a permit of each of these global limits. `None` if the store has failed or the session has ended.
     pub(crate) async fn permits(&self, kind: Kind, limits: &[(&str, u32)]) -> Option<Permits> {
         let (locks, world) = (self.locks.clone(), Arc::clone(self.world()));
-        let (owner, session) = (self.new_id(), self.session()?);
+        let (owner, session) = (self.new_id(), self.permit_session().await?);
         let mut permits =
             Permits { locks, world, owner, session, held: Vec::new(), is_uncertain: false };
         for (name, of) in limits {
@@ -76,7 +78,7 @@ impl Hub {
                 resource: format!("{:x}", xxh3_128(key.as_bytes())),
                 owner: permits.owner.clone(),
                 ttl: LOCK_TIMEOUT,
-                session: Some(permits.session.clone()),
+                session: Some(permits.session.id().to_owned()),
                 mode: Mode::Permit { of: (*of).clamp(1, PERMITS_MAX) },
                 reentrant: false,
             };
@@ -90,6 +92,27 @@ impl Hub {
             }
         }
         Some(permits)
+    }
+
+    /// The session for permits. It is not that of the claims, which is opened again after it has expired.
+    async fn permit_session(&self) -> Option<Arc<RenewedSession>> {
+        let mut session = self.permit_session.lock().await;
+        if !session.as_ref().is_some_and(|session| session.is_alive()) {
+            let renewer = SessionRenewer::new(self.locks.sessions().clone());
+            let deadline = Deadline::after(&**self.world(), LOCK_TIMEOUT);
+            let opened = renewer.open(self.ownership.member(), self.ownership.lease, deadline);
+            *session = opened.await.ok().map(Arc::new);
+        }
+        session.clone()
+    }
+
+    /// Frees all permits of this process.
+    pub(crate) async fn close_permit_session(&self) {
+        if let Some(session) = self.permit_session.lock().await.take() {
+            let deadline = Deadline::after(&**self.world(), self.ownership.lease);
+            // If this fails, the session expires.
+            drop(self.locks.close_session(session.id(), deadline).await);
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 /// The name of the lock store that holds the groups of workflows.
@@ -32,13 +32,12 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 const PAGE: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
 /// How many instances are being woken at once, so that a backlog does not become as many runners.
 const WAKING_MAX: usize = 256;
-/// The maximum number of ended sessions that are remembered.
-const ENDED_MAX: usize = 1_024;
 
 /// The slots of one app, as one process has them.
 pub(crate) struct Ownership {
     slots: Slots,
-    /// The session under which this process claims activities and holds permits.
+    pub(crate) lease: Duration,
+    /// The session under which this process claims activities.
     session: Mutex<Option<String>>,
     owned: Mutex<BTreeMap<u32, Arc<Slot>>>,
     is_member: Mutex<bool>,
@@ -53,14 +52,15 @@ pub(crate) struct Ownership {
     waking: Arc<Semaphore>,
     /// The instances that have offers, with the revisions of those.
     pub(crate) offered: Mutex<BTreeMap<String, u64>>,
-    /// The sessions that have claims, each with the instances that wait for its end; `None` once it has ended.
-    claimants: Mutex<BTreeMap<String, Option<BTreeSet<String>>>>,
+    /// The sessions of other processes that have claims, each with the instances that wait for its end.
+    claimants: Mutex<BTreeMap<String, BTreeSet<String>>>,
 }
 
 impl Ownership {
     pub(crate) fn new(space: &Space, app: &str, lease: Duration) -> Self {
         Self {
             slots: Slots::new(space, STORE, app, SLOTS).with_lease(lease),
+            lease,
             session: Mutex::default(),
             owned: Mutex::default(),
             is_member: Mutex::default(),
@@ -122,6 +122,7 @@ impl Hub {
                 *locked(&self.ownership.session) = Some(session.clone());
                 slots.keep_session(&session, self.take_part()).await;
                 *locked(&self.ownership.session) = None;
+                self.close_permit_session().await;
             }
             let mut is_member = locked(&self.ownership.is_member);
             if closed.is_cancelled() || self.workers.count() == 0 {
@@ -261,30 +262,32 @@ impl Hub {
 
     /// Wakes an instance once few enough others are being woken. With `retries`, a stalled one is tried again.
     pub(crate) async fn wake_in_turn(self: &Arc<Self>, instance: &str, retries: bool) {
-        let pace = Arc::clone(&self.ownership.waking).acquire_owned().await.ok();
-        self.signal(instance, Signal::Woken { pace, retries });
+        self.signal(instance, Signal::Woken { pace: self.pace().await, retries });
     }
 
-    /// Whether the session of a claim is known to have ended. If not, `instance` is woken when it has.
-    pub(crate) fn has_claim_ended(self: &Arc<Self>, session: &str, instance: &str) -> bool {
+    async fn pace(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.ownership.waking).acquire_owned().await.ok()
+    }
+
+    /// Tells the runner of `instance` when the session of a claim has ended.
+    pub(crate) fn watch_claim(self: &Arc<Self>, session: &str, instance: &str) {
         let mut claimants = locked(&self.ownership.claimants);
-        if claimants.len() >= ENDED_MAX {
-            claimants.retain(|known, waiting| waiting.is_some() || known == session);
-        }
         let waiting = claimants.entry(session.to_owned()).or_insert_with_key(|session| {
             let (hub, session) = (Arc::clone(self), session.clone());
-            let watching = async move { hub.until_stopped(hub.watch_claimant(&session)).await };
+            let watching = async move { hub.until_stopped(hub.watch_claimant(session)).await };
             drop(self.world().spawn("workflow claims", Box::pin(watching)));
-            Some(BTreeSet::new())
+            BTreeSet::new()
         });
-        waiting.as_mut().map(|waiting| waiting.insert(instance.to_owned())).is_none()
+        waiting.insert(instance.to_owned());
     }
 
-    async fn watch_claimant(self: &Arc<Self>, session: &str) {
-        self.ownership.slots.session_ended(session).await;
-        let waiting = locked(&self.ownership.claimants).insert(session.to_owned(), None);
-        for instance in waiting.flatten().unwrap_or_default() {
-            self.wake_in_turn(&instance, false).await;
+    /// The end is not remembered: a process that comes back makes new claims under the same session.
+    async fn watch_claimant(self: &Arc<Self>, session: String) {
+        self.ownership.slots.session_ended(&session).await;
+        let waiting = locked(&self.ownership.claimants).remove(&session);
+        for instance in waiting.unwrap_or_default() {
+            let (session, pace) = (session.clone(), self.pace().await);
+            self.signal(&instance, Signal::SessionEnded { session, pace });
         }
     }
 

@@ -17,7 +17,7 @@ const ID_BYTES: usize = 32;
 /// A session just opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// Its id, never reused: 32 hexadecimal digits that cannot be guessed.
+    /// Its id, which no other session has: 32 hexadecimal digits that cannot be guessed.
     pub id: String,
     /// The revision of the commit that opened it: greater than that of every earlier session.
     pub token: u64,
@@ -72,6 +72,31 @@ impl Sessions {
         }
         let world = self.space.world();
         let id = format!("{:016x}{:016x}", world.random(), world.random());
+        self.store_as(id, name, ttl, deadline).await
+    }
+
+    /// Opens a session of this process again after it has expired, with the same id and a new token. That suits a
+    /// session that only shows that its process is there. No lock may have been held under it: it would be held again.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn reopen(
+        &self,
+        id: &str,
+        name: &str,
+        ttl: Duration,
+        deadline: Deadline,
+    ) -> Result<Session, SessionError> {
+        self.store_as(id.to_owned(), name, ttl, deadline).await
+    }
+
+    async fn store_as(
+        &self,
+        id: String,
+        name: &str,
+        ttl: Duration,
+        deadline: Deadline,
+    ) -> Result<Session, SessionError> {
         let key = (self.store(), id.clone());
         let body = async |tx: Tx| {
             let now = self.space.now();
@@ -81,7 +106,7 @@ impl Sessions {
             tx.put(&SESSIONS, &key, &row, Some(expires_at));
             Ok(expires_at)
         };
-        let sent_at = world.mono();
+        let sent_at = self.space.world().mono();
         let (expires_at, token) = transact(&self.space, deadline, body).await?;
         self.leases.write(&id, ttl, sent_at, Alive { token, expires_at });
         Ok(Session { id, token, expires_at })

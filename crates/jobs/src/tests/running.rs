@@ -92,7 +92,7 @@ async fn a_call_is_repeated_once_after_a_crash() {
     let _second = setup.process();
     setup.pass(200).await;
     let calls = setup.calls();
-    assert!(matches!(calls[..], [1, 60..=65]), "{calls:?}");
+    assert!(matches!(calls[..], [1, 64..=69]), "{calls:?}");
     assert_eq!(setup.count().await, 0);
 }
 

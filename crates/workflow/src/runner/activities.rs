@@ -76,11 +76,7 @@ impl Runner {
             if Some(&claim.session) == session.as_ref() {
                 let is_over = |it: &mut i32| !running.contains(it) && !taken.contains(it);
                 lost.extend(claim.activities.extract_if(.., is_over));
-            } else if !claim.activities.is_empty()
-                && self.is_owner()
-                && (hub.has_claim_ended(&claim.session, id)
-                    || Bug::IgnoreActivityClaims.is_planted())
-            {
+            } else if !claim.activities.is_empty() && self.is_lost(claim) {
                 lost.append(&mut claim.activities);
                 // That process may have stored results before it left.
                 commit.has_read_inbox = true;
@@ -92,6 +88,17 @@ impl Runner {
         }
         record.claims.retain(|claim| !claim.activities.is_empty());
         taken
+    }
+
+    /// Whether this process may take away the claim of another one. If it is too early to tell, the runner is sent a
+    /// signal later.
+    pub(super) fn is_lost(&self, claim: &Claim) -> bool {
+        let has_ended =
+            self.ended_sessions.contains(&claim.session) || Bug::IgnoreActivityClaims.is_planted();
+        if self.is_owner() && !has_ended {
+            self.hub.watch_claim(&claim.session, &self.keys.instance);
+        }
+        self.is_owner() && has_ended
     }
 
     /// Claims the activities that are not `taken`, as far as there are tickets, and queues the instance for the others.
@@ -107,7 +114,7 @@ impl Runner {
         let Some(session) = session.filter(|_| self.has_unclaimed(record, taken)) else { return };
         let running = self.hub.activities.in_flight(&self.keys.instance, &record.run);
         let pending: HashSet<i32> = record.activities.iter().copied().collect();
-        // Those that this process has started under an earlier session.
+        // Those that still run here, although their claims were taken away.
         let unclaimed = |number: &i32| {
             pending.contains(number) && !taken.contains(number) && self.may_run(record, *number)
         };

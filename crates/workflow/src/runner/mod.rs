@@ -74,6 +74,8 @@ pub(crate) enum Signal {
         /// Whether the workers have changed, so that a stalled instance is tried again.
         retries: bool,
     },
+    /// The process that has claimed activities under this session is lost.
+    SessionEnded { session: String, pace: Option<OwnedSemaphorePermit> },
     /// An activity has ended on its worker.
     Activity(Report),
     /// The instance's turn in a queue has come.
@@ -104,6 +106,8 @@ pub(crate) struct Runner {
     results: Vec<NewEvent>,
     /// The activities that have come back without having begun, which is no interruption.
     given_back: BTreeSet<i32>,
+    /// The sessions whose claims are to be taken away.
+    ended_sessions: Vec<String>,
     /// Clients' requests to start the instance.
     start_requests: VecDeque<StartRequest>,
     creating: Option<Creating>,
@@ -136,6 +140,7 @@ impl Runner {
             inbox: Inbox::default(),
             results: Vec::new(),
             given_back: BTreeSet::new(),
+            ended_sessions: Vec::new(),
             start_requests: VecDeque::new(),
             creating: None,
             tickets: Vec::new(),
@@ -172,6 +177,10 @@ impl Runner {
             Signal::Woken { pace, retries } => {
                 (self.is_stale, self.pace) = (true, pace);
                 self.retries |= retries && self.reconnects_until().is_none();
+            }
+            Signal::SessionEnded { session, pace } => {
+                (self.is_stale, self.pace) = (true, pace);
+                self.ended_sessions.push(session);
             }
             Signal::Activity(report) => {
                 self.hub.activities.reported(&self.keys.instance, &report);
@@ -229,6 +238,7 @@ impl Runner {
     /// Waits for a signal. Returns whether the runner must exit.
     async fn wait(&mut self) -> bool {
         self.tickets.clear();
+        self.ended_sessions.clear();
         let world = Arc::clone(self.hub.world());
         let goes_on = self.record().is_some_and(|record| !record.has_ended()) && self.is_owner();
         let cached =

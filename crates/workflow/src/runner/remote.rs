@@ -54,14 +54,14 @@ impl Runner {
             if Some(&claim.session) == session.as_ref() {
                 return is_running;
             }
-            let has_ended = || hub.has_claim_ended(&claim.session, &id);
-            slot.is_none() || !has_ended() && !Bug::IgnoreActivityClaims.is_planted()
+            !self.is_lost(claim)
         });
         let Some(EventType::TaskScheduled(task)) =
             event.event_type.as_ref().filter(|_| !is_claimed)
         else {
             return Ok(Next::Wait);
         };
+        message.has_begun |= message.claim.is_some() && !self.given_back.contains(&number);
         let offer = message.offer.as_ref();
         let may_run = slot.is_some() || offer.is_some() && hub.takes_offers();
         let is_declined = offer.is_some_and(|offer| hub.has_declined(offer));
@@ -102,11 +102,13 @@ impl Runner {
         Ok(Next::Again)
     }
 
-    /// Sends the result to the caller, unless it only says that the activity is unknown here and others may know it.
+    /// Sends the result to the caller, unless it only says that the activity is unknown here and others may know it,
+    /// or have known it.
     async fn answer(&mut self, mut request: Request) -> Result<Next, StoreFault> {
         let Some(result) = self.results.first() else { return Ok(Next::Again) };
         let mut offer = request.message.offer.clone().unwrap_or_default();
-        if result.is_unknown && !self.hub.decline(&mut offer).await? {
+        if result.is_unknown && (!self.hub.decline(&mut offer).await? || request.message.has_begun)
+        {
             let session = self.hub.session();
             request.message.claim.take_if(|claim| Some(&claim.session) == session.as_ref());
             request.message.offer = Some(offer);

@@ -162,3 +162,18 @@ async fn work_that_has_begun_waits_while_its_code_is_away() {
         assert!(end(&other, "a").await.1.is_some());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_activity_of_another_app_that_has_begun_waits_while_its_code_is_away() {
+    let setup = Setup::new();
+    let (canary, caller) = (setup.app("shop"), setup.app("blog"));
+    setup.scripted(&caller);
+    let mut items = canary.connect(&[], WORKER_CONCURRENCY);
+    caller.start(start("a", "order", "activity:shop:add")).await.unwrap();
+    assert!(matches!(items.next().await.unwrap().work, Some(Work::Activity(_))));
+    drop(items);
+    let _other = old(&setup, Lacks::Activity);
+    setup.pass(65).await;
+    setup.scripted(&canary);
+    assert_eq!(end(&caller, "a").await.1.unwrap(), "add");
+}

@@ -88,6 +88,7 @@ impl Block for Topic {
     const SEEDS: u64 = 100;
     const SOMETIMES: &'static [&'static str] =
         &["a consumer of another process", "a dead letter", "a repeat after a fault", "a retry"];
+    const CLAIMS_WORK: bool = false;
 
     fn begin(model: &Arc<Model>) -> Arc<Self> {
         let topic = Arc::new(Self {

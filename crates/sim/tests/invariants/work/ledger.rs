@@ -1,7 +1,8 @@
 //! The ledger of a run: every execution, every fault, and what is expected to happen. It makes the checks that all blocks
 //! share.
 //!
-//! - **Once.** A piece of work starts once, and once more for each fault that hit a process where it started.
+//! - **Once.** A piece of work starts once, and once more for each fault that hit a process where it started. An
+//!   outage of the store that hits all processes is no such fault for work that is claimed.
 //! - **Not after its end**, and **never early**.
 //! - **In time.** What is [expected](Ledger::expect) happens within [`PATIENCE`], unless one of its *excuses* holds, such
 //!   as "the app is away". Other work that waits or fails is no excuse. The answer to a request is expected too.
@@ -33,9 +34,21 @@ pub(super) struct Fault {
     pub(super) lasts: Duration,
     /// Whether it keeps a process from learning of an end, or from handing out work at once.
     pub(super) delays: bool,
+    /// Whether work may start again because of it.
+    pub(super) repeats: bool,
 }
 
 impl Fault {
+    /// The end of a process or an app, which takes no time.
+    pub(super) fn end_on(node: usize) -> Self {
+        Self { node: Some(node), lasts: Duration::ZERO, delays: false, repeats: true }
+    }
+
+    /// A fault that `lasts`.
+    pub(super) fn lasting(node: Option<usize>, lasts: Duration) -> Self {
+        Self { node, lasts, delays: true, repeats: true }
+    }
+
     fn hits(&self, node: Option<usize>) -> bool {
         self.node.zip(node).is_none_or(|(hit, node)| hit == node)
     }
@@ -157,7 +170,8 @@ impl Ledger {
         state.starts.entry(work.to_owned()).or_default().push((now, node));
         let starts = &state.starts[work];
         let faults = state.faults.iter().filter(|(fault, until)| {
-            *until + self.recovery() >= starts[0].0
+            fault.repeats
+                && *until + self.recovery() >= starts[0].0
                 && starts.iter().any(|(_, node)| fault.hits(*node))
         });
         let (times, faults) = (starts.len(), faults.count());
@@ -274,7 +288,7 @@ impl Ledger {
 
     /// How long the effects of a fault may last. A store's clock runs slow after it was set back.
     fn recovery(&self) -> Duration {
-        self.lease * 5 / 4 + REBALANCING
+        self.lease * 9 / 4 + REBALANCING
     }
 
     /// Whether a fault has had effects since the time `since`.

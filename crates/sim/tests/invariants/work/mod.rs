@@ -40,6 +40,8 @@ trait Block: Send + Sync + Sized + 'static {
     const SEEDS: u64;
     /// The situations that must have been [`seen`](ledger::Ledger::seen) after these.
     const SOMETIMES: &'static [&'static str];
+    /// Whether work is claimed before it starts, so that it outlasts an outage of the store.
+    const CLAIMS_WORK: bool = true;
 
     /// Draws the workload of a run, and [spawns](Model::spawn) its clients.
     fn begin(model: &Arc<Model>) -> Arc<Self>;

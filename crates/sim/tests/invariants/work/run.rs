@@ -45,7 +45,7 @@ fn play<B: Block>(run: &Simulation, findings: &Findings) -> Result<(), String> {
         model.spawn(delay, restart(Arc::clone(&model), Arc::clone(&block), number, node.clone()));
     }
     for _ in 0..if plan.has_faults { model.below(4) } else { 0 } {
-        model.spawn(model.time(), strike(Arc::clone(&model), nodes.clone(), store.clone()));
+        model.spawn(model.time(), strike::<B>(Arc::clone(&model), nodes.clone(), store.clone()));
     }
     let come_to_rest = || {
         let limit = run.elapsed() + 100 * plan.horizon + HOUR;
@@ -60,8 +60,8 @@ fn play<B: Block>(run: &Simulation, findings: &Findings) -> Result<(), String> {
     let calm = model.calm.clone();
     model.spawn(plan.horizon, async move { calm.cancel() });
     come_to_rest()?;
-    // Work that is wrongly started again may wait for a lease first.
-    run.run_for(plan.lease + SECOND);
+    // Work that is wrongly started again may wait for two leases first.
+    run.run_for(2 * plan.lease + SECOND);
     come_to_rest()?;
     model.spawn(Duration::ZERO, block.conclude());
     come_to_rest()
@@ -90,14 +90,16 @@ async fn restart<B: Block>(
             return;
         }
         if model.plan.has_faults && model.chance(600) {
-            let fault = Fault { node: Some(number), lasts: Duration::ZERO, delays: false };
-            ledger.fault("a kill", fault);
+            ledger.fault("a kill", Fault::end_on(number));
         } else {
             let _stopping = ledger.busy_with(STOPPING);
             ledger.change(&format!("node {number} is to stop"));
             stop.cancel();
             let _stopped = stopped.await;
             ledger.change(&format!("node {number} has stopped"));
+            if B::CLAIMS_WORK && link.was_cut_off() {
+                ledger.fault("a stop without the store", Fault::end_on(number));
+            }
         }
         node.kill();
         // Another process may take its place for good.
@@ -109,7 +111,7 @@ async fn restart<B: Block>(
 }
 
 /// One fault other than a kill.
-async fn strike(model: Arc<Model>, nodes: Vec<(Node, Link)>, store: Node) {
+async fn strike<B: Block>(model: Arc<Model>, nodes: Vec<(Node, Link)>, store: Node) {
     let (ledger, lease) = (&model.ledger, model.plan.lease);
     let number = model.below(nodes.len());
     let node = model.chance(700).then_some(number);
@@ -117,7 +119,7 @@ async fn strike(model: Arc<Model>, nodes: Vec<(Node, Link)>, store: Node) {
     let lasts = if model.chance(500) { model.between(lease / 2, 2 * lease) } else { model.time() };
     match model.below(6) {
         0 | 1 if !nodes[number].0.is_paused() => {
-            ledger.fault("a pause", Fault { node: Some(number), lasts, delays: true });
+            ledger.fault("a pause", Fault::lasting(Some(number), lasts));
             nodes[number].0.pause();
             model.sleep(lasts).await;
             nodes[number].0.resume();
@@ -128,7 +130,9 @@ async fn strike(model: Arc<Model>, nodes: Vec<(Node, Link)>, store: Node) {
                 true => (Trouble::Refuses, lasts.min(12 * SECOND)),
                 false => (Trouble::Hangs, lasts.min(2 * MINUTE)),
             };
-            ledger.fault(&format!("the store {trouble:?}"), Fault { node, lasts, delays: true });
+            let repeats = node.is_some() || !B::CLAIMS_WORK;
+            let fault = Fault { repeats, ..Fault::lasting(node, lasts) };
+            ledger.fault(&format!("the store {trouble:?}"), fault);
             hit.iter().for_each(|(_, link)| link.trouble(trouble, lasts));
             model.sleep(lasts).await;
         }
@@ -139,7 +143,7 @@ async fn strike(model: Arc<Model>, nodes: Vec<(Node, Link)>, store: Node) {
             ledger.skew(by);
             for by_ms in [by_ms, -by_ms] {
                 // A sleeping timer notices a jump within a minute.
-                let fault = Fault { node, lasts: lasts + by + MINUTE, delays: true };
+                let fault = Fault::lasting(node, lasts + by + MINUTE);
                 ledger.fault("a clock jump", fault);
                 clocks.clone().for_each(|node| node.jump_wall(by_ms));
                 model.sleep(lasts).await;

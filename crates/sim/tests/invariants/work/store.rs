@@ -49,6 +49,12 @@ impl Link {
         locked(&self.troubles).push((trouble, self.model.ledger.now() + lasts));
     }
 
+    /// Whether a process that has just stopped may have been unable to store its last results.
+    pub(super) fn was_cut_off(&self) -> bool {
+        let is_recent = |until| until + 5 * SECOND > self.model.ledger.now();
+        locked(&self.troubles).iter().any(|one| one.0 != Trouble::Flaky && is_recent(one.1))
+    }
+
     /// How much longer `trouble` lasts, if it does.
     fn has(&self, trouble: Trouble) -> Option<Duration> {
         let troubles = locked(&self.troubles);
@@ -93,7 +99,7 @@ impl Link {
             ("a commit arrives late", Some(late)),
         ]);
         let lasts = arrives.unwrap_or_default();
-        self.model.ledger.fault(what, Fault { node: Some(self.node), lasts, delays: true });
+        self.model.ledger.fault(what, Fault::lasting(Some(self.node), lasts));
         drop(arrives.map(|delay| self.send(transaction, delay)));
         match what {
             "a commit fails" => CommitError::Unavailable(what.to_owned()),

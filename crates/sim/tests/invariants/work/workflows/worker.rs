@@ -198,7 +198,7 @@ impl Worker {
         if !(model.plan.has_faults && model.chance(500)) {
             drop(self.in_flight.subscribe().wait_for(|count| *count == 0).await);
         } else if *self.in_flight.borrow() > 0 {
-            let fault = Fault { node: Some(self.seat.node), lasts: Duration::ZERO, delays: false };
+            let fault = Fault::end_on(self.seat.node);
             model.ledger.fault("a worker disconnects with work in flight", fault);
             // Otherwise it answers later. Without a token, nothing could tell which item such an answer is for.
             if !self.returns_tokens || model.chance(500) {
