@@ -71,6 +71,7 @@ mod dispatch;
 pub mod envelope;
 mod error;
 mod external;
+mod forward;
 mod lanes;
 mod later;
 mod ledger;
@@ -97,6 +98,7 @@ pub use dead_letters::{
 };
 pub use error::{IllegalName, PublishError, StoreError, SubscribeError};
 pub use external::{AnyBroker, External, ExternalBroker, ForgetError, Reader, Receipt, Received};
+pub use forward::forward;
 pub use member::{Connection, Peers, serve_member};
 pub use message::{NewMessage, Once};
 pub use pull::{Pulled, Puller};

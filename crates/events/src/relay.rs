@@ -7,11 +7,12 @@
 //! A message is settled when the other broker has accepted it, so it arrives at least once despite crashes, and waits
 //! here while that broker is unavailable. All messages have the same key here, so they arrive in order, however many
 //! runtimes take part and however often a publish is retried. One runtime dispatches to the group; when it ends, the
-//! others subscribe again, and one of them takes over.
+//! others subscribe again, and one of them takes over. A message that the other broker refuses stays at the head, and those
+//! of other keys pass it in the same batch.
 
 use crate::{
     AnyBroker, Batch, Broker, Consumer, Delivery, NewMessage, PublishError, SubscribeError,
-    SubscribeOptions, Verdict,
+    SubscribeOptions, Verdict, forward,
 };
 use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World};
 use outrigger_keyspace::{Space, Write};
@@ -63,7 +64,7 @@ impl Relay {
         to: AnyBroker,
         world: Arc<dyn World>,
     ) -> Result<Self, SubscribeError> {
-        Self::forward(broker, topic, (to, false), world).await
+        Self::subscribe(broker, topic, (to, false), world).await
     }
 
     /// Also forwards the messages in `broker`, that of the default namespace, which may be of any namespace. This ends
@@ -77,11 +78,12 @@ impl Relay {
         to: AnyBroker,
         world: Arc<dyn World>,
     ) -> Result<(), SubscribeError> {
-        self.adopted = Some(Box::new(Self::forward(broker, &self.topic, (to, true), world).await?));
+        self.adopted =
+            Some(Box::new(Self::subscribe(broker, &self.topic, (to, true), world).await?));
         Ok(())
     }
 
-    async fn forward(
+    async fn subscribe(
         broker: Arc<Broker>,
         topic: &str,
         (to, is_guest): (AnyBroker, bool),
@@ -184,17 +186,20 @@ impl Consumer for Forwarder {
                 metadata: delivery.metadata,
                 ..NewMessage::default()
             };
-            let messages = batch.into_iter().map(message).collect();
-            let due = Deadline::after(&*self.world, PUBLISHED_WITHIN);
-            let Err(error) = self.to.publish(&self.topic, messages, due).await else {
-                self.is_failing.store(false, Ordering::Relaxed);
-                return vec![Verdict::Ack; count];
+            let messages: Vec<_> = batch.into_iter().map(message).collect();
+            let send = |messages| {
+                let due = Deadline::after(&*self.world, PUBLISHED_WITHIN);
+                self.to.publish(&self.topic, messages, due)
             };
-            if !self.is_failing.swap(true, Ordering::Relaxed) {
+            let results = forward(&messages, send).await;
+            let error = results.iter().find_map(|result| result.as_ref().err());
+            let was_failing = self.is_failing.swap(error.is_some(), Ordering::Relaxed);
+            if let Some(error) = error.filter(|_| !was_failing) {
                 let topic = &self.topic;
                 tracing::warn!(%topic, %error, "committed events wait: they could not be published yet");
             }
-            vec![Verdict::retry(error.to_string()); count]
+            let retry = |error: PublishError| Verdict::retry(error.to_string());
+            results.into_iter().map(|result| result.map_or_else(retry, |()| Verdict::Ack)).collect()
         })
     }
 }

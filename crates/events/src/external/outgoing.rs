@@ -12,7 +12,7 @@
 
 use super::ExternalBroker;
 use crate::{
-    NewMessage, PublishError,
+    NewMessage, PublishError, forward,
     later::{BATCH, Delayed},
     publish::store_delayed,
     tables::{Message, OUTGOING, outgoing_of_key},
@@ -25,7 +25,7 @@ use outrigger_keyspace::{
     Write,
 };
 use outrigger_resilience::Backoff;
-use outrigger_work::{Limit, Row, Scan, Slot, Slots, until_done};
+use outrigger_work::{Row, Scan, Slot, Slots, until_done};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -154,9 +154,9 @@ impl Outgoing {
 
     /// Goes through the queues of `topic` until nothing fails, and returns the topic.
     async fn publish_topic(&self, topic: String, slot: &Slot) -> String {
-        let (backoff, mut limit) = (Backoff::exponential(PAUSES.0, PAUSES.1), BATCH);
+        let backoff = Backoff::exponential(PAUSES.0, PAUSES.1);
         for failures in 1..=u32::MAX {
-            let Err(error) = self.pass(&topic, &mut limit, slot).await else { break };
+            let Err(error) = self.pass(&topic, slot).await else { break };
             if failures == 1 {
                 let broker = &self.delayed.name;
                 tracing::warn!(broker, topic, %error, "delayed messages could not be published; retrying");
@@ -169,47 +169,52 @@ impl Outgoing {
         topic
     }
 
-    /// Publishes the queued messages of `topic`. After a refusal it lowers `limit` to single messages, to pass the
-    /// refused ones.
-    async fn pass(&self, topic: &str, limit: &mut Limit, slot: &Slot) -> Result<(), PublishError> {
+    /// Publishes the queued messages of `topic`, and passes over those that are refused.
+    async fn pass(&self, topic: &str, slot: &Slot) -> Result<(), PublishError> {
         let (mut left, mut outcome) = (self.queues_of(topic), Ok(()));
+        let send = async |messages| {
+            let due = Deadline::after(self.world(), PUBLISHED_WITHIN);
+            let answer = within(self.world(), due, self.broker.publish(topic, messages, due)).await;
+            answer.map_err(|elapsed| PublishError::Unknown(elapsed.to_string()))?
+        };
         loop {
             let _in_flight = self.batches.acquire().await;
-            let mut batch = self.read(left.clone(), *limit).await?;
+            let mut batch = self.read(left.clone()).await?;
             let Some(last) = batch.last().filter(|_| !slot.draining.is_cancelled()) else {
                 return outcome;
             };
-            // The rest of a key that was refused must wait.
-            let key = Some(&last.value.key).filter(|key| !key.is_empty());
-            let queue = key.map(|key| outgoing_of_key(&self.delayed.name, topic, key));
-            let after_key = queue.and_then(|queue| KeyRange::prefix(queue).end);
-            let after_batch = left.after(&last.stored_key).start;
+            let last_key = last.value.key.clone();
+            left = left.after(&last.stored_key);
             batch.sort_by_key(|row| row.key.3);
-            let (keys, messages): (Vec<_>, _) =
+            let (rows, messages): (Vec<_>, Vec<_>) =
                 batch.into_iter().map(|row| (row.stored_key, NewMessage::from(row.value))).unzip();
-            let due = Deadline::after(self.world(), PUBLISHED_WITHIN);
-            let answer = within(self.world(), due, self.broker.publish(topic, messages, due)).await;
-            match answer.map_err(|elapsed| PublishError::Unknown(elapsed.to_string()))? {
-                Ok(()) => {
-                    if !until_done(self.world(), WHAT, || self.delete(&keys, slot)).await {
-                        // The slot is lost; its task is about to be aborted.
-                        slot.draining.cancelled().await;
-                    }
-                    left.start = after_batch;
+            let (results, mut published) = (forward(&messages, send).await, Vec::new());
+            for ((row, message), result) in rows.into_iter().zip(messages).zip(results) {
+                if result.is_ok() {
+                    published.push(row);
+                    continue;
                 }
-                Err(error) if !error.is_refusal() => return Err(error),
-                Err(_) if keys.len() > 1 => limit.rows = 1,
-                Err(refusal) => {
-                    (limit.rows, outcome) = (1, Err(refusal));
-                    left.start = after_key.unwrap_or(after_batch);
+                outcome = result;
+                // The queue of the last key may go on beyond the batch, and must wait.
+                if !last_key.is_empty() && message.key == last_key {
+                    let queue = outgoing_of_key(&self.delayed.name, topic, &last_key);
+                    left.start = KeyRange::prefix(queue).end.unwrap_or(left.start);
                 }
+            }
+            let delete = || self.delete(&published, slot);
+            if !published.is_empty() && !until_done(self.world(), WHAT, delete).await {
+                // The slot is lost; its task is about to be aborted.
+                slot.draining.cancelled().await;
+            }
+            if outcome.as_ref().is_err_and(|error| !error.is_refusal()) {
+                return outcome;
             }
         }
     }
 
-    async fn read(&self, range: KeyRange, limit: Limit) -> Result<Vec<Queued>, StoreFault> {
+    async fn read(&self, range: KeyRange) -> Result<Vec<Queued>, StoreFault> {
         let snapshot = self.delayed.space.snapshot(Level::Linearizable).await?;
-        Scan::new(&*snapshot, &OUTGOING, range).limit(limit).rows().await
+        Scan::new(&*snapshot, &OUTGOING, range).limit(BATCH).rows().await
     }
 
     /// Deletes published messages. Returns false if the slot has another owner.

@@ -18,27 +18,27 @@ use std::{
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A broker that takes messages at once and answers after `latency`. It never answers for the topic `hangs`.
-struct Remote {
+pub(super) struct Remote {
     world: Arc<SimWorld>,
     latency: Duration,
     /// It is unavailable for a topic of this name, and refuses a message with this text.
-    failing: Mutex<&'static str>,
+    pub(super) failing: Mutex<&'static str>,
     got: Mutex<Vec<Vec<String>>>,
 }
 
 impl Remote {
-    fn new(setup: &Setup, latency: Duration) -> Arc<Self> {
+    pub(super) fn new(setup: &Setup, latency: Duration) -> Arc<Self> {
         let (world, failing) = (Arc::clone(&setup.world), Mutex::new("nothing"));
         Arc::new(Self { world, latency, failing, got: Mutex::default() })
     }
 
     /// The broker in one more process.
-    fn open(self: &Arc<Self>, setup: &Setup) -> External {
+    pub(super) fn open(self: &Arc<Self>, setup: &Setup) -> External {
         External::new(Arc::clone(self) as _, Arc::clone(&self.world) as _, "")
             .with_store(setup.space(), "app/b")
     }
 
-    fn texts(&self) -> Vec<String> {
+    pub(super) fn texts(&self) -> Vec<String> {
         self.got.lock().unwrap().concat()
     }
 }

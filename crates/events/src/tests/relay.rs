@@ -1,6 +1,6 @@
 //! The outbox relay: order and keys of forwarded messages.
 
-use super::{Setup, machine::Machine, message, numbers};
+use super::{Setup, delayed::Remote, machine::Machine, message, numbers};
 use crate::{
     AnyBroker, External, ExternalBroker, NewMessage, PublishError, Reader, Relay, SubscribeError,
 };
@@ -124,4 +124,30 @@ async fn a_namespace_relays_messages_stored_without_one_but_not_those_of_the_def
         |slow: &Slow| slow.got.lock().unwrap().iter().map(|it| it.1.clone()).collect::<Vec<_>>();
     assert_eq!(texts(&of_prod), ["unscoped", "prod", "prod", "prod", "prod"]);
     assert_eq!(texts(&of_default), ["default"; 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_message_holds_back_only_its_key() {
+    let setup = Setup::new();
+    let remote = Remote::new(&setup, Duration::ZERO);
+    *remote.failing.lock().unwrap() = "bad";
+    let (to, world) = (AnyBroker::External(remote.open(&setup)), Arc::clone(&setup.world));
+    let relay = Relay::start(setup.broker(), "t", to, world).await.unwrap();
+    let commit = async |key: &str, text: &str| {
+        let one = NewMessage { key: key.to_owned(), ..message(text) };
+        setup.space().write(relay.plan(vec![one]).await.unwrap()).await.unwrap();
+    };
+    commit("k", "bad").await;
+    commit("k", "behind").await;
+    setup.pass(Duration::from_secs(60)).await;
+    let mut texts = numbers(300);
+    for text in &texts {
+        commit("j", text).await;
+    }
+    setup.pass(Duration::from_secs(10)).await;
+    assert_eq!(remote.texts(), texts);
+    *remote.failing.lock().unwrap() = "nothing";
+    setup.pass(Duration::from_secs(4)).await;
+    texts.extend(["bad", "behind"].map(str::to_owned));
+    assert_eq!(remote.texts(), texts);
 }

@@ -25,7 +25,7 @@ mod tests;
 
 use outrigger_events::{AnyBroker, NewMessage};
 use outrigger_kernel::{Mono, Wall, World};
-use outrigger_state::{Change, ExternalStore, KeyPrefix, Set};
+use outrigger_state::{Change, ExternalStore, KeyPrefix};
 use record::Record;
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -143,9 +143,7 @@ impl OutboxPublisher {
         backlog.known.insert(key.clone());
         drop(backlog);
         let record = Record { key, events };
-        let json = Some("application/json".to_owned());
-        let set = Set { content_type: json, ..Set::new(&record.key, record.value()) };
-        (Change::Set(set), PendingRecord { shared, record: Some(record) })
+        (record.change(), PendingRecord { shared, record: Some(record) })
     }
 }
 

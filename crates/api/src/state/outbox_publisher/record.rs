@@ -8,6 +8,7 @@ use super::Shared;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use outrigger_events::NewMessage;
 use outrigger_kernel::Wall;
+use outrigger_state::{Change, Delete, Set};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -88,7 +89,16 @@ impl Record {
         self.events.iter().filter_map(address).any(|address| address.topic != topic)
     }
 
-    pub(super) fn value(&self) -> Vec<u8> {
+    /// The change that stores the record, or deletes it if it has no events.
+    pub(super) fn change(&self) -> Change {
+        if self.events.is_empty() {
+            return Change::Delete(Delete::new(&self.key));
+        }
+        let content_type = Some("application/json".to_owned());
+        Change::Set(Set { content_type, ..Set::new(&self.key, self.value()) })
+    }
+
+    fn value(&self) -> Vec<u8> {
         let stored = self.events.iter().map(|event| StoredEvent {
             data: STANDARD.encode(&event.data),
             content_type: event.content_type.clone(),

@@ -9,10 +9,10 @@ use super::{
     record::{Origin, Record},
 };
 use futures_util::future::join_all;
-use outrigger_events::{AnyBroker, PublishError};
+use outrigger_events::{AnyBroker, forward};
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_resilience::Backoff;
-use outrigger_state::{Change, Delete, Listed};
+use outrigger_state::{Change, Listed};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -212,25 +212,47 @@ impl Task<'_> {
         Ok((found.into_keys().collect(), inherited))
     }
 
-    /// Publishes and deletes `batch`: at once, or record by record if one is refused or has to wait.
-    async fn deliver(&mut self, batch: Vec<Record>) -> Result<(), GaveUp> {
-        let is_free = !batch.iter().any(|record| self.is_blocked(record));
-        if batch.len() > 1 && is_free && self.publish(&batch).await?.is_ok() {
-            return self.delete(&batch).await;
-        }
-        for record in batch.chunks(1) {
-            if !self.is_blocked(&record[0]) {
-                let Err(error) = self.publish(record).await? else {
-                    self.delete(record).await?;
-                    continue;
-                };
-                let (topic, key) = (&self.topic, &record[0].key);
+    /// Publishes the events of `batch` that need not wait, until the broker has accepted or refused each.
+    async fn deliver(&mut self, mut batch: Vec<Record>) -> Result<(), GaveUp> {
+        let mut failures = 0;
+        loop {
+            batch.retain(|record| {
+                let is_blocked = self.is_blocked(record);
+                if is_blocked {
+                    self.postpone(record);
+                }
+                !is_blocked
+            });
+            let events: Vec<_> = batch.iter().flat_map(|record| record.events.clone()).collect();
+            let send = |events| self.broker.publish(&self.topic, events, self.deadline());
+            let mut results = forward(&events, send).await.into_iter();
+            let (mut changes, mut failure) = (Vec::new(), None);
+            batch.retain_mut(|record| {
+                let (count, mut error) = (record.events.len(), None);
+                record.events.retain(|_| {
+                    results.next().and_then(Result::err).map(|it| error = Some(it)).is_some()
+                });
+                changes.extend((record.events.len() < count || count == 0).then(|| record.change()));
+                let Some(error) = error else { return false };
+                if !error.is_refusal() {
+                    failure = Some(error);
+                    return true;
+                }
+                let (topic, key) = (&self.topic, &record.key);
                 tracing::error!(topic, key, %error, "the events of a transaction were refused; they stay under this key of the state store");
-            }
-            self.blocked.extend(record[0].ordering_keys().cloned());
-            self.shared.scan_within(SCAN_PAUSES.1);
+                self.postpone(record);
+                false
+            });
+            self.store(changes).await?;
+            let Some(failure) = failure else { return Ok(()) };
+            self.pause(&mut failures, &failure).await?;
         }
-        Ok(())
+    }
+
+    /// Leaves `record`, and the later ones with its ordering keys, to the next scan.
+    fn postpone(&mut self, record: &Record) {
+        self.blocked.extend(record.ordering_keys().cloned());
+        self.shared.scan_within(SCAN_PAUSES.1);
     }
 
     fn is_blocked(&self, record: &Record) -> bool {
@@ -240,27 +262,13 @@ impl Task<'_> {
         record.ordering_keys().any(waits)
     }
 
-    /// Tries until the broker accepts or refuses the events.
-    async fn publish(&self, batch: &[Record]) -> Result<Result<(), PublishError>, GaveUp> {
-        let mut failures = 0;
-        loop {
-            let events = batch.iter().flat_map(|record| record.events.clone()).collect();
-            match self.broker.publish(&self.topic, events, self.deadline()).await {
-                Err(error) if !error.is_refusal() => self.pause(&mut failures, &error).await?,
-                answer => return Ok(answer),
-            }
-        }
-    }
-
-    /// Tries until the records are deleted, since one that stays would be published again.
-    async fn delete(&self, batch: &[Record]) -> Result<(), GaveUp> {
+    /// Tries until the changes of the records are stored, since an event that stays would be published again.
+    async fn store(&self, changes: Vec<Change>) -> Result<(), GaveUp> {
         let (Shared { store, world, .. }, mut failures) = (self.shared, 0);
         loop {
-            let delete = |record: &Record| {
-                store.apply(vec![Change::Delete(Delete::new(&record.key))], self.deadline())
-            };
-            let deleted = within(&**world, self.deadline(), join_all(batch.iter().map(delete)));
-            let why = match deleted.await.map(|all| all.into_iter().collect::<Result<(), _>>()) {
+            let apply = |change: &Change| store.apply(vec![change.clone()], self.deadline());
+            let stored = within(&**world, self.deadline(), join_all(changes.iter().map(apply)));
+            let why = match stored.await.map(|all| all.into_iter().collect::<Result<(), _>>()) {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(error)) => error.to_string(),
                 Err(elapsed) => elapsed.to_string(),

@@ -1,0 +1,76 @@
+//! Publishes stored messages to a broker that may refuse some of them, so that none is repeated and none overtakes.
+//!
+//! Kafka and NATS take a batch message by message: if one is too large, the batch fails although the others are
+//! published. So a message travels with others only once the broker has accepted one that is as large.
+
+use crate::{NewMessage, PublishError};
+use std::collections::BTreeMap;
+
+/// Every broker accepts a message of this size.
+const SMALL_BYTES: usize = 4 << 10;
+
+/// Publishes `messages` with `send`, in as few batches as is safe, and returns the result of each. A refused message
+/// holds back the later ones of its key, and any other failure all later ones; these get the same error.
+pub async fn forward<F: Future<Output = Result<(), PublishError>>>(
+    messages: &[NewMessage],
+    send: impl Fn(Vec<NewMessage>) -> F,
+) -> Vec<Result<(), PublishError>> {
+    let (mut results, mut refused) = (Vec::new(), BTreeMap::<&str, PublishError>::new());
+    let (mut accepted_bytes, mut batch_max) = (SMALL_BYTES, usize::MAX);
+    while let rest @ [first, ..] = &messages[results.len()..] {
+        if let Some(error) = refused.get(&*first.key) {
+            results.push(Err(error.clone()));
+            continue;
+        }
+        let is_safe =
+            |it: &&NewMessage| size(it) <= accepted_bytes && !refused.contains_key(&*it.key);
+        let count = rest.iter().take(batch_max).take_while(is_safe).count().max(1);
+        match send(rest[..count].to_vec()).await {
+            Ok(()) => {
+                accepted_bytes = accepted_bytes.max(size(first));
+                results.resize(results.len() + count, Ok(()));
+            }
+            Err(error) if !error.is_refusal() => results.resize(messages.len(), Err(error)),
+            // Refused for another reason than size, which the connectors find before they send anything.
+            Err(_) if count > 1 => batch_max = 1,
+            Err(error) => {
+                refused.extend((!first.key.is_empty()).then(|| (&*first.key, error.clone())));
+                results.push(Err(error));
+            }
+        }
+    }
+    results
+}
+
+fn size(message: &NewMessage) -> usize {
+    let metadata: usize = message.metadata.iter().map(|(name, text)| name.len() + text.len()).sum();
+    message.data.len() + message.key.len() + metadata
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{future::ready, sync::Mutex};
+
+    #[tokio::test]
+    async fn a_message_that_is_too_large_repeats_no_other_and_is_not_overtaken() {
+        let all = [("k", 1), ("j", 9), ("k", 50), ("k", 2), ("", 50), ("", 8), ("j", 7), ("", 3)];
+        let message = |(key, kilobytes): (&str, usize)| NewMessage {
+            key: key.to_owned(),
+            data: vec![0; kilobytes << 10].into(),
+            ..NewMessage::default()
+        };
+        let batches = Mutex::new(Vec::new());
+        let send = |batch: Vec<NewMessage>| {
+            let sizes = batch.iter().map(|one| one.data.len() >> 10);
+            let taken: Vec<_> = sizes.filter(|kilobytes| *kilobytes < 10).collect();
+            let is_whole = taken.len() == batch.len();
+            batches.lock().unwrap().extend((!taken.is_empty()).then_some(taken));
+            ready(is_whole.then_some(()).ok_or(PublishError::External("too large".to_owned())))
+        };
+        let results = forward(&all.map(message), send).await;
+        assert_eq!(*batches.lock().unwrap(), [vec![1], vec![9], vec![8, 7, 3]]);
+        let published: Vec<_> = results.iter().map(Result::is_ok).collect();
+        assert_eq!(published, [true, true, false, false, false, true, true, true]);
+    }
+}
