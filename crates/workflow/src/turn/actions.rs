@@ -3,7 +3,7 @@
 use super::{Outgoing, Turn, TurnContext, event, from_app, unnumbered_event};
 use crate::{
     namespace,
-    tables::{Caller, Instance, Message, PendingTimer, ended_early},
+    tables::{Caller, Instance, Message, PendingTimer},
     time::due,
 };
 use bytes::Bytes;
@@ -249,8 +249,9 @@ impl Turn {
                     result: output.clone(),
                 })
             } else {
-                let early = ended_early(id, context.instance);
-                let failure_details = failure.clone().or(early.failure_details);
+                let why = format!("the workflow {:?} was terminated", context.instance);
+                let terminated = super::failure("WorkflowTerminated", why);
+                let failure_details = failure.clone().or(Some(terminated));
                 EventType::ChildWorkflowInstanceFailed(pb::ChildWorkflowInstanceFailedEvent {
                     task_scheduled_id: id,
                     failure_details,

@@ -1,0 +1,196 @@
+//! The stored record of an instance, and its parts.
+
+use super::START_TIMER;
+use outrigger_proto::workflows::{
+    ExecutionStalledEvent, OrchestrationStatus, ParentInstanceInfo, PropagatedHistory,
+    TaskFailureDetails, TraceContext,
+};
+use std::collections::BTreeMap;
+
+/// The stored record of an instance. Times are microseconds since 1970; 0 means not set.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Instance {
+    /// The workflow name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The workflow version that the start requested.
+    #[prost(string, tag = "2")]
+    pub version: String,
+    /// The lifecycle state; see [`Instance::status`].
+    #[prost(enumeration = "OrchestrationStatus", tag = "3")]
+    pub state: i32,
+    /// When it was created.
+    #[prost(uint64, tag = "4")]
+    pub created_us: u64,
+    /// When it changed last.
+    #[prost(uint64, tag = "5")]
+    pub updated_us: u64,
+    /// When its first turn began.
+    #[prost(uint64, tag = "6")]
+    pub started_us: u64,
+    /// When it ended.
+    #[prost(uint64, tag = "7")]
+    pub ended_us: u64,
+    /// The earliest start time.
+    #[prost(uint64, tag = "8")]
+    pub scheduled_us: u64,
+    /// The id of the current run. Continue-as-new generates a new one.
+    #[prost(string, tag = "9")]
+    pub run: String,
+    /// The parent workflow.
+    #[prost(message, optional, tag = "10")]
+    pub parent: Option<ParentInstanceInfo>,
+    /// The tags from the start request.
+    #[prost(btree_map = "string, string", tag = "11")]
+    pub tags: BTreeMap<String, String>,
+    /// The custom status that the workflow's code has set.
+    #[prost(string, optional, tag = "12")]
+    pub custom_status: Option<String>,
+    /// The workflow's output.
+    #[prost(string, optional, tag = "13")]
+    pub output: Option<String>,
+    /// Why it failed.
+    #[prost(message, optional, tag = "14")]
+    pub failure: Option<TaskFailureDetails>,
+    /// The number of events in the history.
+    #[prost(uint32, tag = "15")]
+    pub events: u32,
+    /// The event numbers of the activities that have no result yet.
+    #[prost(int32, repeated, tag = "16")]
+    pub activities: Vec<i32>,
+    /// The event numbers of the child workflows that have not ended.
+    #[prost(int32, repeated, tag = "17")]
+    pub children: Vec<i32>,
+    /// The timers that have not fired yet.
+    #[prost(message, repeated, tag = "18")]
+    pub timers: Vec<PendingTimer>,
+    /// Whether the instance is suspended.
+    #[prost(bool, tag = "19")]
+    pub is_suspended: bool,
+    /// The version of the workflow's code that the instance runs on.
+    #[prost(string, optional, tag = "20")]
+    pub code_version: Option<String>,
+    /// The patches of the workflow's code that the instance has applied.
+    #[prost(string, repeated, tag = "21")]
+    pub patches: Vec<String>,
+    /// Whether no connected worker could run the instance.
+    #[prost(bool, tag = "22")]
+    pub is_stalled: bool,
+    /// Whether the first turn of the run is still to come.
+    #[prost(bool, tag = "23")]
+    pub is_new: bool,
+    /// Whether the instance has ever started a child workflow.
+    #[prost(bool, tag = "24")]
+    pub has_children: bool,
+    /// The trace context of the start request.
+    #[prost(message, optional, tag = "25")]
+    pub trace: Option<TraceContext>,
+    /// The history that the instance's ancestors have propagated to it.
+    #[prost(message, optional, tag = "26")]
+    pub ancestry: Option<PropagatedHistory>,
+    /// The activities that have been handed to a worker. The others without a result are queued.
+    #[prost(message, repeated, tag = "27")]
+    pub claims: Vec<Claim>,
+    /// The id of the first run, which tells this instance from others that have had its id. Empty in old records.
+    #[prost(string, tag = "28")]
+    pub first_run: String,
+    /// Whether a worker must see the history again, although no new event may arrive.
+    #[prost(bool, tag = "29")]
+    pub needs_turn: bool,
+    /// Why the instance is stalled.
+    #[prost(string, tag = "30")]
+    pub stall_reason: String,
+    /// The work that the workers of a process have lacked the code for.
+    #[prost(message, repeated, tag = "31")]
+    pub offers: Vec<Offer>,
+    /// By event number, how often an activity without a result has lost its worker or its process.
+    #[prost(btree_map = "int32, uint32", tag = "32")]
+    pub interruptions: BTreeMap<i32, u32>,
+    /// For a rerun: the task execution ids of copied activities, by the ids under which the SDK retries them.
+    #[prost(btree_map = "string, string", tag = "33")]
+    pub execution_ids: BTreeMap<String, String>,
+}
+
+/// A turn or an activity that any process may run, not only the owner of its instance.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Offer {
+    /// The event number of the activity; -1 for the next turn.
+    #[prost(int32, tag = "1")]
+    pub number: i32,
+    /// The processes whose workers lack the code for it.
+    #[prost(string, repeated, tag = "2")]
+    pub declined_by: Vec<String>,
+    /// Why the instance stalls if all decline its turn. Without this, it fails then.
+    #[prost(message, optional, tag = "3")]
+    pub stall: Option<ExecutionStalledEvent>,
+}
+
+/// Activities that one process has handed to its workers. No other process starts them while its session is alive.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Claim {
+    /// The session of the process.
+    #[prost(string, tag = "1")]
+    pub session: String,
+    /// When the activities were handed over, in microseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub since_us: u64,
+    /// The event numbers of the activities.
+    #[prost(int32, repeated, tag = "3")]
+    pub activities: Vec<i32>,
+}
+
+/// A timer of an instance that has not fired yet.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct PendingTimer {
+    /// The event number of the timer.
+    #[prost(uint32, tag = "1")]
+    pub number: u32,
+    /// When the timer is due, in microseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub due_us: u64,
+}
+
+impl Instance {
+    /// The status that clients see: the lifecycle state, or suspended or stalled until the instance has ended.
+    #[must_use]
+    pub fn status(&self) -> OrchestrationStatus {
+        match self.state() {
+            state if self.has_ended() => state,
+            _ if self.is_suspended => OrchestrationStatus::Suspended,
+            _ if self.is_stalled => OrchestrationStatus::Stalled,
+            state => state,
+        }
+    }
+
+    /// Where the indexes have the instance.
+    pub(crate) fn indexed(&self) -> Indexed {
+        Indexed { created_us: self.created_us, status: listed(self.status()) }
+    }
+
+    /// Whether the instance has work that no timer and no message stands for, so that a new owner must look at it.
+    pub(crate) fn needs_owner(&self) -> bool {
+        let is_scheduled = || self.timers.iter().any(|timer| timer.number == START_TIMER);
+        let starts = self.is_new && !is_scheduled();
+        let has_work = starts || self.needs_turn || self.is_stalled || !self.activities.is_empty();
+        has_work && !self.has_ended()
+    }
+
+    /// Whether the instance has reached a final status.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.ended_us > 0
+    }
+}
+
+/// The place of an instance in the indexes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Indexed {
+    pub(super) created_us: u64,
+    pub(super) status: Option<u32>,
+}
+
+/// A status as the status index has it. `None` for completed instances, which are the majority and are not indexed.
+pub(crate) fn listed(status: OrchestrationStatus) -> Option<u32> {
+    let is_listed = status != OrchestrationStatus::Completed;
+    is_listed.then_some(i32::from(status).cast_unsigned())
+}

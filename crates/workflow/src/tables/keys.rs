@@ -1,0 +1,131 @@
+//! The keys of one instance in all tables, and the writes that change them.
+
+use super::{
+    BY_STATUS, BY_TIME, Due, EARLIER_CHILDREN, HISTORY, INBOX, INSTANCES, Indexed, Instance,
+    Listed, MARKS, Mark, Message, NOTICES, Notice, OFFERS, Offered, PURGE_TIMER, PendingTimer,
+    START_TIMER, STARTS, TIMERS, Timer, put, slot_of,
+};
+use bytes::Bytes;
+use outrigger_keyspace::{KeyRange, Record, Write};
+
+/// The keys of one instance.
+#[derive(Clone, Debug)]
+pub(crate) struct Keys {
+    pub(crate) app: String,
+    pub(crate) instance: String,
+    pub(crate) slot: u32,
+    /// The key of the instance's record.
+    pub(crate) record: Bytes,
+}
+
+impl Keys {
+    pub(crate) fn new(app: &str, instance: &str) -> Self {
+        let (app, instance) = (app.to_owned(), instance.to_owned());
+        let record = INSTANCES.key(&(app.clone(), instance.clone()));
+        Self { slot: slot_of(&instance), record, app, instance }
+    }
+
+    pub(crate) fn pair(&self) -> (String, String) {
+        (self.app.clone(), self.instance.clone())
+    }
+
+    pub(crate) fn start(&self) -> Bytes {
+        STARTS.key(&self.pair())
+    }
+
+    pub(crate) fn history(&self) -> KeyRange {
+        HISTORY.range(&self.pair())
+    }
+
+    pub(crate) fn batch(&self, first: u32) -> Bytes {
+        HISTORY.key(&(self.app.clone(), self.instance.clone(), first))
+    }
+
+    pub(crate) fn inbox(&self) -> KeyRange {
+        INBOX.range(&self.pair())
+    }
+
+    pub(crate) fn mark(&self) -> Bytes {
+        MARKS.key(&(self.app.clone(), self.slot, self.instance.clone()))
+    }
+
+    pub(crate) fn timer(&self, timer: PendingTimer) -> Bytes {
+        let instance = self.instance.clone();
+        TIMERS.key(&(self.app.clone(), self.slot, timer.due_us, instance, timer.number))
+    }
+
+    /// The instance's key in the status index for this status.
+    pub(crate) fn index_key(&self, status: u32) -> Bytes {
+        BY_STATUS.key(&(self.app.clone(), status, self.instance.clone()))
+    }
+
+    /// The writes that add the instance to the indexes, move it there, or remove it.
+    pub(crate) fn index_writes(&self, before: Option<Indexed>, now: Option<Indexed>) -> Vec<Write> {
+        let mut writes = Vec::new();
+        if before == now {
+            return writes;
+        }
+        let status = |indexed: Option<Indexed>| indexed?.status;
+        let removed = status(before).filter(|before| Some(*before) != status(now));
+        writes.extend(removed.map(|status| Write::Delete { key: self.index_key(status) }));
+        if let Some(Indexed { created_us, status: Some(status) }) = now {
+            writes.push(put(self.index_key(status), &Listed { created_us }));
+        }
+        let [before, now] = [before, now].map(|indexed| Some(indexed?.created_us));
+        if before != now {
+            let key = |us| BY_TIME.key(&(self.app.clone(), us, self.instance.clone()));
+            writes.extend(before.map(|us| Write::Delete { key: key(us) }));
+            writes.extend(now.map(|us| put(key(us), &Mark {})));
+        }
+        writes
+    }
+
+    /// The write that tells the other processes that the instance has `count` offers.
+    pub(crate) fn offers_write(&self, count: usize, is_stalled: bool) -> Write {
+        let key = OFFERS.key(&self.pair());
+        match count {
+            0 => Write::Delete { key },
+            _ => put(key, &Offered { is_stalled: is_stalled && count == 1 }),
+        }
+    }
+
+    /// The write that sets a timer.
+    pub(crate) fn timer_write(&self, timer: PendingTimer) -> Write {
+        let kind = match timer.number {
+            START_TIMER => Due::Start,
+            PURGE_TIMER => Due::Purge,
+            _ => Due::Timer,
+        };
+        put(self.timer(timer), &Timer { kind: kind.into() })
+    }
+
+    /// The writes that delete all that belongs to `record`, apart from the record itself, its index rows and its inbox.
+    pub(crate) fn cleanup_writes(&self, record: &Instance) -> Vec<Write> {
+        let timers = record.timers.iter().map(|timer| self.timer(*timer));
+        let as_child = record.origin(&self.app).map(|origin| origin.key());
+        let keys = timers.chain([self.start()]).chain(as_child).map(|key| Write::Delete { key });
+        let children = record.has_children.then(|| EARLIER_CHILDREN.range(&self.pair()));
+        let ranges = children.into_iter().chain([self.history()]);
+        keys.chain(ranges.map(|range| Write::DeleteRange { range })).collect()
+    }
+
+    /// The write that marks the instance as needing an owner.
+    pub(crate) fn mark_write(&self) -> Write {
+        put(self.mark(), &Mark {})
+    }
+
+    /// The writes that append a message to the inbox and mark the instance.
+    pub(crate) fn enqueue_writes(&self, message: &Message) -> [Write; 2] {
+        let value = message.encode_record();
+        let prefix = INBOX.start_with(&self.pair());
+        let sent = Write::PutStamped { prefix, suffix: Bytes::new(), value, expires_at: None };
+        [sent, self.mark_write()]
+    }
+
+    /// The write that tells the slot's owner to wake the instance.
+    pub(crate) fn notice_write(&self) -> Write {
+        let value = Notice { instance: self.instance.clone() }.encode_record();
+        let prefix = NOTICES.start_with(&(self.app.clone(), self.slot));
+        Write::PutStamped { prefix, suffix: Bytes::new(), value, expires_at: None }
+    }
+}

@@ -1,0 +1,223 @@
+//! The key space tables and records of this crate. It owns the table numbers `0x0600` to `0x06ff`; a number is never
+//! reused.
+//!
+//! | number | key | value |
+//! |---|---|---|
+//! | `0x0600` | app, instance | [`Instance`]: the state that a turn is computed from |
+//! | `0x0601` | app, instance | [`Batch`]: the events that a run begins with, until its first turn |
+//! | `0x0602` | app, instance, number of the first event | [`Batch`]: the events of one turn |
+//! | `0x0603` | app, instance, stamp | [`Message`]: an event that no turn has processed yet |
+//! | `0x0604` | app, slot, instance | [`Mark`]: the instance needs an owner |
+//! | `0x0605` | app, slot, stamp | [`Notice`]: asks the owner of the slot to wake an instance |
+//! | `0x0606` | app, slot, time, instance, number | [`Timer`]: a timer that is due at that time |
+//! | `0x0607` | app, status, instance | [`Listed`]: the status index; completed instances are left out |
+//! | `0x0608` | app | [`Mark`]: the status index of the app is complete |
+//! | `0x0609` | app, time of creation, instance | [`Mark`]: the index by time |
+//! | `0x060a` | app | [`Mark`]: the index by time is complete, and the status index has the times |
+//! | `0x060b` | app, instance, run, event number | [`Child`]: a child of a run that has continued as new, or of a child that was retried |
+//! | `0x060c` | app, instance | [`Offered`]: the instance has work that any process may do |
+//! | `0x0610` | app, process | [`Policy`]: the access policy of a process of the app |
+//!
+//! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used again.
+
+mod instance;
+mod keys;
+
+pub use instance::{Claim, Instance, Offer, PendingTimer};
+pub(crate) use instance::{Indexed, listed};
+pub(crate) use keys::Keys;
+
+use bytes::Bytes;
+use outrigger_keyspace::{Record, Stamp, Table, Write};
+use outrigger_proto::workflows::HistoryEvent;
+use xxhash_rust::xxh3::xxh3_64;
+
+pub(crate) const INSTANCES: Table<(String, String), Instance> = Table::new(0x0600);
+pub(crate) const STARTS: Table<(String, String), Batch> = Table::new(0x0601);
+pub(crate) const HISTORY: Table<(String, String, u32), Batch> = Table::new(0x0602);
+pub(crate) const INBOX: Table<(String, String, Stamp), Message> = Table::new(0x0603);
+pub(crate) const MARKS: Table<(String, u32, String), Mark> = Table::new(0x0604);
+pub(crate) const NOTICES: Table<(String, u32, Stamp), Notice> = Table::new(0x0605);
+pub(crate) const TIMERS: Table<(String, u32, u64, String, u32), Timer> = Table::new(0x0606);
+
+pub(crate) const BY_STATUS: Table<(String, u32, String), Listed> = Table::new(0x0607);
+pub(crate) const ALL_BY_STATUS: Table<(String,), Mark> = Table::new(0x0608);
+pub(crate) const BY_TIME: Table<(String, u64, String), Mark> = Table::new(0x0609);
+pub(crate) const ALL_BY_TIME: Table<(String,), Mark> = Table::new(0x060a);
+pub(crate) const EARLIER_CHILDREN: Table<(String, String, String, u32), Child> = Table::new(0x060b);
+pub(crate) const OFFERS: Table<(String, String), Offered> = Table::new(0x060c);
+pub(crate) const POLICIES: Table<(String, String), Policy> = Table::new(0x0610);
+
+/// The number of slots over which an app's instances are spread. It is part of keys, so it must never change.
+pub(crate) const SLOTS: u32 = 16;
+
+/// The slot of an instance.
+pub(crate) fn slot_of(instance: &str) -> u32 {
+    (xxh3_64(instance.as_bytes()) % u64::from(SLOTS)) as u32
+}
+
+/// Encoded events, in their order.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Batch {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub(crate) events: Vec<Bytes>,
+}
+
+/// An event in an instance's inbox.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Message {
+    /// The encoded `HistoryEvent`.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) event: Bytes,
+    /// The id of the target run; empty for any run.
+    #[prost(string, tag = "2")]
+    pub(crate) run: String,
+    /// For an activity that another app requests: the calling instance.
+    #[prost(message, optional, tag = "3")]
+    pub(crate) requested_by: Option<Caller>,
+    /// For the start of a child workflow: the encoded history that its ancestors propagate.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(crate) ancestry: Bytes,
+    /// If not empty, the message is only for the instance with this first run.
+    #[prost(string, tag = "5")]
+    pub(crate) first_run: String,
+    /// If set, the message is only for the child workflow that was started there.
+    #[prost(message, optional, tag = "6")]
+    pub(crate) origin: Option<Origin>,
+    /// For an activity that another app requests: set once it has been handed to a worker.
+    #[prost(message, optional, tag = "7")]
+    pub(crate) claim: Option<Claim>,
+    /// For an activity that another app requests: set once the workers of a process have not known it.
+    #[prost(message, optional, tag = "8")]
+    pub(crate) offer: Option<Offer>,
+    /// For an activity that another app requests: whether it has lost a worker or a process that was running it.
+    #[prost(bool, tag = "9")]
+    pub(crate) has_begun: bool,
+    /// The app whose workflow has sent the message, if that is another app.
+    #[prost(string, tag = "20")]
+    pub(crate) sender: String,
+}
+
+impl Message {
+    /// A message with `event` for the run `run`; for any run if that is empty.
+    pub(crate) fn new(event: &HistoryEvent, run: &str) -> Self {
+        let event = prost::Message::encode_to_vec(event).into();
+        Self { event, run: run.to_owned(), ..Self::default() }
+    }
+}
+
+/// The event of a parent workflow that started a child.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Origin {
+    #[prost(string, tag = "1")]
+    pub(crate) app: String,
+    #[prost(string, tag = "2")]
+    pub(crate) instance: String,
+    #[prost(string, tag = "3")]
+    pub(crate) run: String,
+    #[prost(int32, tag = "4")]
+    pub(crate) number: i32,
+}
+
+/// The app and the id of a child workflow.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Child {
+    #[prost(string, tag = "1")]
+    pub(crate) app: String,
+    #[prost(string, tag = "2")]
+    pub(crate) instance: String,
+    /// Where it was started, if that was in a child that has been replaced since.
+    #[prost(message, optional, tag = "3")]
+    pub(crate) origin: Option<Origin>,
+}
+
+/// All that other apps may do with an app's workflows and activities.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Policy {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) grants: Vec<Grant>,
+    /// When its process last wrote it, by the store's clock; 0 once that process has shut down.
+    #[prost(uint64, tag = "2")]
+    pub(crate) renewed_ms: u64,
+}
+
+/// Allows `callers` the `operations` on the workflows, or the activities, whose names match the pattern `name`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Grant {
+    #[prost(string, repeated, tag = "1")]
+    pub(crate) callers: Vec<String>,
+    #[prost(string, tag = "2")]
+    pub(crate) name: String,
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) operations: Vec<String>,
+    #[prost(bool, tag = "4")]
+    pub(crate) is_activity: bool,
+}
+
+/// The row of an instance that has offers. It is written again whenever they change.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Offered {
+    /// Whether the only offer is a turn that all processes have declined.
+    #[prost(bool, tag = "1")]
+    pub(crate) is_stalled: bool,
+}
+
+/// A row of the status index.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Listed {
+    #[prost(uint64, tag = "1")]
+    pub(crate) created_us: u64,
+}
+
+/// A run of an instance of another app.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Caller {
+    #[prost(string, tag = "1")]
+    pub(crate) app: String,
+    #[prost(string, tag = "2")]
+    pub(crate) instance: String,
+    #[prost(string, tag = "3")]
+    pub(crate) run: String,
+}
+
+impl Caller {
+    /// The id under which the other app keeps the request for the activity `number`: an inbox without a record.
+    pub(crate) fn request_id(&self, number: i32) -> String {
+        format!("{}/{}/{}/{number}", self.app, self.instance, self.run)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Mark {}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Notice {
+    #[prost(string, tag = "1")]
+    pub(crate) instance: String,
+}
+
+/// A row of the timer table. Field 2 is retired: it held the run id, which is in the instance's record.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Timer {
+    #[prost(enumeration = "Due", tag = "1")]
+    pub(crate) kind: i32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
+#[repr(i32)]
+pub(crate) enum Due {
+    /// A timer of the workflow's code.
+    Timer = 0,
+    /// The scheduled start of the instance.
+    Start = 1,
+    /// The end of the instance's retention.
+    Purge = 2,
+}
+
+/// Timer numbers that are reserved for the runtime's own timers.
+pub(crate) const START_TIMER: u32 = u32::MAX;
+pub(crate) const PURGE_TIMER: u32 = u32::MAX - 1;
+
+pub(crate) fn put<R: Record>(key: Bytes, record: &R) -> Write {
+    Write::Put { key, value: record.encode_record(), expires_at: None }
+}
