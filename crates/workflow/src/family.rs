@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use outrigger_keyspace::{Level, Snapshot, StoreFault, Write};
 use outrigger_proto::workflows::{HistoryEvent, ParentInstanceInfo, history_event::EventType};
-use outrigger_work::{Scan, planted::Bug};
+use outrigger_work::{Limit, Scan, planted::Bug};
 use std::collections::{HashSet, VecDeque};
 
 /// How many descendants are visited at once.
@@ -92,22 +92,42 @@ pub(crate) async fn requested(
     Ok(children)
 }
 
-/// The writes with which the instance that has started `record` at `parent` adopts its children, if it is still that run.
+/// The writes with which the parent of `record`, an instance that is being replaced, adopts its children, so that they
+/// remain descendants. Running instances further down are adopted too, since their own parents may be replaced next.
 pub(crate) async fn adoption(
     snapshot: &dyn Snapshot,
-    parent: &Origin,
     keys: &Keys,
     record: &Instance,
 ) -> Result<Vec<Write>, StoreFault> {
     let mut writes = Vec::new();
+    let Some(parent) = record.origin(&keys.app) else { return Ok(writes) };
     let adopter = current_record(snapshot, &Keys::new(&parent.app, &parent.instance)).await?;
-    if adopter.is_some_and(|adopter| adopter.run == parent.run) {
-        for (origin, child) in requested(snapshot, keys, record).await? {
-            if find(snapshot, &origin, &child).await?.is_some() {
-                let place =
-                    Origin { run: origin.run.clone(), number: origin.number, ..parent.clone() };
-                writes.push(put(place.key(), &Child { origin: Some(origin), ..child }));
-            }
+    if adopter.is_none_or(|it| it.run != parent.run) && snapshot.get(&parent.key()).await?.is_none()
+    {
+        return Ok(writes);
+    }
+    let (mut open, mut seen) = (requested(snapshot, keys, record).await?, HashSet::new());
+    while let Some((origin, child)) = open.pop() {
+        let Some(found) = find(snapshot, &origin, &child).await? else { continue };
+        let of_child = Keys::new(&child.app, &child.instance);
+        if !seen.insert(of_child.pair()) {
+            continue;
+        }
+        open.extend(requested(snapshot, &of_child, &found).await?);
+        if !found.has_ended() || (&origin.app, &origin.instance) == (&keys.app, &keys.instance) {
+            let place = Origin { run: origin.run.clone(), number: origin.number, ..parent.clone() };
+            writes.push(put(place.key(), &Child { origin: Some(origin), ..child }));
+        }
+    }
+    // An adopted instance does not know its row. So twice as many rows as are added are checked, from a random one on.
+    let all = EARLIER_CHILDREN.range(&(parent.app.clone(), parent.instance.clone()));
+    let sample = all.after(&Origin { run: record.run.clone(), ..parent }.key());
+    let limit = Limit { rows: 2 * writes.len(), ..Limit::NONE };
+    for row in Scan::new(snapshot, &EARLIER_CHILDREN, sample).limit(limit).rows().await? {
+        if let Some(origin) = &row.value.origin
+            && find(snapshot, origin, &row.value).await?.is_none()
+        {
+            writes.push(Write::Delete { key: row.stored_key });
         }
     }
     Ok(writes)

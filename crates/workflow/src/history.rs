@@ -3,9 +3,10 @@
 use crate::tables::{HISTORY, Keys};
 use bytes::Bytes;
 use outrigger_keyspace::{Corrupt, Snapshot, StoreFault};
-use outrigger_proto::workflows::HistoryEvent;
+use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
 use outrigger_work::Scan;
 use prost::Message as _;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 pub(crate) fn decoded(event: &Bytes) -> Result<HistoryEvent, StoreFault> {
     let event = HistoryEvent::decode(event.clone());
@@ -34,4 +35,18 @@ pub(crate) async fn for_each(
         }
     }
     Ok(())
+}
+
+/// The name and the input of the activity or child workflow that `event` starts.
+pub(crate) fn step_of(event: &HistoryEvent) -> Option<(&str, Option<&str>)> {
+    match event.event_type.as_ref()? {
+        EventType::TaskScheduled(it) => Some((&it.name, it.input.as_deref())),
+        EventType::ChildWorkflowInstanceCreated(it) => Some((&it.name, it.input.as_deref())),
+        _ => None,
+    }
+}
+
+/// What the attempts of one activity or child workflow have in common.
+pub(crate) fn call_hash(name: &str, input: Option<&str>) -> u64 {
+    xxh3_64_with_seed(input.unwrap_or_default().as_bytes(), xxh3_64(name.as_bytes()))
 }

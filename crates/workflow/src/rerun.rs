@@ -8,7 +8,7 @@ use crate::{
     hub::Workflows,
     operations::check,
     runner::Signal,
-    tables::{Batch, INSTANCES, Instance, Keys, PendingTimer, Timer, put},
+    tables::{Batch, INSTANCES, Instance, Keys, PendingTimer, Replacement, Timer, put},
     time::due,
     turn::{Outgoing, Turn, TurnContext, child_span, remote},
 };
@@ -147,6 +147,7 @@ fn copy(
             _ => turn.copy_event(context, event.clone(), input, is_target(event)),
         }
     }
+    turn.record.replacement = replacement(source, kept, &turn.events);
     let origin = Some(pb::RerunParentInstanceInfo { instance_id: rerun.of.clone() });
     match turn.events.last_mut().and_then(|event| event.event_type.as_mut()) {
         Some(EventType::TaskScheduled(it)) => it.rerun_parent_instance_info = origin,
@@ -165,6 +166,20 @@ fn copy(
     }
     turn.record.events = u32::try_from(turn.events.len()).unwrap_or(u32::MAX);
     turn
+}
+
+/// How the last of the `copied` events differs from what the SDK asks for, if it does. The source may be a copy itself.
+fn replacement(
+    source: &Instance,
+    kept: &[HistoryEvent],
+    copied: &[HistoryEvent],
+) -> Option<Replacement> {
+    let hash = |event| history::step_of(event).map(|(name, input)| history::call_hash(name, input));
+    let (had, given) = (hash(kept.last()?)?, hash(copied.last()?)?);
+    let asked = source.replacement.filter(|it| it.given == had).map_or(had, |it| it.asked);
+    let (position, attempt) =
+        (u32::try_from(copied.len() - 1).ok()?, Some(copied.last()?.event_id));
+    (asked != given).then_some(Replacement { asked, given, position, attempt })
 }
 
 /// The initial record of the copy.

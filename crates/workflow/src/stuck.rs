@@ -5,12 +5,13 @@ use crate::{
     error::WorkflowError,
     hub::Workflows,
     read::current_record,
-    tables::{Batch, Instance, Keys, MARKS, PURGE_TIMER, SLOTS, TIMERS},
+    tables::{BY_STATUS, Batch, Instance, Keys, MARKS, PURGE_TIMER, SLOTS, TIMERS, listed},
     waits::{Awaited, Wait},
 };
 use outrigger_keyspace::{Direction, Level, Record, Snapshot, StoreFault};
 use outrigger_proto::workflows::{
-    HistoryEvent, TimerCreatedEvent, history_event::EventType, timer_created_event::Origin,
+    HistoryEvent, OrchestrationStatus, TimerCreatedEvent, history_event::EventType,
+    timer_created_event::Origin,
 };
 use prost::Message as _;
 use std::{
@@ -18,7 +19,7 @@ use std::{
     fmt,
 };
 
-/// The maximum number of marked instances, and of timers, that are inspected in each slot.
+/// The maximum number of marked instances, of timers and of other running instances that are inspected, for each slot.
 const INSPECTED_MAX: usize = 32;
 /// The maximum number of an instance's most recent turns that are inspected.
 const TURNS_MAX: usize = 200;
@@ -43,7 +44,7 @@ pub struct Stuck {
 pub enum Obstacle {
     /// No process has a worker of the app.
     NoWorker,
-    /// No process has a worker of this other app, whose activity the instance waits for.
+    /// No process has a worker of this other app, whose activity or child workflow the instance waits for.
     NoWorkerOf(String),
     /// No connected worker can run the instance, for this reason.
     Stalled(String),
@@ -63,10 +64,7 @@ impl fmt::Display for Obstacle {
         match self {
             Self::NoWorker => f.write_str("no worker of the app is connected"),
             Self::NoWorkerOf(app) => {
-                write!(
-                    f,
-                    "it waits for an activity of {app}, and no worker of that app is connected"
-                )
+                write!(f, "it waits for {app}, and no worker of that app is connected")
             }
             Self::Stalled(why) => write!(f, "no connected worker can run it: {why}"),
             Self::Failing { activity, times, error } => {
@@ -110,18 +108,18 @@ impl Workflows {
         Ok((stuck, is_complete))
     }
 
-    /// Another app that has no worker, and whose activity the instance waits for.
+    /// Another app that has no worker, and whose activity or child workflow the instance waits for.
     async fn absent_app(
         &self,
         id: &str,
         instance: &Instance,
     ) -> Result<Option<String>, WorkflowError> {
         let claimed: usize = instance.claims.iter().map(|claim| claim.activities.len()).sum();
-        if claimed == instance.activities.len() {
+        if claimed == instance.activities.len() && instance.children.is_empty() {
             return Ok(None);
         }
         let apps = self.waits(id).await?.into_iter().filter_map(|Wait { what, .. }| match what {
-            Awaited::Activity { app, .. } => app,
+            Awaited::Activity { app, .. } | Awaited::Child { app, .. } => app,
             _ => None,
         });
         for app in apps.collect::<BTreeSet<_>>() {
@@ -133,7 +131,7 @@ impl Workflows {
     }
 }
 
-/// The instances that wait for a worker (`true`) or for a timer (`false`), and whether the list is complete.
+/// The instances that wait for a worker (`true`) or for something else (`false`), and whether the list is complete.
 async fn active_instances(
     snapshot: &dyn Snapshot,
     app: &str,
@@ -157,7 +155,14 @@ async fn active_instances(
             }
         }
     }
-    Ok((found, is_complete))
+    let running = listed(OrchestrationStatus::Running).unwrap_or_default();
+    let (running, max) =
+        (BY_STATUS.range(&(app.to_owned(), running)), INSPECTED_MAX * SLOTS as usize);
+    let running = snapshot.scan(&running, max, Direction::Forward).await?;
+    for entry in running.entries {
+        found.entry(BY_STATUS.decode_key(&entry.key)?.2).or_default();
+    }
+    Ok((found, is_complete && !running.more))
 }
 
 async fn last_events(

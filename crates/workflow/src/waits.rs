@@ -16,7 +16,6 @@ use outrigger_proto::workflows::{
 };
 use outrigger_work::{Limit, Scan};
 use std::collections::{BTreeMap, HashMap};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The maximum number of waits that are told.
 const WAITS_MAX: usize = 100;
@@ -69,6 +68,8 @@ pub enum Awaited {
         name: String,
         /// Its id.
         id: String,
+        /// The app that runs it, if that is another one.
+        app: Option<String>,
     },
 }
 
@@ -89,17 +90,16 @@ impl Open {
             let failures = self.failures.remove(&call).unwrap_or_default() + 1;
             self.failures.extend(has_failed.then_some((call, failures)));
         }
+        let app = event.router.and_then(|router| router.target_app_id);
         let what = match event.event_type {
             Some(EventType::TaskScheduled(task)) => {
-                let name = xxh3_64_with_seed(task.name.as_bytes(), 0);
-                let call = xxh3_64_with_seed(task.input.unwrap_or_default().as_bytes(), name);
+                let call = history::call_hash(&task.name, task.input.as_deref());
                 self.calls.insert(number, call);
                 let attempt = self.failures.get(&call).map_or(1, |failures| failures + 1);
-                let app = event.router.and_then(|router| router.target_app_id);
                 Awaited::Activity { name: task.name, app, attempt, is_running: false }
             }
             Some(EventType::ChildWorkflowInstanceCreated(child)) => {
-                Awaited::Child { name: child.name, id: child.instance_id }
+                Awaited::Child { name: child.name, id: child.instance_id, app }
             }
             Some(EventType::TimerCreated(timer)) => {
                 match (timer.origin, due(timer.fire_at.as_ref())) {

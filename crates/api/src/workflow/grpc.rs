@@ -42,6 +42,20 @@ pub(super) fn text(content: &Bytes) -> Result<Option<String>, Fault> {
     Ok(Some(text?.to_owned()))
 }
 
+/// The data of an event as JSON. An SDK fails the whole workflow over an event that is not, so plain text is made a
+/// string, and what looks like damaged JSON is refused.
+pub(super) fn event_data(content: &Bytes) -> Result<Option<String>, Fault> {
+    let Some(text) = text(content)? else { return Ok(None) };
+    let bare = text.trim_start_matches('\u{feff}');
+    match serde_json::from_str::<serde::de::IgnoredAny>(bare) {
+        Ok(_) => Ok(Some(bare.to_owned())),
+        Err(error) if bare.trim_start().starts_with(['{', '[', '"']) => {
+            Err(malformed(format!("the data of the event is not valid JSON: {error}")))
+        }
+        Err(_) => Ok(Some(serde_json::Value::from(bare).to_string())),
+    }
+}
+
 async fn start(
     x: Call,
     request: Request<pb::StartWorkflowRequest>,
@@ -123,9 +137,20 @@ async fn raise(x: Call, request: Request<pb::RaiseEventWorkflowRequest>) -> Answ
         let message = "the event has no name";
         return Err(Fault::new(&catalogue::WORKFLOW_EVENT_UNNAMED, message).into());
     }
-    let input = text(&request.event_data)?;
+    let input = event_data(&request.event_data)?;
     let act = async |workflows: Workflows| {
         workflows.raise(&request.instance_id, &request.event_name, input).await
     };
     run_operation(&x, request.app_id.as_deref(), &catalogue::WORKFLOW_RAISE, act).await
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_data_of_an_event_reaches_the_workflow_as_json_or_is_refused() {
+        let data = |text: &'static str| super::event_data(&text.into()).ok().flatten();
+        assert_eq!(data("approved").unwrap(), r#""approved""#);
+        assert_eq!(data("\u{feff}[1234567890123456789]").unwrap(), "[1234567890123456789]");
+        assert!(super::event_data(&"{amount: 1}".into()).is_err());
+    }
 }

@@ -3,7 +3,7 @@
 //! The component name in the path is ignored: there is one engine.
 
 use super::{
-    grpc::text,
+    grpc::{event_data, text},
     list::list,
     operation::{counted, fault, find, properties, start_instance, status, unknown},
     timeline::timeline,
@@ -176,7 +176,7 @@ async fn raise(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
             format!("{path:?} is not an instance id followed by /raiseEvent/ and an event name");
         return Err(Fault::new(&catalogue::WORKFLOW_EVENT_UNNAMED, message));
     };
-    let input = text(&x.read(body).await?)?;
+    let input = event_data(&x.read(body).await?)?;
     let workflows = find(x.host, x.query.get("appID").as_deref())?;
     counted(x.host, &catalogue::WORKFLOW_RAISE, workflows.raise(id, event, input)).await?;
     Ok(accepted())

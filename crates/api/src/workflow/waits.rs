@@ -21,7 +21,9 @@ pub(super) fn wait(Wait { what, since_us }: Wait) -> Value {
             let state = if is_running { "running" } else { "queued" };
             json!({ "kind": "activity", "name": name, "appID": app, "attempt": attempt, "state": state })
         }
-        Awaited::Child { name, id } => json!({ "kind": "child", "name": name, "instanceID": id }),
+        Awaited::Child { name, id, app } => {
+            json!({ "kind": "child", "name": name, "instanceID": id, "appID": app })
+        }
     };
     entry["since"] = time(since_us).into();
     entry.as_object_mut().into_iter().for_each(|members| members.retain(|_, it| !it.is_null()));

@@ -122,11 +122,8 @@ impl Runner {
                 let why = WorkflowError::Exists(self.keys.instance.clone()).to_string();
                 return self.refuse_child(start.event, start.row, ("WorkflowExists", why)).await;
             }
-            let orphans = self.orphans(&start.event).await?;
-            self.prepare(start.event, &start.ancestry, None, start.row);
-            if let Some(unstored) = self.creating.as_mut().and_then(|it| it.unstored.as_mut()) {
-                unstored.cleanup.extend(orphans);
-            }
+            let orphans = self.orphans().await?;
+            self.prepare(start.event, &start.ancestry, None, (orphans, start.row));
         } else if let Some(request) = self.start_requests.pop_front() {
             let allowed = match replaced {
                 _ if !is_free || exists && request.is_unique => {
@@ -135,29 +132,32 @@ impl Runner {
                 Some(name) => self.hub.authorize(Action::Schedule, Subject::Named(&name)).await,
                 None => Ok(()),
             };
-            match allowed {
-                Ok(()) => self.prepare(request.event.clone(), &Bytes::new(), Some(request), None),
-                refused => request.answer(refused),
+            let orphans = match allowed {
+                Ok(()) => self.orphans().await.map_err(WorkflowError::from),
+                Err(refusal) => Err(refusal),
+            };
+            match orphans {
+                Ok(orphans) => {
+                    self.prepare(
+                        request.event.clone(),
+                        &Bytes::new(),
+                        Some(request),
+                        (orphans, None),
+                    );
+                }
+                Err(error) => request.answer(Err(error)),
             }
         }
         Ok(Next::Again)
     }
 
-    /// If `start` replaces a child of the same parent, as a retry does: the writes with which that parent adopts the
-    /// children of the replaced one, so that they remain its descendants.
-    async fn orphans(&self, start: &HistoryEvent) -> Result<Vec<Write>, StoreFault> {
-        let known = self.record().filter(|known| known.has_children);
-        let (Some(EventType::ExecutionStarted(start)), Some(known)) = (&start.event_type, known)
-        else {
-            return Ok(Vec::new());
-        };
-        let new = start.parent_instance.as_ref().map(|it| Origin::of(it, &self.keys.app));
-        let is_same = |old: &Origin| new.as_ref().is_some_and(|new| new.run == old.run);
-        let Some(parent) = known.origin(&self.keys.app).filter(is_same) else {
+    /// The writes with which the children of the instance that is to be replaced remain descendants of its parent.
+    async fn orphans(&self) -> Result<Vec<Write>, StoreFault> {
+        let Some(known) = self.record().filter(|known| known.has_children) else {
             return Ok(Vec::new());
         };
         let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
-        family::adoption(&*snapshot, &parent, &self.keys, known).await
+        family::adoption(&*snapshot, &self.keys, known).await
     }
 
     /// Puts a new instance into memory, in the place of the one that has had its id.
@@ -166,12 +166,12 @@ impl Runner {
         event: HistoryEvent,
         ancestry: &Bytes,
         client: Option<StartRequest>,
-        row: Option<Bytes>,
+        (mut cleanup, row): (Vec<Write>, Option<Bytes>),
     ) {
         let Some(record) = beginning(&event, ancestry, self.hub.now_us()) else { return };
         let known = self.loaded.take();
-        let cleanup = known.as_ref().map(|known| self.keys.cleanup_writes(&known.record));
-        let unstored = Some(Unstored { cleanup: cleanup.unwrap_or_default(), row });
+        cleanup.extend(known.iter().flat_map(|known| self.keys.cleanup_writes(&known.record)));
+        let unstored = Some(Unstored { cleanup, row });
         self.creating = Some(Creating { client, unstored });
         let (indexed, events) =
             (known.and_then(|it| it.indexed), Events::beginning_with(vec![event]));

@@ -109,6 +109,26 @@ pub struct Instance {
     /// For a rerun: the task execution ids of copied activities, by the ids under which the SDK retries them.
     #[prost(btree_map = "string, string", tag = "33")]
     pub execution_ids: BTreeMap<String, String>,
+    /// For a rerun: the step whose input was replaced.
+    #[prost(message, optional, tag = "34")]
+    pub replacement: Option<Replacement>,
+}
+
+/// A step that a rerun has given another input. Its retries get that input too, although the SDK asks for the old one.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Replacement {
+    /// A hash of the step's name and input as the SDK asks for it.
+    #[prost(uint64, tag = "1")]
+    pub asked: u64,
+    /// The same with the new input.
+    #[prost(uint64, tag = "2")]
+    pub given: u64,
+    /// The index of the step's event in the history.
+    #[prost(uint32, tag = "3")]
+    pub position: u32,
+    /// The event number of the attempt in progress, or of the one that has succeeded. `None` after a failure.
+    #[prost(int32, optional, tag = "4")]
+    pub attempt: Option<i32>,
 }
 
 /// A turn or an activity that any process may run, not only the owner of its instance.

@@ -14,7 +14,7 @@
 //! | `0x0608` | app | [`Mark`]: the status index of the app is complete |
 //! | `0x0609` | app, time of creation, instance | [`Mark`]: the index by time |
 //! | `0x060a` | app | [`Mark`]: the index by time is complete, and the status index has the times |
-//! | `0x060b` | app, instance, run, event number | [`Child`]: a child of a run that has continued as new, or of a child that was retried |
+//! | `0x060b` | app, instance, run, event number | [`Child`]: a child of a run that has continued as new, or an adopted descendant |
 //! | `0x060c` | app, instance | [`Offered`]: the instance has work that any process may do |
 //! | `0x0610` | app, process | [`Policy`]: the access policy of a process of the app |
 //!
@@ -23,7 +23,7 @@
 mod instance;
 mod keys;
 
-pub use instance::{Claim, Instance, Offer, PendingTimer};
+pub use instance::{Claim, Instance, Offer, PendingTimer, Replacement};
 pub(crate) use instance::{Indexed, listed};
 pub(crate) use keys::Keys;
 

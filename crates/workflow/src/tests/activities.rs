@@ -86,7 +86,7 @@ async fn an_instance_tells_what_it_waits_for() {
     assert_eq!(timer.what, Awaited::Timer(timer.since_us + 5_000_000));
     assert_eq!(awaited(&workflows, "event").await, [Awaited::Event { name: None, until_us: None }]);
     workflows.suspend("parent", None).await.unwrap();
-    let child = Awaited::Child { name: "deaf".to_owned(), id: "parent:0000".to_owned() };
+    let child = Awaited::Child { name: "deaf".to_owned(), id: "parent:0000".to_owned(), app: None };
     assert_eq!(awaited(&workflows, "parent").await, [Awaited::Resume, child]);
 }
 

@@ -155,6 +155,12 @@ fn run(name: &str, replay: &mut Replay) -> Option<Result<String, String>> {
         "retrier" => {
             replay.child(0, "attempt", "1").and_then(|_| replay.child(1, "attempt", "2")).and(None)
         }
+        "insists" => {
+            (0..3).try_for_each(|id| replay.child(id, "deaf", &input).map(drop)).map(|()| Ok(input))
+        }
+        "looper" => {
+            replay.child(0, "attempt", &input).filter(|_| input == "1").map(|_| Err("2".into()))
+        }
         // The first attempt leaves a child behind.
         "attempt" => (input == "1").then(|| replay.child(0, "deaf", &input)).map(|_| Ok(input)),
         "deaf" => None,

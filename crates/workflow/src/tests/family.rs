@@ -84,16 +84,31 @@ async fn retention_keeps_a_child_until_its_descendants_have_ended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_children_of_a_child_that_was_retried_remain_descendants() {
+async fn the_children_of_a_child_that_was_replaced_remain_descendants() {
+    for name in ["retrier", "looper"] {
+        let setup = Setup::new();
+        let workflows = setup.process(i64::MAX);
+        workflows.start(start("a", name, "1")).await.unwrap();
+        setup.pass(2).await;
+        // It is no child of the second attempt.
+        workflows.terminate("attempt", None, true).await.unwrap();
+        assert_eq!(all(&workflows).await[2], ("attempt:0000".to_owned(), false));
+        workflows.terminate("a", None, true).await.unwrap();
+        let ids = ["a", "attempt", "attempt:0000"].map(str::to_owned);
+        assert_eq!(all(&workflows).await, ids.map(|id| (id, true)), "{name}");
+        assert_eq!(workflows.purge("a", true, false).await, Ok(3));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_uses_the_id_of_an_ended_child_does_not_cut_the_tree() {
     let setup = Setup::new();
     let workflows = setup.process(i64::MAX);
-    workflows.start(start("a", "retrier", "1")).await.unwrap();
+    workflows.start(start("a", "grandparent", "1")).await.unwrap();
     setup.pass(2).await;
-    // It is no child of the second attempt.
-    workflows.terminate("attempt", None, true).await.unwrap();
-    assert_eq!(all(&workflows).await[2], ("attempt:0000".to_owned(), false));
+    workflows.terminate("a:0000", None, false).await.unwrap();
+    workflows.start(start("a:0000", "deaf", "1")).await.unwrap();
     workflows.terminate("a", None, true).await.unwrap();
-    let ids = ["a", "attempt", "attempt:0000"].map(str::to_owned);
-    assert_eq!(all(&workflows).await, ids.map(|id| (id, true)));
-    assert_eq!(workflows.purge("a", true, false).await, Ok(3));
+    let have_ended: Vec<_> = all(&workflows).await.into_iter().map(|it| it.1).collect();
+    assert_eq!(have_ended, [true, false, true]);
 }

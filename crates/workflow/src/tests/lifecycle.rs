@@ -187,6 +187,29 @@ async fn a_rerun_continues_from_the_given_event() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_retries_of_a_step_keep_the_input_of_its_rerun_and_of_a_rerun_of_that() {
+    let setup = Setup::new();
+    let workflows = setup.process(i64::MAX);
+    let inputs_of_attempts = async |id: &str| {
+        let mut inputs = Vec::new();
+        for child in (0..3).map(|number| format!("{id}:000{number}")) {
+            setup.pass(1).await;
+            inputs.extend(workflows.get(&child, Until::Now, true).await.unwrap().unwrap().input);
+            workflows.terminate(&child, None, false).await.unwrap();
+        }
+        end(&workflows, id).await;
+        inputs
+    };
+    workflows.start(start("a", "insists", "1000")).await.unwrap();
+    assert_eq!(inputs_of_attempts("a").await, ["1000"; 3]);
+    for (of, id, input) in [("a", "b", Some(Some("10".to_owned()))), ("b", "c", None)] {
+        let rerun = Rerun { of: of.to_owned(), id: id.to_owned(), input, ..Rerun::default() };
+        workflows.rerun(rerun).await.unwrap();
+        assert_eq!(inputs_of_attempts(id).await, ["10"; 3]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rerun_restarts_pending_children_and_keeps_finished_results() {
     let setup = Setup::new();
     let workflows = setup.process(i64::MAX);

@@ -188,3 +188,22 @@ async fn mismatched_and_stale_responses_are_ignored() {
     assert!(workflows.history("a").await.unwrap().is_empty());
     assert!(response("a", &token) && !response("a", &token));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_waits_for_an_app_without_workers_names_it() {
+    let setup = Setup::new();
+    let shop = setup.app("shop");
+    setup.scripted(&shop);
+    for (id, script) in
+        [("a", "activity:typo:add"), ("b", "child:typo:order:timer"), ("c", "event")]
+    {
+        shop.start(start(id, "order", script)).await.unwrap();
+    }
+    setup.pass(10).await;
+    let stuck = shop.stuck().await.unwrap().0;
+    let causes: Vec<_> = stuck.into_iter().map(|it| (it.id, it.why)).collect();
+    assert_eq!(
+        causes,
+        ["a", "b"].map(|id| (id.to_owned(), Obstacle::NoWorkerOf("typo".to_owned())))
+    );
+}

@@ -212,7 +212,7 @@ impl Turn {
         record.activities.clear();
         record.children.clear();
         record.patches.clear();
-        record.code_version = None;
+        (record.code_version, record.replacement) = (None, None);
         self.cleared.append(&mut record.timers);
         self.timers.clear();
         let router = from_app(context.app);

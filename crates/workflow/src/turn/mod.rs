@@ -147,7 +147,7 @@ pub(crate) fn conclude(
     context: &TurnContext<'_>,
     mut record: Instance,
     events: Vec<HistoryEvent>,
-    response: pb::WorkflowResponse,
+    mut response: pb::WorkflowResponse,
 ) -> Turn {
     let version = response.version.unwrap_or_default();
     record.code_version = version.name.or(record.code_version.take());
@@ -155,6 +155,7 @@ pub(crate) fn conclude(
         record.patches = version.patches;
     }
     record.custom_status = response.custom_status.or(record.custom_status.take());
+    record.replace_input(context.past, &events, &mut response.actions);
     record.link_retries(context.past, &events, &response.actions);
     let mut turn = Turn::begin(context, record, events);
     let mut routers = response.actions.iter().filter_map(|action| action.router.as_ref());

@@ -1,9 +1,10 @@
-//! Gives all attempts of an activity one task execution id, so that it can serve as an idempotency key.
-//!
-//! The SDKs do that themselves, except in a rerun: the Python SDK derives its ids from the id of the instance, so it
-//! retries a copied activity under an id that the first attempt did not have.
+//! Makes the retries of a rerun's steps like their first attempts. The SDKs know nothing of a rerun: they retry a step
+//! with its old input, and the Python SDK also with another task execution id, which is an app's idempotency key.
 
-use crate::{history::decoded, tables::Instance};
+use crate::{
+    history::{call_hash, decoded, step_of},
+    tables::Instance,
+};
 use bytes::Bytes;
 use outrigger_proto::workflows::{
     self as pb, HistoryEvent, create_timer_action::Origin, history_event::EventType,
@@ -14,6 +15,31 @@ impl Instance {
     /// The task execution id of the activity that the SDK knows by the id `given`.
     pub(super) fn execution_id<'a>(&'a self, given: &'a str) -> &'a str {
         self.execution_ids.get(given).map_or(given, String::as_str)
+    }
+
+    /// Gives the retry of the step whose input was replaced, if it is among `actions`, that input.
+    pub(super) fn replace_input(
+        &mut self,
+        past: &[Bytes],
+        new: &[HistoryEvent],
+        actions: &mut [pb::WorkflowAction],
+    ) {
+        let Some(step) = &mut self.replacement else { return };
+        step.attempt.take_if(|attempt| new.iter().any(|event| has_failed(event, *attempt)));
+        for action in actions {
+            let (name, input) = match &mut action.workflow_action_type {
+                Some(WorkflowActionType::ScheduleTask(it)) => (&it.name, &mut it.input),
+                Some(WorkflowActionType::CreateChildWorkflow(it)) => (&it.name, &mut it.input),
+                _ => continue,
+            };
+            if step.attempt.is_none()
+                && call_hash(name, input.as_deref()) == step.asked
+                && let Some(Ok(first)) = past.get(step.position as usize).map(decoded)
+                && let Some((_, given)) = step_of(&first)
+            {
+                (*input, step.attempt) = (given.map(str::to_owned), Some(action.id));
+            }
+        }
     }
 
     /// Links the retries among `actions` whose ids no attempt has had to the failures among the `new` events. An SDK
@@ -42,6 +68,15 @@ impl Instance {
             let pairs = unknown.into_iter().zip(failed);
             self.execution_ids.extend(pairs.map(|(given, id)| (given.to_owned(), id.to_owned())));
         }
+    }
+}
+
+/// Whether `event` reports the failure of the activity or child workflow `number`.
+fn has_failed(event: &HistoryEvent, number: i32) -> bool {
+    match &event.event_type {
+        Some(EventType::TaskFailed(it)) => it.task_scheduled_id == number,
+        Some(EventType::ChildWorkflowInstanceFailed(it)) => it.task_scheduled_id == number,
+        _ => false,
     }
 }
 
