@@ -68,8 +68,8 @@ impl Keys for Arena {
 pub(crate) struct Layer {
     arena: Arc<Arena>,
     tree: Tree,
-    /// How many of the cells are extents: without any, a put has nothing to split.
-    extents: usize,
+    /// Whether a range was cleared. Otherwise each extent is one key, which a read finds and a put replaces like a value.
+    has_ranges: bool,
     bytes: usize,
 }
 
@@ -112,9 +112,9 @@ impl Layer {
         self.extent_over(key).map(|_| None)
     }
 
-    /// The extent that `key` lies in.
+    /// The extent that `key` lies in, unless the layer has no ranges.
     fn extent_over(&self, key: &[u8]) -> Option<(&Key, Option<&Key>)> {
-        if self.extents == 0 {
+        if !self.has_ranges {
             return None;
         }
         let mut path = self.tree.seek(&*self.arena, key);
@@ -174,6 +174,7 @@ impl Layer {
         if range.is_empty() {
             return;
         }
+        self.has_ranges = true;
         let mut start = Key::from(&range.start[..]);
         let mut end = range.end.as_deref().map(Key::from);
         let reached: Vec<Key> = self.range(range).map(|(start, _)| start.clone()).collect();
@@ -206,18 +207,13 @@ impl Layer {
 
     fn set(&mut self, key: Key, cell: Cell) {
         self.bytes += cost(key.len(), &cell);
-        self.extents += usize::from(cell.is_extent());
         let slot = self.arena.push(key, cell);
-        if let Some(before) = self.tree.insert(&*self.arena, slot) {
-            self.extents -= usize::from(self.arena.at(before).1.is_extent());
-        }
+        self.tree.insert(&*self.arena, slot);
     }
 
     fn unset(&mut self, key: &Key) -> Option<&Cell> {
         let before = self.tree.remove(&*self.arena, key)?;
-        let (_, cell) = self.arena.at(before);
-        self.extents -= usize::from(cell.is_extent());
-        Some(cell)
+        Some(self.arena.at(before).1)
     }
 }
 

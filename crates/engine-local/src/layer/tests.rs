@@ -80,7 +80,6 @@ fn check_invariants(layer: &Layer) -> Result<(), TestCaseError> {
     }
     let bytes: usize = layer.iter().map(|(key, cell)| super::cost(key.len(), cell)).sum();
     prop_assert!(bytes <= layer.bytes(), "more is seen than there is");
-    prop_assert_eq!(layer.iter().filter(|(_, cell)| cell.is_extent()).count(), layer.extents);
     Ok(())
 }
 
