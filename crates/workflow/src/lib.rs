@@ -72,7 +72,7 @@ pub use purge::Purge;
 pub use read::{Found, Until};
 pub use rerun::Rerun;
 pub use stuck::{Obstacle, Stuck};
-pub use tables::Instance;
+pub use tables::{Claim, Instance, Offer, PendingTimer, Replacement};
 pub use time::{micros, timestamp};
 pub use waits::{Awaited, Wait};
 pub use wire::{TurnRequest, Work, WorkItem};

@@ -158,8 +158,7 @@ impl Runner {
             while let Ok(signal) = self.signals.try_recv() {
                 self.handle(*signal);
             }
-            // Boxed, so that a runner that waits is small.
-            let next = Box::pin(self.step()).await;
+            let next = self.step().await;
             (self.reading, self.pace) = (None, None);
             match next {
                 Ok(Next::Again) => {}

@@ -111,17 +111,19 @@ async fn an_activity_that_hangs_fails_at_its_time_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_has_closed_its_stream_can_still_report_its_result() {
-    let setup = Setup::new();
-    let workflows = setup.without_worker(i64::MAX);
-    workflows.start(start("a", "sequence", "1")).await.unwrap();
-    let (items, result) = first_activity(&workflows, "a").await;
-    drop(items);
-    setup.pass(20).await;
-    assert!(workflows.activity_done(result));
-    setup.add_worker(&workflows);
-    assert_eq!(end(&workflows, "a").await.1.as_deref(), Some("3"));
-    assert_eq!(runs(&setup), 2);
+async fn a_worker_that_has_closed_its_stream_can_report_its_result_for_ten_minutes() {
+    for (seconds, is_taken) in [(590, true), (610, false)] {
+        let setup = Setup::new();
+        let workflows = setup.without_worker(i64::MAX);
+        workflows.start(start("a", "sequence", "1")).await.unwrap();
+        let (items, result) = first_activity(&workflows, "a").await;
+        drop(items);
+        setup.pass(seconds).await;
+        assert_eq!(workflows.activity_done(result), is_taken);
+        setup.add_worker(&workflows);
+        assert_eq!(end(&workflows, "a").await.1.unwrap(), if is_taken { "3" } else { "4" });
+        assert_eq!(runs(&setup), 3 - usize::from(is_taken));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -69,17 +69,20 @@ async fn instances_are_listed_by_time_page_by_page() {
 #[tokio::test(start_paused = true)]
 async fn retention_keeps_a_child_until_its_descendants_have_ended() {
     let setup = Setup::new();
-    let workflows = setup.process(i64::MAX);
+    let space = setup.app("shop").0.space.clone();
+    // A long lease, since the cost of simulated hours is in renewals.
+    let workflows = Workflows::with_lease(space, "shop", std::time::Duration::from_secs(3_600));
+    setup.add_worker(&workflows);
     let terminated = Some(std::time::Duration::from_secs(5));
     workflows.set_retention(crate::Retention { terminated, ..Default::default() });
     workflows.start(start("a", "grandparent", "1")).await.unwrap();
     setup.pass(2).await;
     workflows.terminate("a:0000", None, false).await.unwrap();
-    setup.pass(60).await;
+    setup.pass(12 * 3_600).await;
     workflows.terminate("a", None, true).await.unwrap();
     let ids = ["a", "a:0000", "a:0000:0000"].map(str::to_owned);
     assert_eq!(all(&workflows).await, ids.map(|id| (id, true)));
-    setup.pass(70).await;
+    setup.pass(3_610).await;
     assert_eq!(all(&workflows).await, []);
 }
 
