@@ -9,16 +9,22 @@
 //! runtimes take part and however often a publish is retried. One runtime dispatches to the group; when it ends, the
 //! others subscribe again, and one of them takes over. A message that the other broker refuses stays at the head, and those
 //! of other keys pass it in the same batch.
+//!
+//! Each app has a topic of ours, its *queue*, for each topic that it has published to. The name of the queue is stored.
+//! For the first app it is that of the other topic, where releases without stored names have left their messages.
 
 use crate::{
-    AnyBroker, Batch, Broker, Consumer, Delivery, NewMessage, PublishError, SubscribeError,
-    SubscribeOptions, Verdict, forward,
+    AnyBroker, Batch, Broker, Consumer, Delivery, NewMessage, PublishError, StoreError,
+    SubscribeError, SubscribeOptions, Verdict, forward,
+    publish::check_name,
+    tables::{RELAY_QUEUES, RelayQueue},
 };
 use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World};
-use outrigger_keyspace::{Space, Write};
+use outrigger_keyspace::{Direction, Space, TransactError, Tx, Write};
 use outrigger_resilience::Backoff;
 use outrigger_work::{RETRY_DELAY, until_done};
 use std::{
+    collections::BTreeMap,
     fmt,
     sync::{
         Arc,
@@ -27,6 +33,7 @@ use std::{
     time::Duration,
 };
 use tokio_util::sync::CancellationToken;
+use xxhash_rust::xxh3::xxh3_128;
 
 /// The group that reads the topic of a relay.
 const GROUP: &str = "relay";
@@ -36,6 +43,8 @@ const IN_ORDER: &str = "relay";
 const KEY: &str = "relay.key";
 /// The metadata entry of a message whose relay serves one namespace. A message without it may be of any.
 const SCOPED: &str = "relay.scoped";
+/// Most queues of one state store that are read.
+const QUEUES_MAX: usize = 10_000;
 /// Messages that are published at once.
 const BATCH: u32 = 100;
 /// The timeout of a publish to the other broker.
@@ -43,28 +52,64 @@ const PUBLISHED_WITHIN: Duration = Duration::from_secs(30);
 /// The first and the longest pause after a publish that failed.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
-/// Forwards one topic to another broker, until it is dropped.
+/// Forwards the messages of one app to another broker, until it is dropped.
 pub struct Relay {
     broker: Arc<Broker>,
+    /// The topic of the other broker.
     topic: String,
-    /// Holds the subscription.
-    task: Option<TaskHandle>,
-    /// See [`Relay::adopt`].
-    adopted: Option<Box<Self>>,
+    queue: String,
+    /// Each holds the subscription to one queue.
+    tasks: Vec<TaskHandle>,
+}
+
+/// The queue of each topic that `app` has published to, and of `topic`.
+async fn queues(
+    broker: &Broker,
+    (app, topic): (&str, &str),
+) -> Result<BTreeMap<String, String>, StoreError> {
+    let (space, name) = (&broker.shared.space, broker.name().to_owned());
+    let register = async |tx: Tx| {
+        let all = RELAY_QUEUES.range(&(name.clone(),));
+        let (mut queues, mut is_first) = (BTreeMap::new(), true);
+        for entry in tx.scan(&all, QUEUES_MAX, Direction::Forward).await?.entries {
+            let (_, known, owner) = RELAY_QUEUES.decode_key(&entry.key)?;
+            is_first &= known != topic;
+            if owner == app {
+                queues.insert(known, RELAY_QUEUES.decode(entry.value.bytes)?.topic);
+            }
+        }
+        queues.entry(topic.to_owned()).or_insert_with_key(|topic| {
+            let own = format!("{:032x}", xxh3_128(format!("{app}\n{topic}").as_bytes()));
+            let queue = RelayQueue { topic: if is_first { topic.clone() } else { own } };
+            tx.put(&RELAY_QUEUES, &(name.clone(), topic.clone(), app.to_owned()), &queue, None);
+            queue.topic
+        });
+        Ok::<_, TransactError<StoreError>>(queues)
+    };
+    let registered = space.transact(Deadline::after(&**space.world(), PUBLISHED_WITHIN), register);
+    Ok(registered.await?.0)
 }
 
 impl Relay {
-    /// Starts forwarding the messages of `topic` in `broker` to the same topic of `to`.
+    /// Starts forwarding the messages that `app` hands over in `broker` to `topic` of `to`. Those that it has handed over
+    /// for other topics go to these.
     ///
     /// # Errors
     /// See [`SubscribeError`].
     pub async fn start(
         broker: Arc<Broker>,
-        topic: &str,
+        (app, topic): (&str, &str),
         to: AnyBroker,
-        world: Arc<dyn World>,
     ) -> Result<Self, SubscribeError> {
-        Self::subscribe(broker, topic, (to, false), world).await
+        check_name("topic", topic)?;
+        let queues = queues(&broker, (app, topic)).await?;
+        let (queue, topic) = (queues[topic].clone(), topic.to_owned());
+        let mut relay = Self { broker: Arc::clone(&broker), topic, queue, tasks: Vec::new() };
+        for (topic, queue) in queues {
+            let task = Self::subscribe(Arc::clone(&broker), (&queue, topic), (to.clone(), false));
+            relay.tasks.push(task.await?);
+        }
+        Ok(relay)
     }
 
     /// Also forwards the messages in `broker`, that of the default namespace, which may be of any namespace. This ends
@@ -76,39 +121,32 @@ impl Relay {
         &mut self,
         broker: Arc<Broker>,
         to: AnyBroker,
-        world: Arc<dyn World>,
     ) -> Result<(), SubscribeError> {
-        self.adopted =
-            Some(Box::new(Self::subscribe(broker, &self.topic, (to, true), world).await?));
+        let task = Self::subscribe(broker, (&self.topic, self.topic.clone()), (to, true)).await?;
+        self.tasks.push(task);
         Ok(())
     }
 
     async fn subscribe(
         broker: Arc<Broker>,
-        topic: &str,
+        (queue, topic): (&str, String),
         (to, is_guest): (AnyBroker, bool),
-        world: Arc<dyn World>,
-    ) -> Result<Self, SubscribeError> {
+    ) -> Result<TaskHandle, SubscribeError> {
+        let world = Arc::clone(broker.shared.space.world());
         let ended = CancellationToken::new();
         let guest = is_guest.then(|| ended.clone());
-        let mut options = SubscribeOptions::new(topic, GROUP);
+        let mut options = SubscribeOptions::new(queue, GROUP);
         options.batch = Some(Batch { max_messages: BATCH, max_wait: Duration::ZERO });
         options.retry.backoff = Backoff::exponential(PAUSES.0, PAUSES.1);
-        let (topic, is_failing) = (topic.to_owned(), AtomicBool::new(false));
-        let forwarder = Arc::new(Forwarder {
-            to,
-            topic: topic.clone(),
-            world: Arc::clone(&world),
-            is_failing,
-            guest,
-        });
+        let is_failing = AtomicBool::new(false);
+        let forwarder =
+            Arc::new(Forwarder { to, topic, world: Arc::clone(&world), is_failing, guest });
         let mut subscription =
             broker.subscribe(options.clone(), Arc::clone(&forwarder) as _).await?;
-        let here = Arc::clone(&broker);
         let subscribed = async move {
             let subscribe = || async {
-                match here.subscribe(options.clone(), Arc::clone(&forwarder) as _).await {
-                    Err(SubscribeError::Closed) if here.is_closed() => Ok(None),
+                match broker.subscribe(options.clone(), Arc::clone(&forwarder) as _).await {
+                    Err(SubscribeError::Closed) if broker.is_closed() => Ok(None),
                     subscribed => subscribed.map(Some),
                 }
             };
@@ -121,8 +159,7 @@ impl Relay {
             }
         };
         let subscribed = async move { ended.run_until_cancelled(subscribed).await.unwrap_or(()) };
-        let task = Some(world.spawn("outbox relay", Box::pin(subscribed)));
-        Ok(Self { broker, topic, task, adopted: None })
+        Ok(world.spawn("outbox relay", Box::pin(subscribed)))
     }
 
     /// Whether [`Relay::plan`] can be part of a commit in `space`.
@@ -143,13 +180,13 @@ impl Relay {
                 message.metadata.insert(KEY.to_owned(), key);
             }
         }
-        self.broker.plan(&self.topic, messages).await
+        self.broker.plan(&self.queue, messages).await
     }
 }
 
 impl Drop for Relay {
     fn drop(&mut self) {
-        self.task.take().into_iter().for_each(TaskHandle::abort);
+        self.tasks.drain(..).for_each(TaskHandle::abort);
     }
 }
 

@@ -19,6 +19,7 @@
 //! | `0x020d` | broker, name of a blob | [`Upload`]: the blob may exist; see `claim_check` |
 //! | `0x020e` | name of a blob, stamp | [`Referrer`]: where a message with this blob was written |
 //! | `0x020f` | external broker, topic, hash of the message's key, stamp | [`Message`]: a delayed message that is due, and not published yet |
+//! | `0x0210` | broker, topic, app | [`RelayQueue`]: where the app's outbox keeps its messages for that topic of another broker |
 //! | `0x0220` | broker, topic, partition, group, stamp | nothing: notifies a dispatcher of this failed message; see `notice.rs` |
 //!
 //! A message row with an empty value was a dead letter that was redriven or discarded: consumers skip it.
@@ -55,11 +56,19 @@ pub(crate) const NEWEST: Table<(String, String, u32, String), StoredStamp> = Tab
 pub(crate) const BLOBS: Table<(String, String), Upload> = Table::new(0x020d);
 pub(crate) const REFERRERS: Table<(String, Stamp), Referrer> = Table::new(0x020e);
 pub(crate) const OUTGOING: Table<(String, String, u64, Stamp), Message> = Table::new(0x020f);
+pub(crate) const RELAY_QUEUES: Table<(String, String, String), RelayQueue> = Table::new(0x0210);
 
 const NOTICES: Table<(String, String, u32, String, Stamp), Notice> = Table::new(0x0220);
 
 /// The only partition so far.
 pub(crate) const PARTITION: u32 = 0;
+
+/// The topic in which a relay keeps its messages.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct RelayQueue {
+    #[prost(string, tag = "1")]
+    pub(crate) topic: String,
+}
 
 /// A counter of the key space: 8 bytes, little-endian, moved by `Write::Add`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

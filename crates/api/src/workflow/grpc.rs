@@ -50,7 +50,7 @@ pub(super) fn event_data(content: &Bytes) -> Result<Option<String>, Fault> {
     match serde_json::from_str::<serde::de::IgnoredAny>(bare) {
         Ok(_) => Ok(Some(bare.to_owned())),
         Err(error) if bare.trim_start().starts_with(['{', '[', '"']) => {
-            Err(malformed(format!("the data of the event is not valid JSON: {error}")))
+            Err(malformed(&format!("the data of the event is not valid JSON: {error}")))
         }
         Err(_) => Ok(Some(serde_json::Value::from(bare).to_string())),
     }

@@ -79,8 +79,8 @@ async fn node(external: External) -> (Node, mpsc::Receiver<Value>, SubscriptionH
     let open = |space: &Space, name| Broker::open(space.clone(), name, BrokerSettings::default());
     let broker = open(&space, "events");
     let relay = if external == External::Topic {
-        let (here, world) = (open(embedded.space(), "outbox"), Arc::clone(&node.world));
-        Some(Relay::start(here, "orders", Arc::clone(&broker).into(), world).await.unwrap())
+        let here = open(embedded.space(), "outbox");
+        Some(Relay::start(here, ("app", "orders"), Arc::clone(&broker).into()).await.unwrap())
     } else {
         None
     };

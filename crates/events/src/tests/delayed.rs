@@ -91,9 +91,9 @@ async fn keeps_order(way: &str, has_own_time: bool) -> bool {
     let (broker, remote) = (setup.broker(), Remote::new(&setup, Duration::from_millis(5)));
     let (recorder, external) = (Recorder::acks(&setup), remote.open(&setup));
     let _subscription = subscribe(&broker, options("t", "g"), &recorder).await;
-    let (to, world) = (AnyBroker::External(external.clone()), Arc::clone(&setup.world));
+    let to = AnyBroker::External(external.clone());
     let outbox = crate::Broker::open(setup.space(), "outbox", setup.settings.clone());
-    let relay = Relay::start(outbox, "t", to, world).await.unwrap();
+    let relay = Relay::start(outbox, ("app", "t"), to).await.unwrap();
     let send = async |texts: &[String], due| {
         let messages = texts.iter().map(|text| keyed("k", text, due)).collect();
         match way {

@@ -2,7 +2,8 @@
 //!
 //! The instances of an app may share nothing but that store, so they cannot use the slots of our own. Each publisher
 //! counts up a heartbeat in the list, by compare-and-set, and removes those whose count stands still; no clock is
-//! compared. The oldest member publishes the records of publishers that are not listed.
+//! compared. The oldest member publishes the records of publishers that are not listed. A publisher that was removed, as
+//! after a pause, forgets its records and joins under a new name.
 
 use super::{Shared, TIMEOUT};
 use outrigger_kernel::Deadline;
@@ -14,6 +15,8 @@ use std::{collections::BTreeMap, time::Duration};
 const HEARTBEAT: Duration = Duration::from_secs(2);
 /// A member that misses this many heartbeats is removed.
 const MISSED_MAX: u32 = 3;
+/// How long after a heartbeat was sent its member publishes: less than the others take to remove it.
+const LEASE: Duration = Duration::from_secs(5);
 /// How often a change of the list is tried while others change it too.
 const ATTEMPTS: u32 = 10;
 
@@ -59,26 +62,33 @@ impl Shared {
         Ok((serde_json::from_slice(&item.data).unwrap_or_default(), Some(item.etag)))
     }
 
-    /// Stays a member until it is stopped. Asks for a scan when it leads and someone may have left records.
+    /// Stays a member, and returns if the others have removed it. Asks for a scan when it leads and someone may have left records.
     pub(super) async fn stay_member(&self) {
         // In a store that cannot list its keys, nobody could take over.
         while self.store.list(&self.prefix, None, 1).await.is_err() {
             self.world.sleep(HEARTBEAT).await;
         }
         let (mut missed, mut departures) = (BTreeMap::<Member, u32>::new(), None);
+        let id = self.id();
         loop {
+            let (sent_at, has_joined) = (self.world.mono(), self.backlog().member_until.is_some());
             let beat = |all: &mut Members| {
                 all.remove(|one| missed.get(one).is_some_and(|times| *times >= MISSED_MAX));
-                match all.members.iter_mut().find(|member| member.id == self.id) {
+                match all.members.iter_mut().find(|member| member.id == id) {
                     Some(own) => own.heartbeats += 1,
-                    None => all.members.push(Member { id: self.id, heartbeats: 0 }),
+                    // The leader scans again, for records that were written since the removal.
+                    None if has_joined => all.departures += 1,
+                    None => all.members.push(Member { id, heartbeats: 0 }),
                 }
             };
             match self.change_members(beat).await {
+                Ok(all) if !all.has(id) => return,
                 Ok(all) => {
+                    self.backlog().member_until = Some(sent_at.plus(LEASE));
+                    self.changed.notify_one();
                     let count = |one: &Member| (*one, missed.get(one).map_or(1, |times| times + 1));
                     missed = all.members.iter().map(count).collect();
-                    let now = all.is_led_by(self.id).then_some(all.departures);
+                    let now = all.is_led_by(id).then_some(all.departures);
                     if std::mem::replace(&mut departures, now) != now && now.is_some() {
                         self.scan_within(Duration::ZERO);
                     }
@@ -91,7 +101,7 @@ impl Shared {
 
     /// Leaves the list, so that the others take over at once.
     pub(super) async fn leave(&self) {
-        if let Err(why) = self.change_members(|all| all.remove(|one| one.id == self.id)).await {
+        if let Err(why) = self.change_members(|all| all.remove(|one| one.id == self.id())).await {
             tracing::debug!(why, "the outbox could not leave; the others will remove it");
         }
     }

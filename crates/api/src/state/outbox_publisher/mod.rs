@@ -57,9 +57,6 @@ struct Shared {
     app: String,
     /// The start of the keys of the component's state.
     key_prefix: String,
-    started: Wall,
-    /// The name of this publisher.
-    id: u32,
     backlog: Mutex<Backlog>,
     /// Wakes the task when the backlog has changed.
     changed: Notify,
@@ -68,9 +65,14 @@ struct Shared {
     closed: CancellationToken,
 }
 
-/// The records that a publisher knows of.
+/// A publisher and the records that it knows of. It begins anew when the others have taken its records over.
 #[derive(Default)]
 struct Backlog {
+    /// The name of the publisher, and since when it has had it.
+    id: u32,
+    started: Wall,
+    /// Until when the others cannot have removed it from the list of members; `None` if it was never in there.
+    member_until: Option<Mono>,
     /// The time and the sequence number in the newest key.
     newest: (u64, u32),
     /// The keys of records that are queued, or whose transaction is under way. A scan passes over them.
@@ -101,7 +103,6 @@ impl OutboxPublisher {
     ) -> Self {
         let key_prefix = key_prefix.start(app, namespace, component);
         let namespace = if namespace.is_empty() { "default" } else { namespace };
-        let started = world.wall();
         let shared = Arc::new(Shared {
             store,
             // Keys of apps have at most one such separator, so they cannot collide with these.
@@ -109,10 +110,8 @@ impl OutboxPublisher {
             scope: format!("||{namespace}||{component}"),
             app: app.to_owned(),
             key_prefix,
-            started,
-            id: u32::try_from(world.random() >> 32).unwrap_or_default(),
+            backlog: Mutex::new(Backlog::new(&*world)),
             world,
-            backlog: Mutex::new(Backlog { newest: (started.0, 0), ..Backlog::default() }),
             changed: Notify::new(),
             closing: CancellationToken::new(),
             closed: CancellationToken::new(),
@@ -120,6 +119,12 @@ impl OutboxPublisher {
         let task = task::run(Arc::clone(&shared), broker, topic);
         drop(shared.world.spawn("outbox publisher", Box::pin(task)));
         Self(shared)
+    }
+
+    /// Whether a key of an external store belongs to a publisher, and so is no state. The value of a record is a JSON array.
+    #[must_use]
+    pub fn owns(key: &str) -> bool {
+        key.strip_prefix("outbox||").is_some_and(|rest| rest.contains("||"))
     }
 
     /// Publishes the events in memory, unless that fails, and leaves the rest to the app's other publishers.
@@ -139,7 +144,7 @@ impl OutboxPublisher {
         let mut backlog = shared.backlog();
         let (time, sequence) = backlog.newest;
         backlog.newest = (time.max(shared.world.wall().0), sequence.wrapping_add(1));
-        let key = shared.record_key(backlog.newest, sibling_key);
+        let key = shared.record_key(backlog.id, backlog.newest, sibling_key);
         backlog.known.insert(key.clone());
         drop(backlog);
         let record = Record { key, events };
@@ -182,7 +187,18 @@ impl Drop for PendingRecord<'_> {
     }
 }
 
+impl Backlog {
+    fn new(world: &dyn World) -> Self {
+        let (id, started) = (u32::try_from(world.random() >> 32).unwrap_or_default(), world.wall());
+        Self { id, started, newest: (started.0, 0), ..Self::default() }
+    }
+}
+
 impl Shared {
+    fn id(&self) -> u32 {
+        self.backlog().id
+    }
+
     fn backlog(&self) -> MutexGuard<'_, Backlog> {
         self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -41,8 +41,13 @@ pub(super) struct Origin {
 
 impl Shared {
     /// The key of a record. Clusters keep it with `sibling_key`, since both have the same hash tag in braces.
-    pub(super) fn record_key(&self, (time, sequence): (u64, u32), sibling_key: &str) -> String {
-        let Self { prefix, id, scope, .. } = self;
+    pub(super) fn record_key(
+        &self,
+        id: u32,
+        (time, sequence): (u64, u32),
+        sibling_key: &str,
+    ) -> String {
+        let Self { prefix, scope, .. } = self;
         let braced = sibling_key.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
         let tag = braced.map(|(tag, _)| tag).filter(|tag| !tag.is_empty()).unwrap_or(sibling_key);
         format!("{prefix}{time:016x}{id:08x}{sequence:08x}{scope}{{{tag}}}")

@@ -5,7 +5,7 @@
 //! wait for those that others wrote before it started, so that a restart keeps the order of a key.
 
 use super::{
-    Shared, TIMEOUT,
+    Backlog, Shared, TIMEOUT,
     record::{Origin, Record},
 };
 use futures_util::future::join_all;
@@ -51,12 +51,16 @@ struct GaveUp;
 /// Runs until the publisher is closed.
 pub(super) async fn run(shared: Arc<Shared>, broker: AnyBroker, topic: String) {
     let _running = shared.closed.clone().drop_guard();
-    let (shared, blocked, inherited) = (&*shared, BTreeSet::new(), BTreeSet::new());
-    let mut task = Task { shared, broker, topic, blocked, inherited, is_scan_failing: false };
-    tokio::select! {
-        biased;
-        () = shared.stay_member() => {}
-        _ = task.work() => {}
+    let shared = &*shared;
+    loop {
+        let (broker, topic, blocked, inherited) =
+            (broker.clone(), topic.clone(), BTreeSet::new(), BTreeSet::new());
+        let mut task = Task { shared, broker, topic, blocked, inherited, is_scan_failing: false };
+        tokio::select! {
+            biased;
+            () = shared.stay_member() => *shared.backlog() = Backlog::new(&*shared.world),
+            _ = task.work() => break,
+        }
     }
     shared.leave().await;
 }
@@ -163,7 +167,11 @@ impl Task<'_> {
         after: &str,
         newest: Wall,
     ) -> Result<(Vec<String>, BTreeSet<String>), String> {
-        let Shared { store, prefix, id, world, started, .. } = self.shared;
+        let Shared { store, prefix, world, .. } = self.shared;
+        let (id, started) = {
+            let backlog = self.shared.backlog();
+            (backlog.id, backlog.started)
+        };
         let (mut found, mut inherited, mut next) = (BTreeMap::new(), BTreeSet::new(), None);
         let (members, _) = self.shared.members().await?;
         loop {
@@ -177,17 +185,17 @@ impl Task<'_> {
                 let record = || Record::read(key.clone(), &item.data);
                 // It is left to the component with that topic. If none takes it, the topic was changed.
                 if !has_scope
-                    && world.wall().since(*started) < SCAN_PAUSES.2
+                    && world.wall().since(started) < SCAN_PAUSES.2
                     && record().is_some_and(|record| record.names_other_topic(&self.topic))
                 {
                     continue;
                 }
-                let is_own = owner == *id && !self.shared.backlog().known.contains(&key);
-                let is_orphan = members.is_led_by(*id) && !members.has(owner);
+                let is_own = owner == id && !self.shared.backlog().known.contains(&key);
+                let is_orphan = members.is_led_by(id) && !members.has(owner);
                 if is_own && time <= newest || is_orphan && world.wall().since(time) >= GRACE {
                     found.insert(key, owner);
                 } else {
-                    if owner != *id && time < *started && inherited.len() < SORTED_MAX {
+                    if owner != id && time <= started && inherited.len() < SORTED_MAX {
                         inherited.extend(record().iter().flat_map(Record::ordering_keys).cloned());
                     }
                     if is_orphan {
@@ -205,7 +213,7 @@ impl Task<'_> {
         }
         // A publisher may have joined while a large store was listed.
         let ((members, _), count) = (self.shared.members().await?, found.len());
-        found.retain(|_, owner| owner == id || !members.has(*owner));
+        found.retain(|_, owner| *owner == id || !members.has(*owner));
         if found.len() < count || !inherited.is_empty() {
             self.shared.scan_within(SCAN_PAUSES.0);
         }
@@ -216,6 +224,7 @@ impl Task<'_> {
     async fn deliver(&mut self, mut batch: Vec<Record>) -> Result<(), GaveUp> {
         let mut failures = 0;
         loop {
+            self.until_member().await?;
             batch.retain(|record| {
                 let is_blocked = self.is_blocked(record);
                 if is_blocked {
@@ -249,6 +258,15 @@ impl Task<'_> {
         }
     }
 
+    /// Waits while the others may be taking over this publisher's records.
+    async fn until_member(&self) -> Result<(), GaveUp> {
+        let Shared { world, closing, changed, .. } = self.shared;
+        while self.shared.backlog().member_until.is_some_and(|until| until <= world.mono()) {
+            closing.run_until_cancelled(changed.notified()).await.ok_or(GaveUp)?;
+        }
+        Ok(())
+    }
+
     /// Leaves `record`, and the later ones with its ordering keys, to the next scan.
     fn postpone(&mut self, record: &Record) {
         self.blocked.extend(record.ordering_keys().cloned());
@@ -257,7 +275,7 @@ impl Task<'_> {
 
     fn is_blocked(&self, record: &Record) -> bool {
         let is_own =
-            || self.shared.origin(&record.key).is_some_and(|it| it.publisher == self.shared.id);
+            || self.shared.origin(&record.key).is_some_and(|it| it.publisher == self.shared.id());
         let waits = |key| self.blocked.contains(key) || self.inherited.contains(key) && is_own();
         record.ordering_keys().any(waits)
     }

@@ -8,10 +8,9 @@ use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_keyspace::{Space, StoreFault, memory::Memory};
 use outrigger_sim::SimWorld;
 use outrigger_state::{
-    ApplyError, Change, ExternalStore, GetError, Item, KeyPrefix, Listing, Set, Store,
+    ApplyError, Change, ExternalStore, GetError, Item, KeyPrefix, Listing, Store,
 };
 use std::{
-    future::pending,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
@@ -29,7 +28,7 @@ struct Systems {
     published: Mutex<Vec<String>>,
 }
 
-/// One instance's connections to the systems. After its death, nothing that it does has an effect.
+/// One instance's connections to the systems. While it is dead, nothing that it does has an effect.
 struct Link {
     systems: Arc<Systems>,
     is_dead: AtomicBool,
@@ -40,8 +39,8 @@ struct Link {
 
 impl Link {
     async fn store(&self) -> &Store {
-        if self.is_dead.load(Ordering::Relaxed) {
-            pending::<()>().await;
+        while self.is_dead.load(Ordering::Relaxed) {
+            self.systems.world.sleep(Duration::from_secs(1)).await;
         }
         &self.systems.store
     }
@@ -204,6 +203,23 @@ async fn the_events_of_a_dead_instance_are_published_once_within_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_instance_that_comes_back_repeats_no_event_that_another_has_taken_over() {
+    let systems = Systems::new(0);
+    let [(first, link), _second] = [(); 2].map(|()| systems.start(true));
+    systems.after(61).await;
+    link.is_dead.store(true, Ordering::Relaxed);
+    systems.after(4).await;
+    systems.commit(&first, ("k", "0"), true).await;
+    assert_eq!(systems.after(30).await, ["0"]);
+    systems.commit(&first, ("k", "1"), true).await;
+    link.is_dead.store(false, Ordering::Relaxed);
+    systems.after(2).await;
+    systems.commit(&first, ("k", "2"), true).await;
+    assert_eq!(systems.after(15).await, ["0", "1", "2"]);
+    assert_eq!(systems.after(700).await.len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn more_events_than_memory_holds_keep_their_order() {
     let systems = Systems::new(1);
     let (publisher, _) = systems.start(true);
@@ -265,7 +281,7 @@ async fn records_without_a_scope_go_where_their_tag_and_envelope_point() {
         let events = vec![NewMessage { data: event(topic).into(), ..Default::default() }];
         let record = super::Record { key: format!("outbox||app||{n:032x}{{{tag}||k}}"), events };
         let due = Deadline::after(&*systems.world, Duration::from_secs(1));
-        let set = Change::Set(Set::new(&record.key, record.value()));
+        let set = record.change();
         systems.store.apply(vec![set], due).await.unwrap();
     }
     let _other = systems.start_as(("staging", "s"), "", true);

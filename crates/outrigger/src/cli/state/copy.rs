@@ -18,6 +18,7 @@ use crate::{
         node::{ComponentsMode, NodeSettings},
     },
 };
+use outrigger_api::OutboxPublisher;
 use outrigger_kernel::{Deadline, TokioWorld, World};
 use outrigger_resources::json::Json;
 use outrigger_state::{AnyStore, ApplyError, Change, Concurrency, Item, Listed, Set, Ttl};
@@ -86,7 +87,12 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
     };
     let copied = copied.await;
     node.close_store(GRACE).await;
-    let Counts { read, written, same, kept, bytes } = copied?;
+    let Counts { read, written, same, kept, bytes, waiting } = copied?;
+    if waiting > 0 {
+        output::note(&format!(
+            "The events of {waiting} transactions wait in {from}, and are not copied. Keep it in use until they are published."
+        ));
+    }
     let verb = if args.dry_run { "would be copied" } else { "copied" };
     let mut last_report =
         format!("{written} of {read} entries {verb} from {from} to {to} ({bytes} bytes)");
@@ -112,6 +118,8 @@ struct Counts {
     same: u64,
     kept: u64,
     bytes: u64,
+    /// The transactions whose events wait in the source. They are not copied, since both stores would publish them.
+    waiting: usize,
 }
 
 struct Copy<'a> {
@@ -128,7 +136,9 @@ impl Copy<'_> {
         let mut last_report = self.world.mono();
         loop {
             let page = self.source.list("", after.as_deref(), PAGE).await;
-            let page = page.map_err(|error| failed(&self.args.from, "read", &error))?;
+            let mut page = page.map_err(|error| failed(&self.args.from, "read", &error))?;
+            let of_outbox = page.entries.extract_if(.., |entry| OutboxPublisher::owns(&entry.key));
+            self.counts.waiting += of_outbox.filter(|it| it.item.data.starts_with(b"[")).count();
             self.page(&page.entries).await?;
             let now = self.world.mono();
             if now.since(last_report) >= PROGRESS_EVERY {

@@ -65,14 +65,14 @@ impl Builder<'_> {
                 // No component has a colon in its name, so these names cannot collide.
                 let open =
                     |name: &str| self.node.engines.broker(backend, &format!("outbox:{name}"));
-                let world = || Arc::clone(&self.node.world);
                 let unusable = |error| super::unusable(component, &error);
                 let scoped = self.namespace().map(|namespace| format!("{namespace}/{name}"));
                 let here = open(scoped.as_ref().unwrap_or(name))?;
-                let mut relay =
-                    Relay::start(here, &topic, broker.clone(), world()).await.map_err(unusable)?;
+                let mut relay = Relay::start(here, (&self.app.id, &topic), broker.clone())
+                    .await
+                    .map_err(unusable)?;
                 if scoped.is_some() {
-                    relay.adopt(open(name)?, broker, world()).await.map_err(unusable)?;
+                    relay.adopt(open(name)?, broker).await.map_err(unusable)?;
                 }
                 Some(relay)
             }
