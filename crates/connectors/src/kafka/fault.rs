@@ -12,6 +12,8 @@ pub(super) struct KafkaFault {
     pub(super) is_fatal: bool,
     /// Whether a message may have been written despite the error.
     is_uncertain: bool,
+    /// Whether the message is larger than its topic allows.
+    is_too_large: bool,
 }
 
 impl KafkaFault {
@@ -27,13 +29,17 @@ impl KafkaFault {
             message: format!("Kafka at {brokers} {} {origin}", describe(error)),
             is_fatal: error.is_fatal(),
             is_uncertain,
+            is_too_large: matches!(
+                error,
+                KrafkaError::Broker { code: ErrorCode::MessageTooLarge, .. }
+            ),
         }
     }
 
     /// The error for brokers that did not respond in time.
     pub(super) fn timeout(brokers: &str, origin: &str) -> Self {
         let message = format!("Kafka at {brokers} did not answer in time {origin}");
-        Self { message, is_fatal: false, is_uncertain: false }
+        Self { message, is_fatal: false, is_uncertain: false, is_too_large: false }
     }
 }
 
@@ -41,6 +47,8 @@ impl From<KafkaFault> for PublishError {
     fn from(fault: KafkaFault) -> Self {
         if fault.is_uncertain {
             Self::Unknown(fault.message)
+        } else if fault.is_too_large {
+            Self::External(fault.message)
         } else {
             Self::Unavailable(fault.message)
         }
@@ -113,8 +121,17 @@ const TOPIC: &str =
 
 #[cfg(test)]
 mod tests {
-    use super::describe;
+    use super::{KafkaFault, PublishError, describe};
     use krafka::{KrafkaError, error::ErrorCode};
+
+    #[test]
+    fn a_message_that_is_too_large_for_its_topic_is_a_refusal() {
+        let is_refusal = |code| {
+            PublishError::from(KafkaFault::of("", "", &KrafkaError::broker(code, ""))).is_refusal()
+        };
+        assert!(is_refusal(ErrorCode::MessageTooLarge));
+        assert!(!is_refusal(ErrorCode::NotEnoughReplicas));
+    }
 
     #[test]
     fn a_delivery_timeout_names_the_remedy_for_its_last_error() {
