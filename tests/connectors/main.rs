@@ -12,6 +12,7 @@ mod nats;
 mod pluggable;
 mod postgres;
 mod postgres_node;
+mod postgres_outbox;
 mod pubsub;
 mod redis;
 mod secrets;

@@ -64,6 +64,33 @@ fn an_outbox_is_published_once_and_in_order() -> Result<()> {
 }
 
 #[test]
+fn an_outbox_needs_no_app_and_passes_over_a_refused_row() -> Result<()> {
+    let server = Postgres::shared()?;
+    let (database, url) = server.database()?;
+    let entries = [
+        ("url", &*url),
+        ("outboxTable", "outbox"),
+        ("outboxPubsub", "pubsub"),
+        ("direction", "output"),
+    ];
+    let node = Start::sidecar("shop")
+        .resource("outbox.yaml", &component("db", "bindings.postgresql", &entries))
+        .resource("state.yaml", &component("state", "state.postgresql", &entries[..2]))
+        .resource("pubsub.yaml", &component("pubsub", "pubsub.outrigger", &[]))
+        .ready()?;
+    let left = || server.sql(&database, "select string_agg(id::text, ' ' order by id) from outbox");
+    eventually("the outbox is there", || left().ok());
+    let rows = r#"insert into outbox (topic, data, metadata) values
+        ('t', '{bad', '{"partitionKey": "a"}'), ('t', '2', '{"partitionKey": "a"}'), ('t', '3', '{"partitionKey": "b"}')"#;
+    server.sql(&database, rows)?;
+    eventually("only the key a waits", || left().ok().filter(|ids| ids == "1 2"));
+    for line in ["the row with id 1 in", "outboxTable of the component state cannot be used"] {
+        eventually(line, || node.log().contains(line).then_some(()));
+    }
+    Ok(())
+}
+
+#[test]
 fn state_moves_between_stores() -> Result<()> {
     let server = Postgres::shared()?;
     let (database, url) = server.database()?;

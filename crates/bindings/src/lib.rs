@@ -97,6 +97,17 @@ pub struct Topic {
     pub content_type: String,
 }
 
+/// Why an event was not published.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unpublished {
+    /// The event itself was refused, so others may succeed.
+    Refused(String),
+    /// The broker failed. The event may have been published.
+    Failed(String),
+    /// The binding is stopping.
+    Closed,
+}
+
 /// Delivers events to the app.
 pub trait Handler: Send + Sync + 'static {
     /// Delivers `event` to the app, and waits for an app that is away. Returns the app's response, which the source of
@@ -119,10 +130,15 @@ pub trait Handler: Send + Sync + 'static {
     ///
     /// # Errors
     /// Why it was not published.
-    fn publish(&self, topic: Topic, event: Event) -> BoxFuture<'_, Result<(), String>> {
+    fn publish(&self, topic: Topic, event: Event) -> BoxFuture<'_, Result<(), Unpublished>> {
         drop(event);
         let why = format!("the topic {} cannot be published to from here", topic.name);
-        Box::pin(async move { Err(why) })
+        Box::pin(async move { Err(Unpublished::Failed(why)) })
+    }
+
+    /// The ordering key with which `event` is published; empty if it has none.
+    fn key(&self, _topic: &Topic, _event: &Event) -> String {
+        String::new()
     }
 
     /// Waits until the app takes events.
@@ -142,7 +158,7 @@ pub trait Input: Send + Sync + 'static {
     /// with a permanent error, which is shown to the user.
     fn run(&self, handler: Arc<dyn Handler>) -> BoxFuture<'_, String>;
 
-    /// Whether all its events are published to a topic, so that the app need not subscribe to them or be healthy.
+    /// Whether all its events are published to a topic, so that it runs without the app.
     fn publishes(&self) -> bool {
         false
     }

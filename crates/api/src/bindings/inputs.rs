@@ -1,5 +1,5 @@
 //! Runs the input bindings of one app: one task each, which delivers events while the app is running, healthy and
-//! subscribed.
+//! subscribed. A binding that publishes its events needs no app, and runs until the runtime stops.
 //!
 //! A binding that stops takes no new events, lets the app finish those in flight, and gives the source a moment to
 //! acknowledge them. Unfinished events are redelivered if the source supports that.
@@ -10,11 +10,11 @@ use super::{
 };
 use crate::{
     calls::presence::{HealthWatch, Presence, until_health},
-    events::publish,
+    events::{key_of, publish},
     host::Host,
 };
 use bytes::Bytes;
-use outrigger_bindings::{Event, Handler, Topic};
+use outrigger_bindings::{Event, Handler, Topic, Unpublished};
 use outrigger_calls::Health;
 use outrigger_kernel::{BoxFuture, Mono, World};
 use outrigger_resilience::Backoff;
@@ -41,12 +41,15 @@ const CLOSED: &str = "input binding is closed";
 pub struct InputBindings {
     state: Mutex<State>,
     tasks: Drain,
+    /// The tasks of the bindings that publish.
+    relays: Drain,
 }
 
 #[derive(Debug, Default)]
 struct State {
     /// Set while the app is running; with its health, if that is checked.
     attached: Option<HealthWatch>,
+    has_left: bool,
     serving: BTreeMap<String, RunningInput>,
 }
 
@@ -67,7 +70,9 @@ impl InputBindings {
     /// Starts and stops input bindings to match the current components. Unchanged bindings keep running.
     pub fn refresh(&self, host: &Arc<Host>) {
         let mut state = self.state();
-        let Some(health) = state.attached.clone() else { return };
+        if state.has_left {
+            return;
+        }
         let components = host.components.load();
         state.serving.retain(|name, serving| {
             let now = components.bindings.get(name);
@@ -82,31 +87,52 @@ impl InputBindings {
             if state.serving.contains_key(name) {
                 continue;
             }
+            let (health, tasks) = match &state.attached {
+                _ if input.source.publishes() => (None, &self.relays),
+                Some(health) => (health.clone(), &self.tasks),
+                None => continue,
+            };
             let stop = CancellationToken::new();
             let task = InputTask {
                 host: Arc::downgrade(host),
                 world: Arc::clone(&host.world),
                 component: Arc::clone(component),
-                health: health.clone().filter(|_| !input.source.publishes()),
+                health,
                 stop: stop.clone(),
             };
-            self.tasks.spawn(&*host.world, "input binding", async move { task.run().await });
+            tasks.spawn(&*host.world, "input binding", async move { task.run().await });
             let component = Arc::clone(component);
             state.serving.insert(name.clone(), RunningInput { component, stop });
         }
     }
 
+    /// Stops the bindings that deliver to the app, at once: it is gone.
+    pub async fn detach(&self, world: &dyn World) {
+        {
+            let mut state = self.state();
+            state.attached = None;
+            state.serving.retain(|_, one| {
+                let stays = one.component.input.as_ref().is_some_and(|it| it.source.publishes());
+                if !stays {
+                    one.stop.cancel();
+                }
+                stays
+            });
+        }
+        self.tasks.finish(world, Duration::ZERO).await;
+    }
+
     /// Takes no more events. Those in flight go on.
     pub fn leave(&self) {
         let mut state = self.state();
-        state.attached = None;
+        state.has_left = true;
         std::mem::take(&mut state.serving).values().for_each(|one| one.stop.cancel());
     }
 
     /// Stops all bindings; the app has `grace` to finish the events in flight.
     pub async fn stop(&self, world: &dyn World, grace: Duration) {
         self.leave();
-        self.tasks.finish(world, grace).await;
+        tokio::join!(self.tasks.finish(world, grace), self.relays.finish(world, grace));
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -281,13 +307,21 @@ impl Handler for AppHandler {
         )
     }
 
-    fn publish(&self, topic: Topic, event: Event) -> BoxFuture<'_, Result<(), String>> {
+    fn publish(&self, topic: Topic, event: Event) -> BoxFuture<'_, Result<(), Unpublished>> {
         Box::pin(async move {
-            let (_in_flight, host) = (self.events.token(), self.host()?);
-            let result = publish(&host, topic, event).await.map_err(|fault| fault.to_string());
+            let _in_flight = self.events.token();
+            let host = self.host().map_err(|_| Unpublished::Closed)?;
+            let result = publish(&host, topic, event).await;
             *self.last_ended() = Some(host.world.mono());
-            result
+            result.map_err(|fault| match fault.is_refusal() {
+                true => Unpublished::Refused(fault.to_string()),
+                false => Unpublished::Failed(fault.to_string()),
+            })
         })
+    }
+
+    fn key(&self, topic: &Topic, event: &Event) -> String {
+        key_of(topic, event)
     }
 
     fn until_ready(&self) -> BoxFuture<'_, ()> {

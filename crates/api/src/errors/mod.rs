@@ -31,6 +31,7 @@ struct Details {
     resource: Option<Resource>,
     violations: Vec<(String, String)>,
     retry_after: Option<Duration>,
+    refused: bool,
     headers: Vec<(HeaderName, HeaderValue)>,
 }
 
@@ -66,6 +67,7 @@ impl Fault {
             resource: None,
             violations: Vec::new(),
             retry_after: None,
+            refused: false,
             headers: Vec::new(),
         }))
     }
@@ -83,6 +85,18 @@ impl Fault {
         self.0.http = http;
         self.0.grpc = grpc;
         self
+    }
+
+    /// Marks a request that another system has refused, where the statuses do not say so.
+    #[must_use]
+    pub(crate) fn refused(mut self) -> Self {
+        self.0.refused = true;
+        self
+    }
+
+    /// Whether the request itself is the cause, so that others may succeed.
+    pub(crate) fn is_refusal(&self) -> bool {
+        self.0.refused || self.0.http.is_client_error() || self.0.grpc == Code::InvalidArgument
     }
 
     /// Sets the statuses that a store failure has in every block.

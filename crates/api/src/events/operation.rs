@@ -99,6 +99,12 @@ pub(crate) async fn publish(
     topic.publish(event, &trace, Deadline::after(&*host.world, host.settings.call_timeout)).await
 }
 
+/// The ordering key that [`publish`] gives an event.
+pub(crate) fn key_of(to: &outrigger_bindings::Topic, event: &Event) -> String {
+    let is_event = envelope::is_content_type(&to.content_type, envelope::CONTENT_TYPE);
+    key(&event.metadata, is_event.then(|| Envelope::parse(&event.data).ok()).flatten().as_ref())
+}
+
 impl<'a> Topic<'a> {
     /// The topic `name` of the broker `pubsub`.
     pub(crate) fn find(host: &'a Host, pubsub: &str, name: &str) -> Result<Self, Fault> {
@@ -395,7 +401,8 @@ impl<'a> Topic<'a> {
             PublishError::Unavailable(why) => {
                 fault.of_store(&outrigger_keyspace::StoreFault::Unavailable(why.clone()))
             }
-            PublishError::External(_) | PublishError::Unknown(_) => fault,
+            PublishError::External(_) => fault.refused(),
+            PublishError::Unknown(_) => fault,
         }
     }
 }

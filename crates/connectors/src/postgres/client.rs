@@ -5,6 +5,7 @@
 //! | statements that change nothing | [`PostgresClient::read`]: on one connection that they share, and sent again once if it is lost |
 //! | one other statement | [`PostgresClient::write`] |
 //! | several that belong together | [`PostgresClient::lease`] and [`Lease::transaction`] |
+//! | a transaction that waits for other work | [`Lease::begin`] and [`Lease::commit`] |
 //! | notifications | [`PostgresClient::listen`] |
 //!
 //! There is no background task: the next statement reconnects, and a failed connect is cached for a moment.
@@ -24,7 +25,7 @@ use std::{
 };
 use tokio::sync::mpsc;
 use tokio_postgres::{
-    AsyncMessage, Error, Row,
+    AsyncMessage, Error, Row, SimpleQueryMessage,
     types::{ToSql, Type},
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -166,6 +167,11 @@ impl PostgresClient {
         PostgresFault::timeout(&self.0.target, "closed the connection", false)
     }
 
+    /// The response timeout.
+    pub(super) fn timeout(&self) -> Duration {
+        self.0.target.request_timeout
+    }
+
     /// The default deadline of a statement.
     pub(super) fn due(&self) -> Deadline {
         Deadline::after(&*self.0.context.world, self.0.target.request_timeout)
@@ -185,7 +191,7 @@ impl PostgresClient {
         let fault = match got {
             Ok(object) => {
                 let (object, due) = (Some(object), due.earliest(self.due()));
-                return Ok(Lease { client: self.clone(), object, due, busy: false });
+                return Ok(Lease { client: self.clone(), object, due, busy: false, open: false });
             }
             Err(PoolError::Backend(error)) => PostgresFault::of(target, &error).for_read(),
             Err(PoolError::Closed) => {
@@ -278,6 +284,8 @@ pub(super) struct Lease {
     object: Option<Object>,
     due: Deadline,
     busy: bool,
+    /// Whether a transaction of [`Lease::begin`] is open.
+    open: bool,
 }
 
 impl Lease {
@@ -329,6 +337,24 @@ impl Lease {
         self.run(async |object| object.batch_execute(text).await).await
     }
 
+    /// Begins a transaction with the statements `first`. Until [`Lease::commit`], each statement has a deadline of its
+    /// own, and dropping the lease closes the connection.
+    pub(super) async fn begin(&mut self, first: &str) -> Result<(), PostgresFault> {
+        self.open = true;
+        self.batch(&format!("BEGIN ISOLATION LEVEL READ COMMITTED; {first}")).await
+    }
+
+    /// Sends the statement `last`, which may be empty, together with the commit. Returns the number of rows it changed.
+    pub(super) async fn commit(mut self, last: &str) -> Result<u64, PostgresFault> {
+        let text = format!("{last}; COMMIT");
+        let answers = self.run(async |object| object.simple_query(&text).await).await?;
+        self.open = false;
+        match answers.first() {
+            Some(SimpleQueryMessage::CommandComplete(count)) => Ok(*count),
+            _ => Ok(0),
+        }
+    }
+
     /// Runs `work` on the connection until it finishes or the deadline passes.
     pub(super) async fn run<T>(
         &mut self,
@@ -339,7 +365,8 @@ impl Lease {
             return Err(PostgresFault::timeout(target, "closed the connection", false));
         };
         self.busy = true;
-        let result = within(&*context.world, self.due, work(object)).await;
+        let due = if self.open { self.client.due() } else { self.due };
+        let result = within(&*context.world, due, work(object)).await;
         let result =
             result.map_err(|_| PostgresFault::timeout(target, "did not answer in time", true))?;
         self.busy = false;
@@ -349,7 +376,7 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        if self.busy {
+        if self.busy || self.open {
             drop(self.object.take().map(Object::take));
         }
     }

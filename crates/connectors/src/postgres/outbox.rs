@@ -6,30 +6,41 @@
 //!
 //! One transaction publishes a batch: it has the lock of the table, so that of several runtimes one works at a time, and it
 //! deletes what was published. A runtime that ends in between leaves rows that are published again, with the same event id.
+//!
+//! The lock is a lease: the server ends a transaction that is silent for too long, and a runtime that waits for its broker
+//! sends heartbeats. Nothing is kept in the session, so a proxy may give each transaction another connection.
 
 use super::{
-    client::{Notifications, PostgresClient, Sql},
+    client::{Lease, PostgresClient, Sql},
     fault::PostgresFault,
     tables::name,
 };
 use crate::ConnectorContext;
-use outrigger_bindings::{Event, Handler, Input, Metadata, Topic};
+use aws_lc_rs::digest::{SHA256, digest};
+use futures_util::FutureExt;
+use outrigger_bindings::{Event, Handler, Input, Metadata, Topic, Unpublished};
 use outrigger_kernel::{BoxFuture, Deadline, within};
-use outrigger_resources::{Issue, Settings, json};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio_postgres::{
-    Error, Row,
-    types::{Json, Type},
+use outrigger_resources::{Issue, Settings, json::Json};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::Arc,
+    time::Duration,
 };
+use tokio_postgres::{Row, types::Type};
 
-/// Rows that are published in one transaction.
-const BATCH: i64 = 100;
-/// Poll interval, for missed notifications.
+/// The most rows in a batch, and the size after which it takes no more.
+const BATCH: (usize, usize) = (100, 4 << 20);
+/// The most rows that are passed over because they, or earlier ones of their key, were refused.
+const HELD_MAX: usize = 10_000;
+/// Poll interval, for missed notifications, and the interval at which refused rows are tried again.
 const POLL: Duration = Duration::from_secs(10);
 /// First and longest delay after a failure.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(2));
-/// Timeout for publishing a whole batch, and so for any one event.
-const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a silent runtime keeps the lock, unless the component's `timeout` is shorter.
+const LEASE: Duration = Duration::from_secs(10);
+/// Timeout for publishing one event.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The outbox of a component.
 #[derive(Debug)]
@@ -40,14 +51,30 @@ pub struct Outbox {
     topic: Option<String>,
 }
 
-/// The outcome of a batch.
-enum Relayed {
-    /// There may be more rows.
-    More,
-    /// No rows are left, or another runtime is publishing them.
-    Done,
-    /// A row could not be published.
-    Stuck(String),
+/// What a runtime remembers between batches.
+#[derive(Default)]
+struct Progress {
+    /// The fingerprints of rows that are published and not yet deleted, by id.
+    published: BTreeMap<i64, String>,
+    /// The ids of the rows that are passed over.
+    held: Vec<i64>,
+    /// The keys of those rows.
+    held_keys: BTreeSet<String>,
+    /// When they are tried again. Set once the rows behind them are reached, so that those have their turn.
+    retry: Option<Deadline>,
+    /// The logged reason of each refused row.
+    refusals: BTreeMap<i64, String>,
+    /// The logged reason of a stall that has not ended.
+    stall: Option<String>,
+}
+
+/// Why no row can be published for now.
+struct Stall(String);
+
+impl From<PostgresFault> for Stall {
+    fn from(fault: PostgresFault) -> Self {
+        Self(fault.to_string())
+    }
 }
 
 impl Outbox {
@@ -70,123 +97,231 @@ impl Outbox {
 
     async fn publish_all(&self, publisher: &dyn Handler) -> String {
         let ConnectorContext { world, component, .. } = self.client.context();
-        let (mut backoff, mut logged) = (BACKOFF.0, String::new());
+        let (mut backoff, mut progress) = (BACKOFF.0, Progress::default());
         loop {
-            let why = match self.follow(publisher, &mut backoff).await {
-                Ok(why) => why,
-                Err(fault) => fault.to_string(),
-            };
-            // Log each cause once.
-            if why != logged {
+            let Err(Stall(why)) = self.follow(publisher, &mut progress).await;
+            backoff = if progress.stall.is_some() { BACKOFF.1.min(backoff * 2) } else { BACKOFF.0 };
+            if progress.stall.as_ref() != Some(&why) {
                 tracing::warn!("the outbox {} of {component} is stalled: {why}", self.table);
-                logged = why;
+                progress.stall = Some(why);
             }
             world.sleep(backoff).await;
-            backoff = (backoff * 2).min(BACKOFF.1);
         }
     }
 
-    /// Publishes until an error occurs, and returns it.
+    /// Publishes until an error occurs.
     async fn follow(
         &self,
         publisher: &dyn Handler,
-        backoff: &mut Duration,
-    ) -> Result<String, PostgresFault> {
-        let world = &self.client.context().world;
+        progress: &mut Progress,
+    ) -> Result<Infallible, Stall> {
+        let world = &*self.client.context().world;
         self.prepare().await?;
-        let mut notifications: Notifications = self.client.listen(&self.channel()).await?;
+        let select = self.select().await?;
+        let mut notifications = self.client.listen(&self.channel()).await?;
         loop {
-            match self.relay(publisher).await? {
-                Relayed::Stuck(why) => return Ok(why),
-                Relayed::More => *backoff = BACKOFF.0,
-                Relayed::Done => {
-                    *backoff = BACKOFF.0;
-                    let due = Deadline::after(&**world, POLL);
-                    if let Ok(None) = within(&**world, due, notifications.next()).await {
-                        return Ok("the connection was lost".to_owned());
-                    }
-                }
+            if progress.retry.take_if(|retry| retry.expired(world.mono())).is_some() {
+                let held = BTreeSet::from_iter(std::mem::take(&mut progress.held));
+                progress.refusals.retain(|id, _| held.contains(id));
+                progress.held_keys.clear();
             }
+            let held = progress.held.len();
+            let wait = self.relay(&select, publisher, progress).await?;
+            progress.stall = None;
+            if held > 0 && held == progress.held.len() {
+                progress.retry.get_or_insert(Deadline::after(world, POLL));
+            }
+            let due = Deadline::after(world, wait);
+            let due = progress.retry.map_or(due, |retry| retry.earliest(due));
+            if !wait.is_zero()
+                && let Ok(None) = within(world, due, notifications.next()).await
+            {
+                return Err(self.client.lost().into());
+            }
+            // The next batch serves all notifications so far.
+            while notifications.next().now_or_never().flatten().is_some() {}
         }
     }
 
-    /// Publishes the next rows, and deletes them.
-    async fn relay(&self, publisher: &dyn Handler) -> Result<Relayed, PostgresFault> {
-        let world = &self.client.context().world;
-        let (table, mut outcome) = (&self.table, Relayed::Done);
+    /// Publishes the next rows, and deletes them. Returns how long to wait for a notification before the next batch.
+    async fn relay(
+        &self,
+        select: &Sql,
+        publisher: &dyn Handler,
+        progress: &mut Progress,
+    ) -> Result<Duration, Stall> {
+        let (world, table) = (&*self.client.context().world, &self.table);
         let mut lease = self.client.lease(self.client.due()).await?;
-        let (lock, rows, delete) = (
-            "SELECT pg_try_advisory_xact_lock(hashtext('outrigger outbox'), hashtext($1))",
-            format!(
-                "SELECT id, pubsub, topic, data, content_type, metadata FROM {table} ORDER BY id LIMIT {BATCH}"
-            ),
-            format!("DELETE FROM {table} WHERE id = ANY($1)"),
-        );
-        let until = Deadline::after(&**world, PUBLISH_TIMEOUT);
-        lease
-            .run(async |object| {
-                let transaction = object.transaction().await?;
-                let held = transaction.query_typed(lock, &[(table, Type::TEXT)]).await?;
-                if !held.first().is_some_and(|row| row.get(0)) {
-                    return transaction.rollback().await;
+        let has_lock = self.lock(&mut lease).await?;
+        let rows = match has_lock && progress.held.len() < HELD_MAX {
+            true => lease.read(select, &[&progress.held]).await?,
+            false => Vec::new(),
+        };
+        if rows.is_empty() {
+            lease.commit("").await?;
+            return Ok(if has_lock { POLL } else { self.lease_time() / 10 });
+        }
+        // A batch ends long before the lease could, so a runtime that was paused does not go on with it.
+        let end = Deadline::after(world, self.lease_time() / 10);
+        // Fails in a read-only database and without the right to delete.
+        lease.batch(&format!("DELETE FROM {table} WHERE false")).await?;
+        let ids: Result<Vec<i64>, _> = rows.iter().map(|row| row.try_get("id")).collect();
+        let ids = ids.map_err(|error| self.client.explain(&error))?;
+        progress.published.retain(|id, _| ids.contains(id));
+        let (mut published, mut outcome) = (Vec::new(), Ok(Duration::ZERO));
+        for (id, row) in ids.into_iter().zip(&rows) {
+            let result = tokio::select! {
+                biased;
+                result = self.publish(id, row, publisher, progress) => result,
+                never = self.heartbeats(&mut lease) => match never {},
+            };
+            match result {
+                Ok(true) => published.push(id.to_string()),
+                Ok(false) => self.hold(id, None, progress),
+                Err(Unpublished::Refused(why)) => self.hold(id, Some(why), progress),
+                Err(Unpublished::Failed(why)) => {
+                    outcome =
+                        Err(Stall(format!("the row with id {id} cannot be published: {why}")));
                 }
-                let rows = transaction.query_typed(&rows, &[]).await?;
-                let mut published: Vec<i64> = Vec::with_capacity(rows.len());
-                if i64::try_from(rows.len()) == Ok(BATCH) {
-                    outcome = Relayed::More;
-                }
-                for row in &rows {
-                    let id: i64 = row.try_get(0)?;
-                    let event = self.event(id, row)?;
-                    let result = match event {
-                        Ok((topic, event)) => {
-                            let publishing = publisher.publish(topic, event);
-                            let result = within(&**world, until, publishing).await;
-                            result.unwrap_or_else(|_| Err("it took too long".to_owned()))
-                        }
-                        Err(why) => Err(why),
-                    };
-                    if let Err(why) = result {
-                        outcome = Relayed::Stuck(format!(
-                            "the row with id {id} cannot be published: {why}"
-                        ));
-                        break;
-                    }
-                    published.push(id);
-                }
-                if !published.is_empty() {
-                    transaction.execute_typed(&delete, &[(&published, Type::INT8_ARRAY)]).await?;
-                }
-                transaction.commit().await
-            })
-            .await?;
-        Ok(outcome)
+                Err(Unpublished::Closed) => outcome = Ok(POLL),
+            }
+            if !matches!(outcome, Ok(Duration::ZERO)) || end.expired(world.mono()) {
+                break;
+            }
+        }
+        let ids = published.join(",");
+        let deleted =
+            lease.commit(&format!("DELETE FROM {table} WHERE id = ANY('{{{ids}}}')")).await?;
+        if deleted < published.len() as u64 {
+            let why = "published rows were not deleted: check the table's policies and triggers";
+            return Err(Stall(why.to_owned()));
+        }
+        if deleted > 0 {
+            progress.published.clear();
+        }
+        outcome
     }
 
-    /// The event in a row, or why the row is invalid.
-    fn event(&self, id: i64, row: &Row) -> Result<Result<(Topic, Event), String>, Error> {
-        let named = |column: &str, setting: &Option<String>| {
-            let own: Option<String> = row.try_get(column)?;
-            Ok::<_, Error>(own.or_else(|| setting.clone()))
-        };
-        let (pubsub, topic) = (named("pubsub", &self.pubsub)?, named("topic", &self.topic)?);
-        let (Some(pubsub), Some(topic)) = (pubsub, topic) else {
+    fn lease_time(&self) -> Duration {
+        LEASE.min(self.client.timeout())
+    }
+
+    /// Begins a transaction, and takes the lock of the table unless another runtime has it.
+    async fn lock(&self, lease: &mut Lease) -> Result<bool, PostgresFault> {
+        // The second timeout is for a runtime that stops reading in the middle of a response. PostgreSQL 11 lacks it.
+        let millis = self.lease_time().as_millis();
+        let timeouts = format!(
+            "SET LOCAL idle_in_transaction_session_timeout = {millis};
+             SELECT set_config('tcp_user_timeout', '{millis}', true) WHERE current_setting('tcp_user_timeout', true) <> ''"
+        );
+        lease.begin(&timeouts).await?;
+        let lock = "SELECT pg_try_advisory_xact_lock(hashtext('outrigger outbox'), hashtext($1))";
+        let locked = lease.read(&Sql::new(lock, [Type::TEXT]), &[&self.table]).await?;
+        Ok(locked.first().is_some_and(|row| row.get(0)))
+    }
+
+    /// Keeps the transaction alive. Its failure does not cut off a publish, whose outcome would then be unknown.
+    async fn heartbeats(&self, lease: &mut Lease) -> Infallible {
+        loop {
+            self.client.context().world.sleep(self.lease_time() / 5).await;
+            drop(lease.batch("SELECT 1").await);
+        }
+    }
+
+    /// Publishes a row, unless that is done already. Returns `false` if it must wait for an earlier row of its key.
+    async fn publish(
+        &self,
+        id: i64,
+        row: &Row,
+        publisher: &dyn Handler,
+        progress: &mut Progress,
+    ) -> Result<bool, Unpublished> {
+        let world = &*self.client.context().world;
+        let (fingerprint, topic, event) = self.event(id, row).map_err(Unpublished::Refused)?;
+        let key = publisher.key(&topic, &event);
+        if progress.published.get(&id) == Some(&fingerprint) {
+            return Ok(true);
+        } else if progress.held_keys.contains(&key) {
+            return Ok(false);
+        }
+        let result = if topic.pubsub.is_empty() || topic.name.is_empty() {
             let why =
                 "neither the row nor the component says where it goes (outboxPubsub, outboxTopic)";
-            return Ok(Err(why.to_owned()));
+            Err(Unpublished::Refused(why.to_owned()))
+        } else {
+            let due = Deadline::after(world, PUBLISH_TIMEOUT);
+            let result = within(world, due, publisher.publish(topic, event)).await;
+            result.unwrap_or_else(|_| Err(Unpublished::Failed("it took too long".to_owned())))
         };
-        let given: Option<Json<BTreeMap<String, json::Json>>> = row.try_get("metadata")?;
-        let given = given.map(|Json(given)| given).unwrap_or_default().into_iter();
-        // Metadata values may be JSON numbers.
+        match &result {
+            Ok(()) => drop(progress.published.insert(id, fingerprint)),
+            Err(Unpublished::Refused(_)) if !key.is_empty() => drop(progress.held_keys.insert(key)),
+            Err(_) => {}
+        }
+        result.map(|()| true)
+    }
+
+    /// Passes over a row until the next retry, and logs the reason of its refusal once.
+    fn hold(&self, id: i64, refusal: Option<String>, progress: &mut Progress) {
+        let (table, component) = (&self.table, &self.client.context().component);
+        progress.held.push(id);
+        if let Some(why) = refusal.filter(|why| progress.refusals.get(&id) != Some(why)) {
+            tracing::warn!(
+                "the row with id {id} in the outbox {table} of {component} is refused, and holds up later rows of its key until it is corrected or deleted: {why}"
+            );
+            progress.refusals.insert(id, why);
+        }
+        if progress.held.len() == HELD_MAX {
+            tracing::warn!(
+                "the outbox {table} of {component} is stalled: {HELD_MAX} rows are refused or wait for one that is"
+            );
+        }
+    }
+
+    /// The fingerprint of a row and its event, or why the row is invalid.
+    fn event(&self, id: i64, row: &Row) -> Result<(String, Topic, Event), String> {
+        let text = |column: &str| {
+            row.try_get::<_, Option<String>>(column)
+                .map_err(|_| format!("its {column} is not text"))
+        };
+        let topic = Topic {
+            pubsub: text("pubsub")?.or_else(|| self.pubsub.clone()).unwrap_or_default(),
+            name: text("topic")?.or_else(|| self.topic.clone()).unwrap_or_default(),
+            content_type: text("content_type")?.unwrap_or_else(|| "application/json".to_owned()),
+        };
+        let data = text("data")?.ok_or("it has no data")?;
+        let given: Option<BTreeMap<String, Json>> =
+            serde_json::from_str(text("metadata")?.as_deref().unwrap_or("null"))
+                .map_err(|error| format!("its metadata is not a JSON object: {error}"))?;
+        let given = given.into_iter().flatten().filter(|(_, value)| !value.is_null());
         let mut metadata: Metadata = given.map(|(name, value)| (name, value.into_text())).collect();
-        // A stable id, so that consumers can deduplicate.
-        let own = || format!("{}-{}-{id}", self.client.context().component, self.table);
-        metadata.entry("cloudevent.id".to_owned()).or_insert_with(own);
-        let data: String = row.try_get("data")?;
-        let content_type: Option<String> = row.try_get("content_type")?;
-        let content_type = content_type.unwrap_or_else(|| "application/json".to_owned());
-        let topic = Topic { pubsub, name: topic, content_type };
-        Ok(Ok((topic, Event { data: data.into(), metadata })))
+        // Ids of rows recur in other databases and after a TRUNCATE. Nothing here depends on the runtime that reads the row.
+        let origin = text("origin")?.unwrap_or_default();
+        let hash = digest(&SHA256, format!("{origin} {} {data}", self.table).as_bytes());
+        let hash: String = hash.as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
+        let fingerprint = format!("outbox-{id}-{hash}");
+        metadata.entry("cloudevent.id".to_owned()).or_insert_with(|| fingerprint.clone());
+        Ok((fingerprint, topic, Event { data: data.into(), metadata }))
+    }
+
+    /// The query for a batch, without the ids in `$1`. It always starts at the lowest id, which may commit last.
+    async fn select(&self) -> Result<Sql, PostgresFault> {
+        let (table, (rows, bytes)) = (&self.table, BATCH);
+        let column = "SELECT FROM pg_attribute
+             WHERE attrelid = to_regclass($1) AND attname = 'written_at' AND atttypid = 'timestamptz'::regtype";
+        // In a table that the user has made without that column, the writing transaction stands in for the time.
+        let lacks_time =
+            self.client.read(&Sql::new(column, [Type::TEXT]), &[table]).await?.is_empty();
+        let written =
+            if lacks_time { "xmin" } else { "encode(timestamptz_send(written_at), 'hex')" };
+        let text = format!(
+            "SELECT * FROM (
+               SELECT id, pubsub, topic, data, content_type, metadata::text, concat(current_database(), ' ', {written}) AS origin,
+                 sum(octet_length(data)) OVER (ORDER BY id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before
+               FROM {table} WHERE id NOT IN (SELECT unnest($1)) ORDER BY id LIMIT {rows}) batch
+             WHERE coalesce(before, 0) < {bytes} ORDER BY id"
+        );
+        Ok(Sql::new(text, [Type::INT8_ARRAY]))
     }
 
     fn channel(&self) -> String {

@@ -231,6 +231,7 @@ impl Node {
         self.sidecars().push(Arc::clone(&sidecar));
         self.merge_endpoints();
         self.resolve_names()?;
+        sidecar.host().bindings.refresh(sidecar.host());
         Ok(sidecar)
     }
 

@@ -284,7 +284,7 @@ impl Sidecar {
         self.announce();
         let sidecar = Arc::clone(self);
         let detach = async move {
-            let bindings = sidecar.host.bindings.stop(&*sidecar.world, Duration::ZERO);
+            let bindings = sidecar.host.bindings.detach(&*sidecar.world);
             tokio::join!(sidecar.host.subscriptions.detach(), bindings);
         };
         drop(self.world.spawn("app detached", Box::pin(detach)));
@@ -440,7 +440,7 @@ impl Sidecar {
         }
     }
 
-    /// Applies reloaded resources, and updates the subscriptions and bindings of an attached app.
+    /// Applies reloaded resources, and updates the bindings, and the subscriptions of an attached app.
     pub(super) async fn refresh(
         &self,
         node: &Node,
@@ -453,8 +453,8 @@ impl Sidecar {
         if let Some(subscriptions) = subscriptions {
             let components = self.host.components.load_full();
             self.host.subscriptions.reconcile(subscriptions, components).await;
-            self.host.bindings.refresh(&self.host);
         }
+        self.host.bindings.refresh(&self.host);
     }
 
     pub(super) fn leave(&self) {

@@ -43,7 +43,8 @@ impl Builder<'_> {
             return Err(settings.malformed("direction", "input, output or both").into());
         }
         let has = |word| directions.as_ref().is_none_or(|directions| directions.contains(&word));
-        let (output, input) = (output.filter(|_| has("output")), input.filter(|_| has("input")));
+        let output = output.filter(|_| has("output"));
+        let input = input.filter(|source| has("input") || source.publishes());
         let policy = |direction| {
             let policy = self.policies.component(name, ComponentBlock::Binding, direction)?;
             Ok::<_, Failure>(ComponentPolicy::seeded(policy, self.node.world.random()))
@@ -53,7 +54,7 @@ impl Builder<'_> {
         let is_wanted = directions.is_some();
         let input = input.map(|source| InputBinding { source, route, is_wanted, inbound });
         let capabilities = [
-            input.is_some().then_some("INPUT_BINDING"),
+            (input.is_some() && has("input")).then_some("INPUT_BINDING"),
             output.is_some().then_some("OUTPUT_BINDING"),
         ];
         let (made_from, called) = ((kind, values.clone()), name.as_str().into());

@@ -235,6 +235,12 @@ impl Builder<'_> {
         let settings = Settings::new(component, &values);
         settings.switch(backend::EMBEDDED)?;
         let is_state = Block::of(&component.type_name) == Some(Block::State);
+        if is_state && settings.text("outboxTable").is_some() {
+            let why = "a state store relays no table";
+            let remedy = "Give it to a component of type bindings.postgresql.".to_owned();
+            let issue = settings.unusable("outboxTable", why);
+            self.issues.push(Issue { severity: Severity::Warning, remedy, ..issue });
+        }
         let outbox = is_state.then(|| self.outbox_topic(component, &settings));
         let outbox = match outbox.transpose()?.flatten() {
             Some(topic) => Some(self.outbox(component, backend, topic).await?),

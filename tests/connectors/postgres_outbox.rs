@@ -1,0 +1,188 @@
+//! The outbox table of PostgreSQL, with a broker that the tests control.
+
+use crate::component::{component, world};
+use outrigger_bindings::{Event, Handler, Input, Topic, Unpublished};
+use outrigger_connectors::postgres::Outbox;
+use outrigger_kernel::{BoxFuture, World};
+use outrigger_tests::{eventually, servers::Postgres};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex, mpsc},
+    time::Duration,
+};
+use tokio::runtime::{Builder, Runtime};
+
+/// Records every attempt. The data says how it goes.
+#[derive(Default)]
+struct Broker {
+    attempts: Mutex<Vec<(String, String)>>,
+    /// Blocks the runtime's thread at the data `pause`, until the sender is dropped.
+    pause: Mutex<Option<mpsc::Receiver<()>>>,
+}
+
+impl Handler for Broker {
+    fn handle(&self, _: Event) -> BoxFuture<'_, Result<Option<bytes::Bytes>, String>> {
+        unreachable!("an outbox calls no app")
+    }
+
+    fn publish(&self, _: Topic, event: Event) -> BoxFuture<'_, Result<(), Unpublished>> {
+        let data = String::from_utf8(event.data.to_vec()).unwrap();
+        self.attempts.lock().unwrap().push((data.clone(), event.metadata["cloudevent.id"].clone()));
+        Box::pin(async move {
+            match &*data {
+                "refused" => return Err(Unpublished::Refused("too large".to_owned())),
+                "slow" => world().sleep(Duration::from_millis(2_500)).await,
+                "pause" => drop(self.pause.lock().unwrap().take().map(|pause| pause.recv())),
+                _ => {}
+            }
+            Ok(())
+        })
+    }
+
+    fn key(&self, _: &Topic, event: &Event) -> String {
+        event.metadata.get("key").cloned().unwrap_or_default()
+    }
+}
+
+/// A runtime with one thread, which relays a table until it is dropped.
+struct Relay {
+    broker: Arc<Broker>,
+    _runtime: Runtime,
+}
+
+impl Relay {
+    fn start(url: &str, broker: Broker) -> Self {
+        let to = [("outboxTable", "outbox"), ("outboxPubsub", "p"), ("outboxTopic", "t")];
+        let entries = [&to[..], &[("url", url), ("timeout", "2s")]].concat();
+        let outbox = component("bindings.postgresql", &entries, Outbox::open).unwrap().unwrap();
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let broker = Arc::new(broker);
+        let handler = Arc::clone(&broker);
+        drop(runtime.spawn(async move { outbox.run(handler).await }));
+        Self { broker, _runtime: runtime }
+    }
+
+    fn data(&self) -> Vec<String> {
+        self.broker.attempts.lock().unwrap().iter().map(|(data, _)| data.clone()).collect()
+    }
+
+    fn ids(&self) -> Vec<String> {
+        self.broker.attempts.lock().unwrap().iter().map(|(_, id)| id.clone()).collect()
+    }
+}
+
+/// A database with an outbox table.
+struct Table {
+    database: String,
+    url: String,
+}
+
+impl Table {
+    fn new() -> Self {
+        let (database, url) = Postgres::shared().unwrap().database().unwrap();
+        let _creates_it = Relay::start(&url, Broker::default());
+        let table = Self { database, url };
+        table.until("select to_regclass('outbox') is not null", "t");
+        table
+    }
+
+    fn sql(&self, text: &str) -> String {
+        Postgres::shared().unwrap().sql(&self.database, text).unwrap()
+    }
+
+    fn until(&self, query: &str, answer: &str) {
+        eventually(query, || (self.sql(query) == answer).then_some(()));
+    }
+
+    fn until_left(&self, ids: &str) {
+        self.until("select string_agg(id::text, ' ' order by id) from outbox", ids);
+    }
+
+    fn relay(&self) -> Relay {
+        Relay::start(&self.url, Broker::default())
+    }
+}
+
+#[test]
+fn event_ids_differ_when_row_ids_recur() {
+    let (ours, theirs) = (Table::new(), Table::new());
+    theirs.sql("alter table outbox drop column written_at");
+    let mut ids = BTreeSet::new();
+    for table in [ours, theirs] {
+        let relay = table.relay();
+        for _ in 0..2 {
+            table.sql("truncate outbox restart identity; insert into outbox (data) values ('1')");
+            table.until_left("");
+        }
+        ids.extend(relay.ids());
+    }
+    assert_eq!(ids.len(), 4, "{ids:?}");
+}
+
+#[test]
+fn a_bad_row_holds_up_only_its_key() {
+    let table = Table::new();
+    table.sql(
+        r#"insert into outbox (data, metadata) values
+             ('first', 'null'), ('refused', '{"key": "a"}'), ('invalid', '[]'), ('other', '{"key": "b"}');
+           insert into outbox (data, metadata) select 'behind', '{"key": "a"}' from generate_series(1, 150);
+           insert into outbox (data, metadata) values ('last', '{"cloudevent.id": null}')"#,
+    );
+    let relay = table.relay();
+    table.until("select count(*) from outbox", "152");
+    assert_eq!(relay.data(), ["first", "refused", "other", "last"]);
+    assert!(relay.ids().iter().all(|id| id.starts_with("outbox-")));
+}
+
+#[test]
+fn rows_that_cannot_be_deleted_are_not_published_again() {
+    // A statement that fails is found out before anything is published, a row that stays only afterwards.
+    let raise = "raise 'no'";
+    for (each, action, early) in
+        [("statement", raise, 0), ("row", raise, 2), ("row", "return null", 2)]
+    {
+        let table = Table::new();
+        table.sql(&format!(
+            "insert into outbox (data) values ('1'), ('2'); create sequence tries;
+             create function keep() returns trigger language plpgsql as $$ begin perform nextval('tries'); {action}; end $$;
+             create trigger keep before delete on outbox for each {each} execute function keep()"
+        ));
+        let relay = table.relay();
+        table.until("select last_value > 2 from tries", "t");
+        assert_eq!(relay.data().len(), early);
+        table.sql("drop trigger keep on outbox");
+        table.until_left("");
+        assert_eq!(relay.data(), ["1", "2"]);
+    }
+}
+
+#[test]
+fn a_publish_may_outlast_every_timeout_of_the_database() {
+    let table = Table::new();
+    let name = &table.database;
+    table.sql(&format!("alter database {name} set idle_in_transaction_session_timeout = 200"));
+    table.sql("insert into outbox (data) values ('1'), ('slow'), ('3')");
+    let relays = [table.relay(), table.relay()];
+    table.until_left("");
+    assert_eq!(relays.iter().flat_map(Relay::data).count(), 3);
+}
+
+#[test]
+fn another_runtime_takes_over_from_a_paused_one_with_the_same_event_ids() {
+    let table = Table::new();
+    table.sql("insert into outbox (data) values ('pause'), ('2')");
+    let (sender, pause) = mpsc::channel();
+    let paused =
+        Relay::start(&table.url, Broker { pause: Some(pause).into(), ..Broker::default() });
+    // Declared after the runtime, so that a failed test ends the pause before it waits for the thread.
+    let resume = sender;
+    eventually("the pause", || paused.data().pop());
+    let other = table.relay();
+    table.until_left("");
+    assert_eq!(other.data(), ["pause", "2"]);
+    assert_eq!(other.ids()[0], paused.ids()[0]);
+    drop((other, resume));
+    table.sql("insert into outbox (data) values ('3')");
+    table.until_left("");
+    assert_eq!(paused.data(), ["pause", "3"]);
+}
