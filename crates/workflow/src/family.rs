@@ -92,7 +92,7 @@ pub(crate) async fn requested(
     Ok(children)
 }
 
-/// The writes with which the parent of `record`, an instance that is being replaced, adopts its children, so that they
+/// The writes with which the parent of `record`, an instance that is being replaced or purged, adopts its children, so that they
 /// remain descendants. Running instances further down are adopted too, since their own parents may be replaced next.
 pub(crate) async fn adoption(
     snapshot: &dyn Snapshot,

@@ -3,13 +3,14 @@
 use crate::{
     access::{Action, Subject},
     error::WorkflowError,
+    family,
     hub::{Hub, Workflows},
     listing::Order,
     read::record,
     tables::{INSTANCES, Instance, Keys},
 };
 use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::{Direction, StoreFault, TransactError, Tx, Write};
+use outrigger_keyspace::{Direction, Level, StoreFault, TransactError, Tx, Write};
 use outrigger_proto::workflows::OrchestrationStatus;
 use std::{
     sync::{
@@ -66,18 +67,16 @@ impl Workflows {
             instance = found;
         }
         let ended = |keys: Keys, instance: Instance| {
-            let is_ended = instance.has_ended();
-            let found = Ended { keys, created_us: instance.created_us };
-            std::future::ready(if is_ended {
-                Ok(found)
-            } else {
-                Err(WorkflowError::NotEnded(found.keys.instance))
+            std::future::ready(match instance.has_ended() {
+                true => Ok(Ended::of(keys, &instance)),
+                false => Err(WorkflowError::NotEnded(keys.instance)),
             })
         };
         let mut all = vec![ended(Keys::new(&self.0.app, id), instance.clone()).await?];
-        if recurse {
-            all.extend(self.visit_descendants((id, &instance), Action::Purge, ended).await?);
+        if !recurse {
+            return remove_alone(&self.0, id, &instance).await;
         }
+        all.extend(self.visit_descendants((id, &instance), Action::Purge, ended).await?);
         // Children first, so that a purge that fails half way can be repeated.
         all.reverse();
         remove(&self.0, &all).await
@@ -119,12 +118,14 @@ impl Workflows {
             let (instances, more) = self.list((Order::Id, after.as_deref()), PAGE, status).await?;
             after = instances.last().map(|(id, _)| id.clone());
             let matching = instances.into_iter().filter(|(_, instance)| purge.matches(instance));
-            let ended = |(id, instance): (String, Instance)| Ended {
-                keys: Keys::new(&self.0.app, &id),
-                created_us: instance.created_us,
-            };
-            let matching: Vec<Ended> = matching.map(ended).collect();
-            count.fetch_add(remove(&self.0, &matching).await?, Relaxed);
+            let is_link = |(_, it): &(String, Instance)| it.parent.is_some() && it.has_children;
+            let (links, others): (Vec<_>, Vec<_>) = matching.partition(is_link);
+            let ended = |(id, it): &(String, Instance)| Ended::of(Keys::new(&self.0.app, id), it);
+            let others: Vec<Ended> = others.iter().map(ended).collect();
+            count.fetch_add(remove(&self.0, &others).await?, Relaxed);
+            for (id, instance) in &links {
+                count.fetch_add(remove_alone(&self.0, id, instance).await?, Relaxed);
+            }
             if !more || after.is_none() {
                 return Ok(());
             }
@@ -137,6 +138,23 @@ struct Ended {
     keys: Keys,
     /// Tells it from a later instance with its id.
     created_us: u64,
+    /// The writes with which its parent adopts its children.
+    adoption: Vec<Write>,
+}
+
+impl Ended {
+    fn of(keys: Keys, instance: &Instance) -> Self {
+        Self { keys, created_us: instance.created_us, adoption: Vec::new() }
+    }
+}
+
+/// Purges an instance without its descendants, which remain those of its parent.
+async fn remove_alone(hub: &Hub, id: &str, instance: &Instance) -> Result<u32, WorkflowError> {
+    let (keys, snapshot) =
+        (Keys::new(&hub.app, id), hub.space.snapshot(Level::Linearizable).await?);
+    let adoption = family::adoption(&*snapshot, &keys, instance).await?;
+    drop(snapshot);
+    remove(hub, &[Ended { adoption, ..Ended::of(keys, instance) }]).await
 }
 
 /// Purges these instances, in order. Returns the number of those that still existed.
@@ -163,6 +181,7 @@ async fn delete_instance(tx: &Tx, ended: &Ended) -> Result<bool, TransactError<W
         return Ok(false);
     };
     tx.making_room();
+    ended.adoption.iter().for_each(|write| tx.write(write.clone()));
     let indexes = keys.index_writes(Some(instance.indexed()), None);
     keys.cleanup_writes(&instance).into_iter().chain(indexes).for_each(|write| tx.write(write));
     tx.write(Write::Delete { key: keys.record.clone() });

@@ -25,6 +25,8 @@ impl Node {
             if block == Some(Block::State) {
                 known.push(component.head.name.clone());
                 component.head.scopes.clear();
+                // No broker is built, so an outbox would be reported as broken.
+                component.metadata.retain(|entry| !entry.name.to_lowercase().starts_with("outbox"));
             }
             block == Some(Block::SecretStores) || component.head.name == name
         });

@@ -104,14 +104,20 @@ async fn the_children_of_a_child_that_was_replaced_remain_descendants() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_uses_the_id_of_an_ended_child_does_not_cut_the_tree() {
-    let setup = Setup::new();
-    let workflows = setup.process(i64::MAX);
-    workflows.start(start("a", "grandparent", "1")).await.unwrap();
-    setup.pass(2).await;
-    workflows.terminate("a:0000", None, false).await.unwrap();
-    workflows.start(start("a:0000", "deaf", "1")).await.unwrap();
-    workflows.terminate("a", None, true).await.unwrap();
-    let have_ended: Vec<_> = all(&workflows).await.into_iter().map(|it| it.1).collect();
-    assert_eq!(have_ended, [true, false, true]);
+async fn an_ended_child_that_a_client_replaces_or_purges_does_not_cut_the_tree() {
+    for way in ["replace", "purge", "purge by filter"] {
+        let setup = Setup::new();
+        let workflows = setup.process(i64::MAX);
+        workflows.start(start("a", "grandparent", "1")).await.unwrap();
+        setup.pass(2).await;
+        workflows.terminate("a:0000", None, false).await.unwrap();
+        match way {
+            "replace" => drop(workflows.start(start("a:0000", "deaf", "1")).await.unwrap()),
+            "purge" => assert_eq!(workflows.purge("a:0000", false, false).await, Ok(1)),
+            _ => assert_eq!(workflows.purge_all(Default::default()).await, Ok((1, true))),
+        }
+        workflows.terminate("a", None, true).await.unwrap();
+        let all = all(&workflows).await;
+        assert!(all.iter().all(|(id, has_ended)| *has_ended == (id != "a:0000")), "{way}: {all:?}");
+    }
 }
