@@ -53,7 +53,15 @@ impl Schedule {
             return Err("it has five fields, or six with seconds in front".to_owned());
         }
         let parser = CronParser::builder().sloppy_ranges(true).build();
-        let cron = parser.parse(&with_plain_steps(text)).map_err(|error| error.to_string())?;
+        let parse =
+            |fields: &[String]| parser.parse(&fields.join(" ")).map_err(|error| error.to_string());
+        let mut fields = plain_fields(text);
+        // The other entries of a list with `*` must be valid too.
+        parse(&fields)?;
+        // Only `*` as a day of the month or week leaves the choice of days to the other field.
+        let is_any = |field: &&mut String| field.split(',').any(|entry| entry == "*/1");
+        fields.iter_mut().filter(is_any).for_each(|field| "*".clone_into(field));
+        let cron = parse(&fields)?;
         // The parser accepts a field that matches nothing, and then searches for its time without end.
         let matches_any = |end, matches: &dyn Fn(u32) -> bool| (0..end).any(matches);
         let pattern = &cron.pattern;
@@ -107,13 +115,16 @@ impl Schedule {
     }
 }
 
-/// Spells out two kinds of steps that cron libraries read in different ways. `*/1` is `*`, so that as a day of the month or
-/// week it leaves the choice of days to the other field. And `1/2` as a day of the week ends on Saturday.
-fn with_plain_steps(text: &str) -> String {
-    let plain = |field| if field == "*/1" { "*" } else { field };
-    let mut fields: Vec<String> = text.split_whitespace().map(plain).map(Into::into).collect();
+/// The fields of a schedule, with what cron libraries read in different ways spelled out. `?` and `*` become `*/1`, which
+/// may stand in a list. And `1/2` as a day of the week ends on Saturday.
+fn plain_fields(text: &str) -> Vec<String> {
+    let plain = |field: &str| {
+        let entries = field.split(',').map(|entry| if entry == "*" { "*/1" } else { entry });
+        entries.collect::<Vec<_>>().join(",")
+    };
+    let mut fields: Vec<String> = text.replace('?', "*").split_whitespace().map(plain).collect();
     let until_saturday = |days: &str| match days.split_once('/') {
-        Some((first, step)) if !first.contains(['*', '?', '-', '7']) && !first.is_empty() => {
+        Some((first, step)) if !first.contains(['*', '-', '7']) && !first.is_empty() => {
             format!("{first}-6/{step}")
         }
         _ => days.to_owned(),
@@ -121,7 +132,7 @@ fn with_plain_steps(text: &str) -> String {
     if let Some(week) = fields.last_mut() {
         *week = week.split(',').map(until_saturday).collect::<Vec<_>>().join(",");
     }
-    fields.join(" ")
+    fields
 }
 
 impl fmt::Debug for Schedule {
@@ -207,6 +218,11 @@ mod tests {
             ("TZ=UTC 0 0 31 * 6", "2026-12-26T00:00:00Z"),
             ("TZ=UTC 0 0 1 * */1", "2027-01-01T00:00:00Z"),
             ("TZ=UTC 0 0 */1 * MON", "2026-12-28T00:00:00Z"),
+            ("TZ=UTC ? ? ? ? ? ?", "2026-12-24T03:41:40Z"),
+            ("TZ=UTC ?/20 ? * * *", "2026-12-24T04:00:00Z"),
+            ("TZ=UTC 1,* * * * *", "2026-12-24T03:42:00Z"),
+            ("TZ=UTC 0 0 1,* * MON", "2026-12-28T00:00:00Z"),
+            ("TZ=UTC 0 0 1 * ?,5", "2027-01-01T00:00:00Z"),
             ("TZ=UTC 0 0 * * 3/4", "2026-12-30T00:00:00Z"),
             ("TZ=UTC 0 0 * * mon/2", "2026-12-25T00:00:00Z"),
         ] {
@@ -218,6 +234,7 @@ mod tests {
             "* * * *",
             "* * * * * * *",
             "61 * * * *",
+            "61,* * * * *",
             ", * * * *",
             "0 0 ,, * * *",
             "0 0 22-2/2 * * *",
