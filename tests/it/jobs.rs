@@ -6,6 +6,7 @@ use nix::sys::signal::Signal;
 use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, http};
 use serde_json::{Value, json};
 use std::{
+    io::Write,
     sync::{
         Arc, RwLock,
         atomic::{AtomicBool, Ordering},
@@ -125,6 +126,32 @@ fn a_shutdown_lets_a_running_job_finish_and_starts_no_other() -> Result<()> {
     drop(app.wait_for("/job/next", 1));
     ensure!(last_result(&node, "slow")["status"] == "succeeded");
     ensure!(app.bodies("/job/slow").len() == 1);
+    Ok(())
+}
+
+#[test]
+fn a_job_that_is_replaced_while_it_waits_for_the_concurrency_limit_is_not_called() -> Result<()> {
+    let gate = Arc::new(RwLock::new(()));
+    let (closed, waiting) = (gate.write().expect("it is new"), Arc::clone(&gate));
+    let app = App::start(move |incoming| {
+        if incoming.path == "/work" {
+            drop(waiting.read());
+        }
+        Reply::status(200)
+    })?;
+    let node =
+        Start::sidecar("shop").app_port(app.port).flag("--app-max-concurrency", "1").ready()?;
+    let mut work = std::net::TcpStream::connect(("127.0.0.1", node.ports.http))?;
+    work.write_all(b"GET /v1.0/invoke/shop/method/work HTTP/1.1\r\nhost: shop\r\n\r\n")?;
+    drop(app.wait_for("/work", 1));
+    add(&node, "a", &json!({ "dueTime": "0s", "data": "old" }))?;
+    eventually("the claim", || node.get("/v1.0/jobs/a").ok()?.json().get("runningSince").cloned());
+    add(&node, "a", &json!({ "dueTime": "0s", "data": "new", "overwrite": true }))?;
+    // A claim that is a moment old is not checked again.
+    std::thread::sleep(Duration::from_millis(50));
+    drop(closed);
+    drop(app.wait_for("/job/a", 1));
+    ensure!(app.bodies("/job/a") == [json!("new")]);
     Ok(())
 }
 

@@ -108,6 +108,9 @@ pub enum Unpublished {
     Closed,
 }
 
+/// Whether an event is still to be sent. It is asked before each attempt, after all waits for limits and policies.
+pub type IsWanted<'a> = &'a (dyn Fn() -> bool + Sync);
+
 /// Delivers events to the app.
 pub trait Handler: Send + Sync + 'static {
     /// Delivers `event` to the app, and waits for an app that is away. Returns the app's response, which the source of
@@ -118,9 +121,16 @@ pub trait Handler: Send + Sync + 'static {
     fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>>;
 
     /// Like [`Handler::handle`], but does not wait for an app that is away: for an event that another instance can be
-    /// given instead. Returns `false` if the app has not received it.
-    fn handle_unless_away(&self, event: Event) -> BoxFuture<'_, bool> {
+    /// given instead. Returns `false` if the app has not received it, which is also the end if it is no longer wanted.
+    fn handle_unless_away<'a>(
+        &'a self,
+        event: Event,
+        is_wanted: IsWanted<'a>,
+    ) -> BoxFuture<'a, bool> {
         Box::pin(async move {
+            if !is_wanted() {
+                return false;
+            }
             drop(self.handle(event).await);
             true
         })

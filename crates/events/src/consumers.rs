@@ -44,6 +44,8 @@ pub struct Delivery {
     pub metadata: BTreeMap<String, String>,
     /// When it was published, by the publisher's wall clock.
     pub published_at: Wall,
+    /// When its time to live ends. A consumer that has not begun by then releases it.
+    pub expires_at: Option<Wall>,
     /// 1 for the first attempt. An attempt interrupted by a stop or a crash is not counted.
     pub attempt: u32,
     /// When the dispatcher stops waiting for the verdict and assumes [`Verdict::Retry`].
@@ -61,6 +63,7 @@ impl Delivery {
     ) -> Self {
         Self {
             id: id(stamp),
+            expires_at: stored.expires_at_ms.map(Wall),
             topic: Arc::clone(topic),
             stamp,
             data: stored.data,

@@ -9,13 +9,15 @@ use crate::{
     tables::{Claim, DUE, Due, JOBS, Job, RUNNING},
 };
 use outrigger_coordination::{Fence, Sessions};
-use outrigger_kernel::Wall;
+use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{Level, StoreFault, TransactError, Tx};
 use outrigger_work::{Row, Scan, planted::Bug};
 use prost::Message;
 
 /// The size of the jobs after which a commit claims no more.
 const COMMIT_BYTES: usize = 1 << 20;
+/// How long a claim counts as standing without another look at the store.
+const CLAIM_FRESH_MS: u64 = 20;
 
 pub(crate) type Timer = Row<(String, u64, String), Due>;
 type Failed = TransactError<StoreFault>;
@@ -57,7 +59,7 @@ impl Jobs {
                         job.run.take_if(|_| is_first && Bug::ForgetJobAttempts.is_planted());
                         let due = self.change(&tx, name, job, |job| job.when_due(claim));
                         if due.as_ref().is_none_or(|job| job.claim.is_none()) {
-                            tracing::info!(
+                            tracing::warn!(
                                 app = self.app,
                                 job = name,
                                 "a job is not called: its time has passed"
@@ -78,19 +80,78 @@ impl Jobs {
         Ok(self.space.transact(self.deadline(), body).await.map_err(Failed::into_error)?.0)
     }
 
-    /// Records the result of a call that ended at `now`, unless its claim is gone.
+    /// Checks that the call of a claimed job may still start, and returns the time. If the store does not tell, it may
+    /// not.
+    pub(crate) async fn confirm(
+        &self,
+        name: &str,
+        job: &Job,
+        claim: &Claim,
+    ) -> Result<Wall, CallFailure> {
+        let world = &**self.space.world();
+        if Bug::CallJobsUnconfirmed.is_planted() {
+            return Ok(world.wall());
+        }
+        if world.wall().0.abs_diff(claim.since_ms) > CLAIM_FRESH_MS {
+            let stored = within(world, Deadline::after(world, self.lease), self.get(name)).await;
+            if !matches!(stored, Ok(Ok(stored)) if stored.claim.as_ref() == Some(claim)) {
+                return Err(CallFailure::Withdrawn);
+            }
+        }
+        let now = world.wall();
+        let is_late = job.has_expired(now.0) || job.is_skipped(now.0);
+        if is_late { Err(CallFailure::Withdrawn) } else { Ok(now) }
+    }
+
+    /// Stores `job` under `name`, unless the job there has its schedule or the slot is lost.
+    pub(crate) async fn ensure(
+        &self,
+        name: &str,
+        job: &Job,
+        fence: &Fence,
+    ) -> Result<(), StoreFault> {
+        let body = async |tx: Tx| {
+            let known = self.read(&tx, name).await?;
+            let is_there = known.as_ref().is_some_and(|known| known.schedule == job.schedule);
+            if !is_there && fence.holds(&tx).await? {
+                known.inspect(|known| self.remove(&tx, name, known));
+                self.put(&tx, name, job);
+            }
+            Ok::<_, Failed>(())
+        };
+        self.space.transact(self.deadline(), body).await.map(drop).map_err(Failed::into_error)
+    }
+
+    /// Makes the job `name` due at `due` again, if it still has `schedule`: for a handler that has passed a call on, and
+    /// learns later that the app did not get it.
+    ///
+    /// # Errors
+    /// When the store cannot be read or written.
+    pub async fn rewind(&self, name: &str, schedule: &str, due: Wall) -> Result<(), StoreFault> {
+        let body = async |tx: Tx| {
+            if let Some(job) = self.read(&tx, name).await?.filter(|job| job.schedule == schedule) {
+                let rewound = |job| Some(Job { next_ms: due.0, claim: None, run: None, ..job });
+                self.change(&tx, name, job, rewound);
+            }
+            Ok::<_, Failed>(())
+        };
+        self.space.transact(self.deadline(), body).await.map(drop).map_err(Failed::into_error)
+    }
+
+    /// Records the result of a call that lasted from `started` to `now`, unless its claim is gone.
     pub(crate) async fn finish(
         &self,
         name: &str,
         claim: &Claim,
         result: &Result<(), CallFailure>,
-        now: Wall,
+        (started, now): (Wall, Wall),
     ) -> Result<(), StoreFault> {
         let is_called =
             |job: &Job| job.claim.as_ref() == Some(claim) || Bug::FinishReplacedJob.is_planted();
         let body = async |tx: Tx| {
             if let Some(job) = self.read(&tx, name).await?.filter(is_called) {
-                self.change(&tx, name, job, |job| job.after_call(result, now));
+                let claim = Some(Claim { since_ms: started.0, ..claim.clone() });
+                self.change(&tx, name, job, |job| Job { claim, ..job }.after_call(result, now));
             }
             Ok::<_, Failed>(())
         };

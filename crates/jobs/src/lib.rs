@@ -16,8 +16,8 @@
 //!
 //! **Guarantees.** Without a failure the app is called once for each time of a job, however long the call takes and
 //! whichever processes come and go. After a crash during the call it is called again. A job whose app is away waits, and
-//! catches up according to its [`Missed`] policy. Deleting or replacing a job removes its claim, so a call in flight
-//! changes nothing afterwards.
+//! catches up according to its [`Missed`] policy. Deleting or replacing a job removes its claim, so a call that waits
+//! for the app is not made, and one in flight changes nothing afterwards.
 #![forbid(unsafe_code)]
 
 mod claims;
@@ -29,6 +29,6 @@ mod tables;
 mod tests;
 
 pub use operations::{JobError, JobPage, Jobs, NewJob};
-pub use progress::CallFailure;
-pub use runner::Handler;
+pub use progress::{CallFailure, MISSED_AFTER_MS};
+pub use runner::{Confirm, Handler};
 pub use tables::{Claim, FailurePolicy, Job, LastCall, Missed, Run, WrittenTimes};

@@ -154,7 +154,7 @@ impl Jobs {
         Ok(())
     }
 
-    fn planned(&self, new: NewJob) -> Result<Job, JobError> {
+    pub(crate) fn planned(&self, new: NewJob) -> Result<Job, JobError> {
         let now = self.space.world().wall();
         let first = match &new.schedule {
             None => None,

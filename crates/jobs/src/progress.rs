@@ -5,8 +5,8 @@ use outrigger_kernel::Wall;
 use outrigger_resources::spellings::Schedule;
 use outrigger_work::planted::Bug;
 
-/// A run that is later than this counts as missed.
-const MISSED_AFTER_MS: u64 = 30_000;
+/// A run that is later than this many milliseconds counts as missed.
+pub const MISSED_AFTER_MS: u64 = 30_000;
 /// How long after a job's end a call may start that was due by then. No call starts at its very time.
 const END_TOLERANCE_MS: u64 = 1_000;
 /// How long a job is put off if its schedule cannot be read.
@@ -20,6 +20,9 @@ pub enum CallFailure {
     /// The app received nothing. It is no attempt: the job stays due.
     #[error("{0}")]
     Away(String),
+    /// The call was not [confirmed](crate::Confirm). It is no attempt: whether the job is still due is decided again.
+    #[error("the call was withdrawn")]
+    Withdrawn,
     /// The call failed, and is retried as the job's failure policy says.
     #[error("{0}")]
     Failed(String),
@@ -48,7 +51,7 @@ impl Job {
     /// The job when it is due: with `claim` if it is to be called.
     pub(crate) fn when_due(self, claim: &Claim) -> Option<Self> {
         let now = claim.since_ms;
-        if !self.lasts_until(self.next_ms.max(now.saturating_sub(END_TOLERANCE_MS))) {
+        if self.has_expired(now) {
             return None;
         }
         // This host may lack the schedule's time zone. Without a next time the job would end after the call.
@@ -57,12 +60,22 @@ impl Job {
             let last = Some(LastCall { ended_ms: now, attempt: 0, failure });
             return Some(Self { next_ms: now + UNREADABLE_PAUSE_MS, last, ..self });
         }
-        let is_missed = self.run.is_none() && now.saturating_sub(self.next_ms) > MISSED_AFTER_MS;
-        if is_missed && self.missed() == Missed::None {
+        if self.is_skipped(now) {
             let skipped = Run { due_ms: self.next_ms, started_ms: now, failures: 0 };
             return Some(Self { next_ms: self.next_run(skipped, self.called)?, ..self });
         }
         Some(Self { claim: Some(claim.clone()), ..self })
+    }
+
+    /// Whether the job ends before a call that would start at `now_ms`.
+    pub(crate) fn has_expired(&self, now_ms: u64) -> bool {
+        !self.lasts_until(self.next_ms.max(now_ms.saturating_sub(END_TOLERANCE_MS)))
+    }
+
+    /// Whether a call at `now_ms` would be too late for the job's policy.
+    pub(crate) fn is_skipped(&self, now_ms: u64) -> bool {
+        let is_missed = self.run.is_none() && now_ms.saturating_sub(self.next_ms) > MISSED_AFTER_MS;
+        is_missed && self.missed() == Missed::None
     }
 
     /// The job after the process that called it has vanished. The call is repeated, and counts as no failure.
@@ -74,7 +87,9 @@ impl Job {
     pub(crate) fn after_call(self, result: &Result<(), CallFailure>, now: Wall) -> Option<Self> {
         let (failure, may_retry) = match result {
             Ok(()) => (None, false),
-            Err(CallFailure::Away(_)) => return Some(Self { claim: None, ..self }),
+            Err(CallFailure::Away(_) | CallFailure::Withdrawn) => {
+                return Some(Self { claim: None, ..self });
+            }
             Err(CallFailure::Failed(why)) => (Some(why), true),
             Err(CallFailure::Final(why)) => (Some(why), false),
         };

@@ -6,12 +6,12 @@
 
 use crate::{
     claims::Claiming,
-    operations::Jobs,
+    operations::{Jobs, NewJob},
     progress::CallFailure,
     tables::{Claim, DUE, Due, Job},
 };
 use futures_util::future::join_all;
-use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use outrigger_work::{Limit, RETRY_DELAY, Slot, Slots, TimeUnit, Timers, planted::Bug, until_done};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,10 +33,25 @@ const CLAIMS_MAX: usize = 64;
 /// How long a process stays a member after the last job, so that jobs in quick succession share an election.
 const LINGER: Duration = Duration::from_secs(5);
 
+/// Checks that a call may still start: its job was not deleted or replaced, and its time has not passed.
+pub type Confirm<'a> = BoxFuture<'a, Result<(), CallFailure>>;
+
 /// Calls the app for its jobs.
 pub trait Handler: Send + Sync + 'static {
-    /// Calls the app for the job `name`.
-    fn call<'a>(&'a self, name: &'a str, job: &'a Job) -> BoxFuture<'a, Result<(), CallFailure>>;
+    /// Calls the app for the job `name`. A handler that may wait first, as for a concurrency limit, awaits `confirm`
+    /// after that, and returns its error.
+    fn call<'a>(
+        &'a self,
+        name: &'a str,
+        job: &'a Job,
+        confirm: Confirm<'a>,
+    ) -> BoxFuture<'a, Result<(), CallFailure>>;
+
+    /// A recurring job that comes from this process's configuration, with its name. It is added whenever the process
+    /// becomes the owner, unless it is there with the same schedule. So the schedule in force is that of a running process.
+    fn configured(&self) -> Option<(&str, NewJob)> {
+        None
+    }
 
     /// Waits until the app can be called.
     fn until_ready(&self) -> BoxFuture<'_, ()> {
@@ -99,7 +114,9 @@ impl Jobs {
         let mut timers = runner.timers();
         loop {
             let is_needed = async {
-                timers.until_any().await;
+                if runner.handler.configured().is_none() {
+                    timers.until_any().await;
+                }
                 runner.handler.until_ready().await;
             };
             if unless(&stop, is_needed).await.is_none() {
@@ -166,6 +183,12 @@ impl Runner {
 
     /// Owns the jobs until the slot drains.
     async fn own(self: Arc<Self>, slot: Slot, leave: CancellationToken) {
+        if let Some((name, new)) = self.handler.configured()
+            && let Ok(job) = self.jobs.planned(new)
+        {
+            let ensure = || self.jobs.ensure(name, &job, &slot.fence);
+            unless(&slot.draining, until_done(self.world(), STORE, ensure)).await;
+        }
         while let Some(session) = unless(&slot.draining, self.slots.open_session()).await {
             let (slot, leave, calls) = (slot.clone(), leave.clone(), TaskTracker::new());
             let owner = Arc::new(Owner { slot, session, leave, calls });
@@ -251,13 +274,18 @@ impl Runner {
     /// Calls the app for a claimed job, and records the result.
     async fn call(self: Arc<Self>, owner: Arc<Owner>, name: String, job: Job, claim: Claim) {
         let mut result = Err(CallFailure::Away("this process is leaving".to_owned()));
+        let mut started = Wall(claim.since_ms);
         if !owner.leave.is_cancelled() {
-            result = self.handler.call(&name, &job).await;
+            let confirm = async {
+                started = self.jobs.confirm(&name, &job, &claim).await?;
+                Ok(())
+            };
+            result = self.handler.call(&name, &job, Box::pin(confirm)).await;
         }
         let result = self.with_planted_bugs(&job, result).await;
         let attempt = job.run.map_or(0, |run| run.failures).saturating_add(1);
         match &result {
-            Ok(()) => {}
+            Ok(()) | Err(CallFailure::Withdrawn) => {}
             Err(CallFailure::Away(_)) => owner.leave.cancel(),
             Err(CallFailure::Failed(why) | CallFailure::Final(why)) => {
                 let retries = job.failure_policy.unwrap_or_default().retries;
@@ -267,8 +295,8 @@ impl Runner {
                 }
             }
         }
-        let now = self.world().wall();
-        until_done(self.world(), STORE, || self.jobs.finish(&name, &claim, &result, now)).await;
+        let times = (started, self.world().wall());
+        until_done(self.world(), STORE, || self.jobs.finish(&name, &claim, &result, times)).await;
         self.in_flight.send_modify(|in_flight| {
             in_flight.claims.remove(&(claim.id, name));
             in_flight.bytes -= job.data.len();

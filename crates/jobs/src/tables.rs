@@ -81,7 +81,7 @@ pub struct Claim {
     /// A random number that tells it from the job's other claims.
     #[prost(fixed64, tag = "2")]
     pub id: u64,
-    /// When the call began.
+    /// When it was made.
     #[prost(uint64, tag = "3")]
     pub since_ms: u64,
 }

@@ -2,7 +2,7 @@
 
 mod running;
 
-use crate::{CallFailure, FailurePolicy, Handler, Job, JobError, Jobs, Missed, NewJob};
+use crate::{CallFailure, Confirm, FailurePolicy, Handler, Job, JobError, Jobs, Missed, NewJob};
 use outrigger_kernel::{BoxFuture, TaskHandle, Wall, World};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_sim::SimWorld;
@@ -24,15 +24,17 @@ struct App {
     fails: Mutex<(usize, bool)>,
     /// How many seconds a call takes.
     takes: AtomicU64,
+    /// How many seconds the next call waits for its turn.
+    waits: AtomicU64,
     is_away: AtomicBool,
     is_healthy: watch::Sender<bool>,
 }
 
 impl App {
     fn new(world: &Arc<SimWorld>) -> Arc<Self> {
-        let (calls, fails, takes, is_away) = Default::default();
+        let (calls, fails, takes, waits, is_away) = Default::default();
         let (world, is_healthy) = (Arc::clone(world), watch::Sender::new(true));
-        Arc::new(Self { world, calls, fails, takes, is_away, is_healthy })
+        Arc::new(Self { world, calls, fails, takes, waits, is_away, is_healthy })
     }
 
     async fn until_healthy(&self, wanted: bool) {
@@ -41,16 +43,28 @@ impl App {
 }
 
 impl Handler for App {
-    fn call<'a>(&'a self, name: &'a str, _: &'a Job) -> BoxFuture<'a, Result<(), CallFailure>> {
-        if self.is_away.load(Relaxed) {
-            return Box::pin(std::future::ready(Err(CallFailure::Away("refused".to_owned()))));
-        }
-        self.calls.lock().unwrap().push((name.to_owned(), self.world.wall().0 / 1_000));
-        let (left, is_final) = &mut *self.fails.lock().unwrap();
-        let failure = if *is_final { CallFailure::Final } else { CallFailure::Failed };
-        let result = if *left > 0 { Err(failure("no".to_owned())) } else { Ok(()) };
-        *left = left.saturating_sub(1);
+    fn call<'a>(
+        &'a self,
+        name: &'a str,
+        _: &'a Job,
+        confirm: Confirm<'a>,
+    ) -> BoxFuture<'a, Result<(), CallFailure>> {
         Box::pin(async move {
+            if let waits @ 1.. = self.waits.swap(0, Relaxed) {
+                self.world.sleep(Duration::from_secs(waits)).await;
+            }
+            confirm.await?;
+            if self.is_away.load(Relaxed) {
+                return Err(CallFailure::Away("refused".to_owned()));
+            }
+            self.calls.lock().unwrap().push((name.to_owned(), self.world.wall().0 / 1_000));
+            let result = {
+                let (left, is_final) = &mut *self.fails.lock().unwrap();
+                let failure = if *is_final { CallFailure::Final } else { CallFailure::Failed };
+                let result = if *left > 0 { Err(failure("no".to_owned())) } else { Ok(()) };
+                *left = left.saturating_sub(1);
+                result
+            };
             self.world.sleep(Duration::from_secs(self.takes.load(Relaxed))).await;
             result
         })

@@ -74,8 +74,22 @@ impl Caller<'_> {
     ///
     /// # Errors
     /// See [`NoAnswer`].
-    pub async fn call<T, F: Future<Output = Result<T, Away>>>(
+    pub fn call<T, F: Future<Output = Result<T, Away>>>(
         self,
+        due: Deadline,
+        class: impl Fn(&T) -> Class,
+        attempt: impl FnMut(Deadline) -> F,
+    ) -> impl Future<Output = Result<T, NoAnswer>> {
+        self.call_waiting(true, due, class, attempt)
+    }
+
+    /// Like [`Caller::call`], but an app that is away is waited for only with `waits_for_app`.
+    ///
+    /// # Errors
+    /// See [`NoAnswer`].
+    pub async fn call_waiting<T, F: Future<Output = Result<T, Away>>>(
+        self,
+        waits_for_app: bool,
         due: Deadline,
         class: impl Fn(&T) -> Class,
         mut attempt: impl FnMut(Deadline) -> F,
@@ -90,7 +104,9 @@ impl Caller<'_> {
             let pause = match missing {
                 NoAnswer::Failed(_) => return Err(missing),
                 // The remaining time must cover the backoff and an attempt, or a timeout would hide the reason.
-                NoAnswer::Away(_) if left() <= backoff * 2 => return Err(missing),
+                NoAnswer::Away(_) if !waits_for_app || left() <= backoff * 2 => {
+                    return Err(missing);
+                }
                 NoAnswer::Away(_) => {
                     let next = (backoff * 2).min(AWAY_BACKOFF.1);
                     std::mem::replace(&mut backoff, next)
@@ -144,5 +160,19 @@ mod tests {
         assert_eq!(call(10).await, (away.clone(), 8));
         leaving.cancel();
         assert_eq!(call(100).await, (away, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_open_breaker_is_waited_for_even_if_the_app_is_not() {
+        let (world, leaving) = (SimWorld::new(1), CancellationToken::new());
+        let policy = Policy { breaker: Some(BreakerSettings::default()), ..Policy::default() };
+        let state = PolicyState::new(&policy);
+        let caller = Caller { world: &*world, policy: &policy, state: &state, leaving: &leaving };
+        let (start, due) = (world.mono(), Deadline::after(&*world, Duration::from_secs(3_600)));
+        while caller.try_call(due, |()| Class::Failure, |_| ready(Ok(()))).await.is_ok() {}
+        let away = |_| ready(Err(Away("down".into())));
+        let result = caller.call_waiting(false, due, |()| Class::Success, away).await;
+        assert_eq!(result, Err(NoAnswer::Away("down".into())));
+        assert!((1..=120).contains(&world.mono().since(start).as_secs()));
     }
 }

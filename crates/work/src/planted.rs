@@ -35,6 +35,8 @@ pub enum Bug {
     FinishReplacedJob,
     /// A job is not called at the time at which it expires.
     DropLastJobCall,
+    /// A call that has waited for the app is made without another look at its job.
+    CallJobsUnconfirmed,
     /// A dead letter, and an event that is redriven, keeps its `expiration` attribute.
     ExpireDeadLetters,
     /// An event that is published when delayed events of its key are due does not wait for them.

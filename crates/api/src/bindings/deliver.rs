@@ -26,8 +26,8 @@ use crate::{
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header::CONTENT_TYPE};
-use outrigger_bindings::{Event, Request as Outgoing};
-use outrigger_calls::{AppChannel, CallError, Timeouts, body};
+use outrigger_bindings::{Event, IsWanted, Request as Outgoing};
+use outrigger_calls::{AppChannel, CallError, body};
 use outrigger_kernel::{Deadline, within};
 use outrigger_proto::{
     common::v1::StateItem,
@@ -81,18 +81,19 @@ pub(super) async fn subscribes(host: &Host, component: &BindingComponent) -> Res
 
 /// Why the app has not handled an event, with the reason.
 pub(super) enum Unhandled {
-    /// It is away, and was not waited for.
+    /// It has not received the event, and was not waited for.
     Away(String),
     Failed(String),
 }
 
-/// Delivers `event` to the app, and returns its response. With `waits`, an app that is away is waited for.
+/// Delivers `event` to the app, and returns its response. An app that is away is waited for, unless the source
+/// keeps the event in its care with `is_wanted`.
 pub(super) async fn deliver(
     host: &Arc<Host>,
     component: &BindingComponent,
     event: Event,
     (presence, requests): (&Presence, &TaskTracker),
-    waits: bool,
+    is_wanted: Option<IsWanted<'_>>,
 ) -> Result<Option<Bytes>, Unhandled> {
     let (Some(channel), Some(input)) = (&host.app, &component.input) else {
         return Err(Unhandled::Failed("the app has no port".to_owned()));
@@ -110,16 +111,9 @@ pub(super) async fn deliver(
     let deadline = Deadline::after(world, host.settings.call_timeout);
     let (policy, state) = input.inbound.watched(Direction::Inbound, host, ("Binding", name));
     let caller = Caller { world, policy, state: &state, leaving: &presence.leaving };
-    let attempt = |due| requests.track_future(call.send(due));
-    let response = if waits {
-        caller.call(deadline, class, attempt).await
-    } else {
-        match caller.try_call(deadline, class, attempt).await {
-            // An open breaker does not mean that the app is away.
-            Err(NoAnswer::Open(_)) => caller.call(deadline, class, attempt).await,
-            response => response,
-        }
-    };
+    let (waits, is_wanted) = (is_wanted.is_none(), is_wanted.unwrap_or(&|| true));
+    let attempt = |due| requests.track_future(call.send(due, is_wanted));
+    let response = caller.call_waiting(waits, deadline, class, attempt).await;
     let response = match response {
         Err(NoAnswer::Away(reason)) if !waits => return Err(Unhandled::Away(reason)),
         Err(open @ NoAnswer::Open(_)) if !waits && presence.leaving.is_cancelled() => {
@@ -183,8 +177,11 @@ struct BindingCall<'a> {
 }
 
 impl BindingCall<'_> {
-    async fn send(self, due: Deadline) -> Result<DeliveryResult, Away> {
-        self.presence.check_health()?;
+    async fn send(self, due: Deadline, is_wanted: IsWanted<'_>) -> Result<DeliveryResult, Away> {
+        let _turn = self.presence.turn(self.channel, due).await?;
+        if !is_wanted() {
+            return Err(Away("the event was withdrawn".to_owned()));
+        }
         if self.channel.protocol().is_grpc() { self.grpc(due).await } else { self.http(due).await }
     }
 
@@ -204,12 +201,10 @@ impl BindingCall<'_> {
         };
         *request.headers_mut() = self.headers.clone();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(names::JSON));
-        let (withdrawn, timeouts) = (self.presence.leaving.cancelled(), Timeouts::until(due));
-        let response =
-            match self.channel.send_unless(withdrawn, request, timeouts.end_by(due)).await {
-                Ok(response) => response,
-                Err(error) => return self.without_response(&error),
-            };
+        let response = match self.channel.send_admitted(request, due).await {
+            Ok(response) => response,
+            Err(error) => return self.without_response(&error),
+        };
         let status = response.status();
         let content = body::collect(response.into_body(), self.host.settings.max_body_bytes).await;
         let content = match content {
@@ -243,7 +238,7 @@ impl BindingCall<'_> {
         *request.metadata_mut() = MetadataMap::from_headers(headers);
         let started = Started::now(world);
         let limit = self.host.settings.max_body_bytes;
-        let service = AppService::new(self.channel, due).unless(&self.presence.leaving);
+        let service = AppService::admitted(self.channel, due);
         let mut client = AppCallbackClient::new(service)
             .max_decoding_message_size(limit)
             .max_encoding_message_size(usize::MAX);

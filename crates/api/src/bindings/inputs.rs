@@ -14,7 +14,7 @@ use crate::{
     host::Host,
 };
 use bytes::Bytes;
-use outrigger_bindings::{Event, Handler, Topic, Unpublished};
+use outrigger_bindings::{Event, Handler, IsWanted, Topic, Unpublished};
 use outrigger_calls::Health;
 use outrigger_kernel::{BoxFuture, Mono, World};
 use outrigger_resilience::Backoff;
@@ -276,14 +276,18 @@ impl AppHandler {
         self.host.upgrade().filter(|_| !self.presence.leaving.is_cancelled()).ok_or(CLOSED)
     }
 
-    async fn deliver(&self, event: Event, waits: bool) -> Result<Option<Bytes>, Unhandled> {
+    async fn deliver(
+        &self,
+        event: Event,
+        is_wanted: Option<IsWanted<'_>>,
+    ) -> Result<Option<Bytes>, Unhandled> {
         let _in_flight = self.events.token();
         let host = self.host().map_err(|closed| Unhandled::Away(closed.to_owned()))?;
         // Use the current component: its policy may have changed since the source started.
         let now = host.components.load().bindings.get(&*self.component.name).cloned();
         let component = now.as_ref().unwrap_or(&self.component);
         let result =
-            deliver(&host, component, event, (&self.presence, &self.requests), waits).await;
+            deliver(&host, component, event, (&self.presence, &self.requests), is_wanted).await;
         *self.last_ended() = Some(host.world.mono());
         result
     }
@@ -296,15 +300,19 @@ impl AppHandler {
 impl Handler for AppHandler {
     fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
         Box::pin(async move {
-            let handled = self.deliver(event, true).await;
+            let handled = self.deliver(event, None).await;
             handled.map_err(|(Unhandled::Away(reason) | Unhandled::Failed(reason))| reason)
         })
     }
 
-    fn handle_unless_away(&self, event: Event) -> BoxFuture<'_, bool> {
-        Box::pin(
-            async move { !matches!(self.deliver(event, false).await, Err(Unhandled::Away(_))) },
-        )
+    fn handle_unless_away<'a>(
+        &'a self,
+        event: Event,
+        is_wanted: IsWanted<'a>,
+    ) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            !matches!(self.deliver(event, Some(is_wanted)).await, Err(Unhandled::Away(_)))
+        })
     }
 
     fn publish(&self, topic: Topic, event: Event) -> BoxFuture<'_, Result<(), Unpublished>> {

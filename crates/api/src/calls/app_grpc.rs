@@ -8,7 +8,7 @@ use crate::{errors::grpc_of, host::Host, trace::Trace};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use outrigger_calls::{
-    AppChannel, Body, BodyError, BoxError, CallError, CanonicalPath, Invocation, Timeouts, body,
+    AppChannel, Body, BodyError, BoxError, CallError, CanonicalPath, Invocation, body,
 };
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::{
@@ -22,7 +22,6 @@ use std::{
     sync::Arc,
     task::{Context, Poll},
 };
-use tokio_util::sync::CancellationToken;
 use tonic::{Status, metadata::MetadataMap};
 use tower_service::Service;
 
@@ -39,19 +38,18 @@ pub(crate) struct AppService {
     channel: Arc<AppChannel>,
     deadline: Deadline,
     bypasses_limit: bool,
-    withdrawn: Option<CancellationToken>,
+    is_admitted: bool,
 }
 
 impl AppService {
     pub(crate) fn new(channel: &Arc<AppChannel>, deadline: Deadline) -> Self {
         let channel = Arc::clone(channel);
-        Self { channel, deadline, bypasses_limit: false, withdrawn: None }
+        Self { channel, deadline, bypasses_limit: false, is_admitted: false }
     }
 
-    /// Cancels the call if it is `withdrawn` while it waits for the app's concurrency limit, and turns off the idle
-    /// timeout.
-    pub(crate) fn unless(self, withdrawn: &CancellationToken) -> Self {
-        Self { withdrawn: Some(withdrawn.clone()), ..self }
+    /// For a caller that holds a [turn](AppChannel::turn). There is no idle timeout.
+    pub(crate) fn admitted(channel: &Arc<AppChannel>, deadline: Deadline) -> Self {
+        Self { is_admitted: true, ..Self::new(channel, deadline) }
     }
 }
 
@@ -65,12 +63,11 @@ impl Service<Request<tonic::body::Body>> for AppService {
     }
 
     fn call(&mut self, request: Request<tonic::body::Body>) -> Self::Future {
-        let Self { channel, deadline, bypasses_limit, withdrawn } = self.clone();
+        let Self { channel, deadline, bypasses_limit, is_admitted } = self.clone();
         let request = request.map(body::streamed);
         Box::pin(async move {
-            if let Some(withdrawn) = withdrawn {
-                let timeouts = Timeouts::until(deadline).end_by(deadline);
-                channel.send_unless(withdrawn.cancelled(), request, timeouts).await
+            if is_admitted {
+                channel.send_admitted(request, deadline).await
             } else if bypasses_limit {
                 channel.probe(request, deadline).await
             } else {

@@ -1,10 +1,10 @@
 //! Whether the sidecar's own app is there for background work: it is healthy, and accepts connections.
 
 use outrigger_calls::{AppChannel, CallError, Health};
-use outrigger_kernel::Kind;
+use outrigger_kernel::{Deadline, Kind};
 use outrigger_work::Away;
 use std::{future::pending, sync::Arc, time::Duration};
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
 
 /// How often the port of an app that refuses connections is tried.
@@ -31,8 +31,20 @@ impl Presence {
         Self { channel, health, is_unreachable: watch::Sender::new(false), leaving }
     }
 
+    /// Waits for a [turn](AppChannel::turn) of a healthy app, until `due` or a drain.
+    pub(crate) async fn turn(
+        &self,
+        channel: &AppChannel,
+        due: Deadline,
+    ) -> Result<OwnedSemaphorePermit, Away> {
+        self.check_health()?;
+        let turn = channel.turn(self.leaving.cancelled(), due).await;
+        let turn = turn.map_err(|error| Away(error.to_string()))?;
+        self.check_health().map(|()| turn)
+    }
+
     /// Fails if the app is unhealthy.
-    pub(crate) fn check_health(&self) -> Result<(), Away> {
+    fn check_health(&self) -> Result<(), Away> {
         let is_healthy = self.health.as_ref().is_none_or(|now| *now.borrow() == Health::Healthy);
         if is_healthy { Ok(()) } else { Err(Away("the app is unhealthy".to_owned())) }
     }

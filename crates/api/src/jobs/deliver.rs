@@ -17,8 +17,8 @@ use crate::{
 };
 use http::{HeaderMap, HeaderValue, Request, StatusCode, header::CONTENT_TYPE};
 use http_body_util::BodyExt;
-use outrigger_calls::{AppChannel, CallError, Health, Timeouts, body};
-use outrigger_jobs::{CallFailure, Handler, Job};
+use outrigger_calls::{AppChannel, CallError, Health, body};
+use outrigger_jobs::{CallFailure, Confirm, Handler, Job};
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::{
     common::v1::{HttpExtension, http_extension::Verb},
@@ -55,11 +55,20 @@ struct AppJobHandler {
 type Attempt = Result<Result<(), CallFailure>, Away>;
 
 impl Handler for AppJobHandler {
-    fn call<'a>(&'a self, name: &'a str, job: &'a Job) -> BoxFuture<'a, Result<(), CallFailure>> {
+    fn call<'a>(
+        &'a self,
+        name: &'a str,
+        job: &'a Job,
+        confirm: Confirm<'a>,
+    ) -> BoxFuture<'a, Result<(), CallFailure>> {
         Box::pin(async move {
             let (world, leaving) = (&*self.host.world, &self.presence.leaving);
-            let (started, settings) = (Started::now(world), &self.host.settings);
-            let due = Deadline::after(world, settings.call_timeout);
+            let settings = &self.host.settings;
+            let deadline = || Deadline::after(world, settings.call_timeout);
+            let turn = self.presence.turn(&self.channel, deadline()).await;
+            let _turn = turn.map_err(|Away(why)| CallFailure::Away(why))?;
+            confirm.await?;
+            let (started, due) = (Started::now(world), deadline());
             let trace = Trace::root(world, settings.sampling_rate.get());
             // Only the deadline applies here. Retries are the job's own, and wait in the store.
             let (policy, state) = (&Policy::default(), &PolicyState::default());
@@ -90,7 +99,6 @@ impl Handler for AppJobHandler {
 
 impl AppJobHandler {
     async fn send(&self, name: &str, job: &Job, trace: &Trace, due: Deadline) -> Attempt {
-        self.presence.check_health()?;
         let mut headers = HeaderMap::new();
         trace.write(&mut headers, self.host.telemetry.exports());
         if self.channel.protocol().is_grpc() {
@@ -137,8 +145,7 @@ impl AppJobHandler {
             Err(error) => return Ok(Err(CallFailure::Final(error.to_string()))),
         };
         request.headers_mut().extend(headers);
-        let (withdrawn, timeouts) = (self.presence.leaving.cancelled(), Timeouts::until(due));
-        let response = self.channel.send_unless(withdrawn, request, timeouts.end_by(due)).await;
+        let response = self.channel.send_admitted(request, due).await;
         let (status, mut rest) = match response {
             Ok(response) => (response.status(), response.into_body()),
             Err(error) => return self.without_response(&error),
@@ -168,7 +175,7 @@ impl AppJobHandler {
         let metadata = MetadataMap::from_headers(headers);
         let request =
             || tonic::Request::from_parts(metadata.clone(), Extensions::new(), event.clone());
-        let service = || AppService::new(&self.channel, due).unless(&self.presence.leaving);
+        let service = || AppService::admitted(&self.channel, due);
         let response = AppCallbackClient::new(service()).on_job_event(request()).await;
         let response = match response {
             // Fall back to the alpha method for older apps.

@@ -25,6 +25,7 @@ use std::{
     },
     time::Duration,
 };
+use tokio::sync::OwnedSemaphorePermit;
 
 /// The protocol that an app serves on its port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -377,30 +378,39 @@ impl AppChannel {
         self.exchange(&mut Outgoing::new(request).await, timeouts).await
     }
 
-    /// Like [`AppChannel::send_with`], for the local app. If `withdrawn` completes before the call is admitted, nothing
-    /// is sent and the call fails with a timeout in `Phase::Turn`.
+    /// Waits for a place under the local app's concurrency limit, which is held until the result is dropped. The caller
+    /// can then check that its call is still wanted, and make it with [`AppChannel::send_admitted`].
+    ///
+    /// # Errors
+    /// When too many calls wait; a timeout in `Phase::Turn` if `withdrawn` completes or `due` passes first.
+    pub async fn turn(
+        &self,
+        withdrawn: impl Future<Output = ()>,
+        due: Deadline,
+    ) -> Result<OwnedSemaphorePermit, CallError> {
+        let (pool, timeouts) = (self.pool(), Timeouts::until(due).end_by(due));
+        tokio::select! {
+            biased;
+            () = withdrawn => {
+                Err(CallError::Timeout { target: pool.name().to_owned(), waiting_for: Phase::Turn })
+            }
+            permit = self.admission.enter(&*self.world, timeouts, pool.name()) => permit,
+        }
+    }
+
+    /// Sends a request for a caller that holds a [turn](AppChannel::turn). The whole response must arrive by `due`.
     ///
     /// # Errors
     /// [`CallError`] when there is no response.
-    pub async fn send_unless(
+    pub async fn send_admitted(
         &self,
-        withdrawn: impl Future<Output = ()>,
         mut request: Request<Body>,
-        timeouts: Timeouts,
+        due: Deadline,
     ) -> Result<Response<Body>, CallError> {
-        let pool = self.pool();
-        let permit = tokio::select! {
-            biased;
-            () = withdrawn => {
-                let target = pool.name().to_owned();
-                return Err(CallError::Timeout { target, waiting_for: Phase::Turn });
-            }
-            permit = self.admission.enter(&*self.world, timeouts, pool.name()) => permit?,
-        };
         strip_hop_by_hop(request.headers_mut());
         let mut request = Outgoing::new(request).await;
         self.add_headers(&mut request);
-        pool.exchange(&mut request, timeouts, Some(permit)).await
+        self.pool().exchange(&mut request, Timeouts::until(due).end_by(due), None).await
     }
 
     /// Sends a request that bypasses the concurrency limit: for health probes, which must not fail because the app is

@@ -190,7 +190,7 @@ impl Topics {
             }
             if self.retry_delay.is_none() {
                 // Only a message that the app has received may be skipped.
-                if handler.handle_unless_away(event.clone()).await {
+                if handler.handle_unless_away(event.clone(), &|| true).await {
                     break;
                 }
             } else {

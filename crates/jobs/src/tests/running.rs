@@ -167,6 +167,37 @@ async fn a_call_does_not_touch_the_job_that_replaces_its_own() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_call_that_has_waited_for_its_turn_is_made_only_if_it_is_still_due() {
+    for (case, expected) in [
+        ("unchanged", &[46][..]),
+        ("deleted", &[]),
+        ("replaced", &[10]),
+        ("expired", &[]),
+        ("missed", &[]),
+        ("recurring", &[46, 51]),
+    ] {
+        let setup = Setup::new();
+        setup.app.waits.store(45, Relaxed);
+        let _process = setup.process();
+        let job = match case {
+            "expired" => NewJob { ends: setup.time(20), ..setup.at(1) },
+            "missed" => NewJob { missed: Some(Missed::None), ..setup.at(1) },
+            "recurring" => NewJob { due: setup.time(1), repeats: Some(2), ..every("@every 10s") },
+            _ => setup.at(1),
+        };
+        setup.add("a", job).await;
+        setup.pass(5).await;
+        match case {
+            "deleted" => assert!(setup.jobs.delete("a").await.unwrap()),
+            "replaced" => setup.add("a", setup.at(10)).await,
+            _ => {}
+        }
+        setup.pass(60).await;
+        assert_eq!((&setup.calls()[..], setup.count().await), (expected, 0), "{case}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_app_without_jobs_commits_nothing() {
     let setup = Setup::new();
     let _process = setup.process();

@@ -190,7 +190,9 @@ async fn refresh(node: &Node, known: &mut Applied) -> Result<Option<String>, Fai
         return Ok(None);
     }
     Resolution::read(&configuration, &node.world)?;
-    let mut built = Box::pin(components::build(node, settings, &configuration, &loaded)).await?;
+    let previous = known.sidecar.host().components.load_full();
+    let building = components::build(node, settings, &configuration, &loaded, Some(&previous));
+    let mut built = Box::pin(building).await?;
     built.issues.extend(issues);
     known.sidecar.refresh(node, built, configuration.clone(), &loaded).await;
     known.loaded = loaded;

@@ -99,7 +99,7 @@ impl Sidecar {
         Resolution::read(&configuration, &node.world)?;
         let loaded = node.resources.read(&settings.resources);
         let mut built =
-            Box::pin(components::build(node, &settings, &configuration, &loaded)).await?;
+            Box::pin(components::build(node, &settings, &configuration, &loaded, None)).await?;
         built.issues.extend(issues);
         let listeners = Listeners::open(&settings, when_taken, &node.ports)?;
         let channel = match &settings.channel {

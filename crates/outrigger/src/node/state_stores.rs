@@ -30,7 +30,7 @@ impl Node {
             }
             block == Some(Block::SecretStores) || component.head.name == name
         });
-        let built = Box::pin(components::build(self, app, &configuration, &loaded)).await?;
+        let built = Box::pin(components::build(self, app, &configuration, &loaded, None)).await?;
         let found = built.components.state.get(name).map(|component| component.store.clone());
         found.map(|store| (store, built.notices)).ok_or_else(|| {
             let what = format!("there is no state store called {name:?}");

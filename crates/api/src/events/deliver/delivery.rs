@@ -39,6 +39,7 @@ use outrigger_kernel::{BoxFuture, Deadline, Kind, Mono, TraceContext, World};
 use outrigger_resilience::{Class, Matching, Part, Policy, PolicyState, Watch};
 use outrigger_work::{Away, Caller, NoAnswer};
 use std::{
+    borrow::Cow,
     collections::BTreeMap,
     fmt,
     sync::{Arc, Mutex, OnceLock, PoisonError, atomic::Ordering},
@@ -140,6 +141,11 @@ fn has_version(delivery: &Delivery) -> bool {
 pub(super) trait Transport: Send + Sync + 'static {
     /// Whether it sends headers; they are not built otherwise.
     const HAS_HEADERS: bool = true;
+
+    /// The channel under whose concurrency limit it sends, if there is one.
+    fn channel(&self) -> Option<&AppChannel> {
+        None
+    }
 
     /// Sends `events`, which all have one path; there is one event, unless the subscription is in bulk. Returns a
     /// verdict for each. An error means that the app certainly received nothing and should be called again.
@@ -271,15 +277,22 @@ impl Context {
             if std::mem::replace(&mut is_repeat, true) {
                 span.started = Started::now(world);
             }
-            async move { transport.send(self, events, headers, due).await.map_err(Away) }
+            async move { self.attempt(transport, events, headers, due).await.map_err(Away) }
         };
         // A failure is never retried at once, since the group redelivers.
         let class = |verdicts: &Vec<Verdict>| {
-            if verdicts.iter().any(Verdict::is_failure) { Class::Permanent } else { Class::Success }
+            if verdicts.iter().any(Verdict::is_failure) {
+                Class::Permanent
+            } else if is_unsent(verdicts) {
+                Class::Ignored
+            } else {
+                Class::Success
+            }
         };
         let Self { policy, state, leaving, .. } = self;
         let caller = Caller { world, policy, state, leaving };
         let verdicts = match caller.call(due, class, attempt).await {
+            Ok(verdicts) if is_unsent(&verdicts) => return verdicts,
             Ok(verdicts) => verdicts,
             Err(NoAnswer::Away(reason)) if !leaving.is_cancelled() => all(&reason),
             Err(NoAnswer::Failed(_)) => {
@@ -295,6 +308,41 @@ impl Context {
         self.log_failure(events, &verdicts);
         self.end(span, &verdicts);
         verdicts
+    }
+
+    /// Waits for the app's turn, and sends the events that have not expired meanwhile. The others are released: their group
+    /// finds them expired.
+    async fn attempt(
+        &self,
+        transport: &impl Transport,
+        events: &[Event],
+        headers: &HeaderMap,
+        due: Deadline,
+    ) -> Result<Vec<Verdict>, String> {
+        let _turn = match transport.channel() {
+            Some(channel) => {
+                let turn = channel.turn(self.leaving.cancelled(), due).await;
+                Some(turn.map_err(|error| error.to_string())?)
+            }
+            None => None,
+        };
+        let now = self.world().wall();
+        let is_live = |event: &Event| !event.is_expired(now);
+        let live: Cow<'_, [Event]> = if events.iter().all(is_live) {
+            events.into()
+        } else {
+            events.iter().filter(|event| is_live(event)).cloned().collect()
+        };
+        if live.is_empty() {
+            return Ok(vec![Verdict::Release; events.len()]);
+        }
+        let verdicts = transport.send(self, &live, headers, due).await?;
+        if live.len() == events.len() {
+            return Ok(verdicts);
+        }
+        let mut verdicts = verdicts.into_iter();
+        let verdict = |event| is_live(event).then(|| verdicts.next()).flatten();
+        Ok(events.iter().map(verdict).map(|sent| sent.unwrap_or(Verdict::Release)).collect())
     }
 
     fn activated(&self, part: Part, applies: bool) {
@@ -407,6 +455,10 @@ pub(super) fn without_response(error: &CallError) -> Verdict {
         return Verdict::Crash { reason };
     }
     Verdict::Retry { reason }
+}
+
+fn is_unsent(verdicts: &[Verdict]) -> bool {
+    verdicts.iter().all(|verdict| matches!(verdict, Verdict::Release))
 }
 
 fn outcome(verdict: &Verdict) -> Outcome {

@@ -41,7 +41,7 @@ enum AppPath {
 }
 
 /// A decoded message.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Event {
     /// The id that the app sees: the envelope's `id`.
     pub(crate) id: String,
@@ -58,6 +58,12 @@ pub(crate) struct Event {
 }
 
 impl Event {
+    /// Whether its time to live or its `expiration` has passed.
+    pub(crate) fn is_expired(&self, now: Wall) -> bool {
+        self.delivery.expires_at.is_some_and(|at| at <= now)
+            || has_expired(&self.envelope, &self.delivery, now)
+    }
+
     /// The published bytes and their media type: the envelope, or the raw payload.
     pub(crate) fn published(&self) -> (&Bytes, &'static str) {
         if self.raw {
@@ -104,7 +110,7 @@ impl EventReader {
     /// Decodes a message and chooses its path. The error is the verdict for an undeliverable message.
     pub(crate) fn open(&self, delivery: Delivery, now: Wall) -> Result<Event, Verdict> {
         let (json, envelope) = if self.raw { self.wrap(&delivery) } else { parse(&delivery.data) }?;
-        if envelope.is_expired(now) && !delivery.metadata.contains_key(dead_letter::CAUSE) {
+        if has_expired(&envelope, &delivery, now) {
             return Err(Verdict::drop("its expiration has passed"));
         }
         let path = match &self.path {
@@ -146,6 +152,11 @@ impl EventReader {
             Verdict::Ack
         }
     }
+}
+
+/// Whether the `expiration` of an event has passed. That of a dead letter does not count.
+fn has_expired(envelope: &Envelope, delivery: &Delivery, now: Wall) -> bool {
+    envelope.is_expired(now) && !delivery.metadata.contains_key(dead_letter::CAUSE)
 }
 
 fn parse(json: &Bytes) -> Result<(Bytes, Envelope), Verdict> {
@@ -232,6 +243,7 @@ mod tests {
             content_type: String::new(),
             metadata: BTreeMap::new(),
             published_at: Wall(0),
+            expires_at: None,
             attempt: 1,
             deadline: Deadline(Mono(1)),
         }

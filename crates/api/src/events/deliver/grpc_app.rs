@@ -46,6 +46,10 @@ pub(super) struct GrpcApp {
 }
 
 impl Transport for GrpcApp {
+    fn channel(&self) -> Option<&AppChannel> {
+        Some(&self.channel)
+    }
+
     async fn send(
         &self,
         context: &Context,
@@ -145,7 +149,7 @@ impl EventCall<'_> {
     }
 
     fn service(&self) -> AppService {
-        AppService::new(&self.app.channel, self.due).unless(&self.context.leaving)
+        AppService::admitted(&self.app.channel, self.due)
     }
 
     fn request<T>(&self, message: T) -> Request<T> {

@@ -21,7 +21,7 @@ use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode,
     header::{CONTENT_LENGTH, CONTENT_TYPE},
 };
-use outrigger_calls::{AppChannel, Timeouts, body};
+use outrigger_calls::{AppChannel, body};
 use outrigger_events::{
     Verdict,
     envelope::{BulkEntry, bulk, fresh_id},
@@ -54,6 +54,10 @@ const TIMEOUT_MS: HeaderName = HeaderName::from_static(context::TIMEOUT_MS);
 pub(super) struct HttpApp(pub(super) Arc<AppChannel>);
 
 impl Transport for HttpApp {
+    fn channel(&self) -> Option<&AppChannel> {
+        Some(&self.0)
+    }
+
     async fn send(
         &self,
         context: &Context,
@@ -83,8 +87,7 @@ impl Transport for HttpApp {
             headers.insert(TIMEOUT_MS, HeaderValue::from(left));
         }
         let failed = |reason: String| Ok(vec![Verdict::retry(reason); events.len()]);
-        let (withdrawn, timeouts) = (context.leaving.cancelled(), Timeouts::until(due).end_by(due));
-        let response = match self.0.send_unless(withdrawn, request, timeouts).await {
+        let response = match self.0.send_admitted(request, due).await {
             Ok(response) => response,
             Err(error) if is_unreachable(&error) => return Err(error.to_string()),
             Err(error) => return Ok(vec![without_response(&error); events.len()]),

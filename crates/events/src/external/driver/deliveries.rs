@@ -76,6 +76,7 @@ impl Driver {
             content_type: message.content_type.clone(),
             metadata: message.metadata.clone(),
             published_at: message.published_at.unwrap_or_else(|| self.world.wall()),
+            expires_at: message.expires_at,
             attempt: item.failed.saturating_add(1),
             deadline,
         }

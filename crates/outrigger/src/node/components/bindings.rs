@@ -23,8 +23,10 @@ impl Builder<'_> {
             "bindings.cron" => {
                 let jobs = format!("{}/bindings/{name}", storage_name(self.app));
                 let jobs = Jobs::new(self.node.engines.space(Backend::Engine)?, &jobs);
-                let cron = Cron::new(jobs, settings.required("schedule")?, world);
+                let cron = Cron::new(jobs, name, settings.required("schedule")?, world);
                 let cron = cron.map_err(|why| wrong("schedule", format!("a schedule ({why})")))?;
+                let is_added = self.previous.is_some_and(|old| !old.bindings.contains_key(name));
+                let cron = if is_added { cron.starting_now() } else { cron };
                 Binding { output: None, input: Some(Arc::new(cron)) }
             }
             "bindings.localstorage" => {

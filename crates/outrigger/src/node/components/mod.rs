@@ -82,12 +82,13 @@ pub(super) struct Built {
     pub(super) issues: Vec<Issue>,
 }
 
-/// Builds everything in `loaded` that applies to `app`.
+/// Builds everything in `loaded` that applies to `app`. At a reload, `previous` has the components in use.
 pub(super) async fn build(
     node: &Node,
     app: &AppSettings,
     configuration: &Configuration,
     loaded: &Loaded,
+    previous: Option<&Components>,
 ) -> Result<Built, Failure> {
     loaded.check()?;
     let bodies: Vec<&Body> = loaded.applying(&app.id, &app.namespace).collect();
@@ -102,6 +103,7 @@ pub(super) async fn build(
         app,
         configuration,
         policies: &policies,
+        previous,
         built: Components {
             resiliencies: policies.names(),
             calls: policies.calls(node.world.random(), node.world.mono())?,
@@ -157,6 +159,7 @@ struct Builder<'a> {
     app: &'a AppSettings,
     configuration: &'a Configuration,
     policies: &'a Policies<'a>,
+    previous: Option<&'a Components>,
     built: Components,
     endpoints: Vec<HttpEndpoint>,
     notices: Vec<String>,

@@ -165,6 +165,7 @@ impl Fixture {
             content_type: String::new(),
             metadata: BTreeMap::new(),
             published_at: Wall(0),
+            expires_at: None,
             attempt: 1,
             deadline: Deadline::after(&*self.world, TIMEOUT),
         }

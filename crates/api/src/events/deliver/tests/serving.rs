@@ -6,7 +6,8 @@ use super::{
     route,
 };
 use outrigger_calls::{AppChannel, AppProtocol, ChannelSettings, Health};
-use outrigger_kernel::World;
+use outrigger_events::{Consumer, Verdict};
+use outrigger_kernel::{Deadline, World};
 use outrigger_proto::runtime::v1 as pb;
 use std::{
     sync::{
@@ -312,6 +313,37 @@ async fn events_queued_for_the_app_are_kept_when_a_subscription_ends() {
     rest.dedup();
     assert_eq!(rest.len(), 18, "all others come, and none was counted as failed");
     fixture.soon(subscriptions.stop(TIMEOUT)).await;
+}
+
+#[tokio::test]
+async fn an_event_that_expires_while_it_waits_for_the_app_is_not_sent() {
+    for is_bulk in [false, true] {
+        let fixture = Fixture::new();
+        let mut server = HttpServer::start(&fixture, wants("[]")).await;
+        let mut app = fixture.http_app("/o", server.port);
+        app.context.bulk = is_bulk;
+        app.transport.0 = AppChannel::new(
+            app.transport.0.target(),
+            ChannelSettings { max_concurrency: Some(1), ..ChannelSettings::default() },
+            fixture.world.clone(),
+        );
+        let due = Deadline::after(&*fixture.world, TIMEOUT);
+        let turn = app.transport.0.turn(std::future::pending(), due).await;
+        let mut batch =
+            [1, 2].map(|number| fixture.delivery(number, event(&format!("e{number}"), "x")));
+        batch[0].expires_at = Some(fixture.world.wall().plus(TIMEOUT));
+        let free = async {
+            fixture.world.jump_wall(60_000);
+            drop(turn);
+        };
+        let (verdicts, ()) = tokio::join!(biased; app.deliver(batch.into()), free);
+        assert!(verdicts[0] == Verdict::Release && verdicts[1] != Verdict::Release, "{verdicts:?}");
+        let body = String::from_utf8_lossy(&server.call(&fixture).await.content).into_owned();
+        assert!(
+            body.contains(r#""e2""#) && !body.contains(r#""e1""#) && server.is_quiet(),
+            "{body}"
+        );
+    }
 }
 
 #[tokio::test]

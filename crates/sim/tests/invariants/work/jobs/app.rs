@@ -1,8 +1,8 @@
-//! An app that comes and goes, and takes as long for each call as its job says.
+//! An app that comes and goes, keeps some calls waiting, and takes as long for each call as its job says.
 
 use super::{Scheduler, name};
 use crate::{cluster::locked, work::model::OnDrop};
-use outrigger_jobs::{CallFailure, Handler, Job};
+use outrigger_jobs::{CallFailure, Confirm, Handler, Job};
 use outrigger_kernel::{BoxFuture, Wall};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
@@ -30,13 +30,23 @@ impl App {
         std::future::pending().await
     }
 
-    async fn run(&self, job: &Job) -> Result<(), CallFailure> {
+    async fn run(&self, job: &Job, confirm: Confirm<'_>) -> Result<(), CallFailure> {
         let (scheduler, model) = (&self.scheduler, &self.scheduler.model);
+        let number = String::from_utf8_lossy(&job.data).parse().unwrap_or(usize::MAX);
+        scheduler.update(self.node, |app| app.1 += 1);
+        let _running = OnDrop(|| scheduler.update(self.node, |app| app.1 -= 1));
+        scheduler.count_calls(number, 1);
+        let _counted = OnDrop(|| scheduler.count_calls(number, -1));
+        // Other traffic fills the app's concurrency limit.
+        if model.chance(150) {
+            let _waiting = model.ledger.busy();
+            model.sleep_before_calm(model.time()).await;
+        }
+        confirm.await.inspect_err(|_| model.ledger.seen("a call that is withdrawn"))?;
         if !*self.is_there.borrow() {
             model.ledger.seen("a call that finds the app away");
             return Err(CallFailure::Away("connection refused".to_owned()));
         }
-        let number = String::from_utf8_lossy(&job.data).parse().unwrap_or(usize::MAX);
         let call = (number, job.called, job.run.map_or(0, |run| run.failures));
         let spec = locked(&scheduler.state).specs[number].clone();
         let (work, owner) = (name(call), format!("job {number}"));
@@ -48,10 +58,6 @@ impl App {
         let (takes, failures) = spec.runs.get(call.1 as usize).copied().unwrap_or_default();
         let (end, fails) = (format!("the end of {work}"), call.2 < failures);
         model.ledger.expect(&end, model.ledger.now() + takes, scheduler.excuses(call));
-        scheduler.update(self.node, |app| app.1 += 1);
-        let _running = OnDrop(|| scheduler.update(self.node, |app| app.1 -= 1));
-        scheduler.count_calls(number, 1);
-        let _counted = OnDrop(|| scheduler.count_calls(number, -1));
         if call.2 > 0 {
             model.ledger.seen("a retry");
         }
@@ -65,8 +71,13 @@ impl App {
 }
 
 impl Handler for App {
-    fn call<'a>(&'a self, _: &'a str, job: &'a Job) -> BoxFuture<'a, Result<(), CallFailure>> {
-        Box::pin(self.run(job))
+    fn call<'a>(
+        &'a self,
+        _: &'a str,
+        job: &'a Job,
+        confirm: Confirm<'a>,
+    ) -> BoxFuture<'a, Result<(), CallFailure>> {
+        Box::pin(self.run(job, confirm))
     }
 
     fn until_ready(&self) -> BoxFuture<'_, ()> {

@@ -43,6 +43,7 @@ fn finds_planted_bugs() {
     finds::<Scheduler>(Bug::IgnoreJobClaims, "starts again");
     finds::<Scheduler>(Bug::FinishReplacedJob, "overdue");
     finds::<Scheduler>(Bug::DropLastJobCall, "is lost");
+    finds::<Scheduler>(Bug::CallJobsUnconfirmed, "starts after the end");
 }
 
 /// A job as one request adds it. Its data is its number. All times are whole milliseconds.
@@ -127,6 +128,7 @@ impl Block for Scheduler {
     const SEEDS: u64 = 150;
     const SOMETIMES: &'static [&'static str] = &[
         "a call that finds the app away",
+        "a call that is withdrawn",
         "a crowd of jobs",
         "a job that is removed",
         "a repeat after a fault",
