@@ -262,10 +262,12 @@ impl Ledger {
         Busy(Arc::clone(self), Some(excuse.to_owned()))
     }
 
-    /// Records that a process or an app has come or gone. That is no fault, but slots may move.
+    /// Records that a process or an app has come or gone. That is no fault, but slots may move. After a fault, their new
+    /// owner gives the sessions that have expired a lease to be opened again.
     pub(super) fn change(&self, what: &str) {
         self.note(what);
-        self.unrest(REBALANCING);
+        let grace = if self.has_faults_since(Duration::ZERO) { self.lease } else { Duration::ZERO };
+        self.unrest(REBALANCING + grace);
     }
 
     fn unrest(&self, lasts: Duration) {
