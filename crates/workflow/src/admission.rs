@@ -151,7 +151,7 @@ impl Hub {
     }
 
     /// Waits for a ticket. `None` if a permit could not be acquired, or has become void.
-    async fn ticket(&self, class: &Class, bytes: usize) -> Option<Ticket> {
+    async fn ticket(self: &Arc<Self>, class: &Class, bytes: usize) -> Option<Ticket> {
         let (limits, kind) = (self.limits(), class.kind);
         let (global, mut permits) = (limits.global(kind, &class.name), None);
         if !global.is_empty() {

@@ -5,7 +5,7 @@ use crate::{
     activity::Activities,
     admission::{Admission, Budget},
     error::WorkflowError,
-    limits::Limits,
+    limits::{Limits, PermitSession},
     namespace,
     ownership::{self, Ownership},
     runner::{Runner, Signal},
@@ -13,7 +13,7 @@ use crate::{
     work_stream::WorkStream,
     workers::{Response, Workers},
 };
-use outrigger_coordination::{Locks, RenewedSession};
+use outrigger_coordination::Locks;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::Space;
 use outrigger_proto::workflows::{self as pb, OrchestrationStatus};
@@ -62,7 +62,7 @@ pub(crate) struct Hub {
     limits: Mutex<Arc<Limits>>,
     /// Provides the permits for global concurrency limits, and the status of the group.
     pub(crate) locks: Locks,
-    pub(crate) permit_session: tokio::sync::Mutex<Option<Arc<RenewedSession>>>,
+    pub(crate) permit_session: tokio::sync::Mutex<Option<PermitSession>>,
     pub(crate) observer: OnceLock<Box<dyn Observer>>,
 }
 

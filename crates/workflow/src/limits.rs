@@ -11,6 +11,7 @@ use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::limits::TRANSACTION_AGE_MAX;
 use outrigger_work::RETRY_DELAY;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio_util::sync::{CancellationToken, DropGuard};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The timeout of one request for a permit, which is then repeated.
@@ -55,31 +56,89 @@ impl Limits {
 
 /// Permits in the store, released on drop.
 pub(crate) struct Permits {
+    /// The session under which they were acquired.
+    pub(crate) session: Arc<RenewedSession>,
+    _keeper: DropGuard,
+}
+
+/// The session under which a process holds permits. It is not that of its claims, which is opened again after it has
+/// expired.
+#[derive(Clone)]
+pub(crate) struct PermitSession {
+    session: Arc<RenewedSession>,
+    /// Until then, only work that has lost its permits with an earlier session acquires some.
+    reserved: Deadline,
+}
+
+/// Permits under one session, released on drop.
+struct Held {
     locks: Locks,
     world: Arc<dyn World>,
     owner: String,
-    /// The session under which they are held.
-    pub(crate) session: Arc<RenewedSession>,
+    session: Arc<RenewedSession>,
     held: Vec<String>,
-    /// Whether a request has failed whose commit may still happen.
+    /// Whether a request has no answer, so that its commit may still happen.
     is_uncertain: bool,
 }
 
 impl Hub {
     /// Acquires a permit of each of these global limits. `None` if the store has failed or the session has ended.
-    pub(crate) async fn permits(&self, kind: Kind, limits: &[(&str, u32)]) -> Option<Permits> {
-        let (locks, world) = (self.locks.clone(), Arc::clone(self.world()));
-        let (owner, session) = (self.new_id(), self.permit_session().await?);
-        let mut permits =
-            Permits { locks, world, owner, session, held: Vec::new(), is_uncertain: false };
-        for (name, of) in limits {
+    ///
+    /// All permits expire while the store is away. So they are acquired again for as long as the result is kept, and new
+    /// work leaves a lease of time for that.
+    pub(crate) async fn permits(
+        self: &Arc<Self>,
+        kind: Kind,
+        limits: &[(&str, u32)],
+    ) -> Option<Permits> {
+        let lock = |(name, of): &(&str, u32)| {
             let key = format!("{}\n{}\n{name}", self.app, kind as usize);
+            (format!("{:x}", xxh3_128(key.as_bytes())), (*of).clamp(1, PERMITS_MAX))
+        };
+        let (hub, locks): (_, Vec<_>) = (Arc::clone(self), limits.iter().map(lock).collect());
+        let PermitSession { session, reserved } = self.permit_session().await?;
+        if !reserved.expired(self.world().mono()) {
+            self.world().sleep(reserved.remaining(self.world().mono())).await;
+        }
+        let mut held = self.acquire(Arc::clone(&session), &locks).await?;
+        let dropped = CancellationToken::new();
+        let guard = dropped.clone().drop_guard();
+        let keeping = async move {
+            let renewing = async {
+                loop {
+                    hub.world().sleep(hub.ownership.lease / 8).await;
+                    if !held.session.is_alive()
+                        && let Some(new) = Box::pin(hub.permit_session()).await
+                        && let Some(again) = Box::pin(hub.acquire(new.session, &locks)).await
+                    {
+                        held = again;
+                    }
+                }
+            };
+            dropped.run_until_cancelled(hub.until_stopped(renewing)).await;
+        };
+        drop(self.world().spawn("workflow permits", Box::pin(keeping)));
+        Some(Permits { session, _keeper: guard })
+    }
+
+    /// Acquires a permit of each of `locks`, given with its number of permits.
+    async fn acquire(&self, session: Arc<RenewedSession>, locks: &[(String, u32)]) -> Option<Held> {
+        let (world, owner) = (Arc::clone(self.world()), self.new_id());
+        let mut permits = Held {
+            locks: self.locks.clone(),
+            world,
+            owner,
+            session,
+            held: Vec::new(),
+            is_uncertain: true,
+        };
+        for (resource, of) in locks {
             let request = LockRequest {
-                resource: format!("{:x}", xxh3_128(key.as_bytes())),
+                resource: resource.clone(),
                 owner: permits.owner.clone(),
                 ttl: LOCK_TIMEOUT,
                 session: Some(permits.session.id().to_owned()),
-                mode: Mode::Permit { of: (*of).clamp(1, PERMITS_MAX) },
+                mode: Mode::Permit { of: *of },
                 reentrant: false,
             };
             // Listed first, since a request that fails may have been granted.
@@ -91,24 +150,28 @@ impl Hub {
                 return None;
             }
         }
+        permits.is_uncertain = false;
         Some(permits)
     }
 
-    /// The session for permits. It is not that of the claims, which is opened again after it has expired.
-    async fn permit_session(&self) -> Option<Arc<RenewedSession>> {
-        let mut session = self.permit_session.lock().await;
-        if !session.as_ref().is_some_and(|session| session.is_alive()) {
+    async fn permit_session(&self) -> Option<PermitSession> {
+        let (world, lease) = (&**self.world(), self.ownership.lease);
+        let mut known = self.permit_session.lock().await;
+        if !known.as_ref().is_some_and(|known| known.session.is_alive()) {
             let renewer = SessionRenewer::new(self.locks.sessions().clone());
-            let deadline = Deadline::after(&**self.world(), LOCK_TIMEOUT);
-            let opened = renewer.open(self.ownership.member(), self.ownership.lease, deadline);
-            *session = opened.await.ok().map(Arc::new);
+            let opening =
+                renewer.open(self.ownership.member(), lease, Deadline::after(world, lease));
+            let session = Arc::new(opening.await.ok()?);
+            let reserved =
+                Deadline::after(world, if known.is_some() { lease } else { Duration::ZERO });
+            *known = Some(PermitSession { session, reserved });
         }
-        session.clone()
+        known.clone()
     }
 
     /// Frees all permits of this process.
     pub(crate) async fn close_permit_session(&self) {
-        if let Some(session) = self.permit_session.lock().await.take() {
+        if let Some(PermitSession { session, .. }) = self.permit_session.lock().await.take() {
             let deadline = Deadline::after(&**self.world(), self.ownership.lease);
             // If this fails, the session expires.
             drop(self.locks.close_session(session.id(), deadline).await);
@@ -116,7 +179,7 @@ impl Hub {
     }
 }
 
-impl Drop for Permits {
+impl Drop for Held {
     fn drop(&mut self) {
         let (locks, world) = (self.locks.clone(), Arc::clone(&self.world));
         let (owner, held) = (std::mem::take(&mut self.owner), std::mem::take(&mut self.held));

@@ -23,11 +23,11 @@ use outrigger_keyspace::{
 };
 use outrigger_sim::SimWorld;
 use std::{
-    future::pending,
+    future::{pending, ready},
     path::Path,
     sync::{
         Arc,
-        atomic::{AtomicI64, Ordering},
+        atomic::{AtomicBool, AtomicI64, Ordering},
     },
     time::Duration,
 };
@@ -37,13 +37,15 @@ struct Setup {
     world: Arc<SimWorld>,
     engine: Arc<Memory>,
     log: Arc<ActivityLog>,
+    /// Whether the engine refuses every request of every process.
+    is_away: Arc<AtomicBool>,
 }
 
 impl Setup {
     fn new() -> Self {
         let world = SimWorld::new(1);
         let engine = Memory::new(Arc::clone(&world) as Arc<dyn World>);
-        Self { world, engine, log: Arc::default() }
+        Self { world, engine, log: Arc::default(), is_away: Arc::default() }
     }
 
     /// A process with one worker, which crashes after this many commits.
@@ -60,7 +62,8 @@ impl Setup {
 
     fn without_worker(&self, commits: i64) -> Workflows {
         let left = AtomicI64::new(commits);
-        let engine = Arc::new(Crashing { engine: Arc::clone(&self.engine), left });
+        let (engine, is_away) = (Arc::clone(&self.engine), Arc::clone(&self.is_away));
+        let engine = Arc::new(Crashing { engine, left, is_away });
         let space = Space::new(engine, Arc::clone(&self.world) as _);
         Workflows::new(space, "shop")
     }
@@ -89,6 +92,7 @@ async fn end(workflows: &Workflows, id: &str) -> (String, Option<String>) {
 struct Crashing {
     engine: Arc<Memory>,
     left: AtomicI64,
+    is_away: Arc<AtomicBool>,
 }
 
 impl Crashing {
@@ -99,10 +103,16 @@ impl Crashing {
 
 impl KeySpace for Crashing {
     fn snapshot(&self, level: Level) -> BoxFuture<'_, Result<Arc<dyn Snapshot>, ReadError>> {
+        if self.is_away.load(Ordering::SeqCst) {
+            return Box::pin(ready(Err(ReadError::Unavailable(String::new()))));
+        }
         if self.is_dead() { Box::pin(pending()) } else { self.engine.snapshot(level) }
     }
 
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
+        if self.is_away.load(Ordering::SeqCst) {
+            return Box::pin(ready(Err(CommitError::Unavailable(String::new()))));
+        }
         // The last commit takes effect but gets no response.
         if self.left.fetch_sub(1, Ordering::SeqCst) > 1 {
             return self.engine.commit(transaction);

@@ -237,3 +237,31 @@ async fn a_draining_worker_keeps_its_activity_while_it_is_connected_but_not_for_
         assert_eq!(runs(&setup), 3);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn activities_keep_their_claims_and_permits_while_the_store_is_away() {
+    let setup = Setup::new();
+    let processes = [(); 3].map(|()| setup.process(i64::MAX));
+    let activities = Limit { global: Some(2), ..Limit::default() };
+    let limits = Limits { activities, ..Limits::default() };
+    processes.iter().for_each(|process| process.set_limits(limits.clone()));
+    setup.log.duration_ms.store(60_000, Ordering::SeqCst);
+    setup.pass(10).await;
+    for id in ["a", "b", "c", "d", "e", "f"] {
+        processes[0].start(start(id, "sequence", "1")).await.unwrap();
+    }
+    setup.pass(5).await;
+    setup.is_away.store(true, Ordering::SeqCst);
+    setup.pass(15).await;
+    setup.is_away.store(false, Ordering::SeqCst);
+    setup.pass(30).await;
+    let mut running = 0;
+    for id in ["a", "b", "c", "d", "e", "f"] {
+        let waits = awaited(&processes[0], id).await;
+        running += usize::from(matches!(waits[..], [Awaited::Activity { is_running: true, .. }]));
+    }
+    assert_eq!(running, 2);
+    setup.log.duration_ms.store(0, Ordering::SeqCst);
+    setup.pass(120).await;
+    assert_eq!(runs(&setup), 18);
+}
