@@ -103,7 +103,7 @@ pub(crate) struct Shared {
     pub(crate) settings: BrokerSettings,
     /// The topics for which a sweep was requested. The sweeper takes them within `sweep_pause`.
     pub(crate) to_sweep: watch::Sender<BTreeSet<Arc<str>>>,
-    peers: Option<Arc<dyn Peers>>,
+    pub(crate) peers: Option<Arc<dyn Peers>>,
     groups: Mutex<HashMap<GroupName, RunningDispatcher>>,
     pub(crate) known_topics: KnownTopics,
     pub(crate) delayed: Delayed,
@@ -213,7 +213,7 @@ impl Broker {
         let world = self.shared.space.world();
         let mut pause = HELD_PAUSES.0;
         loop {
-            let refused = match self.join_holder(&**peers, &options, &consumer).await? {
+            let refused = match self.join_holder(peers, &options, &consumer).await? {
                 Holder::Joined(handle) => return Ok(handle),
                 Holder::Unclear(why) => SubscribeError::Store(StoreError::Held(why)),
                 Holder::Free(over) => {
@@ -235,7 +235,7 @@ impl Broker {
     /// Checks whether another process dispatches to the group, and subscribes there if so.
     async fn join_holder(
         &self,
-        peers: &dyn Peers,
+        peers: &Arc<dyn Peers>,
         options: &SubscribeOptions,
         consumer: &Arc<dyn Consumer>,
     ) -> Result<Holder, SubscribeError> {
@@ -250,8 +250,7 @@ impl Broker {
         let held = member::holder(&shared.space, &keys, peers.own()).await?;
         let Some(held) = held else { return Ok(Holder::Free(None)) };
         let subscriber = self.subscriber(options.clone(), Arc::clone(consumer));
-        let world = shared.space.world();
-        Ok(match member::join(peers, &held, &shared.name, subscriber, world).await {
+        Ok(match member::join(peers, &held, &shared.name, subscriber, &shared.space).await {
             Ok(handle) => Holder::Joined(handle),
             Err(Refused::NotThere(reason)) => {
                 tracing::debug!(group = options.group, ?held, reason, "a claim is taken over");

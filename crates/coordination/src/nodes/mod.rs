@@ -16,7 +16,8 @@
 //! These are pure state machines: they are given the time and return decisions; the caller sends and sleeps.
 //!
 //! **The invariant: suspicion is not death.** A suspected node is skipped while another one is available, and keeps
-//! everything that it owns. Only a socket without a listener, or an expired lease, revokes anything.
+//! everything that it owns. Only a socket without a listener, an expired lease, or a silence as long as one, revokes
+//! anything.
 
 mod detector;
 mod heartbeat;

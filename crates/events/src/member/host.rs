@@ -1,7 +1,7 @@
 //! The dispatcher's end of a connection between processes: a proxy for a consumer in the other process.
 
 use super::{
-    Connection,
+    Connection, until_lost,
     wire::{Deliver, Frame, Verdicts, framed},
 };
 use crate::{
@@ -50,7 +50,14 @@ pub async fn serve_member(
         number: AtomicU64::new(0),
         pending: Mutex::default(),
     });
-    let joined = match find(&join.broker) {
+    let (broker, process) = (find(&join.broker), join.process.clone());
+    let others =
+        broker.as_ref().and_then(|it| Some((it.shared.peers.clone()?, it.shared.space.clone())));
+    let lost = async {
+        let Some((peers, space)) = others else { return pending().await };
+        until_lost(&*peers, &space, &process).await;
+    };
+    let joined = match broker {
         None => Err(format!("there is no broker {} here", join.broker)),
         Some(broker) => {
             let consumer = Arc::clone(&member) as Arc<dyn Consumer>;
@@ -72,6 +79,7 @@ pub async fn serve_member(
             biased;
             () = writing => None,
             left = handle_frames(&mut frames, &handle.0, &member) => left,
+            () = lost => None,
         }
     };
     if let Some(Left { abandoned, .. }) = left {

@@ -2,7 +2,7 @@
 //! back.
 
 use super::{
-    Connection, Held, Peers,
+    Connection, Held, Peers, until_lost,
     wire::{Deliver, Frame, Frames, Join, Verdicts, framed},
 };
 use crate::{
@@ -10,8 +10,9 @@ use crate::{
     dispatch::deliveries::{Command, commands},
     subscription::{Left, SubscriptionHandle},
 };
-use futures_util::{FutureExt, SinkExt, StreamExt, stream::FuturesUnordered};
+use futures_util::{FutureExt, SinkExt, StreamExt, future::select, stream::FuturesUnordered};
 use outrigger_kernel::{Deadline, World, within};
+use outrigger_keyspace::Space;
 use std::{io, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::codec::Framed;
@@ -30,12 +31,14 @@ pub(crate) enum Refused {
 
 /// Subscribes `subscriber` at the process that holds the claim.
 pub(crate) async fn join(
-    peers: &dyn Peers,
+    peers: &Arc<dyn Peers>,
     held: &Held,
     broker: &str,
     subscriber: Arc<Subscriber>,
-    world: &Arc<dyn World>,
+    space: &Space,
 ) -> Result<SubscriptionHandle, Refused> {
+    let (world, holder) = (space.world(), (Arc::clone(peers), space.clone(), held.owner.clone()));
+    let mut lost = Box::pin(async move { until_lost(&*holder.0, &holder.1, &holder.2).await });
     let unclear = |error: io::Error| Refused::Unclear(error.to_string());
     let joined = async {
         let connection = peers.connect(&held.owner).await.map_err(|error| match error.kind() {
@@ -45,7 +48,8 @@ pub(crate) async fn join(
             _ => unclear(error),
         })?;
         let mut frames = framed(connection);
-        let join = Join::new(broker, &subscriber.options, subscriber.delivery_timeout);
+        let join =
+            Join::new((peers.own(), broker), &subscriber.options, subscriber.delivery_timeout);
         frames.send(Frame::Join(join)).await.map_err(unclear)?;
         match frames.next().await.transpose().map_err(unclear)? {
             Some(Frame::Joined(refused)) if refused.is_empty() => Ok(frames),
@@ -54,12 +58,16 @@ pub(crate) async fn join(
         }
     };
     let deadline = Deadline::after(&**world, JOINED_WITHIN);
-    let frames = within(&**world, deadline, joined)
-        .await
-        .map_err(|elapsed| Refused::Unclear(elapsed.to_string()))??;
+    let frames = tokio::select! {
+        biased;
+        joined = within(&**world, deadline, joined) => {
+            joined.map_err(|elapsed| Refused::Unclear(elapsed.to_string()))??
+        }
+        () = &mut lost => return Err(Refused::NotThere("it is silent".to_owned())),
+    };
     let (send, inbox) = commands();
     let serving = serve(frames, Arc::clone(&subscriber), inbox, Arc::clone(world));
-    drop(world.spawn("events member", Box::pin(serving)));
+    drop(world.spawn("events member", Box::pin(select(Box::pin(serving), lost).map(drop))));
     Ok(SubscriptionHandle::new(subscriber, send, Arc::clone(world)))
 }
 

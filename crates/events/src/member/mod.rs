@@ -9,7 +9,7 @@
 //! The process that holds the group's claim distributes the messages, so each goes to one consumer and the store sees
 //! no more writes than with one process. A connection is one subscription: when it breaks, the dispatcher requeues the
 //! consumer's messages without counting the attempt, and the other process reads the claim again. If the holder is
-//! gone, that process writes its own claim and dispatches.
+//! gone, that process writes its own claim and dispatches. A process that stays silent counts as gone, at both ends.
 //!
 //! Which process is gone is for [`Peers`] to find out. A mistake there costs a second delivery and no more: two
 //! dispatchers cannot both commit (`dispatch/start.rs`).
@@ -27,10 +27,14 @@ use crate::{
     error::StoreError,
     tables::{Claim, GroupKeys},
 };
+use futures_util::FutureExt;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{Level, Record, Space};
-use std::io;
+use std::{future::pending, io, time::Duration};
 use tokio::io::{AsyncRead, AsyncWrite};
+
+/// How soon a process is heard again once the store is back.
+const RETURNS_WITHIN: Duration = Duration::from_secs(3);
 
 /// A connection to another process.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -45,6 +49,23 @@ pub trait Peers: Send + Sync + 'static {
     /// Connects to the process `name`, which passes its end to [`serve_member()`]. An error of the kind `NotFound` or
     /// `ConnectionRefused` means that the process no longer exists.
     fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>>;
+
+    /// Completes while the process `name` has been silent for several seconds. Its connections may still be open.
+    fn until_silent<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(pending())
+    }
+}
+
+/// Waits until the process `name` is silent although the store answers. While the store is away, all may seem silent.
+async fn until_lost(peers: &dyn Peers, space: &Space, name: &str) {
+    loop {
+        peers.until_silent(name).await;
+        let has_store = space.snapshot(Level::Linearizable).await.is_ok();
+        space.world().sleep(RETURNS_WITHIN).await;
+        if has_store && peers.until_silent(name).now_or_never().is_some() {
+            return;
+        }
+    }
 }
 
 /// The claim of another process, as it was read.

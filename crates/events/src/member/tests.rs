@@ -252,3 +252,28 @@ async fn a_member_leaves_in_order_pauses_and_fails_like_any_other() {
     let stats = a.stats().await.unwrap();
     assert_eq!(stats.iter().find(|topic| topic.topic == "dead").unwrap().published, 3);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_frozen_process_loses_its_messages_and_its_group() {
+    for frozen in ["a", "b"] {
+        let machine = Machine::new();
+        let (log, other) = (Log::new(&machine), if frozen == "a" { "b" } else { "a" });
+        let hangs = |name| reader(name, &log, |_| Box::pin(std::future::pending()));
+        let consumer = |name| if name == frozen { hangs(name) } else { acks(name, &log) };
+        let (a, b) = (machine.start("a"), machine.start("b"));
+        let _one = a.subscribe(options(), consumer("a")).await.unwrap();
+        let mut two = b.subscribe(options(), consumer("b")).await.unwrap();
+        machine.publish(&b, 0..20).await;
+        log.until(|_| log.count(frozen) == 4 && log.count(other) == 16).await;
+        machine.world.sleep(Duration::from_secs(5)).await;
+        let since = machine.world.mono();
+        machine.freeze(frozen);
+        if frozen == "a" {
+            two.ended().await;
+            two = b.subscribe(options(), consumer("b")).await.unwrap();
+        }
+        log.until(|_| log.count(other) >= 20).await;
+        assert!(machine.world.mono().since(since) < Duration::from_secs(7), "{frozen}");
+        drop(two);
+    }
+}

@@ -80,6 +80,9 @@ pub(super) struct Join {
     dead_letter_topic: Option<String>,
     #[prost(uint64, tag = "11")]
     delivery_timeout_ns: u64,
+    /// The name of the consumer's process.
+    #[prost(string, tag = "12")]
+    pub(super) process: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -120,7 +123,11 @@ struct Judgement {
 }
 
 impl Join {
-    pub(super) fn new(broker: &str, options: &SubscribeOptions, timeout: Duration) -> Self {
+    pub(super) fn new(
+        (process, broker): (&str, &str),
+        options: &SubscribeOptions,
+        timeout: Duration,
+    ) -> Self {
         let secs = |delay: &Duration| delay.as_secs_f64();
         let (backoff, backoff_numbers) = match &options.retry.backoff {
             Backoff::Constant { delay } => (0, vec![secs(delay)]),
@@ -133,6 +140,7 @@ impl Join {
         };
         Self {
             broker: broker.to_owned(),
+            process: process.to_owned(),
             topic: options.topic.clone(),
             group: options.group.clone(),
             max_in_flight: options.max_in_flight,
@@ -190,6 +198,7 @@ impl Deliver {
                 content_type: delivery.content_type,
                 metadata: delivery.metadata,
                 published_at_ms: delivery.published_at.0,
+                expires_at_ms: delivery.expires_at.map(|at| at.0),
                 ..Message::default()
             },
         };

@@ -11,6 +11,7 @@ use std::{
     sync::{Arc, Mutex, Weak},
     time::Duration,
 };
+use tokio::sync::watch;
 
 /// The processes of a machine.
 pub(crate) struct Machine {
@@ -18,6 +19,8 @@ pub(crate) struct Machine {
     engine: Arc<dyn KeySpace>,
     settings: BrokerSettings,
     processes: Mutex<HashMap<String, Process>>,
+    /// The name of a process that neither reads nor writes its connections.
+    frozen: watch::Sender<&'static str>,
     me: Weak<Self>,
 }
 
@@ -40,8 +43,8 @@ impl Machine {
         engine: Arc<dyn KeySpace>,
         settings: BrokerSettings,
     ) -> Arc<Self> {
-        let processes = Mutex::default();
-        Arc::new_cyclic(|me| Self { world, engine, settings, processes, me: me.clone() })
+        let (processes, frozen) = (Mutex::default(), watch::Sender::default());
+        Arc::new_cyclic(|me| Self { world, engine, settings, processes, frozen, me: me.clone() })
     }
 
     /// Starts a process; no two may have the same name.
@@ -59,6 +62,11 @@ impl Machine {
     pub(crate) fn kill(&self, name: &str) {
         let process = self.processes.lock().unwrap().remove(name).unwrap();
         process.connections.into_iter().for_each(TaskHandle::abort);
+    }
+
+    /// Freezes a process: its connections stay open, and the others find it silent.
+    pub(crate) fn freeze(&self, name: &'static str) {
+        self.frozen.send_replace(name);
     }
 
     /// Breaks every connection to `name`, at both ends.
@@ -84,6 +92,11 @@ impl Peers for MachinePeers {
         &self.own
     }
 
+    fn until_silent<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
+        let mut frozen = self.machine.upgrade().unwrap().frozen.subscribe();
+        Box::pin(async move { drop(frozen.wait_for(|frozen| *frozen == name).await) })
+    }
+
     fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         Box::pin(async move {
             let machine = self.machine.upgrade().ok_or(io::ErrorKind::NotFound)?;
@@ -91,8 +104,15 @@ impl Peers for MachinePeers {
             let process = processes.get_mut(name).ok_or(io::ErrorKind::ConnectionRefused)?;
             let (near, mut near_wire) = tokio::io::duplex(64 * 1024);
             let (mut far_wire, far) = tokio::io::duplex(64 * 1024);
+            let (mut frozen, ends) =
+                (machine.frozen.subscribe(), [name, &self.own].map(str::to_owned));
             let wire = async move {
-                drop(tokio::io::copy_bidirectional(&mut near_wire, &mut far_wire).await);
+                tokio::select! {
+                    biased;
+                    _ = frozen.wait_for(|frozen| ends.iter().any(|end| end == frozen)) => {}
+                    _ = tokio::io::copy_bidirectional(&mut near_wire, &mut far_wire) => return,
+                }
+                std::future::pending().await
             };
             let broker = Arc::clone(&process.broker);
             let find = move |name: &str| (name == "b").then(|| Arc::clone(&broker));

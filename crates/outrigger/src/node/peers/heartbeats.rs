@@ -17,12 +17,14 @@ use super::{
 use outrigger_api::{RegisteredNode, metrics::NodesReport};
 use outrigger_coordination::{
     RegisteredProcess,
-    nodes::{HEARTBEAT_BYTES_MAX, Heartbeat, HeartbeatSettings, Membership, SuspicionChange},
+    nodes::{
+        HEARTBEAT_BYTES_MAX, Heartbeat, HeartbeatSettings, Membership, NodeStatus, SuspicionChange,
+    },
 };
 use outrigger_events::Peers;
 use outrigger_kernel::{BoxFuture, World, logical::SharedClock};
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     io::ErrorKind,
     os::unix::net::UnixDatagram as Sender,
     sync::{
@@ -33,6 +35,9 @@ use std::{
 };
 use tokio::{net::UnixDatagram, sync::Notify};
 use tokio_util::sync::CancellationToken;
+
+/// How long a suspected process is silent before it may lose its part in consumer groups.
+const SILENT_AFTER: Duration = Duration::from_secs(5);
 
 /// Sends heartbeats to the other processes, and detects their failures.
 pub(crate) struct Heartbeats {
@@ -204,6 +209,7 @@ impl Heartbeats {
         let changes = membership.check(wall, now);
         let doubt = membership.fault().filter(|_| membership.faults() > before);
         let heartbeats = membership.heartbeats(wall);
+        self.record_silence(membership.nodes(now));
         drop(membership);
         if let Some(doubt) = doubt {
             tracing::warn!(
@@ -222,6 +228,17 @@ impl Heartbeats {
             if sent.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
                 self.refused_sockets.add(&process);
             }
+        }
+    }
+
+    /// Tells the consumer groups which processes are silent. One that is removed from the registry meanwhile stays so.
+    fn record_silence(&self, statuses: Vec<NodeStatus>) {
+        for NodeStatus { id, suspected, silence, .. } in statuses {
+            let is_silent = suspected && silence >= SILENT_AFTER;
+            let record = |all: &mut BTreeSet<String>| {
+                if is_silent { all.insert(id) } else { all.remove(&id) }
+            };
+            self.sockets.silent.send_if_modified(record);
         }
     }
 

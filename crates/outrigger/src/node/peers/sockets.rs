@@ -19,6 +19,7 @@ use outrigger_engine_remote::SocketPath;
 use outrigger_events::{Connection, Peers};
 use outrigger_kernel::{BoxFuture, World};
 use std::{
+    collections::BTreeSet,
     fs::{self, File, Permissions},
     io,
     os::{
@@ -34,7 +35,10 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
 };
-use tokio::net::{UnixDatagram, UnixListener, UnixStream};
+use tokio::{
+    net::{UnixDatagram, UnixListener, UnixStream},
+    sync::watch,
+};
 
 /// Maximum length of a socket path.
 const NAME_BYTES_MAX: usize = 107;
@@ -56,6 +60,8 @@ pub(super) struct PeerSockets {
     handle: OnceLock<File>,
     /// Set where there are processes on other hosts.
     remote: OnceLock<Arc<RemoteStore>>,
+    /// The processes whose heartbeats have been missing for a while.
+    pub(super) silent: watch::Sender<BTreeSet<String>>,
 }
 
 /// The open sockets of this process.
@@ -75,6 +81,7 @@ impl PeerSockets {
             opened: AtomicBool::new(false),
             handle: OnceLock::new(),
             remote: OnceLock::new(),
+            silent: watch::Sender::default(),
         }
     }
 
@@ -227,6 +234,11 @@ impl PeerSockets {
 impl Peers for PeerSockets {
     fn own(&self) -> &str {
         &self.own
+    }
+
+    fn until_silent<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
+        let mut silent = self.silent.subscribe();
+        Box::pin(async move { drop(silent.wait_for(|all| all.contains(name)).await) })
     }
 
     fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
