@@ -203,13 +203,15 @@ impl RemoteStore {
                 tracing::debug!(%error, "a heartbeat of another host could not be forwarded");
             }
         };
+        let timeout =
+            if self.hosts.is_cluster { streams::FAILOVER_TIMEOUT } else { streams::IDLE_TIMEOUT };
         loop {
             let (from, attachment) = attached;
             streams::exchange_heartbeats(
                 from,
                 &attachment.outgoing,
                 on_heartbeat,
-                &*self.world,
+                (&*self.world, timeout),
                 &self.stop,
             )
             .await;

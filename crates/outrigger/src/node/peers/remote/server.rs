@@ -197,7 +197,7 @@ impl StoreServer {
             };
             tokio::select! {
                 () = deleted => {}
-                () = streams::exchange_heartbeats(from, &outgoing, on_heartbeat, &*server.world, &detached) => {}
+                () = streams::exchange_heartbeats(from, &outgoing, on_heartbeat, (&*server.world, streams::IDLE_TIMEOUT), &detached) => {}
                 () = pass => {}
             }
             let mut attached = server.attached();

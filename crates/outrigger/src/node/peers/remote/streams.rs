@@ -27,9 +27,11 @@ const READ_BYTES: usize = 64 * 1024;
 const NAME_BYTES: usize = 16;
 const HEAD_BYTES: usize = NAME_BYTES + 2;
 /// Interval between keep-alive records.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// After this much silence the other host counts as gone.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this much silence a runtime goes to another node of a cluster: before it loses its claims on background work.
+pub(super) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Whether `name` is a valid process name, and so safe to use in a socket path.
 pub(crate) fn is_process(name: &str) -> bool {
@@ -118,16 +120,16 @@ impl Records {
 }
 
 /// Passes heartbeats from the other host to `on_heartbeat`, and sends keep-alives through `outgoing`, until the
-/// connection ends or goes idle, or until `stop`.
+/// connection ends or is idle for `timeout`, or until `stop`.
 pub(super) async fn exchange_heartbeats(
     mut from: Body,
     outgoing: &mpsc::Sender<Bytes>,
     mut on_heartbeat: impl FnMut(&str, &[u8]) + Send,
-    world: &dyn World,
+    (world, timeout): (&dyn World, Duration),
     stop: &CancellationToken,
 ) {
     let (mut records, nothing) = (Records::default(), record(&"0".repeat(NAME_BYTES), b""));
-    let (mut silent, mut due) = (world.sleep(IDLE_TIMEOUT), world.sleep(Duration::ZERO));
+    let (mut silent, mut due) = (world.sleep(timeout), world.sleep(Duration::ZERO));
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -140,7 +142,7 @@ pub(super) async fn exchange_heartbeats(
             }
             piece = from.frame() => {
                 let Some(Ok(piece)) = piece else { return };
-                silent = world.sleep(IDLE_TIMEOUT);
+                silent = world.sleep(timeout);
                 let Ok(received) = records.take(piece.data_ref().map_or(&[], |data| data)) else { return };
                 received.iter().for_each(|(process, heartbeat)| on_heartbeat(process, heartbeat));
             }
