@@ -98,6 +98,11 @@ impl<T: Into<StoreFault>> From<T> for JobError {
     }
 }
 
+fn check(name: &str) -> Result<(), JobError> {
+    let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len());
+    if is_valid { Ok(()) } else { Err(JobError::Name(name.len())) }
+}
+
 impl Jobs {
     /// The jobs of `app` in `space`. Processes that use the same space and name share them.
     #[must_use]
@@ -136,9 +141,8 @@ impl Jobs {
     /// # Errors
     /// See [`JobError`].
     pub async fn add(&self, name: &str, new: NewJob, overwrite: bool) -> Result<(), JobError> {
-        if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
-            return Err(JobError::Name(name.len()));
-        }
+        check(name.trim())?;
+        check(name)?;
         let job = self.planned(new)?;
         let body = async |tx: Tx| {
             if let Some((known, _)) = tx.get(&JOBS, &self.key(name)).await? {
@@ -200,6 +204,7 @@ impl Jobs {
     /// # Errors
     /// [`JobError::NotFound`]; when the store cannot be read.
     pub async fn get(&self, name: &str) -> Result<Job, JobError> {
+        check(name)?;
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let found = snapshot.get(&JOBS.key(&self.key(name))).await?;
         let found = found.ok_or_else(|| JobError::NotFound(name.to_owned()))?;
@@ -235,6 +240,7 @@ impl Jobs {
     /// # Errors
     /// When the store cannot be read or written.
     pub async fn delete(&self, name: &str) -> Result<bool, JobError> {
+        check(name)?;
         let body = async |tx: Tx| {
             let Some((job, _)) = tx.get(&JOBS, &self.key(name)).await? else { return Ok(false) };
             self.remove(&tx, name, &job);

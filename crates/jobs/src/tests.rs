@@ -205,7 +205,8 @@ async fn jobs_are_kept_by_name() {
     assert_eq!(jobs.delete_all("a").await, Ok(2));
     assert_eq!(jobs.get("a1").await, Err(JobError::NotFound("a1".into())));
     assert_eq!(jobs.delete("a1").await, Ok(false));
-    assert_eq!(jobs.add("", every("@daily"), false).await, Err(JobError::Name(0)));
+    assert_eq!(jobs.add(" ", every("@daily"), false).await, Err(JobError::Name(0)));
+    assert_eq!(jobs.delete("").await, Err(JobError::Name(0)));
     assert_eq!(jobs.add("c", NewJob::default(), false).await, Err(JobError::Never));
     for schedule in ["now and then", "@every 0s", "0 0 30 2 *", &("1,".repeat(3_000) + "1 * * * *")]
     {
