@@ -220,7 +220,7 @@ mod tests {
     #[test]
     fn references_are_replaced() {
         let component = component(
-            "  - {name: plain, value: 012}\n  - {name: list, value: [1, b]}\n\
+            "  - {name: plain, value: 012, secretKeyRef: {name: '', key: ''}}\n  - {name: list, value: [1, b]}\n\
              \x20 - {name: secret, secretKeyRef: {name: redis, key: password}}\n\
              \x20 - {name: short, secretKeyRef: {name: token}}\n  - {name: home, envRef: HOME}\n",
         );
