@@ -3,7 +3,8 @@
 use crate::limits;
 use outrigger_keyspace::{CommitError, Corrupt, ReadError, StoreFault, TransactError};
 
-/// Why a publish failed. Nothing was published, except possibly with [`PublishError::Unknown`].
+/// Why a publish failed. Nothing was published, except with [`PublishError::Partly`], and possibly with
+/// [`PublishError::Unknown`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PublishError {
     /// The topic name is invalid.
@@ -51,6 +52,14 @@ pub enum PublishError {
     /// The external broker refused; a retry does not help.
     #[error("{0}")]
     External(String),
+    /// The external broker refused some of the messages, and took others.
+    #[error("{why}")]
+    Partly {
+        /// For each message that it was given, whether it was published.
+        published: Vec<bool>,
+        /// The reason of a refusal.
+        why: String,
+    },
     /// The deadline passed, or the store failed, during the commit: the messages may or may not be published.
     #[error("the outcome of the publish is unknown: {0}")]
     Unknown(String),

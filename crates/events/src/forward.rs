@@ -1,10 +1,10 @@
 //! Publishes stored messages to a broker that may refuse some of them, so that none is repeated and none overtakes.
 //!
-//! Kafka and NATS take a batch message by message: if one is too large, the batch fails although the others are
-//! published. So a message travels with others only once the broker has accepted one that is as large.
+//! Kafka and NATS take a batch message by message: if one is too large, the later ones of its key are published all the
+//! same. So a message travels with others only once the broker has accepted one that is as large.
 
 use crate::{NewMessage, PublishError};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Every broker accepts a message of this size.
 const SMALL_BYTES: usize = 4 << 10;
@@ -15,27 +15,37 @@ pub async fn forward<F: Future<Output = Result<(), PublishError>>>(
     messages: &[NewMessage],
     send: impl Fn(Vec<NewMessage>) -> F,
 ) -> Vec<Result<(), PublishError>> {
-    let (mut results, mut refused) = (Vec::new(), BTreeMap::<&str, PublishError>::new());
+    let (mut results, mut refused) =
+        (vec![Ok(()); messages.len()], BTreeMap::<&str, PublishError>::new());
     let (mut accepted_bytes, mut batch_max) = (SMALL_BYTES, usize::MAX);
-    while let rest @ [first, ..] = &messages[results.len()..] {
-        if let Some(error) = refused.get(&*first.key) {
-            results.push(Err(error.clone()));
-            continue;
-        }
-        let is_safe =
-            |it: &&NewMessage| size(it) <= accepted_bytes && !refused.contains_key(&*it.key);
-        let count = rest.iter().take(batch_max).take_while(is_safe).count().max(1);
-        match send(rest[..count].to_vec()).await {
+    let mut left: VecDeque<(usize, &NewMessage)> = messages.iter().enumerate().collect();
+    while let Some(&(at, first)) = left.front() {
+        let is_safe = |(_, it): &&(usize, &NewMessage)| {
+            size(it) <= accepted_bytes && !refused.contains_key(&*it.key)
+        };
+        let count = left.iter().take(batch_max).take_while(is_safe).count().max(1);
+        let result = match refused.get(&*first.key) {
+            Some(error) => Err(error.clone()),
+            None => send(left.range(..count).map(|(_, it)| (*it).clone()).collect()).await,
+        };
+        match result {
             Ok(()) => {
                 accepted_bytes = accepted_bytes.max(size(first));
-                results.resize(results.len() + count, Ok(()));
+                left.drain(..count);
             }
-            Err(error) if !error.is_refusal() => results.resize(messages.len(), Err(error)),
-            // Refused for another reason than size, which the connectors find before they send anything.
+            Err(error) if !error.is_refusal() => {
+                left.drain(..).for_each(|(at, _)| results[at] = Err(error.clone()));
+            }
+            Err(PublishError::Partly { published, .. }) if published.len() == count => {
+                let mut published = published.into_iter();
+                left.retain(|_| published.next() != Some(true));
+                batch_max = 1;
+            }
             Err(_) if count > 1 => batch_max = 1,
             Err(error) => {
                 refused.extend((!first.key.is_empty()).then(|| (&*first.key, error.clone())));
-                results.push(Err(error));
+                results[at] = Err(error);
+                left.pop_front();
             }
         }
     }
@@ -72,5 +82,28 @@ mod tests {
         assert_eq!(*batches.lock().unwrap(), [vec![1], vec![9], vec![8, 7, 3]]);
         let published: Vec<_> = results.iter().map(Result::is_ok).collect();
         assert_eq!(published, [true, true, false, false, false, true, true, true]);
+    }
+
+    #[tokio::test]
+    async fn what_a_broker_has_taken_of_a_batch_is_not_repeated() {
+        let message =
+            |text: &'static str| NewMessage { data: text.into(), ..NewMessage::default() };
+        let taken = Mutex::new(Vec::new());
+        let send = |batch: Vec<NewMessage>| {
+            let published: Vec<_> = batch.iter().map(|one| one.data != "bad").collect();
+            taken
+                .lock()
+                .unwrap()
+                .extend(batch.into_iter().map(|it| it.data).filter(|it| it != "bad"));
+            let why = "no key".to_owned();
+            ready(match (published.contains(&true), published.contains(&false)) {
+                (_, false) => Ok(()),
+                (true, true) => Err(PublishError::Partly { published, why }),
+                (false, true) => Err(PublishError::External(why)),
+            })
+        };
+        let results = forward(&["a", "bad", "b"].map(message), send).await;
+        assert_eq!(*taken.lock().unwrap(), ["a", "b"]);
+        assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, true]);
     }
 }

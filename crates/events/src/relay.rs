@@ -14,12 +14,13 @@
 //! For the first app it is that of the other topic, where releases without stored names have left their messages.
 
 use crate::{
-    AnyBroker, Batch, Broker, Consumer, Delivery, NewMessage, PublishError, StoreError,
-    SubscribeError, SubscribeOptions, Verdict, forward,
+    AnyBroker, Batch, Broker, Consumer, Delivery, IllegalName, NewMessage, PublishError,
+    StoreError, SubscribeError, SubscribeOptions, Verdict, forward,
     publish::check_name,
     tables::{RELAY_QUEUES, RelayQueue},
 };
-use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World};
+use futures_util::future::join_all;
+use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World, within};
 use outrigger_keyspace::{Direction, Space, TransactError, Tx, Write};
 use outrigger_resilience::Backoff;
 use outrigger_work::{RETRY_DELAY, until_done};
@@ -32,6 +33,7 @@ use std::{
     },
     time::Duration,
 };
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -43,6 +45,9 @@ const IN_ORDER: &str = "relay";
 const KEY: &str = "relay.key";
 /// The metadata entry of a message whose relay serves one namespace. A message without it may be of any.
 const SCOPED: &str = "relay.scoped";
+const WHAT: &str = "outbox relay";
+/// How long a relay may take to learn its queue, before it is tried again and a transaction fails.
+const QUEUE_WITHIN: Duration = Duration::from_secs(10);
 /// Most queues of one state store that are read.
 const QUEUES_MAX: usize = 10_000;
 /// Messages that are published at once.
@@ -57,8 +62,9 @@ pub struct Relay {
     broker: Arc<Broker>,
     /// The topic of the other broker.
     topic: String,
-    queue: String,
-    /// Each holds the subscription to one queue.
+    /// The queue of `topic`, once the store has told it.
+    queue: watch::Receiver<Option<String>>,
+    /// They hold the subscriptions to the queues.
     tasks: Vec<TaskHandle>,
 }
 
@@ -86,80 +92,64 @@ async fn queues(
         });
         Ok::<_, TransactError<StoreError>>(queues)
     };
-    let registered = space.transact(Deadline::after(&**space.world(), PUBLISHED_WITHIN), register);
+    let registered = space.transact(Deadline::after(&**space.world(), QUEUE_WITHIN), register);
     Ok(registered.await?.0)
+}
+
+/// Hands the messages of `queue` to `forwarder` until the broker is closed.
+async fn relay(broker: &Broker, queue: &str, forwarder: Forwarder) {
+    let mut options = SubscribeOptions::new(queue, GROUP);
+    options.batch = Some(Batch { max_messages: BATCH, max_wait: Duration::ZERO });
+    options.retry.backoff = Backoff::exponential(PAUSES.0, PAUSES.1);
+    let (world, forwarder) = (&**broker.shared.space.world(), Arc::new(forwarder));
+    let subscribe = || async {
+        match broker.subscribe(options.clone(), Arc::clone(&forwarder) as _).await {
+            Err(SubscribeError::Closed) if broker.is_closed() => Ok(None),
+            subscribed => subscribed.map(Some),
+        }
+    };
+    while let Some(subscription) = until_done(world, WHAT, subscribe).await {
+        subscription.ended().await;
+        world.sleep(RETRY_DELAY).await;
+    }
 }
 
 impl Relay {
     /// Starts forwarding the messages that `app` hands over in `broker` to `topic` of `to`. Those that it has handed over
-    /// for other topics go to these.
+    /// for other topics go to these. It does not wait for the store, which a node needs its majority for.
     ///
     /// # Errors
-    /// See [`SubscribeError`].
-    pub async fn start(
+    /// When `topic` is not a valid name.
+    pub fn start(
         broker: Arc<Broker>,
         (app, topic): (&str, &str),
         to: AnyBroker,
-    ) -> Result<Self, SubscribeError> {
+    ) -> Result<Self, IllegalName> {
         check_name("topic", topic)?;
-        let queues = queues(&broker, (app, topic)).await?;
-        let (queue, topic) = (queues[topic].clone(), topic.to_owned());
-        let mut relay = Self { broker: Arc::clone(&broker), topic, queue, tasks: Vec::new() };
-        for (topic, queue) in queues {
-            let task = Self::subscribe(Arc::clone(&broker), (&queue, topic), (to.clone(), false));
-            relay.tasks.push(task.await?);
-        }
-        Ok(relay)
+        let (here, app, own) = (Arc::clone(&broker), app.to_owned(), topic.to_owned());
+        let (known, queue) = watch::channel(None);
+        let relaying = async move {
+            let world = here.shared.space.world();
+            let queues = until_done(&**world, WHAT, || queues(&here, (&app, &own))).await;
+            known.send_replace(queues.get(&own).cloned());
+            let forwarder = |topic: &str| Forwarder::new(to.clone(), topic, world, None);
+            join_all(queues.iter().map(|(topic, queue)| relay(&here, queue, forwarder(topic))))
+                .await;
+        };
+        let tasks = vec![broker.shared.space.world().spawn(WHAT, Box::pin(relaying))];
+        Ok(Self { broker, topic: topic.to_owned(), queue, tasks })
     }
 
     /// Also forwards the messages in `broker`, that of the default namespace, which may be of any namespace. This ends
     /// at the first message that is known to be of the default one.
-    ///
-    /// # Errors
-    /// See [`SubscribeError`].
-    pub async fn adopt(
-        &mut self,
-        broker: Arc<Broker>,
-        to: AnyBroker,
-    ) -> Result<(), SubscribeError> {
-        let task = Self::subscribe(broker, (&self.topic, self.topic.clone()), (to, true)).await?;
-        self.tasks.push(task);
-        Ok(())
-    }
-
-    async fn subscribe(
-        broker: Arc<Broker>,
-        (queue, topic): (&str, String),
-        (to, is_guest): (AnyBroker, bool),
-    ) -> Result<TaskHandle, SubscribeError> {
-        let world = Arc::clone(broker.shared.space.world());
+    pub fn adopt(&mut self, broker: Arc<Broker>, to: AnyBroker) {
+        let (world, topic) = (self.broker.shared.space.world(), self.topic.clone());
         let ended = CancellationToken::new();
-        let guest = is_guest.then(|| ended.clone());
-        let mut options = SubscribeOptions::new(queue, GROUP);
-        options.batch = Some(Batch { max_messages: BATCH, max_wait: Duration::ZERO });
-        options.retry.backoff = Backoff::exponential(PAUSES.0, PAUSES.1);
-        let is_failing = AtomicBool::new(false);
-        let forwarder =
-            Arc::new(Forwarder { to, topic, world: Arc::clone(&world), is_failing, guest });
-        let mut subscription =
-            broker.subscribe(options.clone(), Arc::clone(&forwarder) as _).await?;
-        let subscribed = async move {
-            let subscribe = || async {
-                match broker.subscribe(options.clone(), Arc::clone(&forwarder) as _).await {
-                    Err(SubscribeError::Closed) if broker.is_closed() => Ok(None),
-                    subscribed => subscribed.map(Some),
-                }
-            };
-            loop {
-                subscription.ended().await;
-                forwarder.world.sleep(RETRY_DELAY).await;
-                let next = until_done(&*forwarder.world, "outbox relay", subscribe).await;
-                let Some(next) = next else { return };
-                subscription = next;
-            }
+        let forwarder = Forwarder::new(to, &topic, world, Some(ended.clone()));
+        let relaying = async move {
+            ended.run_until_cancelled(relay(&broker, &topic, forwarder)).await;
         };
-        let subscribed = async move { ended.run_until_cancelled(subscribed).await.unwrap_or(()) };
-        Ok(world.spawn("outbox relay", Box::pin(subscribed)))
+        self.tasks.push(world.spawn(WHAT, Box::pin(relaying)));
     }
 
     /// Whether [`Relay::plan`] can be part of a commit in `space`.
@@ -180,7 +170,11 @@ impl Relay {
                 message.metadata.insert(KEY.to_owned(), key);
             }
         }
-        self.broker.plan(&self.queue, messages).await
+        let (world, mut queue) = (&**self.broker.shared.space.world(), self.queue.clone());
+        let known = async { queue.wait_for(Option::is_some).await.ok()?.clone() };
+        let queue = within(world, Deadline::after(world, QUEUE_WITHIN), known).await.ok().flatten();
+        let unknown = || PublishError::Unavailable("the outbox has not reached it yet".to_owned());
+        self.broker.plan(&queue.ok_or_else(unknown)?, messages).await
     }
 }
 
@@ -205,6 +199,18 @@ struct Forwarder {
     is_failing: AtomicBool,
     /// Ends the subscription, if that is to the broker of another namespace.
     guest: Option<CancellationToken>,
+}
+
+impl Forwarder {
+    fn new(
+        to: AnyBroker,
+        topic: &str,
+        world: &Arc<dyn World>,
+        guest: Option<CancellationToken>,
+    ) -> Self {
+        let (topic, world) = (topic.to_owned(), Arc::clone(world));
+        Self { to, topic, world, is_failing: AtomicBool::new(false), guest }
+    }
 }
 
 impl Consumer for Forwarder {

@@ -401,7 +401,7 @@ impl<'a> Topic<'a> {
             PublishError::Unavailable(why) => {
                 fault.of_store(&outrigger_keyspace::StoreFault::Unavailable(why.clone()))
             }
-            PublishError::External(_) => fault.refused(),
+            PublishError::External(_) | PublishError::Partly { .. } => fault.refused(),
             PublishError::Unknown(_) => fault,
         }
     }
@@ -420,9 +420,12 @@ fn class<T>(result: &Result<T, PublishError>) -> Class {
     match result {
         Ok(_) => Class::Success,
         Err(PublishError::Unavailable(_)) => Class::Failure,
-        Err(PublishError::Unknown(_) | PublishError::External(_) | PublishError::Full(_)) => {
-            Class::Permanent
-        }
+        Err(
+            PublishError::Unknown(_)
+            | PublishError::External(_)
+            | PublishError::Partly { .. }
+            | PublishError::Full(_),
+        ) => Class::Permanent,
         Err(_) => Class::Ignored,
     }
 }

@@ -80,7 +80,7 @@ async fn node(external: External) -> (Node, mpsc::Receiver<Value>, SubscriptionH
     let broker = open(&space, "events");
     let relay = if external == External::Topic {
         let here = open(embedded.space(), "outbox");
-        Some(Relay::start(here, ("app", "orders"), Arc::clone(&broker).into()).await.unwrap())
+        Some(Relay::start(here, ("app", "orders"), Arc::clone(&broker).into()).unwrap())
     } else {
         None
     };

@@ -47,7 +47,7 @@ impl ExternalBroker for KafkaBroker {
                 records.push(record::outgoing(&self.cluster, topic, message).await?);
             }
             match within(&*self.cluster.context.world, due, self.cluster.send(records)).await {
-                Ok(sent) => sent.map_err(PublishError::from),
+                Ok(sent) => sent,
                 Err(elapsed) => Err(PublishError::Unknown(elapsed.to_string())),
             }
         })

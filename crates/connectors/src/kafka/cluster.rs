@@ -12,6 +12,7 @@ use krafka::{
     Kafka, KrafkaError, Record,
     producer::{Acks, Producer},
 };
+use outrigger_events::PublishError;
 use outrigger_kernel::{Deadline, Mono, within};
 use outrigger_resources::{Issue, Settings};
 use std::{sync::Arc, time::Duration};
@@ -85,27 +86,36 @@ impl Cluster {
     }
 
     /// Sends records in their order, and waits until the brokers have them.
-    pub(super) async fn send(&self, records: Vec<Record>) -> Result<(), KafkaFault> {
+    pub(super) async fn send(&self, records: Vec<Record>) -> Result<(), PublishError> {
         let producer = match self.producer.load_full() {
             Some(producer) => producer,
             // Boxed: the future is large, and would be part of every publish.
             None => Box::pin(self.first_producer()).await?,
         };
-        let sending = async {
-            let mut sent = Vec::with_capacity(records.len());
-            for record in records {
-                sent.push(producer.enqueue(record).await?);
+        let (mut published, mut faults) = (vec![false; records.len()], Vec::new());
+        let mut sent = Vec::with_capacity(records.len());
+        for record in records {
+            match producer.enqueue(record).await {
+                Ok(delivery) => sent.push(delivery),
+                Err(error) => {
+                    faults.push(self.fault(&error));
+                    break;
+                }
             }
-            for delivery in sent {
-                let _metadata = delivery.await?;
-            }
-            Ok::<_, KrafkaError>(())
-        };
-        let sent = sending.await.map_err(|error| self.fault(&error));
-        if sent.as_ref().is_err_and(|fault| fault.is_fatal) {
+        }
+        for (delivery, is_published) in sent.into_iter().zip(&mut published) {
+            *is_published = delivery.await.map_err(|error| faults.push(self.fault(&error))).is_ok();
+        }
+        if faults.iter().any(|fault| fault.is_fatal) {
             self.producer.compare_and_swap(&Some(producer), None);
         }
-        sent
+        match faults.into_iter().map(PublishError::from).min_by_key(PublishError::is_refusal) {
+            None => Ok(()),
+            Some(PublishError::External(why)) if published.contains(&true) => {
+                Err(PublishError::Partly { published, why })
+            }
+            Some(error) => Err(error),
+        }
     }
 
     pub(super) fn fault(&self, error: &KrafkaError) -> KafkaFault {

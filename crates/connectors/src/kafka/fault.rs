@@ -3,6 +3,14 @@
 use krafka::{KrafkaError, error::ErrorCode};
 use outrigger_events::PublishError;
 
+/// The errors that are about a message: its size, or for example a missing key in a compacted topic.
+const REFUSALS: [ErrorCode; 4] = [
+    ErrorCode::MessageTooLarge,
+    ErrorCode::RecordListTooLarge,
+    ErrorCode::InvalidRecord,
+    ErrorCode::InvalidTimestamp,
+];
+
 /// A request that failed. Its text names the brokers, the cause and the remedy, and no secret.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
@@ -12,8 +20,8 @@ pub(super) struct KafkaFault {
     pub(super) is_fatal: bool,
     /// Whether a message may have been written despite the error.
     is_uncertain: bool,
-    /// Whether the message is larger than its topic allows.
-    is_too_large: bool,
+    /// Whether the topic does not take this message, but may take others.
+    is_refusal: bool,
 }
 
 impl KafkaFault {
@@ -29,17 +37,17 @@ impl KafkaFault {
             message: format!("Kafka at {brokers} {} {origin}", describe(error)),
             is_fatal: error.is_fatal(),
             is_uncertain,
-            is_too_large: matches!(
-                error,
-                KrafkaError::Broker { code: ErrorCode::MessageTooLarge, .. }
-            ),
+            is_refusal: match error {
+                KrafkaError::Broker { code, .. } => REFUSALS.contains(code),
+                other => other.to_string().contains("invalid partition given with record"),
+            },
         }
     }
 
     /// The error for brokers that did not respond in time.
     pub(super) fn timeout(brokers: &str, origin: &str) -> Self {
         let message = format!("Kafka at {brokers} did not answer in time {origin}");
-        Self { message, is_fatal: false, is_uncertain: false, is_too_large: false }
+        Self { message, is_fatal: false, is_uncertain: false, is_refusal: false }
     }
 }
 
@@ -47,7 +55,7 @@ impl From<KafkaFault> for PublishError {
     fn from(fault: KafkaFault) -> Self {
         if fault.is_uncertain {
             Self::Unknown(fault.message)
-        } else if fault.is_too_large {
+        } else if fault.is_refusal {
             Self::External(fault.message)
         } else {
             Self::Unavailable(fault.message)
@@ -125,11 +133,11 @@ mod tests {
     use krafka::{KrafkaError, error::ErrorCode};
 
     #[test]
-    fn a_message_that_is_too_large_for_its_topic_is_a_refusal() {
+    fn a_message_that_its_topic_does_not_take_is_a_refusal() {
         let is_refusal = |code| {
             PublishError::from(KafkaFault::of("", "", &KrafkaError::broker(code, ""))).is_refusal()
         };
-        assert!(is_refusal(ErrorCode::MessageTooLarge));
+        assert!(is_refusal(ErrorCode::MessageTooLarge) && is_refusal(ErrorCode::InvalidRecord));
         assert!(!is_refusal(ErrorCode::NotEnoughReplicas));
     }
 

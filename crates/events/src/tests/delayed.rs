@@ -93,7 +93,7 @@ async fn keeps_order(way: &str, has_own_time: bool) -> bool {
     let _subscription = subscribe(&broker, options("t", "g"), &recorder).await;
     let to = AnyBroker::External(external.clone());
     let outbox = crate::Broker::open(setup.space(), "outbox", setup.settings.clone());
-    let relay = Relay::start(outbox, ("app", "t"), to).await.unwrap();
+    let relay = Relay::start(outbox, ("app", "t"), to).unwrap();
     let send = async |texts: &[String], due| {
         let messages = texts.iter().map(|text| keyed("k", text, due)).collect();
         match way {

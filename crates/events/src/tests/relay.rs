@@ -58,7 +58,7 @@ async fn relayed_messages_arrive_in_order_with_their_keys() {
             let shared = Arc::clone(&to) as Arc<dyn ExternalBroker>;
             let world = || Arc::clone(&setup.world) as Arc<dyn World>;
             let to = AnyBroker::External(External::new(shared, world(), ""));
-            relays.push(Relay::start(Arc::clone(&broker), ("app", "t"), to).await.unwrap());
+            relays.push(Relay::start(Arc::clone(&broker), ("app", "t"), to).unwrap());
         }
         let key = |n| if n % 3 == 0 { "k" } else { "" }.to_owned();
         let sent: Vec<_> = (0..100).map(|n| (key(n), n.to_string())).collect();
@@ -85,7 +85,7 @@ async fn another_process_takes_over_when_the_relaying_one_dies() {
         let broker = machine.start(name);
         let space = broker.shared.space.clone();
         let to = AnyBroker::External(External::new(Arc::clone(&to) as _, world(), ""));
-        (Relay::start(broker, ("app", "t"), to).await.unwrap(), space)
+        (Relay::start(broker, ("app", "t"), to).unwrap(), space)
     };
     let commit = async |(relay, space): &(Relay, Space), texts: &[String]| {
         let messages = texts.iter().map(|text| message(text)).collect();
@@ -112,10 +112,10 @@ async fn a_namespace_relays_messages_stored_without_one_but_not_those_of_the_def
     let (unscoped, of_prod, of_default) = (setup.broker(), slow(), slow());
     unscoped.publish("t", vec![message("unscoped")], setup.soon()).await.unwrap();
     let scoped = crate::Broker::open(setup.space(), "prod", setup.settings.clone());
-    let mut prod = Relay::start(scoped, ("app", "t"), to(&of_prod)).await.unwrap();
-    prod.adopt(Arc::clone(&unscoped), to(&of_prod)).await.unwrap();
+    let mut prod = Relay::start(scoped, ("app", "t"), to(&of_prod)).unwrap();
+    prod.adopt(Arc::clone(&unscoped), to(&of_prod));
     setup.pass(Duration::from_secs(20)).await;
-    let default = Relay::start(unscoped, ("app", "t"), to(&of_default)).await.unwrap();
+    let default = Relay::start(unscoped, ("app", "t"), to(&of_default)).unwrap();
     for (relay, text) in [(&prod, "prod"), (&default, "default")].repeat(4) {
         setup.space().write(relay.plan(vec![message(text)]).await.unwrap()).await.unwrap();
         setup.pass(Duration::from_secs(10)).await;
@@ -132,7 +132,7 @@ async fn a_refused_message_holds_back_only_its_key() {
     let remote = Remote::new(&setup, Duration::ZERO);
     *remote.failing.lock().unwrap() = "bad";
     let to = AnyBroker::External(remote.open(&setup));
-    let relay = Relay::start(setup.broker(), ("app", "t"), to).await.unwrap();
+    let relay = Relay::start(setup.broker(), ("app", "t"), to).unwrap();
     let commit = async |key: &str, text: &str| {
         let one = NewMessage { key: key.to_owned(), ..message(text) };
         setup.space().write(relay.plan(vec![one]).await.unwrap()).await.unwrap();
@@ -158,7 +158,7 @@ async fn messages_reach_the_broker_of_their_app_also_after_its_topic_has_changed
     let (broker, remotes) = (setup.broker(), [(); 2].map(|()| Remote::new(&setup, Duration::ZERO)));
     let start = async |app: usize, topic| {
         let to = AnyBroker::External(remotes[app].open(&setup));
-        Relay::start(Arc::clone(&broker), (&app.to_string(), topic), to).await.unwrap()
+        Relay::start(Arc::clone(&broker), (&app.to_string(), topic), to).unwrap()
     };
     let (first, second) = (start(0, "t").await, start(1, "t").await);
     *remotes[1].failing.lock().unwrap() = "t";

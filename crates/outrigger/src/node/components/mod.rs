@@ -246,7 +246,7 @@ impl Builder<'_> {
         }
         let outbox = is_state.then(|| self.outbox_topic(component, &settings));
         let outbox = match outbox.transpose()?.flatten() {
-            Some(topic) => Some(self.outbox(component, backend, topic).await?),
+            Some(topic) => Some(self.outbox(component, backend, topic)?),
             None => None,
         };
         let capabilities = match Block::of(&component.type_name) {

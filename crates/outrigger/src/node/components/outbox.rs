@@ -42,7 +42,7 @@ impl Builder<'_> {
     }
 
     /// The outbox of a state store that publishes to this broker and topic.
-    pub(super) async fn outbox(
+    pub(super) fn outbox(
         &mut self,
         component: &Component,
         backend: Backend,
@@ -68,11 +68,10 @@ impl Builder<'_> {
                 let unusable = |error| super::unusable(component, &error);
                 let scoped = self.namespace().map(|namespace| format!("{namespace}/{name}"));
                 let here = open(scoped.as_ref().unwrap_or(name))?;
-                let mut relay = Relay::start(here, (&self.app.id, &topic), broker.clone())
-                    .await
-                    .map_err(unusable)?;
+                let mut relay =
+                    Relay::start(here, (&self.app.id, &topic), broker.clone()).map_err(unusable)?;
                 if scoped.is_some() {
-                    relay.adopt(open(name)?, broker).await.map_err(unusable)?;
+                    relay.adopt(open(name)?, broker);
                 }
                 Some(relay)
             }
