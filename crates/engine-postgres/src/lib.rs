@@ -125,30 +125,34 @@ impl Postgres {
     /// Finishes the queued commits, and releases the claim to the database.
     pub async fn close(&self) {
         // After a failure the claim is already lost, or it expires.
-        drop(self.call(Request::Close).await);
+        drop(self.call(Request::Close, self.after(RESPONSE_TIMEOUT)).await);
     }
 
     /// Expires the keys that are due by now.
-    async fn advance(&self) -> Result<(), ReadError> {
+    async fn advance(&self, deadline: Deadline) -> Result<(), ReadError> {
         if self.shared.next_due.load(Ordering::Acquire) > self.now().0 {
             return Ok(());
         }
-        self.call(Request::Advance).await.map_err(ReadError::Unavailable)
+        self.call(Request::Advance, deadline).await.map_err(ReadError::Unavailable)
     }
 
     /// Sends a request to the committer, and waits for its response.
     async fn call<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> Request,
+        deadline: Deadline,
     ) -> Result<T, String> {
         let (reply, response) = oneshot::channel();
         let exchange = async {
             drop(self.requests.send(request(reply)).await);
             response.await.map_err(|_| self.stopped())
         };
-        let world = &*self.shared.world;
-        let response = within(world, Deadline::after(world, RESPONSE_TIMEOUT), exchange).await;
+        let response = within(&*self.shared.world, deadline, exchange).await;
         response.unwrap_or_else(|_| Err("PostgreSQL does not answer".to_owned()))
+    }
+
+    fn after(&self, timeout: Duration) -> Deadline {
+        Deadline::after(&*self.shared.world, timeout)
     }
 
     fn stopped(&self) -> String {
@@ -160,8 +164,10 @@ impl Postgres {
 impl KeySpace for Postgres {
     fn snapshot(&self, level: Level) -> BoxFuture<'_, Result<Arc<dyn Snapshot>, ReadError>> {
         Box::pin(async move {
+            // One timeout covers the expiry and the first read.
+            let deadline = self.after(connection::RETRY_TIMEOUT);
             match level {
-                Level::Linearizable => self.advance().await?,
+                Level::Linearizable => self.advance(deadline).await?,
                 Level::Local => {}
                 Level::AtLeast(revision) => {
                     let mut visible = self.shared.visible.subscribe();
@@ -169,7 +175,8 @@ impl KeySpace for Postgres {
                     waited.map_err(|_| ReadError::Unavailable(self.stopped()))?;
                 }
             }
-            Ok(Arc::new(View::new(Arc::clone(&self.pool))) as Arc<dyn Snapshot>)
+            let patience = deadline.remaining(self.shared.world.mono()).max(Duration::from_secs(1));
+            Ok(Arc::new(View::new(Arc::clone(&self.pool), patience)) as Arc<dyn Snapshot>)
         })
     }
 
@@ -179,7 +186,8 @@ impl KeySpace for Postgres {
             if self.requests.is_closed() {
                 return Err(CommitError::Unavailable(self.stopped()));
             }
-            let response = self.call(|reply| Request::Commit(Box::new(transaction), reply)).await;
+            let request = |reply| Request::Commit(Box::new(transaction), reply);
+            let response = self.call(request, self.after(RESPONSE_TIMEOUT)).await;
             response.map_err(CommitError::Unknown)?
         })
     }

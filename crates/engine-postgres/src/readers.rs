@@ -1,7 +1,7 @@
 //! Snapshots: each is pinned to a read-only transaction by its first read.
 
 use crate::{
-    connection::{RETRY_DELAY, RETRY_TIMEOUT},
+    connection::RETRY_DELAY,
     latest::value,
     pool::{Pinned, Pool, ReadFailure},
     schema::{self, Parameter, unsigned},
@@ -12,7 +12,7 @@ use outrigger_keyspace::{
     Direction, Entry, KeyRange, Page, ReadError, Snapshot, Value,
     limits::{PAGE_BYTES_MAX, PAGE_ENTRIES_MAX},
 };
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::OnceCell;
 use tokio_postgres::{Row, types::Type};
 
@@ -21,12 +21,14 @@ pub(crate) struct View {
     pool: Arc<Pool>,
     /// The minimum revision that the snapshot must see.
     floor: u64,
+    /// How long the first read is retried.
+    patience: Duration,
     pinned: OnceCell<Arc<Pinned>>,
 }
 
 impl View {
-    pub(crate) fn new(pool: Arc<Pool>) -> Self {
-        Self { floor: pool.floor(), pool, pinned: OnceCell::new() }
+    pub(crate) fn new(pool: Arc<Pool>, patience: Duration) -> Self {
+        Self { floor: pool.floor(), patience, pool, pinned: OnceCell::new() }
     }
 
     async fn rows(&self, sql: &str, values: &[Parameter<'_>]) -> Result<Vec<Row>, ReadError> {
@@ -50,7 +52,7 @@ impl View {
         values: &[Parameter<'_>],
     ) -> Result<(Arc<Pinned>, Vec<Row>), ReadFailure> {
         let world = self.pool.world();
-        let deadline = Deadline::after(world, RETRY_TIMEOUT);
+        let deadline = Deadline::after(world, self.patience);
         let mut last = ReadFailure::TimedOut;
         while !deadline.expired(world.mono()) {
             match within(world, deadline, Box::pin(self.pool.read(self.floor, sql, values))).await {
