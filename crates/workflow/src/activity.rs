@@ -140,7 +140,14 @@ impl Attempt {
             None => self.response(&mut sent).await,
             Some(timeout) => {
                 let deadline = Deadline(self.sent_at.plus(timeout));
-                within(world, deadline, self.response(&mut sent)).await.unwrap_or_else(|_| {
+                let response = within(world, deadline, self.response(&mut sent)).await;
+                response.unwrap_or_else(|_| {
+                    sent.set_overdue();
+                    tracing::warn!(
+                        instance = self.runner,
+                        activity = name,
+                        "an activity has timed out, and occupies its worker until it ends"
+                    );
                     let why = format!("the activity {name} has not ended within {timeout:?}");
                     Some(failed("ActivityTimeout", why))
                 })

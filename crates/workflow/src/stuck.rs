@@ -48,6 +48,8 @@ pub enum Obstacle {
     NoWorkerOf(String),
     /// No connected worker can run the instance, for this reason.
     Stalled(String),
+    /// This many activities have timed out and still run, so the workers of this process have no room for another.
+    Blocked(usize),
     /// An activity fails on every attempt.
     Failing {
         /// The activity name.
@@ -67,6 +69,10 @@ impl fmt::Display for Obstacle {
                 write!(f, "it waits for {app}, and no worker of that app is connected")
             }
             Self::Stalled(why) => write!(f, "no connected worker can run it: {why}"),
+            Self::Blocked(count) => write!(
+                f,
+                "{count} activities that have timed out still occupy the workers: restart the app"
+            ),
             Self::Failing { activity, times, error } => {
                 write!(f, "its activity {activity} has failed {times} times in a row: {error}")
             }
@@ -85,7 +91,7 @@ impl Workflows {
         let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
         let (active, is_complete) =
             active_instances(&*snapshot, &self.0.app, self.0.now_us()).await?;
-        let mut stuck = Vec::new();
+        let (mut stuck, blocked_by) = (Vec::new(), self.0.workers.blocked_by());
         for (id, has_work) in active {
             let keys = Keys::new(&self.0.app, &id);
             // An activity that another app requested has no record.
@@ -97,6 +103,10 @@ impl Workflows {
                 Some(Obstacle::NoWorker)
             } else if instance.is_stalled {
                 Some(Obstacle::Stalled(instance.stall_reason.clone()))
+            } else if let Some(count) =
+                blocked_by.filter(|_| has_unclaimed(&instance) && self.0.slot(keys.slot).is_some())
+            {
+                Some(Obstacle::Blocked(count))
             } else if let Some(app) = self.absent_app(&id, &instance).await? {
                 Some(Obstacle::NoWorkerOf(app))
             } else {
@@ -114,8 +124,7 @@ impl Workflows {
         id: &str,
         instance: &Instance,
     ) -> Result<Option<String>, WorkflowError> {
-        let claimed: usize = instance.claims.iter().map(|claim| claim.activities.len()).sum();
-        if claimed == instance.activities.len() && instance.children.is_empty() {
+        if !has_unclaimed(instance) && instance.children.is_empty() {
             return Ok(None);
         }
         let apps = self.waits(id).await?.into_iter().filter_map(|Wait { what, .. }| match what {
@@ -129,6 +138,12 @@ impl Workflows {
         }
         Ok(None)
     }
+}
+
+/// Whether the instance has an activity that is queued, or that another app runs.
+fn has_unclaimed(instance: &Instance) -> bool {
+    let claimed: usize = instance.claims.iter().map(|claim| claim.activities.len()).sum();
+    claimed < instance.activities.len()
 }
 
 /// The instances that wait for a worker (`true`) or for something else (`false`), and whether the list is complete.

@@ -82,6 +82,8 @@ struct InFlight {
     subject: Subject,
     run: String,
     bytes: usize,
+    /// Whether it counts against the limit of the process without a reservation.
+    is_overdue: bool,
     response: oneshot::Sender<Response>,
     on_disconnect: Option<oneshot::Sender<Disconnect>>,
 }
@@ -162,6 +164,7 @@ impl State {
             self.tokens.remove(&item.subject);
         }
         let kind = if item.subject.1.is_some() { Kind::Activity } else { Kind::Turn };
+        self.reserved[kind as usize] -= usize::from(item.is_overdue);
         if let Some(worker) = self.worker(item.worker) {
             worker.in_flight[kind as usize] -= 1;
         }
@@ -184,6 +187,14 @@ impl Workers {
     /// Whether room is reserved for an activity that has not been sent yet.
     pub(crate) fn has_unsent_activities(&self) -> bool {
         locked(&self.state).unsent[Kind::Activity as usize] > 0
+    }
+
+    /// How many activities have timed out and still occupy a worker, if they leave no room for another one.
+    pub(crate) fn blocked_by(&self) -> Option<usize> {
+        let (state, kind) = (locked(&self.state), Kind::Activity as usize);
+        let overdue = state.in_flight.values().filter(|item| item.is_overdue).count();
+        let room: usize = state.workers.iter().map(|worker| worker.concurrency[kind]).sum();
+        (overdue > 0 && overdue >= room.min(state.limits[kind].unwrap_or(room))).then_some(overdue)
     }
 
     pub(crate) fn set_limits(&self, limits: [Option<usize>; 2]) {
@@ -283,7 +294,15 @@ impl Workers {
             (oneshot::channel(), oneshot::channel());
         state.tokens.insert(subject.clone(), token);
         let on_disconnect = Some(on_disconnect);
-        let item = InFlight { worker, subject, run, bytes, response: responder, on_disconnect };
+        let item = InFlight {
+            worker,
+            subject,
+            run,
+            bytes,
+            is_overdue: false,
+            response: responder,
+            on_disconnect,
+        };
         state.in_flight.insert(token, item);
         Some(Sent { workers: Arc::clone(self), token, worker, connection, response, disconnect })
     }
@@ -427,12 +446,24 @@ impl Drop for Reservation {
     }
 }
 
+impl Sent {
+    /// Lets an activity that has timed out count against the limit of the process for as long as it occupies its worker.
+    pub(crate) fn set_overdue(&self) {
+        let state = &mut *locked(&self.workers.state);
+        if let Some(item) = state.in_flight.get_mut(&self.token) {
+            item.is_overdue = true;
+            state.reserved[Kind::Activity as usize] += 1;
+        }
+    }
+}
+
 impl Drop for Sent {
     fn drop(&mut self) {
         let mut state = locked(&self.workers.state);
         self.disconnect.close();
         if state.worker(self.worker).is_none() {
             state.forget(self.token);
+            self.workers.changed.notify_waiters();
         }
     }
 }

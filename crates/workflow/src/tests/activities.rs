@@ -111,6 +111,24 @@ async fn an_activity_that_hangs_fails_at_its_time_limit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_activity_that_has_timed_out_keeps_its_place_until_its_worker_is_free() {
+    let setup = Setup::new();
+    let workflows = setup.without_worker(i64::MAX);
+    let activity_timeouts = BTreeMap::from([("add".to_owned(), Duration::from_secs(30))]);
+    let activities = Limit { per_process: Some(1), ..Limit::default() };
+    workflows.set_limits(Limits { activity_timeouts, activities, ..Limits::default() });
+    workflows.start(start("a", "parallel", "1")).await.unwrap();
+    let (mut items, late) = first_activity(&workflows, "a").await;
+    tokio::select! {
+        () = setup.pass(100) => {}
+        _ = next_activity(&workflows, &mut items, "a") => panic!("two run at once"),
+    }
+    assert_eq!(workflows.stuck().await.unwrap().0[0].why, crate::Obstacle::Blocked(1));
+    workflows.activity_done(late);
+    assert_eq!(next_activity(&workflows, &mut items, "a").await.task_id, 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_worker_that_has_closed_its_stream_can_report_its_result_for_ten_minutes() {
     for (seconds, is_taken) in [(590, true), (610, false)] {
         let setup = Setup::new();
