@@ -208,6 +208,12 @@ impl Slots {
         drop(self.sessions.close(session, self.deadline()).await);
     }
 
+    /// Whether the group is known to have another member.
+    pub async fn has_others(&self) -> bool {
+        let status = self.groups.status(&self.joining.group, self.deadline()).await;
+        status.is_ok_and(|status| status.members.len() > 1)
+    }
+
     /// The name of this process among the members of the group.
     #[must_use]
     pub fn member(&self) -> &str {

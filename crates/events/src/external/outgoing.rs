@@ -8,7 +8,7 @@
 //! One process owns the queues, and the processes compete for that only while a message is about due. Each topic is
 //! published on its own, and a message stays at the head of its queue until the broker has it. So a failing topic delays
 //! no other, a refused message only those of its key, and nothing overtakes during retries. A message is published twice
-//! only if the owner dies, or gets no answer, before it has deleted it.
+//! only if the owner dies, or gets no answer, before it has deleted it. An owner that cannot reach the broker gives way.
 
 use super::ExternalBroker;
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use outrigger_kernel::{Deadline, World, logical, within};
+use outrigger_kernel::{Deadline, Mono, World, logical, within};
 use outrigger_keyspace::{
     CommitError, Direction, KeyRange, Level, Record, Space, Stamp, StoreFault, TransactError, Tx,
     Write,
@@ -27,7 +27,7 @@ use outrigger_keyspace::{
 use outrigger_resilience::Backoff;
 use outrigger_work::{Row, Scan, Slot, Slots, until_done};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 /// The lock store of the owners' groups. No component has a colon in its name.
@@ -43,6 +43,8 @@ const DRAIN: Duration = Duration::from_secs(30);
 const LEAD: Duration = Duration::from_secs(2);
 /// How long a process stays in the group after the queues have become empty.
 const LINGER: Duration = Duration::from_secs(5);
+/// How long an owner may fail without any success before another process gets the queues.
+const FAILING_MAX: Duration = Duration::from_secs(5);
 /// The first and the longest pause before a topic is tried again.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 const WHAT: &str = "delayed messages";
@@ -55,12 +57,19 @@ pub(super) struct Outgoing {
     broker: Arc<dyn ExternalBroker>,
     /// A permit for each batch in flight.
     batches: Semaphore,
+    /// When publishing began to fail, if nothing has succeeded since.
+    failing_since: watch::Sender<Option<Mono>>,
 }
 
 impl Outgoing {
     pub(super) fn new(space: Space, name: &str, broker: Arc<dyn ExternalBroker>) -> Self {
         let batches = Semaphore::new(BATCHES_MAX as usize);
-        Self { delayed: Delayed::new(space, name), broker, batches }
+        Self {
+            delayed: Delayed::new(space, name),
+            broker,
+            batches,
+            failing_since: watch::Sender::default(),
+        }
     }
 
     /// Keeps `messages`, each with its topic, until they are due.
@@ -111,13 +120,33 @@ impl Outgoing {
                     }
                 }
             };
+            let slots = Slots::new(space, STORE, name, 1).with_drain(DRAIN);
             let mut no_batches = None;
             let stop = async {
-                closing.run_until_cancelled(is_idle).await;
+                tokio::select! {
+                    biased;
+                    () = closing.cancelled() => {}
+                    () = is_idle => {}
+                    () = self.until_failing_beside_others(&slots) => {}
+                }
                 no_batches = self.batches.acquire_many(BATCHES_MAX).await.ok();
             };
-            let slots = Slots::new(space, STORE, name, 1).with_drain(DRAIN);
             slots.run(stop, |slot| Arc::clone(self).own(slot)).await;
+            if self.failing_since.send_replace(None).is_some() {
+                closing.run_until_cancelled(self.world().sleep(LEAD)).await;
+            }
+        }
+    }
+
+    async fn until_failing_beside_others(&self, slots: &Slots) {
+        let mut changes = self.failing_since.subscribe();
+        loop {
+            let since = changes.wait_for(Option::is_some).await.ok().and_then(|since| *since);
+            self.world().sleep(FAILING_MAX).await;
+            let is_failing = *changes.borrow() == since;
+            if is_failing && slots.has_others().await {
+                return;
+            }
         }
     }
 
@@ -175,7 +204,11 @@ impl Outgoing {
         let send = async |messages| {
             let due = Deadline::after(self.world(), PUBLISHED_WITHIN);
             let answer = within(self.world(), due, self.broker.publish(topic, messages, due)).await;
-            answer.map_err(|elapsed| PublishError::Unknown(elapsed.to_string()))?
+            let answer =
+                answer.unwrap_or_else(|elapsed| Err(PublishError::Unknown(elapsed.to_string())));
+            let since = self.failing_since.borrow().unwrap_or_else(|| self.world().mono());
+            self.failing_since.send_replace(answer.is_err().then_some(since));
+            answer
         };
         loop {
             let _in_flight = self.batches.acquire().await;

@@ -150,6 +150,20 @@ async fn a_failing_topic_delays_no_other_and_keeps_its_order() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_process_that_cannot_reach_the_broker_gives_way() {
+    for cut_off in 0..2 {
+        let setup = Setup::new();
+        let remotes = [(); 2].map(|()| Remote::new(&setup, Duration::ZERO));
+        *remotes[cut_off].failing.lock().unwrap() = "t";
+        let brokers = [remotes[0].open(&setup), remotes[1].open(&setup)];
+        let due = Some(setup.world.wall().plus(SECOND));
+        publish(&setup, &brokers[0], "t", vec![keyed("k", "0", due), keyed("k", "1", due)]).await;
+        setup.pass(10 * SECOND).await;
+        assert_eq!(remotes[1 - cut_off].texts(), ["0", "1"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refused_message_delays_only_its_key() {
     let setup = Setup::new();
     let remote = Remote::new(&setup, Duration::ZERO);
