@@ -99,8 +99,9 @@ impl<'a> Transaction<'a> {
         let topic = Topic::find(store.host(), &outbox.pubsub, &outbox.topic)?;
         let count = events.len();
         let id = || format!("{ID_PREFIX}{}", envelope::fresh_id(&*store.host().world));
-        let (events, additions): (_, Vec<_>) =
+        let (mut events, additions): (Vec<_>, Vec<_>) =
             events.into_iter().map(|event| event.message(&projections, id())).unzip();
+        number_equal_ids(&mut events);
         let mut messages = topic.messages(events, trace).await?;
         topic.check_keys(&messages)?;
         messages.iter_mut().zip(additions).for_each(|(message, added)| added.apply(message));
@@ -171,6 +172,18 @@ impl OutboxEvent {
         let message =
             NewMessage { data, content_type, metadata: attributes, ..NewMessage::default() };
         (message, Additions { as_written, has_own_id })
+    }
+}
+
+/// Gives the second event with one id the suffix `-2`, and so on. An id in the metadata of a transaction is that of all its
+/// events, and brokers and inboxes would drop them as duplicates.
+fn number_equal_ids(events: &mut [NewMessage]) {
+    let mut counts = BTreeMap::<String, u32>::new();
+    for id in events.iter_mut().filter_map(|event| event.metadata.get_mut(ID)) {
+        let count = *counts.entry(id.clone()).and_modify(|count| *count += 1).or_insert(1);
+        if count > 1 {
+            *id = format!("{id}-{count}");
+        }
     }
 }
 
@@ -249,6 +262,15 @@ mod tests {
             event.metadata,
             metadata(&[("cloudevent.subject", "s"), ("cloudevent.type", "t")])
         );
+    }
+
+    #[test]
+    fn the_events_of_a_transaction_have_different_ids() {
+        let event = |id| OutboxEvent::of(&Set::new("k", "1"), metadata(&[(super::ID, id)]));
+        let mut events =
+            ["a", "b", "a"].map(|id| event(id).message(&BTreeMap::new(), String::new()).0);
+        super::number_equal_ids(&mut events);
+        assert_eq!(events.map(|event| event.metadata[super::ID].clone()), ["a", "b", "a-2"]);
     }
 
     #[test]

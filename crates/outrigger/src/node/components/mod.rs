@@ -44,8 +44,8 @@ use outrigger_coordination::{AnyLocks, Locks};
 use outrigger_events::External;
 use outrigger_keyspace::Durability;
 use outrigger_resources::{
-    Body, Component, ComponentBlock, Configuration, Direction, Issue, Settings, Severity,
-    Subscription, Templates, spellings,
+    Body, Component, ComponentBlock, Configuration, Direction, Issue, NamedValue, Settings,
+    Severity, Subscription, Templates, ValueSource, spellings,
     type_catalog::{self, Block, HostPort, Provision},
 };
 use outrigger_secrets::{EnvSecrets, FileSecrets, SecretStore};
@@ -441,6 +441,12 @@ impl Builder<'_> {
         backend: Backend,
     ) -> Result<Vec<&'static str>, Failure> {
         let name = &component.head.name;
+        let names_namespace = |entry: &NamedValue| matches!(&entry.value, ValueSource::Literal(text) if text.contains("{namespace}"));
+        if component.metadata.iter().any(names_namespace) {
+            self.notices.push(format!(
+                "{name} has {{namespace}} in its metadata. Unlike in Dapr, its topics are still shared by all namespaces"
+            ));
+        }
         let in_flight = settings.integer("maxInFlight", 1..=10_000)?;
         let in_flight = in_flight.and_then(|count| u32::try_from(count).ok());
         let window = settings.text(DEDUPLICATION_WINDOW).map(|text| {
