@@ -175,14 +175,15 @@ impl OutboxEvent {
     }
 }
 
-/// Gives the second event with one id the suffix `-2`, and so on. An id in the metadata of a transaction is that of all its
-/// events, and brokers and inboxes would drop them as duplicates.
+/// Gives the second event with one id the suffix `~2`, and so on; ids like `order-7-2` are in common use.
+/// An id in the metadata of a transaction is that of all its events,
+/// and brokers and inboxes would drop them as duplicates.
 fn number_equal_ids(events: &mut [NewMessage]) {
     let mut counts = BTreeMap::<String, u32>::new();
     for id in events.iter_mut().filter_map(|event| event.metadata.get_mut(ID)) {
         let count = *counts.entry(id.clone()).and_modify(|count| *count += 1).or_insert(1);
         if count > 1 {
-            *id = format!("{id}-{count}");
+            *id = format!("{id}~{count}");
         }
     }
 }
@@ -270,7 +271,7 @@ mod tests {
         let mut events =
             ["a", "b", "a"].map(|id| event(id).message(&BTreeMap::new(), String::new()).0);
         super::number_equal_ids(&mut events);
-        assert_eq!(events.map(|event| event.metadata[super::ID].clone()), ["a", "b", "a-2"]);
+        assert_eq!(events.map(|event| event.metadata[super::ID].clone()), ["a", "b", "a~2"]);
     }
 
     #[test]
