@@ -15,7 +15,7 @@
 //! | file | what |
 //! |---|---|
 //! | `access.rs` | what other apps may do |
-//! | `tables.rs` | the stored tables and records |
+//! | `tables/` | the stored tables and records |
 //! | `turn/` | the result of a turn: pure |
 //! | `runner/` | the task that drives one instance |
 //! | `admission.rs`, `limits.rs` | when a turn or activity may start; the queues of instances that wait for that |
