@@ -2,6 +2,10 @@
 //!
 //! A queue holds ids, so a queued instance has no runner and nothing of it is in memory. Each name has queues of its
 //! own, and large work is queued apart from small, so that what waits for one limit delays nothing else.
+//!
+//! When a queue of activities stands still because the workers are full, its first instances [offer](crate::offers)
+//! their activities to the other processes. A queue that moves is left alone: claims of two processes on one instance
+//! make its turns start over.
 
 use crate::{
     hub::{Hub, locked},
@@ -12,7 +16,7 @@ use crate::{
 };
 use outrigger_work::RETRY_DELAY;
 use std::{
-    collections::{BTreeMap, HashSet, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     sync::{Arc, Mutex},
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -22,6 +26,9 @@ pub(crate) const SMALL_BYTES: usize = 64 << 10;
 /// The total size of large turns in flight and of large activities on their way to a worker. Each exists in several
 /// copies meanwhile.
 const LARGE_BYTES_MAX: usize = 32 << 20;
+
+/// How many instances of a queue offer their activities at a time.
+const OFFERING_MAX: usize = 256;
 
 /// A share of a memory budget, returned on drop.
 pub(crate) type Memory = OwnedSemaphorePermit;
@@ -81,7 +88,8 @@ pub(crate) struct Admission {
 struct Queue {
     /// Instances, with the size of their work.
     waiting: VecDeque<(Arc<str>, usize)>,
-    ids: HashSet<Arc<str>>,
+    /// The same instances, and whether each has been asked to offer the work that it has queued.
+    ids: HashMap<Arc<str>, bool>,
 }
 
 impl Default for Admission {
@@ -115,16 +123,21 @@ impl Hub {
     }
 
     /// Queues the instance, unless it is queued already. Its runner is sent a ticket when its turn has come.
-    pub(crate) fn enqueue(self: &Arc<Self>, class: Class, instance: &str, bytes: usize) {
+    pub(crate) fn enqueue(
+        self: &Arc<Self>,
+        class: Class,
+        (instance, bytes): (&str, usize),
+        is_offered: bool,
+    ) {
         let mut queues = locked(&self.admission.queues);
         let queue = queues.entry(class).or_insert_with_key(|class| {
             let (hub, class) = (Arc::clone(self), class.clone());
-            let serving = async move { hub.until_stopped(hub.serve_queue(&class)).await };
+            let serving = async move { hub.until_stopped(Box::pin(hub.serve_queue(&class))).await };
             drop(self.world().spawn("workflow queue", Box::pin(serving)));
             Queue::default()
         });
         let instance: Arc<str> = instance.into();
-        if queue.ids.insert(Arc::clone(&instance)) {
+        if queue.ids.insert(Arc::clone(&instance), is_offered).is_none() {
             queue.waiting.push_back((instance, bytes));
         }
     }
@@ -136,7 +149,12 @@ impl Hub {
             let (instance, bytes) = next;
             // The next owner of the slot queues the instance again.
             let is_ours = self.slot(slot_of(&instance)).is_some() || self.is_offered(&instance);
-            let ticket = if is_ours { self.ticket(class, bytes).await } else { None };
+            let ticket = tokio::select! {
+                biased;
+                ticket = self.ticket(class, bytes), if is_ours => ticket,
+                () = self.offer_while_full(class), if is_ours && class.kind == Kind::Activity => None,
+                else => None,
+            };
             let has_failed = is_ours && ticket.is_none();
             if has_failed {
                 self.world().sleep(RETRY_DELAY).await;
@@ -147,6 +165,23 @@ impl Hub {
             }
             let Some(following) = following else { return };
             next = following;
+        }
+    }
+
+    /// Has the first instances of the queue offer their activities whenever the workers have no room. It never ends.
+    async fn offer_while_full(self: &Arc<Self>, class: &Class) {
+        loop {
+            self.world().sleep(self.ownership.lease / 8).await;
+            let is_full = self.workers.try_reserve(class).is_none();
+            if !is_full || !self.members(&self.app).await.is_ok_and(|all| all.len() > 1) {
+                continue;
+            }
+            let (taken, asked) = self.admission.next_to_offer(class, |id| self.is_offered(id));
+            for instance in taken {
+                // It queues again if it has more activities.
+                self.wake_in_turn(&instance, false).await;
+            }
+            asked.iter().for_each(|instance| self.signal(instance, Signal::Offer(class.clone())));
         }
     }
 
@@ -178,6 +213,30 @@ impl Hub {
 }
 
 impl Admission {
+    /// Removes the instances whose offers have been taken, except for the head, which waits for a ticket. Returns those,
+    /// and the instances that are to make offers now.
+    fn next_to_offer(
+        &self,
+        class: &Class,
+        has_offers: impl Fn(&str) -> bool,
+    ) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
+        let (mut queues, mut taken, mut asked) = (locked(&self.queues), Vec::new(), Vec::new());
+        let Some(Queue { waiting, ids }) = queues.get_mut(class) else { return (taken, asked) };
+        let mut at = 0;
+        while let Some((id, _)) = waiting.get(at).filter(|_| at < OFFERING_MAX).cloned() {
+            if ids.insert(Arc::clone(&id), true) != Some(true) {
+                asked.push(id);
+            } else if at > 0 && !has_offers(&id) {
+                waiting.remove(at);
+                ids.remove(&id);
+                taken.push(id);
+                continue;
+            }
+            at += 1;
+        }
+        (taken, asked)
+    }
+
     /// The head of the queue, after its previous head if that `is_served`. An empty queue is removed.
     fn advance(&self, class: &Class, is_served: bool) -> Option<(Arc<str>, usize)> {
         let mut queues = locked(&self.queues);

@@ -1,7 +1,8 @@
-//! Offers: work that the workers of an instance's owner lack the code for, and that other processes may do instead.
+//! Offers: work that other processes may do in place of an instance's owner, whose workers lack the code for it or have no
+//! room for it.
 //!
-//! This happens while two versions of an app run. A process that takes an offer commits without the slot's fence. That
-//! is safe, since every commit depends on the instance's record.
+//! A process that takes an offer commits without the slot's fence. That is safe, since every commit depends on the
+//! instance's record.
 
 use crate::{
     hub::{Hub, locked},
@@ -18,6 +19,13 @@ pub(crate) const TURN: i32 = -1;
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause between two readings of the offers, for each offer, so that many cost a small share of the time.
 const PAUSE_PER_OFFER: Duration = Duration::from_micros(100);
+
+impl Offer {
+    /// Whether it was made only for lack of room. Such an offer ends when its activity is claimed.
+    pub(crate) fn is_overflow(&self) -> bool {
+        self.declined_by.is_empty()
+    }
+}
 
 impl Instance {
     /// The offer of the activity `number`, or of the [`TURN`].

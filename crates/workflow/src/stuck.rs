@@ -99,13 +99,12 @@ impl Workflows {
             if instance.has_ended() || instance.is_suspended {
                 continue;
             }
+            let is_ours = self.0.slot(keys.slot).is_some() || self.0.is_offered(&id);
             let why = if has_work && !has_workers {
                 Some(Obstacle::NoWorker)
             } else if instance.is_stalled {
                 Some(Obstacle::Stalled(instance.stall_reason.clone()))
-            } else if let Some(count) =
-                blocked_by.filter(|_| has_unclaimed(&instance) && self.0.slot(keys.slot).is_some())
-            {
+            } else if let Some(count) = blocked_by.filter(|_| is_ours && has_unclaimed(&instance)) {
                 Some(Obstacle::Blocked(count))
             } else if let Some(app) = self.absent_app(&id, &instance).await? {
                 Some(Obstacle::NoWorkerOf(app))
@@ -250,7 +249,7 @@ fn interrupted(instance: &Instance, events: &[HistoryEvent]) -> Option<Obstacle>
         let Some(EventType::TaskScheduled(task)) = &event.event_type else { return None };
         let times = *instance.interruptions.get(&event.event_id)?;
         let is_claimed = instance.claims.iter().any(|it| it.activities.contains(&event.event_id));
-        if instance.offer(event.event_id).is_some() && !is_claimed {
+        if instance.offer(event.event_id).is_some_and(|it| !it.is_overflow()) && !is_claimed {
             return Some(Obstacle::Stalled(format!("Activity not available: {}", task.name)));
         }
         (times >= INTERRUPTIONS_MIN).then(|| Obstacle::Failing {

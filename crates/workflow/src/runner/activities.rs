@@ -9,14 +9,17 @@ use crate::{
     admission::{Class, Ticket},
     history::decoded,
     offers::TURN,
-    tables::{Claim, Instance, Message},
+    tables::{Claim, Instance, Message, Offer},
     turn::{Outgoing, activity_of, propagated_history},
     workers::Kind,
 };
 use outrigger_keyspace::StoreFault;
 use outrigger_proto::workflows::history_event::EventType;
 use outrigger_work::planted::Bug;
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+/// How many activities of one class an instance offers at a time.
+const OFFERS_MAX: usize = 64;
 
 impl Runner {
     /// Brings the claims up to date in a commit of their own; `None` if they are.
@@ -30,8 +33,8 @@ impl Runner {
             return Ok(Some(Next::Again));
         }
         self.add_claims(&mut record, &taken, &mut commit);
-        let has_same_claims = self.record().is_some_and(|stored| stored.claims == record.claims);
-        if has_same_claims && commit.started.is_empty() {
+        let is_same = |it: &Instance| it.claims == record.claims && it.offers == record.offers;
+        if self.record().is_some_and(is_same) && commit.started.is_empty() {
             return Ok(None);
         }
         commit.record = Some(record);
@@ -125,7 +128,8 @@ impl Runner {
         events.scheduled.retain(|number, _| pending.contains(number));
         let served: BTreeSet<Class> =
             self.tickets.iter().map(|ticket| ticket.class.clone()).collect();
-        let mut queued = BTreeSet::new();
+        // For each class that has to queue, how many more of its activities are offered.
+        let mut queued = BTreeMap::new();
         for (number, scheduled) in &events.scheduled {
             if taken.contains(number) || running.contains(number) || !self.may_run(record, *number)
             {
@@ -133,23 +137,30 @@ impl Runner {
             }
             let class = Class::new(Kind::Activity, &scheduled.name, scheduled.bytes);
             let is_declined = record.offer(*number).is_some_and(|it| self.hub.has_declined(it));
-            if queued.contains(&class) || is_declined && !self.retries && !served.contains(&class) {
+            if is_declined && !self.retries && !served.contains(&class) {
                 continue;
             }
-            if let Some(ticket) =
-                self.ticket(class.clone(), scheduled.bytes, served.contains(&class))
+            if !queued.contains_key(&class)
+                && let Some(ticket) =
+                    self.ticket(class.clone(), scheduled.bytes, served.contains(&class))
             {
                 activities.push(*number);
                 commit.started.push((scheduled.at, ticket));
-            } else {
-                queued.insert(class);
+                continue;
             }
+            let at_first = |class: &Class| if self.overflows(class) { OFFERS_MAX } else { 0 };
+            let left = queued.entry(class).or_insert_with_key(at_first);
+            if *left > 0 && record.offer(*number).is_none() {
+                record.offers.push(Offer { number: *number, ..Offer::default() });
+            }
+            *left = left.saturating_sub(1);
         }
         if let Some(loaded) = &mut self.loaded {
             loaded.events = Some(events);
         }
         if !activities.is_empty() {
             commit.is_fenced |= activities.iter().any(|number| record.offer(*number).is_none());
+            record.offers.retain(|it| !it.is_overflow() || !activities.contains(&it.number));
             record.claims.push(Claim { session, since_us: self.hub.now_us(), activities });
         }
     }

@@ -80,6 +80,8 @@ pub(crate) enum Signal {
     Activity(Report),
     /// The instance's turn in a queue has come.
     Ticket(Ticket),
+    /// The queue of this class stands still, so its activities are to be offered to the other processes.
+    Offer(Class),
     /// Start the instance.
     Start(StartRequest),
 }
@@ -112,6 +114,8 @@ pub(crate) struct Runner {
     start_requests: VecDeque<StartRequest>,
     creating: Option<Creating>,
     tickets: Vec<Ticket>,
+    /// The classes whose activities are offered if they get no ticket.
+    overflowing: BTreeSet<Class>,
     /// Whether nothing has happened since the activities were last claimed.
     are_activities_settled: bool,
     /// Held from reading a large history or inbox until the step ends or has a ticket.
@@ -144,6 +148,7 @@ impl Runner {
             start_requests: VecDeque::new(),
             creating: None,
             tickets: Vec::new(),
+            overflowing: BTreeSet::new(),
             are_activities_settled: false,
             reading: None,
             pace: None,
@@ -192,6 +197,7 @@ impl Runner {
                 self.retries |= ticket.class.kind == Kind::Turn;
                 self.tickets.push(ticket);
             }
+            Signal::Offer(class) => drop(self.overflowing.insert(class)),
             Signal::Start(request) => {
                 self.is_stale = true;
                 self.start_requests.push_back(request);
@@ -237,6 +243,7 @@ impl Runner {
     /// Waits for a signal. Returns whether the runner must exit.
     async fn wait(&mut self) -> bool {
         self.tickets.clear();
+        self.overflowing.clear();
         self.ended_sessions.clear();
         let world = Arc::clone(self.hub.world());
         let goes_on = self.record().is_some_and(|record| !record.has_ended()) && self.is_owner();
@@ -288,8 +295,14 @@ impl Runner {
         let own = own.map(|at| self.tickets.swap_remove(at));
         let ticket = own.or_else(|| self.hub.try_ticket(&class, bytes, is_served));
         if ticket.is_none() {
-            self.hub.enqueue(class, &self.keys.instance, bytes);
+            let is_offered = self.overflows(&class);
+            self.hub.enqueue(class, (&self.keys.instance, bytes), is_offered);
         }
         ticket
+    }
+
+    /// Whether activities of this class that get no ticket are offered to the other processes.
+    fn overflows(&self, class: &Class) -> bool {
+        self.overflowing.contains(class) && self.is_owner()
     }
 }

@@ -9,7 +9,7 @@ use crate::{
     activity,
     admission::Class,
     read,
-    tables::{Caller, Claim, Message, put},
+    tables::{Caller, Claim, Message, Offer, put},
     turn::Outgoing,
     workers::Kind,
 };
@@ -51,10 +51,7 @@ impl Runner {
         let (slot, session) = (hub.slot(self.keys.slot), hub.session());
         let is_running = !hub.activities.in_flight(&id, &caller.run).is_empty();
         let is_claimed = message.claim.as_ref().is_some_and(|claim| {
-            if Some(&claim.session) == session.as_ref() {
-                return is_running;
-            }
-            !self.is_lost(claim)
+            if Some(&claim.session) == session.as_ref() { is_running } else { !self.is_lost(claim) }
         });
         let Some(EventType::TaskScheduled(task)) =
             event.event_type.as_ref().filter(|_| !is_claimed)
@@ -65,13 +62,15 @@ impl Runner {
         let offer = message.offer.as_ref();
         let may_run = slot.is_some() || offer.is_some() && hub.takes_offers();
         let is_declined = offer.is_some_and(|offer| hub.has_declined(offer));
-        let mut ticket = None;
+        let (mut ticket, mut overflows) = (None, false);
         if may_run && !is_running && (!is_declined || self.retries || !self.tickets.is_empty()) {
             if !self.is_wanted(&caller, number).await? {
                 return self.commit(deletion).await.map(|_| Next::Again);
             }
             let bytes = message.event.len() + message.ancestry.len();
-            ticket = self.ticket(Class::new(Kind::Activity, &task.name, bytes), bytes, false);
+            let class = Class::new(Kind::Activity, &task.name, bytes);
+            overflows = offer.is_none() && self.overflows(&class);
+            ticket = self.ticket(class, bytes, false);
             if ticket.is_some() && !hub.admits(&caller.app, &event, "").await? {
                 self.deny(caller, number, task.clone());
                 return Ok(Next::Again);
@@ -83,10 +82,17 @@ impl Runner {
             since_us: hub.now_us(),
             activities: vec![number],
         });
-        if claim.is_none() && message.claim.is_none() {
+        if claim.is_none() && message.claim.is_none() && !overflows {
             return Ok(Next::Wait);
         }
         (commit.is_fenced, message.claim) = (claim.is_some() && offer.is_none(), claim);
+        if message.claim.is_none() && overflows {
+            message.offer = Some(Offer::default());
+            commit.writes.push(self.keys.offers_write(1, false));
+        } else if message.offer.take_if(|it| message.claim.is_some() && it.is_overflow()).is_some()
+        {
+            commit.writes.push(self.keys.offers_write(0, false));
+        }
         commit.writes.push(put(row, &message));
         commit.keeps_mark = true;
         self.reading = None;

@@ -100,7 +100,7 @@ pub struct Instance {
     /// Why the instance is stalled.
     #[prost(string, tag = "30")]
     pub stall_reason: String,
-    /// The work that the workers of a process have lacked the code for.
+    /// The work that any process may do.
     #[prost(message, repeated, tag = "31")]
     pub offers: Vec<Offer>,
     /// By event number, how often an activity without a result has lost its worker or its process.

@@ -87,7 +87,7 @@ pub(crate) struct Message {
     /// For an activity that another app requests: set once it has been handed to a worker.
     #[prost(message, optional, tag = "7")]
     pub(crate) claim: Option<Claim>,
-    /// For an activity that another app requests: set once the workers of a process have not known it.
+    /// For an activity that another app requests: set while any process may run it.
     #[prost(message, optional, tag = "8")]
     pub(crate) offer: Option<Offer>,
     /// For an activity that another app requests: whether it has lost a worker or a process that was running it.

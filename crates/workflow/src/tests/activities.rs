@@ -3,6 +3,7 @@
 use super::{Setup, end, start};
 use crate::{Awaited, Limit, Limits, WORKER_CONCURRENCY, Work, WorkStream, Workflows};
 use futures_util::{FutureExt, StreamExt};
+use outrigger_kernel::World;
 use outrigger_proto::workflows::{self as pb, history_event::EventType};
 use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
@@ -126,6 +127,56 @@ async fn an_activity_that_has_timed_out_keeps_its_place_until_its_worker_is_free
     assert_eq!(workflows.stuck().await.unwrap().0[0].why, crate::Obstacle::Blocked(1));
     workflows.activity_done(late);
     assert_eq!(next_activity(&workflows, &mut items, "a").await.task_id, 1);
+}
+
+/// Connects a worker that runs turns, and hangs in the only activity that it has room for.
+fn connect_hanging(setup: &Setup, workflows: &Workflows) {
+    let (workflows, mut items) = (workflows.clone(), workflows.connect(&[], [128, 1]));
+    let working = async move {
+        loop {
+            next_activity(&workflows, &mut items, "").await;
+        }
+    };
+    drop(setup.world.spawn("hanging worker", Box::pin(working)));
+}
+
+async fn count_unfinished(workflows: &Workflows) -> usize {
+    let all = workflows.list((crate::Order::Id, None), 1_000, None).await.unwrap().0;
+    all.iter().filter(|(_, instance)| !instance.has_ended()).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn activities_that_queue_at_a_full_process_run_once_at_an_idle_one() {
+    let setup = Setup::new();
+    let full = setup.without_worker(i64::MAX);
+    connect_hanging(&setup, &full);
+    let idle = setup.process(i64::MAX);
+    setup.pass(10).await;
+    // More instances than offer their activities at a time.
+    for id in 0..700 {
+        let name = if id % 2 == 0 { "sequence" } else { "parallel" };
+        idle.start(start(&id.to_string(), name, "1")).await.unwrap();
+    }
+    setup.pass(10).await;
+    assert_eq!(count_unfinished(&idle).await, 1);
+    assert!((3 * 699..3 * 700).contains(&runs(&setup)), "{}", runs(&setup));
+    assert_eq!(setup.log.applied.lock().unwrap().len(), runs(&setup));
+    assert!(crate::hub::locked(&full.0.ownership.offered).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn activities_for_another_app_leave_a_full_process_too() {
+    let setup = Setup::new();
+    let [shop, full, idle] = ["shop", "pay", "pay"].map(|app| setup.app(app));
+    connect_hanging(&setup, &full);
+    let (_, ran) = (setup.scripted(&shop), setup.scripted(&idle));
+    setup.pass(10).await;
+    for id in 0..20 {
+        shop.start(start(&id.to_string(), "order", "activity:pay:charge")).await.unwrap();
+    }
+    setup.pass(3).await;
+    assert_eq!((count_unfinished(&shop).await, ran.lock().unwrap().len()), (1, 19));
+    assert!(crate::hub::locked(&full.0.ownership.offered).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
