@@ -8,7 +8,8 @@
 //! One process owns the queues, and the processes compete for that only while a message is about due. Each topic is
 //! published on its own, and a message stays at the head of its queue until the broker has it. So a failing topic delays
 //! no other, a refused message only those of its key, and nothing overtakes during retries. A message is published twice
-//! only if the owner dies, or gets no answer, before it has deleted it. An owner that cannot reach the broker gives way.
+//! only if the owner dies, or gets no answer, before it has deleted it. An owner that keeps failing gives way, since
+//! another process may have other settings or a better connection.
 
 use super::ExternalBroker;
 use crate::{
@@ -19,7 +20,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use outrigger_kernel::{Deadline, Mono, World, logical, within};
+use outrigger_kernel::{Deadline, World, logical, within};
 use outrigger_keyspace::{
     CommitError, Direction, KeyRange, Level, Record, Space, Stamp, StoreFault, TransactError, Tx,
     Write,
@@ -43,8 +44,8 @@ const DRAIN: Duration = Duration::from_secs(30);
 const LEAD: Duration = Duration::from_secs(2);
 /// How long a process stays in the group after the queues have become empty.
 const LINGER: Duration = Duration::from_secs(5);
-/// How long an owner may fail without any success before another process gets the queues.
-const FAILING_MAX: Duration = Duration::from_secs(5);
+/// How long an owner may fail before another process gets the queues: at first, and at most if that does not help.
+const PATIENCE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
 /// The first and the longest pause before a topic is tried again.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 const WHAT: &str = "delayed messages";
@@ -57,8 +58,8 @@ pub(super) struct Outgoing {
     broker: Arc<dyn ExternalBroker>,
     /// A permit for each batch in flight.
     batches: Semaphore,
-    /// When publishing began to fail, if nothing has succeeded since.
-    failing_since: watch::Sender<Option<Mono>>,
+    /// The topics that have a message whose last publish has failed.
+    failing: watch::Sender<BTreeSet<String>>,
 }
 
 impl Outgoing {
@@ -68,7 +69,7 @@ impl Outgoing {
             delayed: Delayed::new(space, name),
             broker,
             batches,
-            failing_since: watch::Sender::default(),
+            failing: watch::Sender::default(),
         }
     }
 
@@ -110,6 +111,7 @@ impl Outgoing {
     async fn take_part(self: &Arc<Self>, closing: &CancellationToken) {
         let Delayed { space, name, .. } = &self.delayed;
         let until_busy = |is_busy| self.delayed.until_due_within(LEAD, is_busy);
+        let mut patience = PATIENCE.0;
         while closing.run_until_cancelled(until_busy(true)).await.is_some() {
             let is_idle = async {
                 loop {
@@ -127,23 +129,27 @@ impl Outgoing {
                     biased;
                     () = closing.cancelled() => {}
                     () = is_idle => {}
-                    () = self.until_failing_beside_others(&slots) => {}
+                    () = self.until_failing_beside_others(&slots, patience) => {}
                 }
                 no_batches = self.batches.acquire_many(BATCHES_MAX).await.ok();
             };
             slots.run(stop, |slot| Arc::clone(self).own(slot)).await;
-            if self.failing_since.send_replace(None).is_some() {
+            if self.failing.send_replace(BTreeSet::new()).is_empty() {
+                patience = PATIENCE.0;
+            } else {
+                patience = (patience * 2).min(PATIENCE.1);
                 closing.run_until_cancelled(self.world().sleep(LEAD)).await;
             }
         }
     }
 
-    async fn until_failing_beside_others(&self, slots: &Slots) {
-        let mut changes = self.failing_since.subscribe();
+    async fn until_failing_beside_others(&self, slots: &Slots, patience: Duration) {
+        let mut changes = self.failing.subscribe();
         loop {
-            let since = changes.wait_for(Option::is_some).await.ok().and_then(|since| *since);
-            self.world().sleep(FAILING_MAX).await;
-            let is_failing = *changes.borrow() == since;
+            drop(changes.wait_for(|topics| !topics.is_empty()).await);
+            let until = Deadline::after(self.world(), patience);
+            let is_failing =
+                within(self.world(), until, changes.wait_for(BTreeSet::is_empty)).await.is_err();
             if is_failing && slots.has_others().await {
                 return;
             }
@@ -185,8 +191,13 @@ impl Outgoing {
     async fn publish_topic(&self, topic: String, slot: &Slot) -> String {
         let backoff = Backoff::exponential(PAUSES.0, PAUSES.1);
         for failures in 1..=u32::MAX {
-            let Err(error) = self.pass(&topic, slot).await else { break };
+            let Err(error) = self.pass(&topic, slot).await else {
+                self.failing
+                    .send_if_modified(|all| !slot.draining.is_cancelled() && all.remove(&topic));
+                break;
+            };
             if failures == 1 {
+                self.failing.send_if_modified(|all| all.insert(topic.clone()));
                 let broker = &self.delayed.name;
                 tracing::warn!(broker, topic, %error, "delayed messages could not be published; retrying");
             }
@@ -204,11 +215,7 @@ impl Outgoing {
         let send = async |messages| {
             let due = Deadline::after(self.world(), PUBLISHED_WITHIN);
             let answer = within(self.world(), due, self.broker.publish(topic, messages, due)).await;
-            let answer =
-                answer.unwrap_or_else(|elapsed| Err(PublishError::Unknown(elapsed.to_string())));
-            let since = self.failing_since.borrow().unwrap_or_else(|| self.world().mono());
-            self.failing_since.send_replace(answer.is_err().then_some(since));
-            answer
+            answer.unwrap_or_else(|elapsed| Err(PublishError::Unknown(elapsed.to_string())))
         };
         loop {
             let _in_flight = self.batches.acquire().await;

@@ -150,7 +150,7 @@ async fn a_failing_topic_delays_no_other_and_keeps_its_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_cannot_reach_the_broker_gives_way() {
+async fn a_process_that_cannot_publish_to_a_topic_gives_way() {
     for cut_off in 0..2 {
         let setup = Setup::new();
         let remotes = [(); 2].map(|()| Remote::new(&setup, Duration::ZERO));
@@ -158,8 +158,14 @@ async fn a_process_that_cannot_reach_the_broker_gives_way() {
         let brokers = [remotes[0].open(&setup), remotes[1].open(&setup)];
         let due = Some(setup.world.wall().plus(SECOND));
         publish(&setup, &brokers[0], "t", vec![keyed("k", "0", due), keyed("k", "1", due)]).await;
-        setup.pass(10 * SECOND).await;
-        assert_eq!(remotes[1 - cut_off].texts(), ["0", "1"]);
+        // Meanwhile it succeeds with another topic.
+        for _ in 0..10 {
+            let due = Some(setup.world.wall().plus(SECOND));
+            publish(&setup, &brokers[0], "other", vec![keyed("", "other", due)]).await;
+            setup.pass(SECOND).await;
+        }
+        let texts = remotes[1 - cut_off].texts();
+        assert_eq!(texts.iter().filter(|text| *text != "other").collect::<Vec<_>>(), ["0", "1"]);
     }
 }
 
