@@ -191,14 +191,14 @@ async fn workflows(context: &Context, findings: &mut Vec<Finding>) {
         for one in stuck.iter().take(STUCK_MAX) {
             let (id, why) = (output::cell(&one["instanceID"]), output::cell(&one["why"]));
             let hint = format!("{why}\n`outrigger workflow history {id} -a {app}` tells more");
-            findings.push(warn_if_hint(group, format!("{id} of {app} makes progress"), hint));
+            findings.push(warn_if_hint(group, format!("{id} of {app} is stuck"), hint));
         }
         let more = stuck.len().saturating_sub(STUCK_MAX);
         if more > 0 {
             let hint = "they are listed once the instances above make progress";
             findings.push(warn_if_hint(
                 group,
-                format!("{more} more instances of {app} make progress"),
+                format!("{more} more instances of {app} are stuck"),
                 hint,
             ));
         }
