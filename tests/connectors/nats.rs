@@ -147,3 +147,33 @@ async fn a_storage_limit_is_reported_as_full() {
         assert!(error.contains(remedy) && error.contains("tried.yaml:1"), "{error}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_refuses_exactly_the_sizes_that_a_publish_does() {
+    let server = configured("max_payload: 4096\njetstream {}");
+    server.make_stream("sizes").unwrap();
+    let (broker, mut refused) = (connector(&server.address()), 0);
+    for bytes in 4_060..4_090 {
+        let metadata = [("tenant".to_owned(), "a".to_owned())].into();
+        let message = NewMessage { data: vec![0; bytes].into(), metadata, ..NewMessage::default() };
+        let checked = broker.check("sizes.a", &message).await;
+        let published = broker.publish("sizes.a", vec![message], due()).await;
+        assert_eq!(checked.is_ok(), published.is_ok(), "{bytes}: {checked:?} {published:?}");
+        refused += usize::from(checked.is_err());
+    }
+    assert!((1..30).contains(&refused), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_that_are_given_back_go_to_another_member_at_once() {
+    let server = configured("jetstream {}");
+    server.make_stream("left").unwrap();
+    let broker = connector(&server.address());
+    let leaving = broker.read("left.a", "g", "one").await.unwrap();
+    broker.publish("left.a", vec![NewMessage::default()], due()).await.unwrap();
+    // Its request has room for nine more.
+    let receipt = leaving.next(10).await.unwrap()[0].receipt;
+    leaving.give_back(vec![receipt]).await;
+    let staying = broker.read("left.a", "g", "two").await.unwrap();
+    assert_eq!(staying.next(10).await.unwrap().len(), 1);
+}

@@ -36,7 +36,7 @@ pub trait ExternalBroker: Send + Sync + 'static {
         due: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>>;
 
-    /// Validates a delayed message now, while an error can still be returned to its publisher.
+    /// Validates a message that is published later, while an error can still be returned to its publisher.
     ///
     /// # Errors
     /// Why [`ExternalBroker::publish`] would refuse it.

@@ -237,15 +237,10 @@ impl<'a> Topic<'a> {
         Ok(messages)
     }
 
-    /// Refuses a key that the embedded broker would refuse, for messages that reach it only after their commit.
-    pub(crate) fn check_keys(&self, messages: &[NewMessage]) -> Result<(), Fault> {
-        let mut lengths = messages.iter().map(|message| message.key.len()).enumerate();
-        match lengths.find(|(_, bytes)| *bytes > outrigger_events::limits::NAME_BYTES_MAX) {
-            Some((index, bytes)) if !self.component.broker.is_external() => {
-                Err(self.not_published(&PublishError::TooLong { what: "key", index, bytes }))
-            }
-            _ => Ok(()),
-        }
+    /// Refuses messages that reach the broker only after their commit, if it is known to refuse them then.
+    pub(crate) async fn check(&self, messages: &[NewMessage]) -> Result<(), Fault> {
+        let checked = self.component.broker.check(&self.name, messages).await;
+        checked.map_err(|error| self.not_published(&error))
     }
 
     /// The writes with which a commit in `space` publishes `messages`: directly to the topic if it is in the same space,

@@ -103,8 +103,8 @@ impl<'a> Transaction<'a> {
             events.into_iter().map(|event| event.message(&projections, id())).unzip();
         number_equal_ids(&mut events);
         let mut messages = topic.messages(events, trace).await?;
-        topic.check_keys(&messages)?;
         messages.iter_mut().zip(additions).for_each(|(message, added)| added.apply(message));
+        topic.check(&messages).await?;
         let (mut also, mut record) = (Vec::new(), None);
         match (store.space(), &outbox.publisher) {
             (None, Some(publisher)) => {

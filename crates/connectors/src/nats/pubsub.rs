@@ -30,6 +30,8 @@ use std::{error::Error, sync::Arc, time::Duration};
 
 /// Maximum number of unacknowledged publishes in a bulk publish.
 const BATCH_MAX: usize = 500;
+/// The size up to which a message is taken to fit every server.
+const SMALL_BYTES: usize = 512;
 /// Header with the expiry time, in milliseconds since 1970.
 pub(super) const EXPIRES: &str = "Outrigger-Expires";
 
@@ -239,6 +241,26 @@ impl ExternalBroker for JetStream {
         })
     }
 
+    fn check<'a>(
+        &'a self,
+        topic: &'a str,
+        message: &'a NewMessage,
+    ) -> BoxFuture<'a, Result<(), PublishError>> {
+        Box::pin(async move {
+            // A smaller message is not worth a wait for the first connection.
+            if message.data.len() <= SMALL_BYTES {
+                return Ok(());
+            }
+            let bytes = message.data.len() + header_bytes(&headers(topic, message));
+            match self.server.message_bytes_max().await {
+                Some(max) if bytes > max => Err(PublishError::Invalid(format!(
+                    "a message of {bytes} bytes is larger than the max_payload of NATS ({max})"
+                ))),
+                _ => Ok(()),
+            }
+        })
+    }
+
     fn read<'a>(
         &'a self,
         topic: &'a str,
@@ -309,17 +331,30 @@ fn deliver_policy(settings: &Settings<'_>) -> Result<DeliverPolicy, Issue> {
     })
 }
 
-/// The message to publish. Its deduplication id is the event's id plus the topic's
+fn outbound(topic: &str, message: NewMessage) -> PublishMessage {
+    let headers = headers(topic, &message);
+    let published = PublishMessage::build().payload(message.data);
+    if headers.is_empty() { published } else { published.headers(headers) }
+}
+
+/// The size of `headers` on the wire.
+fn header_bytes(headers: &HeaderMap) -> usize {
+    let entries = headers.iter().flat_map(|(name, all)| all.iter().map(move |it| (name, it)));
+    let lines = entries.map(|(name, value)| format!("{name}: {value}\r\n").len());
+    if headers.is_empty() { 0 } else { "NATS/1.0\r\n\r\n".len() + lines.sum::<usize>() }
+}
+
+/// The headers of a message. Its deduplication id is the event's id plus the topic's
 /// name, since an event may be passed on to another topic of the same stream. A dead letter and its redrive repeat an event on
 /// purpose, and get no id.
-fn outbound(topic: &str, message: NewMessage) -> PublishMessage {
+fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
     let repeats = message.metadata.keys().any(|name| name.starts_with("dead-letter."));
     let may_have_id = !repeats && message.data.trim_ascii_start().starts_with(b"{");
     let envelope = may_have_id.then(|| Envelope::parse(&message.data).ok()).flatten();
     let id = envelope.map(|envelope| envelope.id()).unwrap_or_default();
     let mut headers = HeaderMap::new();
     let expires = message.expires_at.map(|at| (EXPIRES.to_owned(), at.0.to_string()));
-    for (name, value) in message.metadata.into_iter().chain(expires) {
+    for (name, value) in message.metadata.clone().into_iter().chain(expires) {
         let value = value.replace(['\r', '\n'], " ");
         // Metadata that is not a valid header is not sent.
         if let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value.parse::<HeaderValue>()) {
@@ -331,8 +366,7 @@ fn outbound(topic: &str, message: NewMessage) -> PublishMessage {
     {
         headers.insert(async_nats::header::NATS_MESSAGE_ID, id);
     }
-    let published = PublishMessage::build().payload(message.data);
-    if headers.is_empty() { published } else { published.headers(headers) }
+    headers
 }
 
 fn no_stream(topic: &str) -> String {

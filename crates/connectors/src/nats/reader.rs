@@ -34,12 +34,15 @@ pub(super) enum Source {
         batch: Option<Box<pull::Batch>>,
     },
     Push(Box<push::Messages>),
+    /// The reader has left.
+    Closed,
 }
 
 impl Source {
     /// The next message; `None` if the pull request ended without one.
     async fn next(&mut self, max: usize) -> Option<Result<jetstream::Message, String>> {
         match self {
+            Self::Closed => Some(Err("the reader has left".to_owned())),
             Self::Push(messages) => {
                 let next = messages.next().await;
                 let next = next.unwrap_or_else(|| {
@@ -73,6 +76,7 @@ impl Source {
     /// A buffered message, without waiting.
     fn try_next_buffered(&mut self) -> Option<jetstream::Message> {
         match self {
+            Self::Closed => None,
             Self::Push(messages) => messages.next().now_or_never()??.ok(),
             Self::Pull { batch, .. } => batch.as_mut()?.next().now_or_never()??.ok(),
         }
@@ -206,10 +210,14 @@ impl Reader for JetStreamReader {
 
     fn give_back(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let mut receipts = receipts;
-            while let Some(message) = self.source.lock().await.0.try_next_buffered() {
+            let (mut receipts, source) = (receipts, &mut self.source.lock().await.0);
+            while let Some(message) = source.try_next_buffered() {
                 receipts.extend(self.track(message).map(|message| message.receipt));
             }
+            // Otherwise the server sends the messages here again. The client unsubscribes in the background, which has
+            // happened after one round trip.
+            *source = Source::Closed;
+            drop(self.acknowledge(&receipts, AckKind::Progress, false).await);
             if let Err(error) = self.acknowledge(&receipts, AckKind::Nak(None), true).await {
                 tracing::debug!(error, "buffered messages could not be returned to the server");
             }

@@ -160,6 +160,15 @@ impl NatsServer {
         }
     }
 
+    /// The size of the largest message with its headers, if the server has ever been reached.
+    pub(super) async fn message_bytes_max(&self) -> Option<usize> {
+        let connection = match self.connection.get() {
+            Some(connection) => connection,
+            None => self.connection().await.ok()?,
+        };
+        Some(connection.client.max_payload())
+    }
+
     async fn connect(&self) -> Result<NatsConnection, String> {
         let (lost, disconnects) = watch::channel(0);
         let permissions = Permissions::new();

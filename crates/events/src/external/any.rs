@@ -12,7 +12,7 @@ use crate::{
     consumers::Subscriber,
     dispatch::deliveries::commands,
     later::is_delayed,
-    limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX},
+    limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
     publish::check_name,
 };
 use outrigger_kernel::{Deadline, World, within};
@@ -20,6 +20,9 @@ use outrigger_keyspace::Space;
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
+
+/// How long a check may wait for another system, such as a schema registry.
+const CHECKED_WITHIN: Duration = Duration::from_secs(1);
 
 /// A broker. Cheap to clone; clones are the same broker.
 #[derive(Clone, Debug)]
@@ -72,6 +75,32 @@ impl AnyBroker {
             Self::Embedded(broker) => broker.publish(topic, messages, due).await.map(drop),
             Self::External(external) => Box::pin(external.publish(topic, messages, due)).await,
         }
+    }
+
+    /// Validates messages that are stored now and published later, while their publisher can still be told. Otherwise one
+    /// that is refused would hold back the later ones of its key.
+    ///
+    /// # Errors
+    /// Why [`AnyBroker::publish`] is known to refuse one of them. A broker that is away causes none.
+    pub async fn check(&self, topic: &str, messages: &[NewMessage]) -> Result<(), PublishError> {
+        for (index, message) in messages.iter().enumerate() {
+            let bytes = message.key.len();
+            match self {
+                Self::Embedded(_) if bytes > NAME_BYTES_MAX => {
+                    return Err(PublishError::TooLong { what: "key", index, bytes });
+                }
+                Self::Embedded(_) => {}
+                Self::External(External { broker, world, .. }) => {
+                    let due = Deadline::after(&**world, CHECKED_WITHIN);
+                    match within(&**world, due, broker.check(topic, message)).await {
+                        Ok(Ok(())) => {}
+                        Ok(Err(error)) if error.is_refusal() => return Err(error),
+                        _ => break,
+                    }
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Subscribes `consumer` to a topic as a member of a group: see [`Broker::subscribe`]. For an external broker,
