@@ -9,7 +9,7 @@
 //! | `CRON_TZ=Asia/Tokyo 0 6 * * *` | in another time zone |
 
 use super::duration;
-use croner::{Cron, parser::CronParser};
+use croner::{Cron, errors::CronError, parser::CronParser};
 use jiff::{Timestamp, Zoned, tz::TimeZone};
 use outrigger_kernel::Wall;
 use std::{fmt, time::Duration};
@@ -53,8 +53,15 @@ impl Schedule {
             return Err("it has five fields, or six with seconds in front".to_owned());
         }
         let parser = CronParser::builder().sloppy_ranges(true).build();
-        let parse =
-            |fields: &[String]| parser.parse(&fields.join(" ")).map_err(|error| error.to_string());
+        let parse = |fields: &[String]| {
+            parser.parse(&fields.join(" ")).map_err(|error| match error {
+                CronError::ComponentError(why) if why.starts_with("Range out of bounds") => {
+                    "a range goes upwards, within the values of its field: write 22-23,0-2 for 22-2"
+                        .to_owned()
+                }
+                error => error.to_string(),
+            })
+        };
         let mut fields = plain_fields(text);
         // The other entries of a list with `*` must be valid too.
         parse(&fields)?;
@@ -250,5 +257,6 @@ mod tests {
         ] {
             assert!(Schedule::parse(wrong).is_err(), "{wrong}");
         }
+        assert!(Schedule::parse("0 22-2 * * *").unwrap_err().contains("22-23,0-2"));
     }
 }

@@ -29,6 +29,11 @@ const FIRST_TURN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long tickets for activities wait for a turn to end, before they are left to other instances.
 const TICKET_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// With more running children than this, an instance pauses between its turns.
+const MANY_CHILDREN: usize = 1_000;
+/// The longest such pause.
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+
 /// The input of a turn.
 struct Input {
     /// The record after the events were applied to it.
@@ -90,9 +95,21 @@ impl Runner {
         }
         (self.reading, self.pace, self.retries) = (None, None, false);
         if let Some(input) = self.input() {
+            let begun = self.hub.world().mono();
             Box::pin(self.run_turn(ticket, input)).await?;
+            self.pause_after_turn(self.hub.world().mono().since(begun)).await;
         }
         Ok(Some(Next::Again))
+    }
+
+    /// Lets the results of many children gather. Each turn replays the whole history, and would otherwise take a worker
+    /// away from them for a few results at a time.
+    async fn pause_after_turn(&self, took: Duration) {
+        let is_waiting =
+            |it: &Instance| it.children.len() > MANY_CHILDREN && it.activities.is_empty();
+        if self.record().is_some_and(is_waiting) && !self.inbox.has_backlog {
+            self.hub.world().sleep((4 * took).min(PAUSE_MAX)).await;
+        }
     }
 
     /// Whether this process has a turn to run for the instance. Events wait while it is suspended or stalled.
