@@ -40,6 +40,13 @@ pub(crate) fn no_majority() -> String {
 }
 
 impl Cluster {
+    /// Whether writes and linearizable reads through this node are expected to work: within the last 3 s or so it was in
+    /// contact with a leader that has a majority. An election does not count as a failure. Does not wait.
+    #[must_use]
+    pub fn can_serve(&self) -> bool {
+        self.route() != Route::NoMajority && !self.stop.is_cancelled()
+    }
+
     pub(crate) fn route(&self) -> Route {
         *self.route.borrow()
     }
