@@ -73,6 +73,17 @@ pub trait ReplicaMap: Send + Sync {
 
     /// The size of the storage's files and the free space of their disk, in bytes.
     fn disk_bytes(&self) -> (u64, u64);
+
+    /// The free space of the disk in bytes, without looking at the files.
+    fn free_bytes(&self) -> u64 {
+        self.disk_bytes().1
+    }
+
+    /// Whether records of `bytes` would meet a full disk, which ends the log. Unless they `may_use_reserve`, part of the
+    /// log's own space is kept back. May wait for the disk.
+    fn lacks_log_room(&self, _bytes: usize, _may_use_reserve: bool) -> bool {
+        false
+    }
 }
 
 /// A map that is being received. Dropping it leaves nothing behind.
