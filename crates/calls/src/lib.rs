@@ -81,7 +81,8 @@ pub use outbound::{
     AddressScope, BadTls, ClientTls, ConnectionLimits, OutboundClient, OutboundSettings,
 };
 pub use peers::{
-    AppDescription, PeerAddress, PeerApp, PeerConnector, PeerCredentials, PeerIdentity, Relay,
+    AppDescription, DirectRoute, PeerAddress, PeerApp, PeerConnector, PeerCredentials,
+    PeerIdentity, Relay,
 };
 pub use response_cache::{HttpCache, HttpCacheSettings};
 pub use service_url::ServiceUrl;

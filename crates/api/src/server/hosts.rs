@@ -57,10 +57,10 @@ const REQUESTS_MAX: usize = 16;
 /// The maximum number of connections of one remote app, over all its instances.
 const CONNECTIONS_PER_APP_MAX: usize = 256;
 /// The maximum number of concurrent handshakes: in total, and from one address.
-const HANDSHAKES_MAX: usize = 256;
+pub(super) const HANDSHAKES_MAX: usize = 256;
 const HANDSHAKES_PER_ADDRESS_MAX: usize = 64;
 /// The timeout of a handshake.
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
+pub(super) const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
 /// How long a request for a certificate may take to arrive.
 const ENROL_REQUEST_MAX: Duration = Duration::from_secs(10);
 /// The lifetime of a connection for certificate requests.

@@ -13,6 +13,7 @@
 mod authenticated;
 pub(crate) mod body_memory;
 mod connection;
+mod direct;
 pub(crate) mod grpc;
 mod hosts;
 pub(crate) mod http;
@@ -52,6 +53,7 @@ use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
 use self::http::handle_from;
 pub use self::http::{Surface, handle};
 pub use body_memory::BodyMemory;
+pub use direct::{DirectCallers, serve_direct};
 pub use hosts::{SniResolver, SniTarget, StoreRequests, serve_hosts};
 pub use peers::{Upgrade, Upgrades, serve_peers};
 pub use scrape::serve_metrics;

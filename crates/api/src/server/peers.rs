@@ -19,7 +19,7 @@ use tokio::net::UnixStream;
 use tokio_util::{either::Either, sync::CancellationToken};
 
 /// The limits for peer processes: higher than for an app, since a process calls for all of its apps.
-const LIMITS: Limits = Limits {
+pub(super) const LIMITS: Limits = Limits {
     header_bytes: 1024 * 1024,
     streams: 4096,
     connections: 8192,

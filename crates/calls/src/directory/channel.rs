@@ -6,7 +6,10 @@ use crate::{
     http_client::{Address, Admission, Host, Outgoing, Pool, PoolSettings, Protocol, Security},
     invoke::{NoRetryTraces, grpc::GRPC_STATUS},
     opaque::Opaque,
-    peers::{self, AppDescription, CallInfo, PeerAddress, PeerApp, PeerCredentials, RemoteApp},
+    peers::{
+        self, AppDescription, CallInfo, DirectRoute, PeerAddress, PeerApp, PeerCredentials,
+        RemoteApp,
+    },
     strip_hop_by_hop,
 };
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -498,8 +501,9 @@ impl AppChannel {
         timeouts: Timeouts,
     ) -> Result<Response<Body>, CallError> {
         self.add_headers(request);
+        let direct = self.peer.as_ref().and_then(PeerApp::route);
         let pool = match &self.remote {
-            None => self.pool(),
+            None => direct.map_or_else(|| self.pool(), DirectRoute::pool),
             Some(remote) => {
                 let caller = request.info.as_deref().and_then(|info| info.caller.as_ref());
                 remote.pool(caller, &self.connections, &self.world)?
@@ -519,7 +523,9 @@ impl AppChannel {
             },
             Err(mut error) => {
                 // A remote host that does not respond may recover soon, and discovery tracks its endpoints.
-                if self.remote.is_none() && peer.is_gone(&error) {
+                if let Some(direct) = direct {
+                    direct.failed(&error);
+                } else if self.remote.is_none() && peer.is_gone(&error) {
                     self.set_healthy(false);
                     error = CallError::Away { app: peer.app_id().to_owned() };
                 }
@@ -583,6 +589,12 @@ impl AppChannel {
             Some(remote) => remote.is_away(),
             None => self.route.load().pool.is_away(),
         }
+    }
+
+    /// Whether the app's runtime answers on a direct route. Without the store all runtimes are suspected, and this
+    /// tells those apart that are there.
+    pub(crate) fn is_reached_directly(&self) -> bool {
+        self.peer.iter().flat_map(|peer| &peer.direct).any(|direct| direct.is_open())
     }
 
     fn add_headers(&self, request: &mut Outgoing) {

@@ -32,6 +32,7 @@ use resolve::not_found;
 use std::{
     collections::HashMap,
     fmt,
+    sync::atomic::{AtomicBool, Ordering},
     sync::{Arc, Mutex, PoisonError, Weak},
 };
 use table::Table;
@@ -46,6 +47,8 @@ pub struct Directory {
     /// Boxed, because `ArcSwap` needs a sized type.
     connector: ArcSwapOption<Box<dyn PeerConnector>>,
     lookup: ArcSwapOption<Lookup>,
+    /// Whether other processes are expected, and their instances have not been set yet.
+    lacks_peers: AtomicBool,
 }
 
 #[derive(Default)]
@@ -152,6 +155,11 @@ impl Directory {
         })
     }
 
+    /// Says that an unknown app may be one of another process, until [`Directory::set_peer_instances`] is called.
+    pub fn expect_peer_instances(&self) {
+        self.lacks_peers.store(true, Ordering::Relaxed);
+    }
+
     /// Replaces the instances of apps of other processes.
     pub fn set_peer_instances(&self, apps: Vec<PeerInstance>) {
         self.change(|registered| {
@@ -166,6 +174,7 @@ impl Directory {
             };
             registered.peers = apps.into_iter().map(entry).collect();
         });
+        self.lacks_peers.store(false, Ordering::Relaxed);
     }
 
     /// Sets the zone of this process. Instances on this machine in another zone get only the calls that those in this

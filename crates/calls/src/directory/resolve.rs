@@ -4,7 +4,10 @@ use super::{Base, Directory, Instances, Target, table::Table};
 use crate::CallError;
 use outrigger_kernel::Deadline;
 use percent_encoding::percent_decode_str;
-use std::{borrow::Cow, sync::Arc};
+use std::{
+    borrow::Cow,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 /// The namespace of apps that name none.
 const DEFAULT: &str = "default";
@@ -55,7 +58,14 @@ impl Directory {
         );
         // An address with a dot names its namespace and matches nothing here, since no app id has a dot.
         let elsewhere = is_unknown.then(|| self.table.load().of_any_namespace(address).cloned());
-        elsewhere.flatten().map_or(found, |app| Ok(Target::App(app)))
+        match (elsewhere.flatten(), found) {
+            (Some(app), _) => Ok(Target::App(app)),
+            (_, Err(CallError::NotFound { app, namespace })) if self.lacks_peers.load(Relaxed) => {
+                let reason = "this runtime has not reached its store yet".to_owned();
+                Err(CallError::Unresolved { app, namespace, reason })
+            }
+            (_, found) => found,
+        }
     }
 
     async fn resolve_with_lookup(

@@ -11,11 +11,13 @@
 //! the request, which decides about a retry.
 //!
 //! All of this travels in headers whose names begin with `outrigger-peer-`. They are stripped from the requests and
-//! responses of apps. Runtimes on other hosts use the same protocol, over connections that authenticate the caller
-//! (`remote.rs`).
+//! responses of apps. Runtimes on other hosts use the same protocol, over connections that authenticate the calling
+//! runtime if they share the store (`direct.rs`), and else the calling app (`remote.rs`).
 
+mod direct;
 mod remote;
 
+pub use direct::DirectRoute;
 pub(crate) use remote::RemoteApp;
 pub use remote::{PeerAddress, PeerConnector, PeerCredentials};
 
@@ -69,6 +71,7 @@ pub struct PeerApp {
     callee: HeaderValue,
     on_gone: Box<dyn Fn() + Send + Sync>,
     suspected: Arc<AtomicBool>,
+    pub(crate) direct: Option<Arc<DirectRoute>>,
 }
 
 impl PeerApp {
@@ -76,7 +79,7 @@ impl PeerApp {
     #[must_use]
     pub fn new(app_id: &str, namespace: &str, on_gone: impl Fn() + Send + Sync + 'static) -> Self {
         let (callee, on_gone) = (joined(&[namespace, app_id]), Box::new(on_gone));
-        Self { app_id: app_id.to_owned(), callee, on_gone, suspected: Arc::default() }
+        Self { app_id: app_id.to_owned(), callee, on_gone, suspected: Arc::default(), direct: None }
     }
 
     /// Sets the flag that marks the app's process as suspected to be down. While it is set, new calls prefer other
@@ -84,6 +87,17 @@ impl PeerApp {
     #[must_use]
     pub fn suspected_by(self, suspected: Arc<AtomicBool>) -> Self {
         Self { suspected, ..self }
+    }
+
+    /// Sets the route that calls take in place of the socket, while it works.
+    #[must_use]
+    pub fn reached_by(self, direct: Option<Arc<DirectRoute>>) -> Self {
+        Self { direct, ..self }
+    }
+
+    /// The direct route, if the next call takes it.
+    pub(crate) fn route(&self) -> Option<&DirectRoute> {
+        self.direct.as_deref().filter(|direct| direct.is_preferred(self.is_suspected()))
     }
 
     pub(crate) fn is_suspected(&self) -> bool {

@@ -35,6 +35,10 @@ pub struct Instance {
     pub since_ms: u64,
     /// Its version.
     pub version: String,
+    /// Host and port at which runtimes of other hosts call its apps; empty if there is none.
+    pub direct_address: String,
+    /// The address of the cluster node whose data folder it uses; empty if there is none.
+    pub node: String,
 }
 
 /// An app that a process hosts.
@@ -121,6 +125,8 @@ impl Registry {
                 since_ms: instance.since_ms,
                 version: instance.version.clone(),
                 incarnation,
+                direct_address: instance.direct_address.clone(),
+                node: instance.node.clone(),
             };
             if known.as_ref() != Some(&row) {
                 tx.put(&INSTANCES, &key, &row, None);
@@ -172,8 +178,10 @@ impl Registry {
         for entry in rows(&*snapshot, INSTANCES.range(&())).await? {
             let (id,) = INSTANCES.decode_key(&entry.key)?;
             let row = INSTANCES.decode(entry.value.bytes)?;
-            let InstanceRow { pid, address, since_ms, version, incarnation } = row;
-            let instance = Instance { id: id.clone(), pid, address, since_ms, version };
+            let InstanceRow { pid, address, since_ms, version, incarnation, direct_address, node } =
+                row;
+            let instance =
+                Instance { id: id.clone(), pid, address, since_ms, version, direct_address, node };
             let revision = entry.value.revision;
             let process = RegisteredProcess { instance, incarnation, apps: Vec::new(), revision };
             processes.insert(id, process);

@@ -41,6 +41,12 @@ pub(super) struct InstanceRow {
     /// Its incarnation number, from 1; 0 in a row of a release that had none, and sent no heartbeats.
     #[prost(uint64, tag = "5")]
     pub(super) incarnation: u64,
+    /// Where runtimes of other hosts call its apps.
+    #[prost(string, tag = "6")]
+    pub(super) direct_address: String,
+    /// The address of its cluster node.
+    #[prost(string, tag = "7")]
+    pub(super) node: String,
 }
 
 /// An app that a process hosts.

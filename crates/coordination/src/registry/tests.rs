@@ -12,7 +12,15 @@ fn registry() -> Registry {
 
 fn instance(id: &str, pid: u32) -> Instance {
     let address = format!("{id}.sock");
-    Instance { id: id.to_owned(), pid, address, since_ms: 7, version: "1".to_owned() }
+    Instance {
+        id: id.to_owned(),
+        pid,
+        address,
+        since_ms: 7,
+        version: "1".to_owned(),
+        direct_address: "b:1".to_owned(),
+        node: "n:2".to_owned(),
+    }
 }
 
 fn app(id: &str, protocol: Option<&str>) -> App {

@@ -59,11 +59,13 @@ enum Role {
 }
 
 impl Failover {
-    /// Finds the engine, or opens it with `opener`; the task continues in the background.
+    /// Finds the engine, or opens it with `opener`; the task continues in the background. If it `may_search_on`, an
+    /// engine that is in use is left to that task.
     pub(super) async fn start(
         folder: &Path,
         world: Arc<dyn World>,
         opener: Option<Arc<Opener>>,
+        may_search_on: bool,
     ) -> Result<(Arc<Follower>, Self), ShareError> {
         let follower = Follower::new(world.clone());
         let (closing, closes) = watch::channel(None);
@@ -78,7 +80,13 @@ impl Failover {
             _running: runs,
         };
         // Set the route before returning, so that the first call does not wait.
-        let role = task.assume_role(task.find().await?);
+        let role = match task.find(may_search_on).await {
+            Err(error @ ShareError::InUse(_)) if may_search_on => {
+                follower.set_missing(Some(&error.to_string()));
+                Role::Searches
+            }
+            found => task.assume_role(found?),
+        };
         drop(world.spawn("data folder failover", Box::pin(task.run(role))));
         Ok((follower, Self { closing, running }))
     }
@@ -101,13 +109,16 @@ impl Drop for Failover {
 }
 
 impl Task {
-    /// Retries until the engine is found, the error is permanent, or the time is up.
-    async fn find(&self) -> Result<Found, ShareError> {
+    /// Retries until the engine is found, the error is permanent, or the time is up; or tries only `once`.
+    async fn find(&self, once: bool) -> Result<Found, ShareError> {
         let until = Deadline::after(&*self.world, OPEN_TIMEOUT);
         let mut attempt = 0;
         loop {
             let found = self.search(until).await;
-            if !matches!(found, Err(ShareError::InUse(_))) || until.expired(self.world.mono()) {
+            if once
+                || !matches!(found, Err(ShareError::InUse(_)))
+                || until.expired(self.world.mono())
+            {
                 return found;
             }
             attempt += 1;

@@ -9,7 +9,7 @@ pub use changes::{Change, Changes};
 pub use error::{BoxError, Refused, ShareError};
 pub use holder::Opened;
 
-use crate::client::{Follower, RemoteSnapshot};
+use crate::client::{Engine, Follower, RemoteSnapshot};
 use failover::Failover;
 use outrigger_kernel::{BoxFuture, Wall, World};
 use outrigger_keyspace::{
@@ -41,7 +41,24 @@ impl Shared {
         world: Arc<dyn World>,
         opener: impl Fn() -> Result<Opened, Refused> + Send + Sync + 'static,
     ) -> Result<Arc<Self>, ShareError> {
-        Self::start(folder, world, Some(Arc::new(opener)), false).await
+        let (follower, failover) =
+            Failover::start(folder, world, Some(Arc::new(opener)), false).await?;
+        Ok(Arc::new(Self { follower, failover, is_elsewhere: false }))
+    }
+
+    /// Like [`Shared::open`], but while the engine is in use and its holder does not answer, this process is a standby: it
+    /// keeps trying in the background, and calls wait as they do between two holders.
+    ///
+    /// # Errors
+    /// If the engine cannot be opened for another reason.
+    pub async fn open_or_stand_by(
+        folder: &Path,
+        world: Arc<dyn World>,
+        opener: impl Fn() -> Result<Opened, Refused> + Send + Sync + 'static,
+    ) -> Result<Arc<Self>, ShareError> {
+        let (follower, failover) =
+            Failover::start(folder, world, Some(Arc::new(opener)), true).await?;
+        Ok(Arc::new(Self { follower, failover, is_elsewhere: false }))
     }
 
     /// Like [`Shared::open`], for a process that never holds the folder.
@@ -49,27 +66,29 @@ impl Shared {
     /// # Errors
     /// If no process serves the folder, or the holder is incompatible or refuses the connection.
     pub async fn follow(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Self>, ShareError> {
-        Self::start(folder, world, None, false).await
+        let (follower, failover) = Failover::start(folder, world, None, false).await?;
+        Ok(Arc::new(Self { follower, failover, is_elsewhere: false }))
     }
 
     /// Like [`Shared::follow`], for the folder of another host: a proxy connects the socket in `folder` to its holder.
-    /// While that holder does not respond, calls wait as they do between two holders.
+    /// While that holder does not respond, also at first, calls wait as they do between two holders.
     ///
     /// # Errors
-    /// If no process serves the folder, or the holder is incompatible or refuses the connection.
+    /// If the holder is incompatible or refuses the connection.
     pub async fn elsewhere(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Self>, ShareError> {
-        let unreachable = || Err(Refused::InUse("the host of the store does not answer".into()));
-        Self::start(folder, world, Some(Arc::new(unreachable)), true).await
+        let unreachable = || Err(Refused::InUse("the store is on another host".into()));
+        let (follower, failover) =
+            Failover::start(folder, world, Some(Arc::new(unreachable)), true).await?;
+        Ok(Arc::new(Self { follower, failover, is_elsewhere: true }))
     }
 
-    async fn start(
-        folder: &Path,
-        world: Arc<dyn World>,
-        opener: Option<Arc<Opener>>,
-        is_elsewhere: bool,
-    ) -> Result<Arc<Self>, ShareError> {
-        let (follower, failover) = Failover::start(folder, world, opener).await?;
-        Ok(Arc::new(Self { follower, failover, is_elsewhere }))
+    /// Why no holder is known; `None` while there is one, or once this process has given up.
+    #[must_use]
+    pub fn missing(&self) -> Option<String> {
+        match &*self.follower.engine().borrow() {
+            Engine::Missing(why) => Some(why.as_deref().unwrap_or_default().to_owned()),
+            Engine::At(_) | Engine::Closed(_) => None,
+        }
     }
 
     /// Whether this process holds the folder.
@@ -128,12 +147,14 @@ impl KeySpace for Shared {
     }
 
     /// All processes of a machine share its clock; if the engine is ahead of it, its responses and heartbeats carry its
-    /// time. For another host, only that time is used.
+    /// time. For another host, only that time is used, once it is known.
     fn now(&self) -> Wall {
         let world = &self.follower.world;
         match self.follower.own() {
             Some(engine) => engine.now(),
-            None if self.is_elsewhere => self.follower.state.time(world.mono()),
+            None if self.is_elsewhere && self.follower.state.revision() > 0 => {
+                self.follower.state.time(world.mono())
+            }
             None => world.wall().max(self.follower.state.time(world.mono())),
         }
     }

@@ -2,7 +2,7 @@
 //! ([`StartedRuntime::stop`]).
 //!
 //! ```text
-//!   store open -> ports serve -> identities -> registry -> apps started -> app ports found -> ready
+//!   store open -> ports serve -> standby -> identities -> registry -> apps started -> app ports found -> ready
 //!     -> first signal, shutdown request or the only app's end
 //!       -> not ready, out of the directory -> block -> intake stops -> calls under way end -> apps end -> ports close
 //!         -> spans flushed -> out of the registry, store closed -> exit
@@ -134,6 +134,7 @@ pub(crate) async fn start(
     for app in &launch.apps {
         sidecars.push(node.add_app(app.settings.clone(), options.when_taken).await?);
     }
+    node.stand_by().await;
     node.start_identities(options.when_taken).await?;
     node.join_registry().await;
     if options.banner {

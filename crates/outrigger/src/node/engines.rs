@@ -32,7 +32,10 @@ use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
+    sync::{
+        Arc, Mutex, OnceLock, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use tokio::runtime::Handle;
@@ -67,10 +70,10 @@ type EngineSlot = Arc<Mutex<(Weak<Local>, Weak<Cluster>)>>;
 const MEMORY_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
 /// Delay after a failed attempt to claim the database.
-const CLAIM_PAUSE: Duration = Duration::from_millis(250);
+const CLAIM_PAUSE: Duration = Duration::from_millis(500);
 
 const OTHER_HOST: &str = "the runtime that has the data needs --enable-mtls and --peer-listen-address to serve other hosts; `outrigger ca token --store` there makes a token; a cluster needs its --cluster-secret instead";
-const DATABASE: &str = "check the URL and the server; a database that another host holds is used through that host, with --store outrigger://HOST:50002";
+const DATABASE: &str = "check the URL and the server";
 const ELSEWHERE: &str = "use another folder with --data-dir, or keep nothing with --ephemeral";
 
 /// Whether this process holds or shares the data folder.
@@ -173,16 +176,38 @@ impl Engines {
         Ok(shared)
     }
 
-    /// Claims the database, or joins the process on this machine that has claimed it.
+    /// Claims the database, or joins the process on this machine that has claimed it, or else stands by.
     async fn open_database(&self, url: &str, folder: &Path) -> Result<Arc<Shared>, ShareError> {
         let failed = |error: String| ShareError::Failed(error.into());
         let server = postgres::Server::read(url).map_err(failed)?;
-        let world = Arc::clone(&self.world);
+        let (world, has_started) = (Arc::clone(&self.world), Arc::new(AtomicBool::new(false)));
+        let started = Arc::clone(&has_started);
         let open = move || {
             let (server, world) = (server.clone(), Arc::clone(&world));
-            block_on(async move { open_postgres(&server, &world).await })?
+            let has_started = has_started.load(Ordering::Relaxed);
+            block_on(async move { open_postgres(&server, has_started, &world).await })?
         };
-        Shared::open(folder, Arc::clone(&self.world), open).await
+        let shared = Shared::open_or_stand_by(folder, Arc::clone(&self.world), open).await;
+        started.store(true, Ordering::Relaxed);
+        shared
+    }
+
+    /// While another host holds the database, waits until this one does.
+    pub(super) async fn stand_by(&self) {
+        let (DataLocation::Database(_), Some(shared)) = (&self.location, self.shared()) else {
+            return;
+        };
+        let mut changes = shared.changes();
+        if shared.missing().is_none() {
+            return;
+        }
+        tracing::warn!(
+            "another runtime holds the database; this one waits as a standby, and starts its apps when it takes over"
+        );
+        while shared.missing().is_some() {
+            changes.next().await;
+        }
+        tracing::info!("the wait as a standby is over");
     }
 
     /// The folder whose sockets give access to the data; `None` if the data is in memory or on another host.
@@ -348,9 +373,10 @@ impl std::fmt::Debug for Engines {
     }
 }
 
-/// Claims the database for this process.
+/// Claims the database for this process. Once the runtime `has_started`, it outlasts a server that is away.
 async fn open_postgres(
     server: &postgres::Server,
+    has_started: bool,
     world: &Arc<dyn World>,
 ) -> Result<Engine, Refused> {
     let host = nix::unistd::gethostname().unwrap_or_default();
@@ -363,7 +389,11 @@ async fn open_postgres(
         Err(error) => {
             // The current claim may belong to a killed process, and expire soon.
             world.sleep(CLAIM_PAUSE).await;
-            let is_held = matches!(error, postgres_engine::OpenError::InUse { .. });
+            let is_held = match error {
+                postgres_engine::OpenError::InUse { .. } => true,
+                postgres_engine::OpenError::Database(_) => has_started,
+                postgres_engine::OpenError::Newer { .. } => false,
+            };
             let message = format!("{}: {error}", server.place()).into();
             return Err(if is_held { Refused::InUse(message) } else { Refused::Failed(message) });
         }

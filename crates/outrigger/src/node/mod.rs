@@ -187,6 +187,22 @@ impl Node {
         if is_node { self.engines.durable().map(drop) } else { Ok(()) }
     }
 
+    /// While another host holds the database, waits until this one does.
+    pub(crate) async fn stand_by(&self) {
+        if let DataLocation::Database(database) = &self.settings.data
+            && self.settings.identity.enabled == Some(true)
+            && self.engines.shared().is_some_and(|shared| shared.missing().is_some())
+            && let seal = database.folder.join(identity::seal_file::NAME)
+            && !seal.exists()
+        {
+            tracing::warn!(
+                "this standby cannot serve other hosts without {}: copy it from the holder",
+                seal.display()
+            );
+        }
+        self.engines.stand_by().await;
+    }
+
     /// Logs which process holds the data folder, if that has changed.
     fn report_folder_role(&self) {
         let (Some(role), DataLocation::Folder(folder)) = (self.folder_role(), &self.settings.data)

@@ -302,6 +302,9 @@ pub(crate) static CATALOGUE: &[Setting] = &[
         .alias(&["peer-listen-address"])
         .default("127.0.0.1")
         .help("Address of the port for runtimes of other hosts."),
+    port("peer.direct-port", "direct-port").default("0").help(
+        "Port at which runtimes of other hosts that share the store call this one; 0 is any free one.",
+    ),
     seconds("peer.suspect-after", "suspect-after").between("2s", "720h").help(
         "Time without heartbeats after which calls skip a runtime that shares the data folder, at \
               least 2 s; judged by the usual gaps between its heartbeats when unset.",

@@ -33,6 +33,8 @@ pub(crate) struct NodeSettings {
     pub body_memory: usize,
     /// Heartbeats and failure detection among the processes that share the data folder.
     pub heartbeat_settings: HeartbeatSettings,
+    /// The port for direct calls of the runtimes that share the store; 0 for any free one.
+    pub direct_port: u16,
     /// The apps' identities towards other hosts.
     pub identity: IdentitySettings,
 }
@@ -185,13 +187,11 @@ impl fmt::Debug for StoreDatabase {
     }
 }
 
-/// The host that has the data folder, or the nodes of a cluster.
+/// The host that has the data folder, the hosts that may hold a database, or the nodes of a cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct StoreHost {
     /// The addresses, each as `host:port`.
     pub addresses: Vec<String>,
-    /// Host and port of the first address.
-    pub at: (String, u16),
     /// The secret, for a cluster.
     pub secret: Option<Secret>,
     /// The join token, needed for the first start.
@@ -203,7 +203,7 @@ pub(crate) struct StoreHost {
 }
 
 impl StoreHost {
-    /// Parses `outrigger://host[:port]`; for a cluster, several addresses with commas.
+    /// Parses `outrigger://host[:port]`, or several addresses with commas.
     fn read(
         text: &str,
         secret: Option<Secret>,
@@ -224,17 +224,11 @@ impl StoreHost {
         };
         let addresses =
             text.strip_prefix("outrigger://").and_then(cluster::addresses).ok_or_else(unusable)?;
-        if addresses.len() > 1 && secret.is_none() {
-            return Err(Failure::new("OUTR-0001", Exit::Usage, "a cluster is used with its secret")
-                .at(origin)
-                .help("give --cluster-secret with the secret, or with what `outrigger cluster token` prints on a node"));
-        }
         let at = cluster::host_and_port(&addresses[0]);
         let stores = data_dir::choose(layers.text("data.dir"), environment)?.join("stores");
         Ok(Self {
             folder: stores.join(format!("{}_{}", at.0.replace(':', "-"), at.1)),
             addresses,
-            at,
             secret,
             token: layers.owned("identity.join-token"),
             skew: layers.duration("identity.clock-skew").unwrap_or_default(),
@@ -324,6 +318,7 @@ impl NodeSettings {
                     ..HeartbeatSettings::default()
                 },
             },
+            direct_port: layers.served_port("peer.direct-port").number,
             identity: IdentitySettings::read(layers)?,
         })
     }

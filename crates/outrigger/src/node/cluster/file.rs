@@ -8,7 +8,7 @@ use outrigger_kernel::World;
 use serde::{Deserialize, Serialize};
 use std::{
     fs, io,
-    net::{SocketAddr, ToSocketAddrs, UdpSocket},
+    net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket},
     path::Path,
     sync::Arc,
 };
@@ -100,9 +100,14 @@ impl ClusterFile {
 }
 
 /// The address from which this machine reaches `other`. Nothing is sent.
-fn own_address(other: &str) -> Option<String> {
-    let other = other.to_socket_addrs().ok()?.next()?;
+pub(crate) fn own_ip(other: SocketAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind(if other.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
     socket.connect(other).ok()?;
-    Some(SocketAddr::new(socket.local_addr().ok()?.ip(), PORT).to_string())
+    Some(socket.local_addr().ok()?.ip())
+}
+
+/// The address of a node on this machine that reaches `other`.
+fn own_address(other: &str) -> Option<String> {
+    let own = own_ip(other.to_socket_addrs().ok()?.next()?)?;
+    Some(SocketAddr::new(own, PORT).to_string())
 }

@@ -8,9 +8,9 @@
 mod file;
 mod port;
 
-pub(crate) use file::ClusterFile;
+pub(crate) use file::{ClusterFile, own_ip};
 
-use super::peers::StoreServer;
+use super::peers::{Served, StoreServer};
 use crate::settings::cluster::ClusterSettings;
 use futures_util::future::join_all;
 use outrigger_engine_raft::{self as raft, Blocking, Cluster, NodeStatus, Options, tls};
@@ -79,8 +79,12 @@ pub(super) async fn open(
         node.close().await;
         return Err(error.into());
     }
-    let store =
-        StoreServer::new(folder, Some(Arc::clone(&node)), Arc::clone(world), port.stop.clone());
+    let store = StoreServer::new(
+        folder,
+        Served::Node(Arc::clone(&node)),
+        Arc::clone(world),
+        port.stop.clone(),
+    );
     drop(port.store.set(store));
     port.spawn(
         "cluster file",

@@ -149,7 +149,11 @@ impl Node {
         {
             let workload =
                 identities.first_certificate(STORE.0, STORE.1).await.map_err(Failure::internal)?;
-            let requests = peers.serve_hosts(folder, identities.stop.clone());
+            let requests = peers.serve_hosts(
+                folder,
+                self.engines.space(Backend::Engine)?,
+                identities.stop.clone(),
+            );
             let hosted = Hosted::new(workload).map_err(Failure::internal)?;
             drop(identities.store.set((hosted, requests)));
         }

@@ -1,7 +1,12 @@
 //! Membership of the processes that share the data folder: reconciles this process's view with the registry whenever either
 //! may have changed.
+//!
+//! A process leaves the registry when it loses the store's host, also because that host restarts. Its apps stay callable
+//! here for as long as it answers on a direct route.
 
-use super::{App, Heartbeats, Instance, Node, PeerProcesses, PeerSockets, Registry};
+use super::{
+    App, Heartbeats, Instance, Node, PeerProcesses, PeerSockets, Registry, direct::DirectCalls,
+};
 use crate::node::FolderRole;
 use futures_util::{StreamExt, stream};
 use outrigger_calls::{AppChannel, Directory, PeerApp, PeerInstance};
@@ -11,7 +16,7 @@ use outrigger_kernel::{BoxFuture, World};
 use std::{
     collections::{BTreeSet, HashMap},
     future::{pending, ready},
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, PoisonError, Weak, atomic::AtomicBool},
     time::Duration,
 };
 use tokio::sync::Notify;
@@ -41,8 +46,16 @@ impl RefusedSockets {
     }
 }
 
-/// Process, namespace, app, protocol.
-type ChannelKey = (String, String, String, String);
+/// All that a channel is made from.
+#[derive(PartialEq, Eq, Hash)]
+struct ChannelKey {
+    process: String,
+    direct_address: String,
+    is_registered: bool,
+    namespace: String,
+    app: String,
+    protocol: String,
+}
 
 /// This process's view of the other processes.
 pub(super) struct Members {
@@ -55,7 +68,10 @@ pub(super) struct Members {
     refused_sockets: Arc<RefusedSockets>,
     heartbeats: Arc<Heartbeats>,
     own: Instance,
+    /// The processes whose apps are callable.
+    published: Vec<RegisteredProcess>,
     channels: HashMap<ChannelKey, Arc<AppChannel>>,
+    direct: DirectCalls,
     /// Whether to probe all sockets: set at startup and when a process has left.
     probe_all: bool,
 }
@@ -76,7 +92,9 @@ impl Members {
             refused_sockets: Arc::clone(peers.heartbeats.refused_sockets()),
             heartbeats: Arc::clone(&peers.heartbeats),
             own: peers.heartbeats.own().clone(),
+            published: Vec::new(),
             channels: HashMap::new(),
+            direct: DirectCalls::new(peers),
             probe_all: true,
         }
     }
@@ -104,11 +122,13 @@ impl Members {
                 () = changed.notified() => {}
                 () = refused_sockets.notify.notified() => {}
                 change = next(&mut changes) => {
-                    if !self.must_probe(change) {
+                    if self.must_probe(change) {
+                        self.probe_all = true;
+                        once_more = Some(self.world.sleep(REPROBE_DELAY));
+                    } else if self.sockets.remote().is_none() {
+                        // Otherwise this host may have come back with another address.
                         continue;
                     }
-                    self.probe_all = true;
-                    once_more = Some(self.world.sleep(REPROBE_DELAY));
                 }
                 () = finished(&mut once_more) => self.probe_all = true,
                 () = again => pause = (pause * 2).min(BACKOFF.1),
@@ -138,7 +158,12 @@ impl Members {
 
     /// Announces this process's apps, reads those of the other processes, and removes dead processes.
     pub(super) async fn reconcile(&mut self) -> Result<(), RegistryError> {
-        let Some(apps) = self.node.upgrade().map(|node| node.hosted_apps()) else { return Ok(()) };
+        let Some(node) = self.node.upgrade() else { return Ok(()) };
+        if let Some(store) = self.sockets.remote() {
+            self.direct.describe(&mut self.own, &node, store).await;
+        }
+        let apps = node.hosted_apps();
+        drop(node);
         self.registry.announce(&self.own, &apps).await?;
         let mut processes = self.registry.processes().await?;
         self.node
@@ -150,7 +175,7 @@ impl Members {
         let own = own.map(|process| process.incarnation).max().unwrap_or_default();
         let mut refused_sockets = self.refused_sockets.take();
         // Drop the channels to sockets that refused; a reopened socket gets a new channel.
-        self.channels.retain(|(process, ..), _| !refused_sockets.contains(process));
+        self.channels.retain(|key, _| !refused_sockets.contains(&key.process));
         if self.probe_all {
             refused_sockets.extend(processes.iter().map(|process| process.instance.id.clone()));
             refused_sockets.extend(self.sockets.all());
@@ -164,7 +189,7 @@ impl Members {
             tried.buffer_unordered(CONCURRENT_PROBES_MAX).filter_map(ready).collect().await;
         processes.retain(|process| !gone.contains(&process.instance.id));
         self.heartbeats.follow(own, &processes);
-        self.publish(&processes);
+        self.publish(processes);
         if let Some(node) = self.node.upgrade() {
             node.registry_changed();
         }
@@ -188,15 +213,31 @@ impl Members {
         Ok(())
     }
 
-    /// Makes the apps of the other processes callable here.
-    fn publish(&mut self, processes: &[RegisteredProcess]) {
+    /// Makes the apps of the registered `processes` callable here, and keeps those that answer directly.
+    fn publish(&mut self, mut processes: Vec<RegisteredProcess>) {
+        let registered: BTreeSet<_> = processes.iter().map(|it| it.instance.id.clone()).collect();
+        for known in self.published.drain(..).filter(|it| !registered.contains(&it.instance.id)) {
+            match self.direct.route(&known.instance.id) {
+                Some(route) if route.is_open() => processes.push(known),
+                _ => self.sockets.remote().iter().for_each(|it| it.forget(&known.instance.id)),
+            }
+        }
+        if let Some(store) = self.sockets.remote() {
+            self.direct.follow(&processes, store);
+        }
         let mut channels = HashMap::new();
         let mut apps = Vec::new();
-        for RegisteredProcess { instance, apps: hosted, .. } in processes {
+        for RegisteredProcess { instance, apps: hosted, .. } in &processes {
             for App { id, namespace, protocol, profile } in hosted {
                 let channel = protocol.as_ref().and_then(|protocol| {
-                    let known =
-                        (instance.id.clone(), namespace.clone(), id.clone(), protocol.clone());
+                    let known = ChannelKey {
+                        process: instance.id.clone(),
+                        direct_address: instance.direct_address.clone(),
+                        is_registered: registered.contains(&instance.id),
+                        namespace: namespace.clone(),
+                        app: id.clone(),
+                        protocol: protocol.clone(),
+                    };
                     let channel = match self.channels.get(&known) {
                         Some(channel) => Arc::clone(channel),
                         None => self.open_channel(&known)?,
@@ -216,19 +257,24 @@ impl Members {
                 });
             }
         }
-        self.channels = channels;
+        (self.channels, self.published) = (channels, processes);
         self.directory.set_peer_instances(apps);
     }
 
     fn open_channel(
         &self,
-        (process, namespace, app, protocol): &ChannelKey,
+        ChannelKey { process, is_registered, namespace, app, protocol, .. }: &ChannelKey,
     ) -> Option<Arc<AppChannel>> {
         let protocol = protocol.parse().ok()?;
         let socket = self.sockets.http_of(process).ok()?;
         let (refused_sockets, name) = (Arc::clone(&self.refused_sockets), process.clone());
+        let suspicion = match is_registered {
+            true => self.heartbeats.suspicion_of(process),
+            false => Arc::new(AtomicBool::new(true)),
+        };
         let peer = PeerApp::new(app, namespace, move || refused_sockets.add(&name))
-            .suspected_by(self.heartbeats.suspicion_of(process));
+            .suspected_by(suspicion)
+            .reached_by(self.direct.route(process).cloned());
         Some(AppChannel::to_local_peer(protocol, socket, peer, Arc::clone(&self.world)))
     }
 }

@@ -12,12 +12,13 @@
 //! nothing. Otherwise all exchange heartbeats once a second (`heartbeats.rs`), so that calls avoid a silent process. A
 //! deleted socket is recreated.
 
+mod direct;
 mod heartbeats;
 mod members;
 mod remote;
 mod sockets;
 
-pub(super) use remote::StoreServer;
+pub(super) use remote::{Served, StoreServer};
 pub(crate) use sockets::connect;
 
 use super::{Node, cluster::ClusterFile};
@@ -137,8 +138,13 @@ impl PeerProcesses {
     }
 
     /// The handler for runtimes of other hosts that use the data folder `folder`; serves until `stop`.
-    pub(super) fn serve_hosts(&self, folder: &Path, stop: CancellationToken) -> StoreRequests {
-        let server = StoreServer::new(folder, None, Arc::clone(&self.world), stop);
+    pub(super) fn serve_hosts(
+        &self,
+        folder: &Path,
+        space: Space,
+        stop: CancellationToken,
+    ) -> StoreRequests {
+        let server = StoreServer::new(folder, Served::Single(space), Arc::clone(&self.world), stop);
         StoreRequests::new(move |request| Box::pin(Arc::clone(&server).handle(request)))
     }
 
@@ -177,6 +183,7 @@ impl PeerProcesses {
         let open = self.open.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(open) = open else { return };
         self.heartbeats.set_node(node);
+        node.directory.expect_peer_instances();
         let first = self.serve(node, open);
         self.spawn("peer sockets", Arc::clone(self).keep_open(Arc::downgrade(node), first));
         let registry = Registry::new(space);
@@ -272,6 +279,7 @@ pub(super) fn local_instance(id: &str, world: &dyn World) -> Instance {
         address: format!("peers/{id}.sock"),
         since_ms: world.wall().0,
         version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..Instance::default()
     }
 }
 

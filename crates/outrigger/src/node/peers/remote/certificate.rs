@@ -5,11 +5,11 @@ use super::{CONNECT_TIMEOUT, PAUSE};
 use crate::{
     node::identity::{
         files,
-        joining::{self, JoinError},
+        joining::{self, AuthorityAddress, JoinError},
     },
-    settings::node::StoreHost,
+    settings::{cluster::host_and_port, node::StoreHost},
 };
-use outrigger_identity::{KeyRequest, STORE, Workload};
+use outrigger_identity::{Credentials, KeyRequest, STORE, Workload};
 use outrigger_kernel::{Deadline, World};
 use std::{sync::Arc, time::Duration};
 
@@ -29,12 +29,14 @@ pub(super) async fn obtain(
     }
     let token = host.token.as_deref().ok_or(
         "this host may not use that store yet, or its certificate has expired: pass --join-token with what \
-         `outrigger ca token --store` prints there",
+         `outrigger ca token --store` prints there; for a cluster, pass its --cluster-secret",
     )?;
     let deadline = Deadline::after(&**world, CONNECT_TIMEOUT);
     let key = KeyRequest::new().map_err(|refused| refused.to_string())?;
     let credentials = loop {
-        match joining::join(&host.at, token, key.clone(), STORE, world).await {
+        let key = &key;
+        let join = |at| async move { joining::join(&at, token, key.clone(), STORE, world).await };
+        match at_any(host, join).await {
             Err(JoinError::Unreachable(_)) if !deadline.expired(world.mono()) => {
                 world.sleep(PAUSE).await;
             }
@@ -45,12 +47,29 @@ pub(super) async fn obtain(
     Workload::new(credentials, Arc::clone(world)).map_err(|refused| refused.to_string())
 }
 
+/// Makes a request at one address of `host` after the other, until one answers.
+async fn at_any<F: Future<Output = Result<Credentials, JoinError>>>(
+    host: &StoreHost,
+    request: impl Fn(AuthorityAddress) -> F,
+) -> Result<Credentials, JoinError> {
+    let mut reasons = Vec::new();
+    for address in &host.addresses {
+        match request(host_and_port(address)).await {
+            Err(JoinError::Unreachable(reason)) => reasons.push(reason),
+            answer => return answer,
+        }
+    }
+    Err(JoinError::Unreachable(reasons.join("; ")))
+}
+
 /// Renews the certificate after two thirds of each lifetime.
 pub(super) async fn renew(host: StoreHost, workload: Arc<Workload>, world: Arc<dyn World>) {
     loop {
         let due = workload.renew_at().since(world.wall());
         world.sleep(due.max(RENEWAL_INTERVAL_MIN)).await;
-        let renewed = joining::renew(&host.at, &workload, &world).await;
+        let (workload, world) = (&workload, &world);
+        let renew = |at| async move { joining::renew(&at, workload, world).await };
+        let renewed = at_any(&host, renew).await;
         let renewed = renewed.and_then(|new| {
             workload.replace(new.clone())?;
             Ok(new)

@@ -1,12 +1,12 @@
-//! Finds the hosts of a remote store (the one with its data folder, or the nodes of a cluster), and the host that a process
-//! runs on.
+//! Finds the hosts of a remote store (the one with its data folder, the holder of its database, or the nodes of a cluster),
+//! and the host that a process runs on.
 
 use super::{BASE, PROCESSES};
 use crate::settings::cluster::{Secret, host_and_port};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream::FuturesUnordered};
 use http::{Method, Request, Response, StatusCode, Uri};
-use outrigger_calls::{AppChannel, Body, ClientTls, PeerAddress, Timeouts, body};
+use outrigger_calls::{AppChannel, Body, CallError, ClientTls, PeerAddress, Timeouts, body};
 use outrigger_engine_raft::tls;
 use outrigger_kernel::{Deadline, World, within};
 use serde::{Deserialize, Serialize};
@@ -17,17 +17,21 @@ use std::{
     time::Duration,
 };
 
-/// Response timeouts: for a single host, and for a node of a cluster.
+/// Response timeouts: for the only host, and for one of several.
 const RESPONSE_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(3));
+/// How often a host is asked whether it can serve, if there are others.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum size of a list of nodes.
 const LIST_BYTES_MAX: usize = 8 * 1024;
 
-/// A node's description of its cluster.
-#[derive(Serialize, Deserialize)]
+/// A host's description of its store. Outside a cluster there is no id and no list of addresses.
+#[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Nodes {
     pub(super) cluster: u64,
-    pub(super) has_leader: bool,
+    /// Whether reads and writes through this host work.
+    #[serde(rename = "hasLeader")]
+    pub(super) can_serve: bool,
     pub(super) addresses: Vec<String>,
 }
 
@@ -67,6 +71,11 @@ impl StoreHosts {
         Ok(Self { is_cluster: true, ..Self::one(given, tls, world) })
     }
 
+    /// Whether another host can take the place of one that fails.
+    pub(super) fn has_several(&self) -> bool {
+        self.is_cluster || self.given.len() > 1
+    }
+
     fn known(&self) -> MutexGuard<'_, HostCache> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -85,7 +94,7 @@ impl StoreHosts {
         path: &str,
         body: Body,
     ) -> io::Result<Response<Body>> {
-        let within = if self.is_cluster { RESPONSE_TIMEOUTS.1 } else { RESPONSE_TIMEOUTS.0 };
+        let within = if self.has_several() { RESPONSE_TIMEOUTS.1 } else { RESPONSE_TIMEOUTS.0 };
         let timeouts =
             Timeouts::stream(Duration::MAX).answer_by(Deadline::after(&*self.world, within));
         self.send_with_timeouts(host, method, path, body, timeouts).await
@@ -111,7 +120,14 @@ impl StoreHosts {
                     Arc::clone(&self.world),
                 )
             }));
-        let response = channel.send_with(request, timeouts).await.map_err(io::Error::other)?;
+        let response = channel.send_with(request, timeouts).await.map_err(|error| match error {
+            CallError::Tls { .. } => io::Error::new(io::ErrorKind::PermissionDenied, error),
+            CallError::Timeout { .. } => {
+                self.reconnect(host);
+                io::Error::other(error)
+            }
+            _ => io::Error::other(error),
+        })?;
         match response.status() {
             status if status.is_success() => Ok(response),
             StatusCode::NOT_FOUND => Err(io::ErrorKind::NotFound.into()),
@@ -119,8 +135,17 @@ impl StoreHosts {
         }
     }
 
-    /// Sends a GET to all hosts concurrently, and yields the responses as they arrive.
-    fn get_from_all(&self, path: &str) -> impl Stream<Item = (String, io::Result<Bytes>)> + Unpin {
+    /// Makes new connections to `host` from now on, since the open ones may be dead without being closed.
+    pub(super) fn reconnect(&self, host: &str) {
+        self.known().channels.remove(host);
+    }
+
+    /// Sends a GET to `hosts` concurrently, and yields the responses as they arrive.
+    fn get_from(
+        &self,
+        hosts: Vec<String>,
+        path: &str,
+    ) -> impl Stream<Item = (String, io::Result<Bytes>)> + Unpin {
         let send = move |host: String| async move {
             let response = async {
                 let response = self.send(&host, Method::GET, path, body::empty()).await?;
@@ -135,41 +160,67 @@ impl StoreHosts {
             let response = response.await;
             (host, response)
         };
-        self.addresses().into_iter().map(send).collect::<FuturesUnordered<_>>()
+        hosts.into_iter().map(send).collect::<FuturesUnordered<_>>()
     }
 
-    /// Picks a host: in a cluster a reachable node, preferably one that has a leader. Also updates the list of members.
+    /// Picks a reachable host, preferably one that can serve. Also updates the list of members.
     pub(super) async fn any(&self) -> io::Result<String> {
+        match self.given.first() {
+            Some(only) if !self.has_several() => Ok(only.clone()),
+            _ => Ok(self.best_of(self.addresses()).await?.0),
+        }
+    }
+
+    /// The first of `hosts` that can serve, or else one that answers; and whether it can.
+    async fn best_of(&self, hosts: Vec<String>) -> io::Result<(String, bool)> {
         let mut found = Err(io::Error::other(
             "its nodes belong to another cluster now; restart this runtime to use that",
         ));
-        if !self.is_cluster {
-            return self.given.first().cloned().ok_or_else(|| io::ErrorKind::InvalidInput.into());
-        }
-        let mut responses = self.get_from_all("nodes");
+        let mut responses = self.get_from(hosts, "nodes");
         while let Some((host, response)) = responses.next().await {
             match response.and_then(|bytes| Ok(serde_json::from_slice::<Nodes>(&bytes)?)) {
                 Ok(nodes) if self.known().cluster.is_some_and(|own| own != nodes.cluster) => {}
                 Ok(nodes) => found = Ok((host, nodes)),
+                // Not every release describes a store that is no cluster.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    found = Ok((host, Nodes { can_serve: true, ..Nodes::default() }));
+                }
                 Err(error) => found = found.or(Err(error)),
             }
-            if found.as_ref().is_ok_and(|(_, nodes)| nodes.has_leader) {
+            if found.as_ref().is_ok_and(|(_, nodes)| nodes.can_serve) {
                 break;
             }
         }
         let ((host, nodes), mut known) = (found?, self.known());
         (known.cluster, known.members) = (Some(nodes.cluster), nodes.addresses);
-        Ok(host)
+        Ok((host, nodes.can_serve))
+    }
+
+    /// Waits until `host` has twice in a row been unable to serve, which an election does not cause, and another host can.
+    pub(super) async fn until_better_than(&self, host: &str) {
+        let mut failures = 0;
+        while self.has_several() {
+            self.world.sleep(CHECK_INTERVAL).await;
+            let can_serve = matches!(self.best_of(vec![host.to_owned()]).await, Ok((_, true)));
+            failures = if can_serve { 0 } else { failures + 1 };
+            if failures >= 2
+                && matches!(self.best_of(self.addresses()).await, Ok((best, true)) if best != host)
+            {
+                return;
+            }
+        }
+        std::future::pending().await
     }
 
     /// Finds the host of `process`; [`io::ErrorKind::NotFound`] if the process is gone. In a cluster, a process also
     /// counts as gone if neither this process nor the leader can reach its node.
     pub(super) async fn locate(&self, process: &str) -> io::Result<String> {
         self.forget(process);
-        self.any().await?;
+        let holder = self.any().await?;
+        let hosts = if self.is_cluster { self.addresses() } else { vec![holder] };
         let (path, mut silent, mut reachable) =
             (format!("{PROCESSES}{process}"), Vec::new(), Vec::new());
-        let mut responses = self.get_from_all(&path);
+        let mut responses = self.get_from(hosts, &path);
         while let Some((host, response)) = responses.next().await {
             match response {
                 Ok(_) => {

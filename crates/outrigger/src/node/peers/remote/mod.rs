@@ -15,35 +15,45 @@
 //! token. It grants the same access as a process of the same user on that host.
 //!
 //! In a cluster every node is such a host, and the cluster's secret replaces the identity. A runtime without data
-//! attaches to one node, and to another when that one fails. Every runtime, including a node's, reaches a process
-//! through that process's node.
+//! attaches to one node, and to another when that one fails or cannot serve. Every runtime, including a node's, reaches a process
+//! through that process's node. Calls take this way only if there is no [direct](super::direct) one.
 
 mod certificate;
 mod hosts;
 mod server;
 mod streams;
 
-pub(crate) use server::StoreServer;
+pub(crate) use server::{Served, StoreServer};
 pub(super) use streams::is_process;
 
 use super::{
+    direct::DirectTls,
     members::RefusedSockets,
     sockets::{Open, PeerSockets},
 };
-use crate::{node::cluster::ClusterFile, settings::node::StoreHost};
+use crate::{
+    node::cluster::{ClusterFile, own_ip},
+    settings::{
+        cluster::{Secret, host_and_port},
+        node::StoreHost,
+    },
+};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, stream};
 use hosts::StoreHosts;
 use http::Method;
+use outrigger_api::DirectCallers;
 use outrigger_calls::{Body, ClientTls, Timeouts, body};
 use outrigger_coordination::nodes::HEARTBEAT_BYTES_MAX;
+use outrigger_engine_raft::tls;
 use outrigger_engine_remote::SocketPath;
-use outrigger_identity::{Identity, STORE};
-use outrigger_kernel::{Deadline, World};
+use outrigger_identity::{Identity, STORE, Workload, peer};
+use outrigger_kernel::World;
 use std::{
     collections::HashMap,
     io,
+    net::IpAddr,
     os::unix::net::UnixDatagram,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
@@ -59,8 +69,10 @@ use tokio_util::sync::CancellationToken;
 const BASE: &str = "/store/1/";
 /// The prefix of the path to a process.
 const PROCESSES: &str = "processes/";
-/// How long startup waits for an unreachable host.
+/// How long startup waits for a host that gives no certificate, or does not accept this one, before it fails.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long startup waits for an unreachable host, before it goes on without the store.
+const START_DELAY: Duration = Duration::from_secs(2);
 /// Delay before a retry.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Number of long-poll requests that wait on the other host for a connection to this process.
@@ -71,6 +83,9 @@ const QUEUE: usize = 256;
 /// The client of a store on another host, and of the processes on other hosts.
 pub(crate) struct RemoteStore {
     hosts: StoreHosts,
+    pub(super) direct: DirectTls,
+    /// The address of the cluster node that this process belongs to; empty if it has no data.
+    pub(super) node: String,
     /// The folder with the proxy sockets.
     folder: PathBuf,
     attachment: ArcSwapOption<Attachment>,
@@ -84,21 +99,52 @@ pub(crate) struct RemoteStore {
 /// This process's attachment to a host.
 struct Attachment {
     host: String,
+    /// The address from which this process reaches it.
+    own_ip: Option<IpAddr>,
     /// The queue of heartbeats for that host.
     outgoing: mpsc::Sender<Bytes>,
     detached: CancellationToken,
 }
 
+/// How the runtimes of a cluster call each other.
+fn cluster_tls(secret: &Secret) -> io::Result<DirectTls> {
+    let (mut client, mut server) = tls::configs(&secret.0)?;
+    (client.alpn_protocols, server.alpn_protocols) = (vec![b"h2".to_vec()], vec![b"h2".to_vec()]);
+    let client = ClientTls::mutual(client, tls::SERVER_NAME).map_err(io::Error::other)?;
+    Ok(DirectTls { client, callers: DirectCallers { tls: Arc::new(server), admits: |_| true } })
+}
+
+/// How the runtimes with a certificate for a store call each other, and its host.
+fn store_tls(workload: &Arc<Workload>) -> io::Result<DirectTls> {
+    let client = workload.calling(STORE.0, STORE.1).map_err(io::Error::other)?;
+    let client = ClientTls::mutual(client, &Identity::server_name(STORE.0, STORE.1));
+    let callers = DirectCallers {
+        tls: workload.server().map_err(io::Error::other)?,
+        admits: |chain| matches!(peer(Some(chain)), Ok(Some((it, _))) if it.is_app(STORE.0, STORE.1)),
+    };
+    Ok(DirectTls { client: client.map_err(io::Error::other)?, callers })
+}
+
 impl RemoteStore {
     fn new(
-        hosts: StoreHosts,
+        (hosts, direct, node): (StoreHosts, DirectTls, String),
         folder: PathBuf,
         refused_sockets: Arc<RefusedSockets>,
         world: Arc<dyn World>,
     ) -> Arc<Self> {
         let (attachment, processes, stop) =
             (ArcSwapOption::empty(), Mutex::default(), CancellationToken::new());
-        Arc::new(Self { hosts, folder, attachment, processes, refused_sockets, world, stop })
+        Arc::new(Self {
+            hosts,
+            direct,
+            node,
+            folder,
+            attachment,
+            processes,
+            refused_sockets,
+            world,
+            stop,
+        })
     }
 
     /// A client for a process of a cluster node: proxies sockets in `folder` to the processes of the other nodes.
@@ -110,13 +156,15 @@ impl RemoteStore {
     ) -> io::Result<Arc<Self>> {
         let hosts =
             StoreHosts::cluster(vec![file.address.clone()], &file.secret, Arc::clone(&world))?;
-        Ok(Self::new(hosts, folder, refused_sockets, world))
+        let place = (hosts, cluster_tls(&file.secret)?, file.address.clone());
+        Ok(Self::new(place, folder, refused_sockets, world))
     }
 
-    /// Joins the store at `host` as the process with the sockets `own`, and opens a proxy for the engine in `folder`.
+    /// Joins the store at `host` as the process with the sockets `own`, and opens a proxy for the engine in `folder`. A host
+    /// that cannot be reached is joined in the background.
     ///
     /// # Errors
-    /// When no certificate can be obtained, the host stays unreachable, or the proxy socket cannot be opened.
+    /// When no certificate can be obtained, the host is not trusted, or the proxy socket cannot be opened.
     pub(super) async fn open(
         host: &StoreHost,
         folder: &Path,
@@ -125,28 +173,17 @@ impl RemoteStore {
         world: Arc<dyn World>,
     ) -> io::Result<Arc<Self>> {
         let (given, mut renewing) = (host.addresses.clone(), None);
-        let hosts = if let Some(secret) = &host.secret {
-            StoreHosts::cluster(given, secret, Arc::clone(&world))?
+        let (hosts, direct) = if let Some(secret) = &host.secret {
+            (StoreHosts::cluster(given, secret, Arc::clone(&world))?, cluster_tls(secret)?)
         } else {
             let workload = certificate::obtain(host, &world).await.map_err(io::Error::other)?;
-            let tls = workload.calling(STORE.0, STORE.1).map_err(io::Error::other)?;
-            let tls = ClientTls::mutual(tls, &Identity::server_name(STORE.0, STORE.1));
+            let direct = store_tls(&workload)?;
             renewing = Some(certificate::renew(host.clone(), workload, Arc::clone(&world)));
-            StoreHosts::one(given, tls.map_err(io::Error::other)?, Arc::clone(&world))
+            (StoreHosts::one(given, Arc::clone(&direct.client), Arc::clone(&world)), direct)
         };
-        let store = Self::new(hosts, own.proxies(), refused_sockets, world);
-        let (deadline, mut reported) = (Deadline::after(&*store.world, CONNECT_TIMEOUT), false);
-        let attached = loop {
-            match store.attach(own).await {
-                Err(error) if !deadline.expired(store.world.mono()) => {
-                    if !std::mem::replace(&mut reported, true) {
-                        tracing::warn!("waiting for the store {host}: {error}");
-                    }
-                    store.world.sleep(PAUSE).await;
-                }
-                attached => break attached?,
-            }
-        };
+        let store =
+            Self::new((hosts, direct, String::new()), own.proxies(), refused_sockets, world);
+        let attached = store.attach_at_start(host, own).await?;
         let (engine, stop) = (SocketPath::of_folder(folder).listen()?, &store.stop);
         store.spawn(
             "store of another host",
@@ -158,6 +195,43 @@ impl RemoteStore {
             .into_iter()
             .for_each(|renewing| store.spawn("certificate for a store", stop, renewing));
         Ok(store)
+    }
+
+    /// `None` if the host cannot be reached.
+    async fn attach_at_start(
+        self: &Arc<Self>,
+        host: &StoreHost,
+        own: &Arc<PeerSockets>,
+    ) -> io::Result<Option<(Body, Arc<Attachment>)>> {
+        let (begun, mut reported) = (self.world.mono(), false);
+        loop {
+            let error = match self.attach(own).await {
+                Ok(attached) => return Ok(Some(attached)),
+                Err(error) => error,
+            };
+            let waited = self.world.mono().since(begun);
+            if error.kind() != io::ErrorKind::PermissionDenied && waited >= START_DELAY {
+                tracing::warn!(
+                    "starting without the store {host}, until it can be reached: {error}"
+                );
+                return Ok(None);
+            }
+            if waited >= CONNECT_TIMEOUT {
+                return Err(error);
+            }
+            if !std::mem::replace(&mut reported, true) {
+                tracing::warn!("waiting for the store {host}: {error}");
+            }
+            self.world.sleep(PAUSE).await;
+        }
+    }
+
+    /// The name or address at which other hosts reach this one; `None` while this process is not attached.
+    pub(super) fn own_host(&self) -> Option<String> {
+        if !self.node.is_empty() {
+            return Some(host_and_port(&self.node).0);
+        }
+        Some(self.attachment.load().as_ref()?.own_ip?.to_string())
     }
 
     fn spawn(
@@ -180,7 +254,10 @@ impl RemoteStore {
         let path = format!("attach/{}", own.own);
         let response =
             self.hosts.send(&host, Method::POST, &path, streams::queued(outgoing_queue)).await?;
-        let attachment = Arc::new(Attachment { host, outgoing, detached: self.stop.child_token() });
+        let addresses = tokio::net::lookup_host(host.clone()).await;
+        let own_ip = addresses.ok().and_then(|mut all| all.find_map(own_ip));
+        let attachment =
+            Arc::new(Attachment { host, own_ip, outgoing, detached: self.stop.child_token() });
         for _ in 0..ACCEPTING {
             let accepting = Arc::clone(self).accept(attachment.host.clone(), Arc::clone(own));
             self.spawn("connections from another host", &attachment.detached, accepting);
@@ -189,10 +266,11 @@ impl RemoteStore {
         Ok((response.into_body(), attachment))
     }
 
-    /// Receives the heartbeats of the other host, and attaches again whenever the connection is lost.
+    /// Receives the heartbeats of the other host, and attaches again whenever the connection is lost or another
+    /// host can serve and this one cannot.
     async fn stay_attached(
         self: Arc<Self>,
-        mut attached: (Body, Arc<Attachment>),
+        mut attached: Option<(Body, Arc<Attachment>)>,
         own: Arc<PeerSockets>,
     ) {
         let sender = UnixDatagram::unbound()
@@ -203,32 +281,42 @@ impl RemoteStore {
                 tracing::debug!(%error, "a heartbeat of another host could not be forwarded");
             }
         };
-        let timeout =
-            if self.hosts.is_cluster { streams::FAILOVER_TIMEOUT } else { streams::IDLE_TIMEOUT };
+        let timeout = if self.hosts.has_several() {
+            streams::FAILOVER_TIMEOUT
+        } else {
+            streams::IDLE_TIMEOUT
+        };
         loop {
-            let (from, attachment) = attached;
-            streams::exchange_heartbeats(
-                from,
-                &attachment.outgoing,
-                on_heartbeat,
-                (&*self.world, timeout),
-                &self.stop,
-            )
-            .await;
-            self.attachment.store(None);
-            attachment.detached.cancel();
-            tracing::warn!(
-                host = attachment.host,
-                "the host of the store does not answer; connecting again"
-            );
-            attached = loop {
-                match self.attach(&own).await {
-                    Ok(attached) => break attached,
-                    Err(error) => tracing::debug!(%error, "the host of the store does not answer"),
-                }
-                self.world.sleep(PAUSE).await;
+            let (from, attachment) = match attached.take() {
+                Some(attached) => attached,
+                None => self.attach_again(&own).await,
             };
-            tracing::info!(host = attached.1.host, "the host of the store answers again");
+            let (Attachment { host, outgoing, detached, .. }, time) =
+                (&*attachment, (&*self.world, timeout));
+            tokio::select! {
+                () = streams::exchange_heartbeats(from, outgoing, on_heartbeat, time, &self.stop) => {
+                    tracing::warn!(host, "the host of the store does not answer; connecting again");
+                    self.hosts.reconnect(host);
+                }
+                () = Box::pin(self.hosts.until_better_than(host)) => {
+                    tracing::warn!(host, "the host of the store cannot serve; moving to another one");
+                }
+            }
+            self.attachment.store(None);
+            detached.cancel();
+        }
+    }
+
+    async fn attach_again(self: &Arc<Self>, own: &Arc<PeerSockets>) -> (Body, Arc<Attachment>) {
+        loop {
+            match self.attach(own).await {
+                Ok(attached) => {
+                    tracing::info!(host = attached.1.host, "the host of the store answers again");
+                    return attached;
+                }
+                Err(error) => tracing::debug!(%error, "the host of the store does not answer"),
+            }
+            self.world.sleep(PAUSE).await;
         }
     }
 

@@ -8,7 +8,7 @@
 //! | `POST attach/<process>` | sockets here in the name of a process there, for as long as the request lasts; heartbeats, both ways |
 //! | `POST accept/<process>` | the next connection to such a socket |
 //! | `POST heartbeat/<process>` | one heartbeat for a process |
-//! | `GET nodes` | the cluster's [`Nodes`] |
+//! | `GET nodes` | the store's [`Nodes`] |
 //! | `GET leads/<address>` | 204 from the leader, if the node there answers it |
 
 use super::{
@@ -24,7 +24,8 @@ use outrigger_calls::{Body, body};
 use outrigger_coordination::nodes::HEARTBEAT_BYTES_MAX;
 use outrigger_engine_raft::{Cluster, NodeStatus};
 use outrigger_engine_remote::{RemoteRequests, SocketPath};
-use outrigger_kernel::World;
+use outrigger_kernel::{Deadline, World, within};
+use outrigger_keyspace::{Level, Space};
 use serde_json::json;
 use std::{
     collections::HashMap,
@@ -46,15 +47,23 @@ const QUEUE: usize = 256;
 const ATTACHED_MAX: usize = 1_000;
 /// How often the socket files of an attached process are checked. Polled, because a user has few inotify instances.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A store that does not answer a read within this time cannot serve.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves runtimes of other hosts.
 pub(crate) struct StoreServer {
     folder: PathBuf,
     sockets: PeerSockets,
-    node: Option<Arc<Cluster>>,
+    store: Served,
     attached: Mutex<HashMap<String, Attached>>,
     world: Arc<dyn World>,
     stop: CancellationToken,
+}
+
+/// The store behind a data folder.
+pub(crate) enum Served {
+    Node(Arc<Cluster>),
+    Single(Space),
 }
 
 /// An attached process of another host.
@@ -67,28 +76,26 @@ struct Attached {
 }
 
 impl StoreServer {
-    /// A server for the data folder `folder`, which runs until `stop`. `node` is set if the folder is a cluster node.
+    /// A server for the data folder `folder`, which runs until `stop`.
     pub(crate) fn new(
         folder: &Path,
-        node: Option<Arc<Cluster>>,
+        store: Served,
         world: Arc<dyn World>,
         stop: CancellationToken,
     ) -> Arc<Self> {
         let (sockets, folder) = (PeerSockets::new(folder, String::new()), folder.to_owned());
-        Arc::new(Self { folder, sockets, node, attached: Mutex::default(), world, stop })
+        Arc::new(Self { folder, sockets, store, attached: Mutex::default(), world, stop })
     }
 
     pub(crate) async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         let path = request.uri().path().strip_prefix(BASE).unwrap_or_default().to_owned();
         let (what, process) = path.split_once('/').unwrap_or((&path, ""));
-        match (what, &self.node) {
-            ("nodes", Some(node)) => {
-                let NodeStatus { cluster, leader, members, .. } = node.node_status();
-                let addresses = members.into_iter().map(|member| member.address).collect();
-                let nodes = json!(Nodes { cluster, has_leader: leader.is_some(), addresses });
+        match (what, &self.store) {
+            ("nodes", _) => {
+                let nodes = json!(self.nodes().await);
                 return Response::new(body::full(Bytes::from(nodes.to_string())));
             }
-            ("leads", Some(node)) if node.leads(process).await => {
+            ("leads", Served::Node(node)) if node.leads(process).await => {
                 return status(StatusCode::NO_CONTENT);
             }
             _ => {}
@@ -127,6 +134,21 @@ impl StoreServer {
             let gone = gone.contains(&error.kind());
             status(if gone { StatusCode::NOT_FOUND } else { StatusCode::BAD_GATEWAY })
         })
+    }
+
+    async fn nodes(&self) -> Nodes {
+        match &self.store {
+            Served::Node(node) => {
+                let NodeStatus { cluster, members, .. } = node.node_status();
+                let addresses = members.into_iter().map(|member| member.address).collect();
+                Nodes { cluster, can_serve: node.can_serve(), addresses }
+            }
+            Served::Single(space) => {
+                let read = async { space.snapshot(Level::Linearizable).await?.get(b"\0").await };
+                let read = within(&*self.world, Deadline::after(&*self.world, READ_TIMEOUT), read);
+                Nodes { can_serve: matches!(read.await, Ok(Ok(_))), ..Nodes::default() }
+            }
+        }
     }
 
     async fn engine(&self, from: Body) -> io::Result<Response<Body>> {

@@ -30,7 +30,7 @@ const HEAD_BYTES: usize = NAME_BYTES + 2;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// After this much silence the other host counts as gone.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// After this much silence a runtime goes to another node of a cluster: before it loses its claims on background work.
+/// After this much silence a runtime goes to another host, if it knows one: before it loses its claims on background work.
 pub(super) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Whether `name` is a valid process name, and so safe to use in a socket path.

@@ -1,0 +1,74 @@
+//! The mutual TLS listener for direct calls of the runtimes that share the store.
+//!
+//! They are trusted like processes of this machine ([`super::peers`]), since they could reach the same apps through the store's
+//! host.
+
+use super::{
+    Listener, Server, builder, connection,
+    hosts::{HANDSHAKE_WITHIN, HANDSHAKES_MAX},
+    peers::LIMITS,
+    serve_until_end,
+};
+use http::{Request, Response, StatusCode};
+use hyper::body::Incoming;
+use outrigger_calls::{Body, DirectRoute, Relay, body};
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use rustls::{ServerConfig, pki_types::CertificateDer};
+use std::{sync::Arc, time::Duration};
+use tokio::sync::Semaphore;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+
+/// How long connections may take to close. The calls of a runtime that stops have ended before.
+const DRAIN: Duration = Duration::from_secs(1);
+
+/// Who may call directly.
+#[derive(Clone, Debug)]
+pub struct DirectCallers {
+    /// The TLS configuration, which requires a client certificate.
+    pub tls: Arc<ServerConfig>,
+    /// Whether a chain that the configuration has accepted is that of a runtime that shares the store.
+    pub admits: fn(&[CertificateDer<'static>]) -> bool,
+}
+
+/// Serves `callers` as the process `name` until `stop`.
+pub fn serve_direct(
+    relay: Arc<Relay>,
+    (callers, name): (DirectCallers, &str),
+    world: Arc<dyn World>,
+    listener: Listener,
+    stop: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    let probe: Arc<str> = format!("{}{name}", DirectRoute::PROBE_PATH).into();
+    let answer = move |request| answer(Arc::clone(&relay), Arc::clone(&probe), request);
+    Box::pin(async move {
+        let server = Server::new(Arc::clone(&world), DRAIN, LIMITS);
+        let serve = |socket, handshake| {
+            let (world, shutdown) = (Arc::clone(&world), Arc::clone(&server.shutdown));
+            let (DirectCallers { tls, admits }, answer) = (callers.clone(), answer.clone());
+            async move {
+                let until = Deadline::after(&*world, HANDSHAKE_WITHIN);
+                let accepting = within(&*world, until, TlsAcceptor::from(tls).accept(socket));
+                let accepted = shutdown.drain.run_until_cancelled(Box::pin(accepting)).await;
+                drop(handshake);
+                let Some(Ok(Ok(stream))) = accepted else { return };
+                if stream.get_ref().1.peer_certificates().is_some_and(admits) {
+                    let builder = builder(&world, LIMITS).http2_only();
+                    let made = connection(&builder, &world, stream, answer);
+                    serve_until_end(made, &*world, &shutdown).await;
+                }
+            }
+        };
+        let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+        server.accept(listener, stop, handshakes, "direct connection", serve).await;
+    })
+}
+
+async fn answer(relay: Arc<Relay>, probe: Arc<str>, request: Request<Incoming>) -> Response<Body> {
+    if Relay::is_peer_request(request.headers()) {
+        return relay.answer(request.map(body::streamed)).await;
+    }
+    let (mut answer, is_own) = (Response::new(body::empty()), request.uri().path() == &*probe);
+    *answer.status_mut() = if is_own { StatusCode::NO_CONTENT } else { StatusCode::NOT_FOUND };
+    answer
+}

@@ -1,0 +1,101 @@
+//! The direct route to a runtime of another host that shares the store: HTTP/2 over mutual TLS.
+//!
+//! Its apps can also be reached through a socket, which the store's host relays. Probes decide which way a call takes.
+
+use crate::{
+    CallError, ChannelSettings, ClientTls, PeerAddress, Timeouts, body,
+    http_client::{Address, Host, Outgoing, Pool, PoolSettings, Protocol, Security},
+    opaque::Opaque,
+};
+use arc_swap::ArcSwap;
+use http::{Request, StatusCode, Uri};
+use outrigger_kernel::{Deadline, World};
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+/// The connections to one runtime, which all of its apps share.
+pub struct DirectRoute {
+    address: PeerAddress,
+    tls: Arc<ClientTls>,
+    pool: ArcSwap<Opaque<Arc<Pool>>>,
+    is_open: AtomicBool,
+    has_been_open: AtomicBool,
+    world: Arc<dyn World>,
+}
+
+fn new_pool(at: &PeerAddress, tls: &Arc<ClientTls>, world: &Arc<dyn World>) -> Opaque<Arc<Pool>> {
+    let ChannelSettings { connect_timeout, idle_for, .. } = ChannelSettings::default();
+    let (address, security) =
+        (Address::Host(Host::near(&at.host, at.port)), Security::Checked(Some(Arc::clone(tls))));
+    let settings = PoolSettings::peer(connect_timeout, idle_for);
+    Opaque::new(Pool::new(address, Protocol::Http2, security, settings, Arc::clone(world)))
+}
+
+impl DirectRoute {
+    /// The path at which a runtime confirms, with 204, that it is the process whose name follows.
+    pub const PROBE_PATH: &str = "/runtime/1/";
+
+    /// A route to `address`. It is closed until a probe succeeds.
+    #[must_use]
+    pub fn new(address: PeerAddress, tls: Arc<ClientTls>, world: Arc<dyn World>) -> Arc<Self> {
+        let pool = ArcSwap::from_pointee(new_pool(&address, &tls, &world));
+        let (is_open, has_been_open) = (AtomicBool::new(false), AtomicBool::new(false));
+        Arc::new(Self { address, tls, pool, is_open, has_been_open, world })
+    }
+
+    /// Opens the route if the process `name` answers there by `deadline`, and closes it otherwise.
+    ///
+    /// # Errors
+    /// Why the route is closed.
+    pub async fn probe(&self, name: &str, deadline: Deadline) -> Result<(), String> {
+        let mut request = Request::new(body::empty());
+        let uri = Uri::try_from(format!("{}{name}", Self::PROBE_PATH));
+        *request.uri_mut() = uri.map_err(|error| error.to_string())?;
+        let (mut request, pool) = (Outgoing::new(request).await, self.pool());
+        let probed = match pool.exchange(&mut request, Timeouts::until(deadline), None).await {
+            Ok(response) if response.status() == StatusCode::NO_CONTENT => Ok(()),
+            Ok(_) => Err(format!("another runtime answers at {}", pool.name())),
+            Err(error) => Err(error.to_string()),
+        };
+        if probed.is_err() {
+            // The connections may be dead without being closed. Calls in flight keep theirs.
+            self.pool.store(Arc::new(new_pool(&self.address, &self.tls, &self.world)));
+        }
+        self.has_been_open.fetch_or(probed.is_ok(), Ordering::Relaxed);
+        self.is_open.store(probed.is_ok(), Ordering::Relaxed);
+        probed
+    }
+
+    /// Whether the runtime has answered the last probe.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Relaxed)
+    }
+
+    /// Whether calls take this route. While the relay carries no heartbeats either, one that has worked is the better try.
+    pub(crate) fn is_preferred(&self, is_suspected: bool) -> bool {
+        self.is_open() || is_suspected && self.has_been_open.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn pool(&self) -> Arc<Pool> {
+        Arc::clone(&***self.pool.load())
+    }
+
+    /// Closes the route if a call could not connect, so that its next attempt is relayed.
+    pub(crate) fn failed(&self, error: &CallError) {
+        if matches!(error, CallError::Connect { .. } | CallError::Tls { .. }) {
+            self.is_open.store(false, Ordering::Relaxed);
+        }
+    }
+}
+
+impl fmt::Debug for DirectRoute {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "DirectRoute({:?})", self.address)
+    }
+}
