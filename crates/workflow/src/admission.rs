@@ -122,12 +122,13 @@ impl Hub {
         Some(Ticket { class: class.clone(), reservation, memory, _permits: None })
     }
 
-    /// Queues the instance, unless it is queued already. Its runner is sent a ticket when its turn has come.
+    /// Queues the instance, unless it is queued already. Its runner is sent a ticket when its turn has come. Unless it
+    /// `was_asked` to offer this work, it may be later.
     pub(crate) fn enqueue(
         self: &Arc<Self>,
         class: Class,
         (instance, bytes): (&str, usize),
-        is_offered: bool,
+        was_asked: bool,
     ) {
         let mut queues = locked(&self.admission.queues);
         let queue = queues.entry(class).or_insert_with_key(|class| {
@@ -137,7 +138,7 @@ impl Hub {
             Queue::default()
         });
         let instance: Arc<str> = instance.into();
-        if queue.ids.insert(Arc::clone(&instance), is_offered).is_none() {
+        if queue.ids.insert(Arc::clone(&instance), was_asked).is_none() {
             queue.waiting.push_back((instance, bytes));
         }
     }

@@ -295,8 +295,8 @@ impl Runner {
         let own = own.map(|at| self.tickets.swap_remove(at));
         let ticket = own.or_else(|| self.hub.try_ticket(&class, bytes, is_served));
         if ticket.is_none() {
-            let is_offered = self.overflows(&class);
-            self.hub.enqueue(class, (&self.keys.instance, bytes), is_offered);
+            let was_asked = self.overflowing.contains(&class);
+            self.hub.enqueue(class, (&self.keys.instance, bytes), was_asked);
         }
         ticket
     }
