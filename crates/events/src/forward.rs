@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Every broker accepts a message of this size.
 const SMALL_BYTES: usize = 4 << 10;
+/// The size of a batch, unless it is one message. On a slow link a larger one would time out at every attempt.
+const BATCH_BYTES_MAX: usize = 256 << 10;
 
 /// Publishes `messages` with `send`, in as few batches as is safe, and returns the result of each. A refused message
 /// holds back the later ones of its key, and any other failure all later ones; these get the same error.
@@ -20,8 +22,12 @@ pub async fn forward<F: Future<Output = Result<(), PublishError>>>(
     let (mut accepted_bytes, mut batch_max) = (SMALL_BYTES, usize::MAX);
     let mut left: VecDeque<(usize, &NewMessage)> = messages.iter().enumerate().collect();
     while let Some(&(at, first)) = left.front() {
+        let mut bytes = 0;
         let is_safe = |(_, it): &&(usize, &NewMessage)| {
-            size(it) <= accepted_bytes && !refused.contains_key(&*it.key)
+            bytes += size(it);
+            bytes <= BATCH_BYTES_MAX
+                && size(it) <= accepted_bytes
+                && !refused.contains_key(&*it.key)
         };
         let count = left.iter().take(batch_max).take_while(is_safe).count().max(1);
         let result = match refused.get(&*first.key) {
@@ -82,6 +88,18 @@ mod tests {
         assert_eq!(*batches.lock().unwrap(), [vec![1], vec![9], vec![8, 7, 3]]);
         let published: Vec<_> = results.iter().map(Result::is_ok).collect();
         assert_eq!(published, [true, true, false, false, false, true, true, true]);
+    }
+
+    #[tokio::test]
+    async fn batches_are_bounded_by_bytes() {
+        let message = NewMessage { data: vec![0; 100 << 10].into(), ..NewMessage::default() };
+        let counts = Mutex::new(Vec::new());
+        let send = |batch: Vec<NewMessage>| {
+            counts.lock().unwrap().push(batch.len());
+            ready(Ok(()))
+        };
+        forward(&vec![message; 5], send).await;
+        assert_eq!(*counts.lock().unwrap(), [1, 2, 2]);
     }
 
     #[tokio::test]

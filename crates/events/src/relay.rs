@@ -7,15 +7,15 @@
 //! A message is settled when the other broker has accepted it, so it arrives at least once despite crashes, and waits
 //! here while that broker is unavailable. All messages have the same key here, so they arrive in order, however many
 //! runtimes take part and however often a publish is retried. One runtime dispatches to the group; when it ends, the
-//! others subscribe again, and one of them takes over. A message that the other broker refuses stays at the head, and those
-//! of other keys pass it in the same batch.
+//! others subscribe again, and one of them takes over. A message that the other broker refuses
+//! [is set aside](AnyBroker::forward), with the later ones of its key.
 //!
 //! Each app has a topic of ours, its *queue*, for each topic that it has published to. The name of the queue is stored.
 //! For the first app it is that of the other topic, where releases without stored names have left their messages.
 
 use crate::{
     AnyBroker, Batch, Broker, Consumer, Delivery, IllegalName, NewMessage, PublishError,
-    StoreError, SubscribeError, SubscribeOptions, Verdict, forward,
+    StoreError, SubscribeError, SubscribeOptions, Verdict,
     publish::check_name,
     tables::{RELAY_QUEUES, RelayQueue},
 };
@@ -230,11 +230,8 @@ impl Consumer for Forwarder {
                 ..NewMessage::default()
             };
             let messages: Vec<_> = batch.into_iter().map(message).collect();
-            let send = |messages| {
-                let due = Deadline::after(&*self.world, PUBLISHED_WITHIN);
-                self.to.publish(&self.topic, messages, due)
-            };
-            let results = forward(&messages, send).await;
+            let results =
+                self.to.forward(&self.topic, messages, (&*self.world, PUBLISHED_WITHIN)).await;
             let error = results.iter().find_map(|result| result.as_ref().err());
             let was_failing = self.is_failing.swap(error.is_some(), Ordering::Relaxed);
             if let Some(error) = error.filter(|_| !was_failing) {

@@ -7,7 +7,7 @@
 use super::{
     permissions::{Violation, concerns_consumer},
     reader::{JetStreamReader, Source},
-    server::{NatsConnection, NatsServer},
+    server::{NatsConnection, NatsServer, REQUEST_TIMEOUT},
 };
 use crate::ConnectorContext;
 use async_nats::{
@@ -32,6 +32,8 @@ use std::{error::Error, sync::Arc, time::Duration};
 const BATCH_MAX: usize = 500;
 /// The size up to which a message is taken to fit every server.
 const SMALL_BYTES: usize = 512;
+/// The bytes a second that a slow link carries. A publish gets that much more time.
+const SLOW_LINK: usize = 40 << 10;
 /// Header with the expiry time, in milliseconds since 1970.
 pub(super) const EXPIRES: &str = "Outrigger-Expires";
 
@@ -118,7 +120,7 @@ impl JetStream {
                 PublishError::External(self.server.with_origin(&no_stream(topic)))
             }
             (PublishErrorKind::TimedOut, _) => PublishError::Unknown(with(
-                "a server stops acknowledging when its disk is full: check its log, free space, and restart it",
+                "the server or the network is slow, or the server's disk is full: check its log, free space, and restart it",
             )),
             (PublishErrorKind::BrokenPipe, _) => {
                 PublishError::Unknown(self.server.with_origin(&text))
@@ -212,13 +214,16 @@ impl ExternalBroker for JetStream {
         Box::pin(async move {
             let connection = self.server.connection().await.map_err(PublishError::Unavailable)?;
             let to_error = |error| self.publish_error(topic, &error);
+            let mut jetstream = connection.jetstream.clone();
+            let bytes: usize = messages.iter().map(|message| message.data.len()).sum();
+            jetstream
+                .set_timeout(REQUEST_TIMEOUT + Duration::from_secs((bytes / SLOW_LINK) as u64));
             let publishing = async {
                 let mut messages = messages.into_iter().peekable();
                 while messages.peek().is_some() {
                     let mut acks = Vec::new();
                     for message in messages.by_ref().take(BATCH_MAX) {
-                        let sent = connection
-                            .jetstream
+                        let sent = jetstream
                             .send_publish(topic.to_owned(), outbound(topic, message))
                             .await;
                         acks.push(sent.map_err(to_error)?);

@@ -23,7 +23,7 @@ const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 /// How long a failed connect is cached.
 const FAILURE_TTL: Duration = Duration::from_millis(250);
 /// Request timeout. Below five seconds, within which a failure is to be reported.
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(4_500);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_millis(4_500);
 
 /// The addresses and credentials of a server or cluster.
 pub(super) struct NatsServer {

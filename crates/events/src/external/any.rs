@@ -11,6 +11,7 @@ use crate::{
     SubscribeOptions, SubscriptionHandle,
     consumers::Subscriber,
     dispatch::deliveries::commands,
+    forward,
     later::is_delayed,
     limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
     publish::check_name,
@@ -101,6 +102,42 @@ impl AnyBroker {
             }
         }
         Ok(())
+    }
+
+    /// Publishes messages that were stored, each batch within `timeout`, and returns the result of each as [`forward`] does.
+    /// One that an external broker refuses counts as published once it waits in the queue of its key, as do the later ones
+    /// of that key. So any number of them hold back no other key.
+    pub(crate) async fn forward(
+        &self,
+        topic: &str,
+        messages: Vec<NewMessage>,
+        (world, timeout): (&dyn World, Duration),
+    ) -> Vec<Result<(), PublishError>> {
+        let send = |batch| self.publish(topic, batch, Deadline::after(world, timeout));
+        let Self::External(External { stored: Some(stored), .. }) = self else {
+            return forward(&messages, send).await;
+        };
+        let keys = messages.iter().map(|one| &*one.key).filter(|key| !key.is_empty()).collect();
+        let queued = match stored.outgoing.queued_keys(topic, keys).await {
+            Ok(queued) => queued,
+            Err(fault) => return vec![Err(fault.into()); messages.len()],
+        };
+        let is_free = |one: &&NewMessage| !queued.contains(&*one.key);
+        let free: Vec<_> = messages.iter().filter(is_free).cloned().collect();
+        let (mut sent, mut aside) = (forward(&free, send).await.into_iter(), Vec::new());
+        // `None` for a message that is set aside.
+        let result_of = |one: &NewMessage| {
+            let result = is_free(&one).then(|| sent.next()).flatten();
+            let result = result.filter(|it| !it.as_ref().is_err_and(PublishError::is_refusal));
+            aside.extend(result.is_none().then(|| one.clone()));
+            result
+        };
+        let results: Vec<_> = messages.iter().map(result_of).collect();
+        let mut kept = Ok(());
+        if !aside.is_empty() {
+            kept = stored.outgoing.enqueue(topic, aside).await.map_err(PublishError::from);
+        }
+        results.into_iter().map(|result| result.unwrap_or_else(|| kept.clone())).collect()
     }
 
     /// Subscribes `consumer` to a topic as a member of a group: see [`Broker::subscribe`]. For an external broker,

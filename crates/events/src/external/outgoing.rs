@@ -1,4 +1,4 @@
-//! Publishes the delayed messages of an external broker.
+//! Publishes the delayed messages of an external broker, and those of an outbox that it has refused.
 //!
 //! ```text
 //!   delayed messages --due, one commit--> queue of topic and key --the owner--> external broker
@@ -85,15 +85,53 @@ impl Outgoing {
         Ok(())
     }
 
-    /// Publishes due messages until `closing`, and then finishes the batches in flight. `unscoped` is the broker's name
-    /// without its namespace, if it has one.
-    pub(super) async fn run(self: Arc<Self>, unscoped: Option<String>, closing: CancellationToken) {
-        let enqueue = |(topic, message): (String, Message)| Write::PutStamped {
-            prefix: outgoing_of_key(&self.delayed.name, &topic, &message.key),
+    /// Those of `keys` that have messages queued for `topic`.
+    pub(super) async fn queued_keys<'a>(
+        &self,
+        topic: &str,
+        keys: BTreeSet<&'a str>,
+    ) -> Result<BTreeSet<&'a str>, StoreFault> {
+        let (snapshot, mut queued) =
+            (self.delayed.space.snapshot(Level::Linearizable).await?, BTreeSet::new());
+        let has_rows = async |range| {
+            snapshot.scan(&range, 1, Direction::Forward).await.map(|page| !page.entries.is_empty())
+        };
+        if has_rows(self.queues_of(topic)).await? {
+            for key in keys {
+                if has_rows(KeyRange::prefix(outgoing_of_key(&self.delayed.name, topic, key)))
+                    .await?
+                {
+                    queued.insert(key);
+                }
+            }
+        }
+        Ok(queued)
+    }
+
+    /// Appends `messages` to the queues of their keys.
+    pub(super) async fn enqueue(
+        &self,
+        topic: &str,
+        messages: Vec<NewMessage>,
+    ) -> Result<(), CommitError> {
+        let now = logical::stamp(self.world(), self.world().wall());
+        let writes = messages.into_iter().map(|one| self.append(topic, &Message::new(one, now)));
+        self.delayed.space.write(writes.collect()).await.map(drop)
+    }
+
+    fn append(&self, topic: &str, message: &Message) -> Write {
+        Write::PutStamped {
+            prefix: outgoing_of_key(&self.delayed.name, topic, &message.key),
             suffix: Bytes::new(),
             value: message.encode_record(),
             expires_at: None,
-        };
+        }
+    }
+
+    /// Publishes due messages until `closing`, and then finishes the batches in flight. `unscoped` is the broker's name
+    /// without its namespace, if it has one.
+    pub(super) async fn run(self: Arc<Self>, unscoped: Option<String>, closing: CancellationToken) {
+        let enqueue = |(topic, message): (String, Message)| self.append(&topic, &message);
         let is_overdue = async {
             closing.cancelled().await;
             self.world().sleep(DRAIN).await;
@@ -190,16 +228,18 @@ impl Outgoing {
     /// Goes through the queues of `topic` until nothing fails, and returns the topic.
     async fn publish_topic(&self, topic: String, slot: &Slot) -> String {
         let backoff = Backoff::exponential(PAUSES.0, PAUSES.1);
+        // A refusal is logged even if it follows an outage.
+        let mut was_refusal = None;
         for failures in 1..=u32::MAX {
             let Err(error) = self.pass(&topic, slot).await else {
                 self.failing
                     .send_if_modified(|all| !slot.draining.is_cancelled() && all.remove(&topic));
                 break;
             };
-            if failures == 1 {
-                self.failing.send_if_modified(|all| all.insert(topic.clone()));
+            self.failing.send_if_modified(|all| all.insert(topic.clone()));
+            if was_refusal.replace(error.is_refusal()) != Some(error.is_refusal()) {
                 let broker = &self.delayed.name;
-                tracing::warn!(broker, topic, %error, "delayed messages could not be published; retrying");
+                tracing::warn!(broker, topic, %error, "stored events could not be published; retrying");
             }
             let pause = self.world().sleep(backoff.delay(failures, self.world().random()));
             if slot.draining.run_until_cancelled(pause).await.is_none() {

@@ -138,7 +138,11 @@ async fn a_refused_message_holds_back_only_its_key() {
         setup.space().write(relay.plan(vec![one]).await.unwrap()).await.unwrap();
     };
     commit("k", "bad").await;
-    commit("k", "behind").await;
+    // More than the relay takes at once.
+    let behind: Vec<_> = (0..250).map(|number| format!("behind {number}")).collect();
+    for text in &behind {
+        commit("k", text).await;
+    }
     setup.pass(Duration::from_secs(60)).await;
     let mut texts = numbers(300);
     for text in &texts {
@@ -147,8 +151,9 @@ async fn a_refused_message_holds_back_only_its_key() {
     setup.pass(Duration::from_secs(10)).await;
     assert_eq!(remote.texts(), texts);
     *remote.failing.lock().unwrap() = "nothing";
+    commit("k", "last").await;
     setup.pass(Duration::from_secs(4)).await;
-    texts.extend(["bad", "behind"].map(str::to_owned));
+    texts.extend([vec!["bad".to_owned()], behind, vec!["last".to_owned()]].concat());
     assert_eq!(remote.texts(), texts);
 }
 
