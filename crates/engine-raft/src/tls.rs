@@ -1,24 +1,19 @@
-//! Connections between nodes: TLS 1.3, where both sides prove that they know the cluster's secret.
+//! Connections between nodes: TLS 1.3, where both sides prove that they know the cluster's secret ([`Credentials`]).
 //!
-//! The key of a root certificate is derived from the secret, and each process signs a fresh key of its own with it. So trust
-//! needs neither the store nor a right clock. A connection carries one request at a time: a length of 4 bytes, little endian,
-//! and that many bytes; the answer is framed alike.
+//! A connection carries one request at a time: a length of 4 bytes, little endian, and that many bytes; the answer is framed
+//! alike.
+
+mod credentials;
+
+pub use credentials::{Credentials, HostKey, RUNTIME_NAME, SERVER_NAME, derive, is_node};
 
 use crate::Transport;
-use aws_lc_rs::{hmac, signature::Ed25519KeyPair};
 use futures_util::FutureExt;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::limits::TRANSACTION_BYTES_MAX;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, PKCS_ED25519};
-use rustls::{
-    ClientConfig, RootCertStore, ServerConfig,
-    pki_types::{PrivatePkcs8KeyDer, ServerName},
-    server::WebPkiClientVerifier,
-    version::TLS13,
-};
+use rustls::{ClientConfig, ServerConfig, pki_types::ServerName};
 use std::{
     collections::HashMap,
-    error::Error,
     io::{self, IoSlice},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -31,8 +26,6 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 /// The name of the protocol between nodes in TLS (ALPN).
 pub const PROTOCOL: &[u8] = b"outrigger-raft/1";
-/// The name in every certificate.
-pub const SERVER_NAME: &str = "cluster.outrigger.internal";
 /// Timeout for connecting, including the TLS handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -43,51 +36,12 @@ const IDLE_MAX: usize = 16;
 /// How long an exchange continues after its caller has cancelled it.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Derives 32 bytes from `secret`, different for each `purpose`.
-#[must_use]
-pub fn derive(secret: &str, purpose: &str) -> [u8; 32] {
-    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), purpose.as_bytes());
-    std::array::from_fn(|at| tag.as_ref()[at])
-}
-
-/// The settings for both ends of a connection, which speak [`PROTOCOL`].
+/// The settings for both ends of a connection between holders of `secret`, which speak [`PROTOCOL`].
 ///
 /// # Errors
 /// When the system has no random numbers.
 pub fn configs(secret: &str) -> io::Result<(ClientConfig, ServerConfig)> {
-    make_configs(secret).map_err(io::Error::other)
-}
-
-fn make_configs(
-    secret: &str,
-) -> Result<(ClientConfig, ServerConfig), Box<dyn Error + Send + Sync>> {
-    let root_key = Ed25519KeyPair::from_seed_unchecked(&derive(secret, "outrigger cluster root"))?;
-    let root_key = KeyPair::try_from(root_key.to_pkcs8v1()?.as_ref())?;
-    let mut root = CertificateParams::default();
-    root.distinguished_name.push(DnType::CommonName, "Outrigger cluster");
-    root.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    let mut roots = RootCertStore::empty();
-    roots.add(root.self_signed(&root_key)?.into())?;
-    let key = KeyPair::generate_for(&PKCS_ED25519)?;
-    let mut own = CertificateParams::new([SERVER_NAME.to_owned()])?;
-    own.not_before = rcgen::date_time_ymd(1970, 1, 1);
-    let chain = vec![own.signed_by(&key, &Issuer::new(root, root_key))?.der().clone()];
-    let key = || PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-    let (roots, provider) =
-        (Arc::new(roots), Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
-    let mut client = ClientConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&[&TLS13])?
-        .with_root_certificates(roots.clone())
-        .with_client_auth_cert(chain.clone(), key())?;
-    let mut server = ServerConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(
-            WebPkiClientVerifier::builder_with_provider(roots, provider).build()?,
-        )
-        .with_single_cert(chain, key())?;
-    client.alpn_protocols = vec![PROTOCOL.to_vec()];
-    server.alpn_protocols = vec![PROTOCOL.to_vec()];
-    Ok((client, server))
+    Credentials::Secret { current: secret.to_owned(), previous: None }.for_nodes()
 }
 
 /// Serves the requests of a connection until it ends.

@@ -119,7 +119,7 @@ pub(crate) fn check_trust_domain(name: &str) -> Result<(), Refused> {
     })
 }
 
-fn check_segment(name: &str) -> Result<(), Refused> {
+pub(crate) fn check_segment(name: &str) -> Result<(), Refused> {
     let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
     let sized = !name.is_empty() && name.len() <= NAME_BYTES_MAX;
     if sized && name.bytes().all(is_allowed) && name != "." && name != ".." {

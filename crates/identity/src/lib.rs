@@ -16,6 +16,8 @@
 //! | `trust.rs` | [`Trust`]: checks certificate chains; pure but for the clock it is given |
 //! | `signing.rs` | issuing roots, leaves and cross-signatures |
 //! | `authority/` | [`Authority`]: roots and join tokens in a key space, rotation, enrolment |
+//! | `hosts.rs` | [`HostCredential`]: what lets one named host use a store; [`HostList`]: those issued, and their revocation |
+//! | `revocations.rs` | [`Revocations`]: the check of a peer against that list, which never waits for the store |
 //! | `sealing.rs` | keys at rest |
 //! | `token.rs` | [`JoinToken`]: the single-use secret with which a host joins |
 //! | `enrolment.rs` | the messages of joining and renewing |
@@ -32,8 +34,10 @@
 
 mod authority;
 mod enrolment;
+mod hosts;
 mod id;
 mod refused;
+mod revocations;
 mod sealing;
 mod signing;
 #[cfg(test)]
@@ -47,8 +51,10 @@ pub use authority::{
     Authority, AuthorityError, AuthoritySettings, AuthorityStatus, RootState, RootStatus,
 };
 pub use enrolment::{ENROL_PATH, EnrolAnswer, EnrolRequest, KeyRequest, MESSAGE_BYTES_MAX};
+pub use hosts::{HOST_TTL, HostCredential, HostEntry, HostList};
 pub use id::{Identity, STORE};
 pub use refused::Refused;
+pub use revocations::Revocations;
 pub use sealing::SealKey;
 pub use tls::{AUTHORITY_NAME, joining, peer};
 pub use token::{JoinToken, fingerprint};

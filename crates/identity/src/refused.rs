@@ -95,6 +95,15 @@ pub enum Refused {
     /// No app of this host has that name.
     #[error("no app here goes by the name {0:?}")]
     NoSuchName(String),
+    /// The credential of this host is revoked.
+    #[error("the token of the host {0} is revoked")]
+    HostRevoked(String),
+    /// The credential of this host has expired.
+    #[error("the token of the host {0} has expired")]
+    HostExpired(String),
+    /// The store does not list the credential of this host.
+    #[error("the token of the host {0} is not listed in the store")]
+    HostUnknown(String),
 }
 
 impl Refused {
@@ -123,6 +132,9 @@ impl Refused {
             Self::NoProof => "ERR_IDENTITY_NO_PROOF",
             Self::BadRequest(_) => "ERR_IDENTITY_BAD_REQUEST",
             Self::NoSuchName(_) => "ERR_IDENTITY_NO_SUCH_NAME",
+            Self::HostRevoked(_) => "ERR_IDENTITY_HOST_REVOKED",
+            Self::HostExpired(_) => "ERR_IDENTITY_HOST_EXPIRED",
+            Self::HostUnknown(_) => "ERR_IDENTITY_HOST_UNKNOWN",
         }
     }
 
@@ -155,7 +167,16 @@ impl Refused {
             Self::TokenForAnother { .. } => "make a token for this app and namespace",
             Self::BadRequest(_) => "both hosts should run the same version",
             Self::NoSuchName(_) => "the app is not hosted there, or has no identity yet",
+            Self::HostRevoked(_) | Self::HostExpired(_) | Self::HostUnknown(_) => {
+                "restart its runtimes with a new one: `outrigger cluster token --host NAME`, or `outrigger ca token --store --host NAME`"
+            }
         }
+    }
+
+    /// The reason with its code and remedy, for a log or a response.
+    #[must_use]
+    pub fn explained(&self) -> String {
+        format!("{self} ({}); {}", self.code(), self.remedy())
     }
 
     /// [`Self::remedy`] for a caller that has only the code.
@@ -184,6 +205,9 @@ impl Refused {
             Self::NoProof,
             Self::BadRequest(text()),
             Self::NoSuchName(text()),
+            Self::HostRevoked(text()),
+            Self::HostExpired(text()),
+            Self::HostUnknown(text()),
         ];
         all.iter().find(|refused| refused.code() == code).map(Self::remedy)
     }

@@ -3,7 +3,7 @@
 //! A new root is also signed by the previous one, and its leaves carry that cross-signature in their chain. A host that
 //! does not have the new root yet trusts them through the old root, so hosts need not switch at the same time.
 
-use crate::{Identity, Refused, id::of_authority, trust::seconds};
+use crate::{HostCredential, Identity, Refused, id::of_authority, trust::seconds};
 use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use outrigger_kernel::Wall;
 use rcgen::{
@@ -116,14 +116,17 @@ pub(crate) fn crossed(
     Ok(params.signed_by(&key, &issuer(old)?).map_err(failed)?.der().clone())
 }
 
-/// A leaf for the key of `subject`, named `uri`.
+/// A leaf for the key of `subject`, named `uri`, which may stand for the credential of a host.
 fn leaf(
     root: &RootKey,
-    uri: &str,
+    (uri, host): (&str, Option<&HostCredential>),
     subject: &impl PublicKeyData,
     span: Span,
 ) -> Result<CertificateDer<'static>, Refused> {
     let mut params = base_params(span)?;
+    if let Some(host) = host {
+        params.distinguished_name.push(DnType::CommonName, host.subject());
+    }
     params.subject_alt_names = vec![SanType::URI(uri.to_owned().try_into().map_err(failed)?)];
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -136,7 +139,7 @@ fn leaf(
 /// for another name or for CA rights.
 pub(crate) fn requested(
     root: &RootKey,
-    identity: &Identity,
+    (identity, host): (&Identity, Option<&HostCredential>),
     request: &[u8],
     span: Span,
 ) -> Result<CertificateDer<'static>, Refused> {
@@ -151,7 +154,7 @@ pub(crate) fn requested(
     if !matches!(read.params.is_ca, IsCa::NoCa | IsCa::ExplicitNoCa) {
         return Err(failed("it asks for the right to sign others"));
     }
-    leaf(root, &uri, &read.public_key, span)
+    leaf(root, (&uri, host), &read.public_key, span)
 }
 
 /// A key with a leaf for the authority itself.
@@ -161,7 +164,7 @@ pub(crate) fn for_authority(
     span: Span,
 ) -> Result<(Vec<u8>, CertificateDer<'static>), Refused> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
-    let der = leaf(root, &of_authority(trust_domain), &key, span)?;
+    let der = leaf(root, (&of_authority(trust_domain), None), &key, span)?;
     Ok((key.serialize_der(), der))
 }
 

@@ -1,7 +1,8 @@
-//! The certificate of an app, replaced while it is in use: new connections use the new one, open ones stay.
+//! The certificate of an app, replaced while it is in use: new connections use the new one, and open ones stay
+//! as long as their root is trusted.
 
 use crate::{
-    Identity, Refused, RootStatus, SealKey, Trust, Usage,
+    HostCredential, Identity, Refused, RootStatus, SealKey, Trust, Usage,
     authority::tables::{ENROLLED, EnrolledRow},
     fingerprint,
     id::in_default,
@@ -17,6 +18,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 use std::{fmt, sync::Arc, time::Duration};
+use tokio::sync::watch;
 
 /// How long a commit is retried on conflicts.
 const COMMIT_WITHIN: Duration = Duration::from_secs(5);
@@ -26,7 +28,7 @@ const COMMIT_WITHIN: Duration = Duration::from_secs(5);
 pub struct Credentials {
     identity: Identity,
     key: Arc<PrivateKeyDer<'static>>,
-    chain: Vec<CertificateDer<'static>>,
+    pub(crate) chain: Vec<CertificateDer<'static>>,
     bundle: Vec<CertificateDer<'static>>,
     skew: Duration,
 }
@@ -84,6 +86,12 @@ impl Credentials {
         &self.identity
     }
 
+    /// The credential of a named host that it stands for, if any.
+    #[must_use]
+    pub fn host(&self) -> Option<HostCredential> {
+        HostCredential::of(self.chain.first()?)
+    }
+
     /// The tolerated clock skew.
     #[must_use]
     pub fn skew(&self) -> Duration {
@@ -134,6 +142,7 @@ pub(crate) fn pem(label: &str, der: &[u8]) -> String {
 /// The identity of one app of this process, with its current certificate.
 pub struct Workload {
     current: ArcSwap<Current>,
+    pub(crate) replaced: watch::Sender<()>,
     world: Arc<dyn World>,
 }
 
@@ -153,7 +162,8 @@ impl Workload {
     /// [`Refused`] when a host that trusts the same roots would refuse them.
     pub fn new(credentials: Credentials, world: Arc<dyn World>) -> Result<Arc<Self>, Refused> {
         let current = verified(credentials, &*world)?;
-        Ok(Arc::new(Self { current: ArcSwap::from_pointee(current), world }))
+        let replaced = watch::Sender::default();
+        Ok(Arc::new(Self { current: ArcSwap::from_pointee(current), replaced, world }))
     }
 
     /// Uses `credentials` for new connections.
@@ -168,7 +178,42 @@ impl Workload {
             return Err(Refused::OtherIdentity { expected, found });
         }
         self.current.store(Arc::new(new));
+        self.replaced.send_replace(());
         Ok(())
+    }
+
+    /// Stops trusting the roots that `trusted` lacks, unless `current` has been replaced, or depends on one of them.
+    pub(crate) fn keep_roots(&self, current: &Arc<Current>, trusted: &[Vec<u8>]) {
+        let mut credentials = current.credentials.clone();
+        credentials.bundle.retain(|root| trusted.iter().any(|trusted| **trusted == **root));
+        if credentials.bundle.len() < current.credentials.bundle.len()
+            && let Ok(new) = verified(credentials, &*self.world)
+        {
+            self.current
+                .compare_and_swap(current, Arc::new(Current { since: current.since, ..new }));
+            self.replaced.send_replace(());
+        }
+    }
+
+    /// Waits until the peer that has just authenticated with `chain` leads to no trusted root any more. The expiry of its
+    /// certificate does not count.
+    pub fn distrusted(
+        self: &Arc<Self>,
+        chain: &[CertificateDer<'static>],
+    ) -> impl Future<Output = Refused> + Send + 'static + use<> {
+        let (own, chain, at) = (Arc::clone(self), chain.to_vec(), self.now());
+        async move {
+            let mut replaced = own.replaced.subscribe();
+            loop {
+                let verify = |usage| own.current().trust.app(&chain, usage, at);
+                let verified = verify(Usage::Client).or_else(|_| verify(Usage::Server));
+                if let Err(refused @ Refused::Untrusted(_)) = verified {
+                    return refused;
+                }
+                // The sender lives as long as `own`.
+                let _open = replaced.changed().await;
+            }
+        }
     }
 
     /// The identity it proves.

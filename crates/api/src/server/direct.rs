@@ -12,6 +12,7 @@ use super::{
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use outrigger_calls::{Body, DirectRoute, Relay, body};
+use outrigger_identity::{Revocations, Workload};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use rustls::{ServerConfig, pki_types::CertificateDer};
 use std::{sync::Arc, time::Duration};
@@ -29,12 +30,14 @@ pub struct DirectCallers {
     pub tls: Arc<ServerConfig>,
     /// Whether a chain that the configuration has accepted is that of a runtime that shares the store.
     pub admits: fn(&[CertificateDer<'static>]) -> bool,
+    /// The certificate in that configuration, if an authority has issued it.
+    pub workload: Option<Arc<Workload>>,
 }
 
-/// Serves `callers` as the process `name` until `stop`.
+/// Serves `callers` as the process `name` until `stop`. The connections of a host that `revocations` refuses are cut.
 pub fn serve_direct(
     relay: Arc<Relay>,
-    (callers, name): (DirectCallers, &str),
+    (callers, revocations, name): (DirectCallers, Arc<Revocations>, &str),
     world: Arc<dyn World>,
     listener: Listener,
     stop: CancellationToken,
@@ -45,17 +48,26 @@ pub fn serve_direct(
         let server = Server::new(Arc::clone(&world), DRAIN, LIMITS);
         let serve = |socket, handshake| {
             let (world, shutdown) = (Arc::clone(&world), Arc::clone(&server.shutdown));
-            let (DirectCallers { tls, admits }, answer) = (callers.clone(), answer.clone());
+            let (DirectCallers { tls, admits, workload }, answer) =
+                (callers.clone(), answer.clone());
+            let revocations = Arc::clone(&revocations);
             async move {
                 let until = Deadline::after(&*world, HANDSHAKE_WITHIN);
                 let accepting = within(&*world, until, TlsAcceptor::from(tls).accept(socket));
                 let accepted = shutdown.drain.run_until_cancelled(Box::pin(accepting)).await;
                 drop(handshake);
                 let Some(Ok(Ok(stream))) = accepted else { return };
-                if stream.get_ref().1.peer_certificates().is_some_and(admits) {
+                if let Some(chain) =
+                    stream.get_ref().1.peer_certificates().filter(|chain| admits(chain))
+                {
+                    let refused = revocations.refused(chain, workload.as_ref());
                     let builder = builder(&world, LIMITS).http2_only();
                     let made = connection(&builder, &world, stream, answer);
-                    serve_until_end(made, &*world, &shutdown).await;
+                    tokio::select! {
+                        biased;
+                        why = refused => tracing::debug!("a direct connection is closed: {why}"),
+                        () = serve_until_end(made, &*world, &shutdown) => {}
+                    }
                 }
             }
         };

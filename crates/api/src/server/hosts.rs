@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The caller's identity comes from its certificate alone; headers that claim another are ignored. A connection serves only
-//! the app whose certificate it was made with, and closes gracefully when the caller's certificate expires.
+//! the app whose certificate it was made with, and closes gracefully when the caller's certificate expires. It is cut
+//! at once when the caller's root is retired, or its host credential is revoked or expires.
 //!
 //! Unauthenticated clients are limited separately: handshakes have their own concurrency limit and timeout, so that
 //! clients that never finish one take no capacity from authenticated ones.
@@ -17,17 +18,18 @@ use super::{
     quota::Quota,
 };
 use bytes::Bytes;
-use http::{Method, Request, Response, StatusCode};
+use futures_util::FutureExt;
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper_util::server::graceful::GracefulConnection;
 use outrigger_calls::{Body, Caller, PeerIdentity, Relay, body};
 use outrigger_identity::{
     Authority, AuthorityError, ENROL_PATH, EnrolAnswer, EnrolRequest, Identity, MESSAGE_BYTES_MAX,
-    STORE, peer,
+    Refused, Revocations, STORE, Workload, peer,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use prost::Message;
-use rustls::{ServerConfig, server::Acceptor};
+use rustls::{ServerConfig, pki_types::CertificateDer, server::Acceptor};
 use std::{
     fmt,
     net::IpAddr,
@@ -69,6 +71,10 @@ const ENROL_CONNECTION_MAX: Duration = Duration::from_secs(30);
 const REAUTHENTICATE_AFTER: Duration = Duration::from_secs(60 * 60);
 /// How long calls may continue on a connection after its graceful shutdown has begun.
 const LINGER: Duration = Duration::from_secs(60 * 60);
+/// The lifetime of a connection that only tells a host why it is refused.
+pub const REFUSAL_CONNECTION_MAX: Duration = Duration::from_secs(2);
+/// The header of a 403 that tells a host why it is refused.
+pub const REFUSAL_HEADER: &str = "outrigger-refusal";
 /// The minimum interval between warnings about refused callers.
 const LOG_EVERY: Duration = Duration::from_secs(1);
 
@@ -109,6 +115,8 @@ pub enum SniTarget {
     App {
         /// The TLS configuration of that app, which requires a client certificate.
         tls: Arc<ServerConfig>,
+        /// Its certificate, and the roots that it trusts.
+        workload: Arc<Workload>,
         /// Its namespace.
         namespace: String,
         /// Its id.
@@ -127,6 +135,10 @@ pub enum SniTarget {
     Store {
         /// The TLS configuration of the store, which requires a client certificate.
         tls: Arc<ServerConfig>,
+        /// Its certificate, and the roots that it trusts.
+        workload: Arc<Workload>,
+        /// The hosts that are no longer admitted.
+        revocations: Arc<Revocations>,
         /// The handler for store requests.
         requests: StoreRequests,
     },
@@ -135,8 +147,9 @@ pub enum SniTarget {
 /// The service that a connection is for, and its caller.
 enum Purpose {
     App(PeerIdentity),
-    Authority(Authority, Option<Identity>),
+    Authority(Authority, Option<Vec<CertificateDer<'static>>>),
     Store(StoreRequests),
+    Refusal(Refused),
 }
 
 /// Serves calls from other hosts to the apps of this process until `stop`, then drains for at most `drain`.
@@ -200,6 +213,8 @@ struct Accepted {
     peer_identity: Option<Identity>,
     /// The connection's lifetime.
     lifetime: Duration,
+    /// Ends when the caller is no longer trusted.
+    refused: BoxFuture<'static, Refused>,
 }
 
 impl HostServer {
@@ -236,7 +251,7 @@ impl HostServer {
         let name = started.client_hello().server_name().unwrap_or_default().to_owned();
         let target = self.resolver.resolve(&name).await;
         let target = target.ok_or_else(|| {
-            let refused = outrigger_identity::Refused::NoSuchName(name.chars().take(80).collect());
+            let refused = Refused::NoSuchName(name.chars().take(80).collect());
             format!("{refused} ({})", refused.code())
         })?;
         let tls = match &target {
@@ -248,23 +263,41 @@ impl HostServer {
         if stream.get_ref().1.alpn_protocol() != Some(b"h2") {
             return Err("it does not speak HTTP/2".to_owned());
         }
-        let presented = peer(stream.get_ref().1.peer_certificates()).map_err(|e| e.to_string())?;
-        let (peer_identity, until) = presented.unzip();
+        self.admit(stream, target)
+    }
+
+    /// Decides what the caller of an established connection is served, and for how long.
+    fn admit(&self, stream: Secured, target: SniTarget) -> Result<Accepted, String> {
+        let certificates = stream.get_ref().1.peer_certificates();
+        let presented = peer(certificates).map_err(|e| e.to_string())?;
+        let (chain, mut refused) =
+            (certificates.unwrap_or_default(), std::future::pending().boxed());
+        let (mut peer_identity, until) = presented.unzip();
         let left = until.map(|until: Wall| until.since(self.world.wall()));
         let (purpose, lifetime) = match target {
-            SniTarget::Authority { authority, .. } => {
-                (Purpose::Authority(authority, peer_identity.clone()), ENROL_CONNECTION_MAX)
-            }
-            SniTarget::Store { requests, .. } => {
+            SniTarget::Authority { authority, .. } => (
+                Purpose::Authority(authority, certificates.map(<[_]>::to_vec)),
+                ENROL_CONNECTION_MAX,
+            ),
+            SniTarget::Store { requests, workload, revocations, .. } => {
                 if !peer_identity
                     .as_ref()
                     .is_some_and(|peer_identity| peer_identity.is_app(STORE.0, STORE.1))
                 {
                     return Err("its certificate is not valid for access to the store".to_owned());
                 }
-                (Purpose::Store(requests), left.unwrap_or_default().min(REAUTHENTICATE_AFTER))
+                if let Err(reason) = revocations.check(chain) {
+                    self.log(&format!("{reason} ({})", reason.code()));
+                    // It takes none of the connections that the admitted hosts share.
+                    peer_identity = None;
+                    (Purpose::Refusal(reason), REFUSAL_CONNECTION_MAX)
+                } else {
+                    refused = revocations.refused(chain, Some(&workload));
+                    (Purpose::Store(requests), left.unwrap_or_default().min(REAUTHENTICATE_AFTER))
+                }
             }
-            SniTarget::App { namespace, app_id, skew, .. } => {
+            SniTarget::App { namespace, app_id, skew, workload, .. } => {
+                refused = workload.distrusted(chain).boxed();
                 let peer_identity = peer_identity.as_ref().ok_or("no certificate was shown")?;
                 let caller = Caller {
                     app_id: peer_identity.app_id().to_owned(),
@@ -276,7 +309,7 @@ impl HostServer {
                 (Purpose::App(PeerIdentity { caller, namespace, app_id }), lifetime)
             }
         };
-        Ok(Accepted { stream, purpose, peer_identity, lifetime })
+        Ok(Accepted { stream, purpose, peer_identity, lifetime, refused })
     }
 
     /// Logs why a caller was refused; the caller itself is not told.
@@ -294,11 +327,12 @@ impl HostServer {
     }
 
     async fn serve(self: Arc<Self>, accepted: Accepted) {
-        let Accepted { stream, purpose, peer_identity, lifetime } = accepted;
+        let Accepted { stream, purpose, peer_identity, lifetime, refused } = accepted;
         let full = "the connection limit is reached";
         let (connections, limits, linger) = match &purpose {
             Purpose::App(_) | Purpose::Store(_) => (&self.connections, LIMITS, LINGER),
             Purpose::Authority(..) => (&self.enrolling, ENROL_LIMITS, ENROL_REQUEST_MAX),
+            Purpose::Refusal(_) => (&self.enrolling, LIMITS, REFUSAL_CONNECTION_MAX),
         };
         let Ok(_permit) = Arc::clone(connections).try_acquire_owned() else {
             return self.log(full);
@@ -313,8 +347,12 @@ impl HostServer {
             async move { hosts.answer(&purpose, request).await }
         };
         let builder = builder(&self.world, limits).http2_only();
-        self.serve_connection(connection(&builder, &self.world, stream, answer), lifetime, linger)
-            .await;
+        let connection = connection(&builder, &self.world, stream, answer);
+        tokio::select! {
+            biased;
+            why = refused => tracing::warn!("a connection from another host is closed: {why} ({})", why.code()),
+            () = self.serve_connection(connection, lifetime, linger) => {}
+        }
     }
 
     /// Serves a connection until it ends. Graceful shutdown begins after `lifetime`, and may take up to `linger`.
@@ -351,12 +389,13 @@ impl HostServer {
             Purpose::App(identity) if Relay::is_peer_request(request.headers()) => {
                 self.forward(identity, request.map(body::streamed)).await
             }
-            Purpose::Authority(authority, peer_identity)
+            Purpose::Authority(authority, chain)
                 if request.method() == Method::POST && request.uri().path() == ENROL_PATH =>
             {
-                self.enrol(authority, peer_identity.as_ref(), request).await
+                self.enrol(authority, chain.as_deref(), request).await
             }
             Purpose::Store(StoreRequests(answer)) => answer(request).await,
+            Purpose::Refusal(refused) => refuse_host(refused),
             _ => plain(StatusCode::NOT_FOUND, "This port is for other runtimes of Outrigger.\n"),
         }
     }
@@ -377,7 +416,7 @@ impl HostServer {
     async fn enrol(
         &self,
         authority: &Authority,
-        peer_identity: Option<&Identity>,
+        chain: Option<&[CertificateDer<'_>]>,
         request: Request<Incoming>,
     ) -> Response<Body> {
         // The semaphore is never closed.
@@ -390,11 +429,11 @@ impl HostServer {
         let Ok(enrol_request) = EnrolRequest::decode(&read[..]) else {
             return plain(StatusCode::BAD_REQUEST, "That is not a request for a certificate.\n");
         };
-        let result = authority.enrol(&enrol_request, peer_identity).await;
+        let result = authority.enrol(&enrol_request, chain).await;
         let (app, namespace) = (for_log(&enrol_request.app_id), for_log(&enrol_request.namespace));
         let (status, answer) = match result {
             Ok(answer) => {
-                let by = if peer_identity.is_some() { "its certificate" } else { "a join token" };
+                let by = if chain.is_some() { "its certificate" } else { "a join token" };
                 tracing::info!(app, namespace, "a certificate was issued for {by}");
                 (StatusCode::OK, answer)
             }
@@ -407,6 +446,16 @@ impl HostServer {
         *answer.status_mut() = status;
         answer
     }
+}
+
+/// The answer to every request of a host whose credential is `refused`.
+#[must_use]
+pub fn refuse_host(refused: &Refused) -> Response<Body> {
+    let mut answer = plain(StatusCode::FORBIDDEN, "This host is not admitted.\n");
+    if let Ok(reason) = HeaderValue::try_from(refused.explained()) {
+        answer.headers_mut().insert(REFUSAL_HEADER, reason);
+    }
+    answer
 }
 
 /// Shortens and sanitises a peer's text for the log.

@@ -54,7 +54,10 @@ use self::http::handle_from;
 pub use self::http::{Surface, handle};
 pub use body_memory::BodyMemory;
 pub use direct::{DirectCallers, serve_direct};
-pub use hosts::{SniResolver, SniTarget, StoreRequests, serve_hosts};
+pub use hosts::{
+    REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests, refuse_host,
+    serve_hosts,
+};
 pub use peers::{Upgrade, Upgrades, serve_peers};
 pub use scrape::serve_metrics;
 

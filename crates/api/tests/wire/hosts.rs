@@ -59,6 +59,7 @@ impl SniResolver for Resolver {
         };
         let found = self.apps.iter().find(named).map(|workload| SniTarget::App {
             tls: workload.server().unwrap(),
+            workload: Arc::clone(workload),
             namespace: workload.identity().namespace().to_owned(),
             app_id: workload.identity().app_id().to_owned(),
             skew: Duration::from_secs(900),

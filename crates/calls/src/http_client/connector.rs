@@ -6,6 +6,7 @@ use super::{
     tls::Security,
 };
 use crate::{CallError, Phase};
+use futures_util::FutureExt;
 use http::HeaderValue;
 use outrigger_kernel::{Deadline, World, within};
 use rustls::{ClientConfig, pki_types::ServerName};
@@ -178,6 +179,10 @@ impl Connector {
         };
         let stream = TlsConnector::from(config).connect(name, socket).await;
         let mut stream = stream.map_err(|error| failed(error.to_string()))?;
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        if let Some(reason) = self.security.distrusted(chain).and_then(FutureExt::now_or_never) {
+            return Err(failed(reason));
+        }
         if peer.is_some() {
             // The client's handshake completes before the peer has verified the client certificate. Wait for the peer's
             // first bytes, so that a rejection fails the call before any of the request is sent.
@@ -194,7 +199,7 @@ impl Connector {
             Protocol::Http2 => true,
             Protocol::Negotiated => negotiated_http2,
         };
-        Ok((CountedStream::tls(stream), http2))
+        Ok((CountedStream::tls(stream, self.security.clone()), http2))
     }
 
     fn tls_config(&self) -> Result<Option<Arc<ClientConfig>>, super::tls::BadTls> {

@@ -80,7 +80,7 @@ impl Http2Connection {
         keep_alive: Option<KeepAlive>,
         world: &Arc<dyn World>,
     ) -> Result<Self, h2::Error> {
-        let traffic = Arc::clone(io.traffic());
+        let (traffic, distrusted) = (Arc::clone(io.traffic()), io.distrusted());
         let mut builder = h2::client::Builder::new();
         builder
             .initial_window_size(STREAM_WINDOW_BYTES)
@@ -114,6 +114,7 @@ impl Http2Connection {
             tokio::select! {
                 ended = connection => tracing::debug!(?ended, "an HTTP/2 connection ended"),
                 () = dead => tracing::info!("an HTTP/2 connection is closed: its peer does not answer"),
+                reason = distrusted => tracing::warn!("a connection to another host is closed: {reason}"),
             }
             watched.gone.store(true, Ordering::Release);
         };

@@ -5,6 +5,8 @@
 //! polls the kernel's events; a request written in between would be lost. So a connection that was idle is checked
 //! once, directly.
 
+use super::tls::Security;
+use outrigger_kernel::BoxFuture;
 use std::{
     io,
     mem::MaybeUninit,
@@ -66,16 +68,27 @@ pub(crate) type Socket = Either<TcpStream, UnixStream>;
 #[derive(Debug)]
 pub(crate) struct CountedStream {
     stream: Either<Socket, Box<TlsStream<Socket>>>,
+    security: Security,
     traffic: Arc<Traffic>,
 }
 
 impl CountedStream {
     pub(crate) fn plain(socket: Socket) -> Self {
-        Self { stream: Either::Left(socket), traffic: Arc::default() }
+        Self { stream: Either::Left(socket), security: Security::Plain, traffic: Arc::default() }
     }
 
-    pub(crate) fn tls(stream: TlsStream<Socket>) -> Self {
-        Self { stream: Either::Right(Box::new(stream)), traffic: Arc::default() }
+    pub(crate) fn tls(stream: TlsStream<Socket>, security: Security) -> Self {
+        Self { stream: Either::Right(Box::new(stream)), security, traffic: Arc::default() }
+    }
+
+    /// Waits until the peer is no longer trusted, and says why.
+    pub(crate) fn distrusted(&self) -> BoxFuture<'static, String> {
+        let chain = match &self.stream {
+            Either::Left(_) => None,
+            Either::Right(stream) => stream.get_ref().1.peer_certificates(),
+        };
+        let distrusted = chain.and_then(|chain| self.security.distrusted(chain));
+        distrusted.unwrap_or_else(|| Box::pin(std::future::pending()))
     }
 
     pub(crate) fn traffic(&self) -> &Arc<Traffic> {

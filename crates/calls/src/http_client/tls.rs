@@ -3,6 +3,7 @@
 //! One cryptography provider for the whole runtime, named here and never looked up from process-wide state, so that no
 //! other library's choice can change it.
 
+use outrigger_kernel::BoxFuture;
 use rustls::{
     ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -18,7 +19,11 @@ use std::{
 pub struct ClientTls {
     config: ClientConfig,
     peer: Option<ServerName<'static>>,
+    distrust: Option<Arc<Distrust>>,
 }
+
+/// Given a server's certificate chain, waits until that server is no longer trusted, and says why.
+type Distrust = dyn Fn(&[CertificateDer<'static>]) -> BoxFuture<'static, String> + Send + Sync;
 
 /// TLS material that cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -69,7 +74,7 @@ impl ClientTls {
             }
             _ => return Err(BadTls::Half),
         };
-        Ok(Arc::new(Self { config, peer: None }))
+        Ok(Arc::new(Self { config, peer: None, distrust: None }))
     }
 
     /// Accepts any server certificate. `peer` is the server name (SNI), if it differs from the address.
@@ -77,7 +82,7 @@ impl ClientTls {
     /// # Errors
     /// As [`ClientTls::with_server_name`].
     pub fn unchecked(peer: Option<&str>) -> Result<Arc<Self>, BadTls> {
-        let tls = Arc::new(Self { config: unchecked()?, peer: None });
+        let tls = Arc::new(Self { config: unchecked()?, peer: None, distrust: None });
         peer.map_or(Ok(Arc::clone(&tls)), |peer| tls.with_server_name(peer))
     }
 
@@ -97,7 +102,22 @@ impl ClientTls {
     pub fn mutual(config: ClientConfig, name: &str) -> Result<Arc<Self>, BadTls> {
         let peer = ServerName::try_from(name.to_owned());
         let peer = peer.map_err(|_| BadTls::Name(name.to_owned()))?;
-        Ok(Arc::new(Self { config, peer: Some(peer) }))
+        Ok(Arc::new(Self { config, peer: Some(peer), distrust: None }))
+    }
+
+    /// A copy whose HTTP/2 connections are closed when the future that `distrust` makes of the server's certificate chain ends,
+    /// with the reason. If it is ready at once, the connection is refused.
+    #[must_use]
+    pub fn until<F: Future<Output = String> + Send + 'static>(
+        &self,
+        distrust: impl Fn(&[CertificateDer<'static>]) -> F + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let distrust: Arc<Distrust> = Arc::new(move |chain| Box::pin(distrust(chain)));
+        Arc::new(Self {
+            config: self.config.clone(),
+            peer: self.peer.clone(),
+            distrust: Some(distrust),
+        })
     }
 }
 
@@ -125,6 +145,15 @@ impl Security {
             Self::Checked(Some(tls)) => tls.peer.as_ref(),
             _ => None,
         }
+    }
+
+    /// Waits until the server with `chain` is no longer trusted; `None` if it always is.
+    pub(crate) fn distrusted(
+        &self,
+        chain: &[CertificateDer<'static>],
+    ) -> Option<BoxFuture<'static, String>> {
+        let Self::Checked(Some(tls)) = self else { return None };
+        tls.distrust.as_ref().map(|distrust| distrust(chain))
     }
 
     /// The TLS settings, offering `protocols`; `None` for plain connections.

@@ -16,8 +16,8 @@ mod roots;
 pub(crate) mod tables;
 
 use crate::{
-    Credentials, EnrolAnswer, EnrolRequest, Identity, JoinToken, KeyRequest, Refused, SealKey,
-    Trust, Usage, fingerprint,
+    Credentials, EnrolAnswer, EnrolRequest, HostCredential, HostList, Identity, JoinToken,
+    KeyRequest, Refused, STORE, SealKey, Trust, Usage, fingerprint,
     id::in_default,
     signing::{self, RootKey, Span},
     tls::{self, ChainCheck},
@@ -25,7 +25,6 @@ use crate::{
 };
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Space, TransactError, Tx, Watch};
-use roots::Roots;
 use rustls::{
     ServerConfig,
     pki_types::{CertificateDer, PrivatePkcs8KeyDer},
@@ -34,8 +33,8 @@ use rustls::{
 use std::{sync::Arc, time::Duration};
 use tables::{ROOTS, RootRow, TOKENS, TokenRow};
 
-pub(crate) use roots::wall;
 pub use roots::{AuthorityStatus, RootState, RootStatus};
+pub(crate) use roots::{Roots, wall};
 
 /// How long a commit is retried on conflicts.
 const COMMIT_WITHIN: Duration = Duration::from_secs(5);
@@ -87,6 +86,11 @@ pub enum AuthorityError {
     /// There are too many roots, no root has the fingerprint, or the signing root was to be retired.
     #[error("{0}")]
     Roots(&'static str),
+    /// The list of host credentials has its maximum length.
+    #[error(
+        "the store lists {0} host tokens, which is the limit; each is removed a week after its expiry"
+    )]
+    TooManyHosts(usize),
     /// The store could not be read or written.
     #[error("the store failed: {0}")]
     Store(String),
@@ -99,6 +103,16 @@ impl From<TransactError<Self>> for AuthorityError {
             other => Self::Store(other.to_string()),
         }
     }
+}
+
+/// What entitles a request to a certificate.
+enum Proof<'a> {
+    /// It is made with access to the store.
+    Local,
+    /// The key of a token's row.
+    Token((String,)),
+    /// The certificate chain that the connection was authenticated with.
+    Chain(&'a [CertificateDer<'a>]),
 }
 
 /// The authority of one key space.
@@ -187,6 +201,29 @@ impl Authority {
     pub async fn token(&self, namespace: &str, app_id: &str) -> Result<JoinToken, AuthorityError> {
         let status = self.status().await?;
         Identity::new(&status.trust_domain, namespace, app_id)?;
+        self.token_for(&status, (namespace, app_id), String::new()).await
+    }
+
+    /// Creates a single-use token with which the host `name` uses this store for `ttl`, unless it is revoked.
+    ///
+    /// # Errors
+    /// As [`HostList::issue`], and when there is no authority.
+    pub async fn host_token(
+        &self,
+        name: &str,
+        ttl: Duration,
+    ) -> Result<(JoinToken, HostCredential), AuthorityError> {
+        let status = self.status().await?;
+        let host = HostList::new(self.space.clone()).issue(name, ttl).await?;
+        Ok((self.token_for(&status, STORE, host.subject()).await?, host))
+    }
+
+    async fn token_for(
+        &self,
+        status: &AuthorityStatus,
+        (namespace, app_id): (&str, &str),
+        host: String,
+    ) -> Result<JoinToken, AuthorityError> {
         let signing = status.signing().ok_or(AuthorityError::Absent)?;
         let token = JoinToken::new(&signing.certificate)?;
         let expires = self.now().plus(self.settings.token_ttl);
@@ -194,6 +231,7 @@ impl Authority {
             namespace: in_default(namespace).to_owned(),
             app_id: app_id.to_owned(),
             expires_ms: expires.0,
+            host,
             ..TokenRow::default()
         };
         let (key, row, token) = (token_key(token.secret()), &row, token);
@@ -235,69 +273,96 @@ impl Authority {
             app_id: app_id.to_owned(),
             ..EnrolRequest::default()
         };
-        let response = self.sign(&request, None, ttl.clamp(LEAF_TTL.0, LEAF_TTL.1)).await?;
+        let response = self.sign(&request, Proof::Local, ttl.clamp(LEAF_TTL.0, LEAF_TTL.1)).await?;
         Ok(key.answered(response, namespace, app_id)?)
     }
 
     /// Handles a host's certificate request, which is authorised by a token's secret or by `authenticated`, the
-    /// identity that the connection has proved.
+    /// certificate chain whose key the connection has proved. The certificate stands for the same [`HostCredential`] as its
+    /// proof.
     ///
     /// # Errors
     /// [`AuthorityError::Refused`] when neither authorises the requested identity.
     pub async fn enrol(
         &self,
         request: &EnrolRequest,
-        authenticated: Option<&Identity>,
+        authenticated: Option<&[CertificateDer<'_>]>,
     ) -> Result<EnrolAnswer, AuthorityError> {
-        let ttl = self.settings.leaf_ttl;
-        if !request.secret.is_empty() {
-            return self.sign(request, Some(token_key(&request.secret)), ttl).await;
-        }
-        let authenticated = authenticated.ok_or(Refused::NoProof)?;
-        if authenticated.is_app(&request.namespace, &request.app_id) {
-            return self.sign(request, None, ttl).await;
-        }
-        let asked = format!("{}/{}", request.namespace, request.app_id);
-        Err(Refused::OtherIdentity { expected: asked, found: authenticated.to_string() }.into())
+        let proof = if request.secret.is_empty() {
+            Proof::Chain(authenticated.ok_or(Refused::NoProof)?)
+        } else {
+            Proof::Token(token_key(&request.secret))
+        };
+        self.sign(request, proof, self.settings.leaf_ttl).await
     }
 
-    /// Signs the request, and consumes `token` in the same commit. The certificate is returned only after that commit.
+    /// Signs the request, and consumes a token in the same commit. The certificate is returned only after that commit.
     async fn sign(
         &self,
         request: &EnrolRequest,
-        token: Option<(String,)>,
+        proof: Proof<'_>,
         ttl: Duration,
     ) -> Result<EnrolAnswer, AuthorityError> {
-        let now = self.now();
-        let token = &token;
+        let (now, proof) = (self.now(), &proof);
         let body = async |tx: Tx| {
-            if let Some(token) = token {
-                let known = tx.get(&TOKENS, token).await?.map(|(row, _)| row);
-                let used = consume_token(known, request, now)
-                    .map_err(|refused| TransactError::Refused(refused.into()))?;
-                let delete_at = Some(Wall(used.expires_ms).plus(TOKEN_RETENTION));
-                tx.put(&TOKENS, token, &used, delete_at);
-            }
             let roots = Roots::read(&tx).await?;
-            let response = self.signed(&tx, &roots, request, now, ttl);
+            let host = match proof {
+                Proof::Local => None,
+                Proof::Token(token) => {
+                    let known = tx.get(&TOKENS, token).await?.map(|(row, _)| row);
+                    let used = consume_token(known, request, now)
+                        .map_err(|refused| TransactError::Refused(refused.into()))?;
+                    let delete_at = Some(Wall(used.expires_ms).plus(TOKEN_RETENTION));
+                    tx.put(&TOKENS, token, &used, delete_at);
+                    HostCredential::parse(&used.host)
+                }
+                Proof::Chain(chain) => {
+                    self.check_renewal(&roots, request, chain).map_err(TransactError::Refused)?;
+                    chain.first().and_then(|leaf| HostCredential::of(leaf))
+                }
+            };
+            if let Some(host) = &host {
+                host.check(&tx, now).await?;
+            }
+            let response = self.signed(&tx, &roots, (request, host.as_ref()), now, ttl);
             response.map_err(TransactError::Refused)
         };
         self.transact(body).await
+    }
+
+    /// Verifies `chain` again, since its root may have been retired after the handshake.
+    fn check_renewal(
+        &self,
+        roots: &Roots,
+        request: &EnrolRequest,
+        chain: &[CertificateDer<'_>],
+    ) -> Result<(), AuthorityError> {
+        let (now, (_, row)) = (self.now(), roots.signing().ok_or(AuthorityError::Absent)?);
+        let bundle: Vec<_> = roots.bundle(now).into_iter().map(CertificateDer::from).collect();
+        let trust = Trust::new(&row.trust_domain, &bundle, self.settings.skew)?;
+        let found = trust.app(chain, Usage::Client, now)?;
+        if found.is_app(&request.namespace, &request.app_id) {
+            return Ok(());
+        }
+        let expected = format!("{}/{}", request.namespace, request.app_id);
+        Err(Refused::OtherIdentity { expected, found: found.to_string() }.into())
     }
 
     fn signed(
         &self,
         tx: &Tx,
         roots: &Roots,
-        request: &EnrolRequest,
+        (request, host): (&EnrolRequest, Option<&HostCredential>),
         now: Wall,
         ttl: Duration,
     ) -> Result<EnrolAnswer, AuthorityError> {
         let (number, row) = roots.signing().ok_or(AuthorityError::Absent)?;
         let identity = Identity::new(&row.trust_domain, &request.namespace, &request.app_id)?;
         let ttl = ttl.min(roots::expires_at(row).since(now));
+        let ttl = host.map_or(ttl, |host| ttl.min(host.expires.since(now)));
         let span = Span { from: now, lasts: ttl };
-        let leaf = signing::requested(&self.unseal(row)?, &identity, &request.key_request, span)?;
+        let leaf =
+            signing::requested(&self.unseal(row)?, (&identity, host), &request.key_request, span)?;
         let lasts = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         if row.longest_leaf_ms < lasts {
             let row = RootRow { longest_leaf_ms: lasts, ..row.clone() };

@@ -87,10 +87,10 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-pub(super) struct Roots(BTreeMap<u32, RootRow>);
+pub(crate) struct Roots(BTreeMap<u32, RootRow>);
 
 impl Roots {
-    pub(super) async fn read(tx: &Tx) -> Result<Self, TransactError<AuthorityError>> {
+    pub(crate) async fn read(tx: &Tx) -> Result<Self, TransactError<AuthorityError>> {
         let page = tx.scan(&ROOTS.range(&()), 64, Direction::Forward).await?;
         let mut roots = BTreeMap::new();
         for entry in page.entries {
@@ -133,7 +133,7 @@ impl Roots {
     }
 
     /// The certificates of all trusted roots.
-    pub(super) fn bundle(&self, now: Wall) -> Vec<Vec<u8>> {
+    pub(crate) fn bundle(&self, now: Wall) -> Vec<Vec<u8>> {
         self.trusted(now).map(|(_, row)| row.certificate.clone()).collect()
     }
 

@@ -5,6 +5,7 @@
 //! | `0x0400` | number | [`RootRow`]: a root of the authority; the highest number signs |
 //! | `0x0401` | hash of the secret | [`TokenRow`]: a join token, kept for some time after its use |
 //! | `0x0402` | namespace, app | [`EnrolledRow`]: the credentials of an app of this host, from a remote authority |
+//! | `0x0403` | host, id | [`HostRow`]: a credential of a named host, kept for some time after its expiry |
 //!
 //! Rows are protocol buffers, so that later releases can add fields; the number of a removed field is never reused.
 
@@ -13,6 +14,7 @@ use outrigger_keyspace::Table;
 pub(crate) const ROOTS: Table<(u32,), RootRow> = Table::new(0x0400);
 pub(crate) const TOKENS: Table<(String,), TokenRow> = Table::new(0x0401);
 pub(crate) const ENROLLED: Table<(String, String), EnrolledRow> = Table::new(0x0402);
+pub(crate) const HOSTS: Table<(String, u64), HostRow> = Table::new(0x0403);
 
 /// A root of the authority.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -55,6 +57,23 @@ pub(crate) struct TokenRow {
     /// The hash of the signing request that used the token. That request may be repeated.
     #[prost(bytes = "vec", tag = "5")]
     pub(crate) used_for: Vec<u8>,
+    /// The subject of the host credential that it grants; empty if it grants none.
+    #[prost(string, tag = "6")]
+    pub(crate) host: String,
+}
+
+/// A credential of a named host.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct HostRow {
+    /// When it was issued.
+    #[prost(uint64, tag = "1")]
+    pub(crate) issued_ms: u64,
+    /// When it expires.
+    #[prost(uint64, tag = "2")]
+    pub(crate) expires_ms: u64,
+    /// When it was revoked; 0 when it was not.
+    #[prost(uint64, tag = "3")]
+    pub(crate) revoked_ms: u64,
 }
 
 /// An app's credentials from a remote authority.
@@ -79,7 +98,7 @@ pub(crate) struct EnrolledRow {
 
 #[cfg(test)]
 mod tests {
-    use super::{ENROLLED, ROOTS, TOKENS};
+    use super::{ENROLLED, HOSTS, ROOTS, TOKENS};
 
     #[test]
     fn table_prefixes_are_stable() {
@@ -87,5 +106,6 @@ mod tests {
         assert!(ROOTS.key(&(2,)) > ROOTS.key(&(1,)));
         assert_eq!(&TOKENS.key(&("a".to_owned(),))[..2], [4, 1]);
         assert_eq!(&ENROLLED.key(&("default".to_owned(), "shop".to_owned()))[..2], [4, 2]);
+        assert_eq!(&HOSTS.key(&("south".to_owned(), 1))[..2], [4, 3]);
     }
 }

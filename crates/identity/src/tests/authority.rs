@@ -124,7 +124,7 @@ async fn a_host_renews_with_the_certificate_it_has() {
             app_id: "shop".to_owned(),
             ..EnrolRequest::default()
         };
-        let answer = fixture.authority.enrol(&request, Some(held.identity())).await.unwrap();
+        let answer = fixture.authority.enrol(&request, Some(&held.chain)).await.unwrap();
         let next = key.answered(answer, "prod", "shop").unwrap();
         fixture.own(held).replace(next.clone()).unwrap();
         held = next;

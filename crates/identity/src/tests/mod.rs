@@ -2,6 +2,7 @@
 
 mod authority;
 mod handshakes;
+mod hosts;
 mod refusals;
 
 use crate::{

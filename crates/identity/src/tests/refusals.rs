@@ -227,7 +227,7 @@ async fn tokens_and_requests_that_get_nothing() {
         "ERR_IDENTITY_NOT_A_TOKEN"
     );
 
-    let shop = fixture.workload("shop").await.identity();
+    let shop = fixture.workload("shop").await.credentials().chain;
     let ask = async |key_request: Vec<u8>, app: &str| {
         let request =
             EnrolRequest { key_request, app_id: app.to_owned(), ..EnrolRequest::default() };

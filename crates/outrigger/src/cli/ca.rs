@@ -5,6 +5,7 @@
 use super::{
     Context, Outcome,
     backup::DataArgs,
+    host::{self, NamedHostArgs},
     output::{self, Column, OutputArgs, OutputFormat},
 };
 use crate::{
@@ -97,7 +98,13 @@ struct AppArgs {
 #[derive(Clone, Debug, clap::Args)]
 struct TokenArgs {
     /// The app's id.
-    #[arg(short = 'a', long, value_name = "APP", required_unless_present = "store")]
+    #[arg(
+        short = 'a',
+        long,
+        value_name = "APP",
+        required_unless_present = "store",
+        conflicts_with = "host"
+    )]
     app_id: Option<String>,
     /// The app's namespace.
     #[arg(short, long, value_name = "NAME", default_value = "", conflicts_with = "store")]
@@ -105,6 +112,8 @@ struct TokenArgs {
     /// Create a token for runtimes of another host that use this data folder (`outrigger run --store`).
     #[arg(long, conflicts_with = "app_id")]
     store: bool,
+    #[command(flatten)]
+    named: NamedHostArgs,
     #[command(flatten)]
     data: DataArgs,
     #[command(flatten)]
@@ -348,7 +357,14 @@ async fn token(authority: &Authority, args: &TokenArgs) -> Outcome {
         Some(app_id) => (args.namespace.as_str(), app_id.as_str()),
         None => STORE,
     };
-    let token = authority.token(namespace, app_id).await.map_err(source_failed)?;
+    let made = match &args.named.host {
+        Some(name) => authority
+            .host_token(name, args.named.ttl)
+            .await
+            .map(|(token, host)| (token, Some(host))),
+        None => authority.token(namespace, app_id).await.map(|token| (token, None)),
+    };
+    let (token, named) = made.map_err(source_failed)?;
     // Only the token goes to stdout, so that it can be piped; the usage hint goes to stderr.
     let text = token.text();
     if args.output.format() == OutputFormat::Table {
@@ -361,7 +377,10 @@ async fn token(authority: &Authority, args: &TokenArgs) -> Outcome {
         };
         output::note(&format!("for {joins} --join-token TOKEN -- COMMAND"));
     }
-    let done = json!({ "token": text, "appId": app_id });
+    let done = named.map_or_else(
+        || json!({ "token": text, "appId": app_id }),
+        |named| host::issued(&text, &named),
+    );
     output::done(args.output.format(), &text, "token", &done);
     Ok(ExitCode::SUCCESS)
 }

@@ -7,6 +7,7 @@ pub(super) use survey::Survey;
 use super::{
     Context, Outcome,
     backup::DataArgs,
+    host::{self, NamedHostArgs},
     output::{self, Column, OutputArgs, OutputFormat},
 };
 use crate::{
@@ -15,7 +16,8 @@ use crate::{
     settings::cluster,
 };
 use outrigger_engine_local::{Options, replica};
-use outrigger_engine_raft::{self as raft, Command};
+use outrigger_engine_raft::{self as raft, Command, tls::HostKey};
+use outrigger_identity::HostList;
 use outrigger_kernel::{Deadline, World, within};
 use serde_json::json;
 use std::{fmt::Display, path::Path, process::ExitCode, time::Duration};
@@ -41,8 +43,13 @@ struct CommonArgs {
 enum ClusterCommand {
     /// Show every node. Fails when there is no leader.
     Status(CommonArgs),
-    /// Print the token with which a node joins. It contains the cluster's secret.
-    Token(CommonArgs),
+    /// Print the token with which a node joins. It contains the cluster's secret, unless it is made with --host.
+    Token {
+        #[command(flatten)]
+        named: NamedHostArgs,
+        #[command(flatten)]
+        common: CommonArgs,
+    },
     /// Pass leadership to another voter.
     HandOver(CommonArgs),
     /// Make five voters of three voters and two learners.
@@ -79,7 +86,7 @@ const COLUMNS: [Column; 8] = [
 
 pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Context) -> Outcome {
     let (ClusterCommand::Status(common)
-    | ClusterCommand::Token(common)
+    | ClusterCommand::Token { common, .. }
     | ClusterCommand::HandOver(common)
     | ClusterCommand::Promote(common)
     | ClusterCommand::Rejoin(common)
@@ -94,10 +101,8 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
         return rejoin(&folder, format, &context);
     }
     let file = file?;
-    if let ClusterCommand::Token(_) = subcommand {
-        let token = cluster::token(&file.addresses(), &file.secret);
-        output::done(format, &token, "token", &json!({ "token": token }));
-        return Ok(ExitCode::SUCCESS);
+    if let ClusterCommand::Token { named, .. } = &subcommand {
+        return token(&file, named, common, &context).await;
     }
     let survey = Survey::take(&file, &context).await.map_err(failed)?;
     let command = match &subcommand {
@@ -126,6 +131,32 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
         .map_err(failed)?;
     // If the leader has removed itself, an election may still be running.
     output::rows(format, &COLUMNS, &Survey::take(&file, &context).await.map_err(failed)?.rows());
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn token(
+    file: &ClusterFile,
+    named: &NamedHostArgs,
+    common: &CommonArgs,
+    context: &Context,
+) -> Outcome {
+    let format = common.output.format();
+    let Some(name) = &named.host else {
+        let token = cluster::token(&file.addresses(), &file.secret);
+        output::done(format, &token, "token", &json!({ "token": token }));
+        return Ok(ExitCode::SUCCESS);
+    };
+    let issue = async |list: HostList| list.issue(name, named.ttl).await;
+    let host = host::with_list(&common.data, context, issue).await?;
+    let key = HostKey::issue(&file.secret.0, &host.subject(), host.expires).map_err(failed)?;
+    let token = cluster::host_token(&key);
+    if format == OutputFormat::Table {
+        let (until, nodes) = (output::time(host.expires.0), file.addresses().join(","));
+        output::note(&format!(
+            "for {name}, until {until}: OUTRIGGER_CLUSTER_SECRET=TOKEN outrigger run --store outrigger://{nodes} -- COMMAND"
+        ));
+    }
+    output::done(format, &token, "token", &host::issued(&token, &host));
     Ok(ExitCode::SUCCESS)
 }
 

@@ -16,6 +16,7 @@ mod doctor;
 mod explain;
 mod flag;
 mod group;
+mod host;
 mod invoke;
 mod job;
 mod k8s;
@@ -104,6 +105,7 @@ enum CliCommand {
     Restore(backup::RestoreArgs),
     Verify(backup::VerifyArgs),
     Cluster(cluster::ClusterArgs),
+    Host(host::HostArgs),
     Ca(ca::CaArgs),
     Doctor(doctor::DoctorArgs),
     Config(Box<config::ConfigArgs>),
@@ -239,6 +241,7 @@ fn dispatch(subcommand: CliCommand, context: Context) -> Pin<Box<dyn Future<Outp
         CliCommand::Backup(args) => Box::pin(backup::backup(args, context)),
         CliCommand::Restore(args) => Box::pin(backup::restore(args, context)),
         CliCommand::Verify(args) => Box::pin(ready(backup::verify(&args, &context))),
+        CliCommand::Host(args) => Box::pin(host::run(args, context)),
         CliCommand::Ca(args) => Box::pin(ca::run(args, context)),
         CliCommand::Cluster(args) => Box::pin(cluster::run(args, context)),
         CliCommand::List(args) => Box::pin(list::run(args, context)),

@@ -146,7 +146,7 @@ impl Engines {
                 Shared::open(folder, Arc::clone(&self.world), open).await
             }
         };
-        peers.reach_cluster();
+        peers.reach_cluster(&self.cluster);
         if shared.is_ok() && self.cluster.asks_for_node() && !ClusterFile::exists(folder) {
             tracing::warn!(
                 "another process holds the data folder on its own; it becomes a node of a cluster when this process takes it over"

@@ -342,8 +342,12 @@ pub(crate) static CATALOGUE: &[Setting] = &[
         "Join a cluster: the token of `outrigger cluster token`, or the addresses of all nodes together with --cluster-secret.",
     ),
     text("cluster.secret", "cluster-secret").env(&["OUTRIGGER_CLUSTER_SECRET"]).secret().help(
-        "The cluster's secret, of at least 32 random characters, or a token; the first node makes one when unset.",
+        "The cluster's secret, of at least 32 random characters, or a token of `outrigger cluster token`; the first node makes one when unset.",
     ),
+    text("cluster.previous-secret", "cluster-previous-secret")
+        .env(&["OUTRIGGER_CLUSTER_PREVIOUS_SECRET"])
+        .secret()
+        .help("While the cluster's secret changes: the one that --cluster-secret replaces."),
     millis("cluster.election-timeout", "election-timeout").default("400ms").between("100ms", "10s").help(
         "A node that has not heard from the leader for 1.5 to 2 times this starts an election; the same on all nodes.",
     ),

@@ -3,11 +3,12 @@
 use super::{
     Environment, Layers,
     app::Port,
-    cluster::{self, ClusterSettings, Secret},
+    cluster::{self, ClusterSettings},
     data_dir,
 };
 use crate::failure::{Exit, Failure};
 use outrigger_coordination::nodes::{Detection, HeartbeatSettings};
+use outrigger_engine_raft::tls::Credentials;
 use std::{fmt, net::IpAddr, path::PathBuf, time::Duration};
 
 /// The settings of a node. Data only.
@@ -192,8 +193,8 @@ impl fmt::Debug for StoreDatabase {
 pub(crate) struct StoreHost {
     /// The addresses, each as `host:port`.
     pub addresses: Vec<String>,
-    /// The secret, for a cluster.
-    pub secret: Option<Secret>,
+    /// The credentials, for a cluster.
+    pub secret: Option<Credentials>,
     /// The join token, needed for the first start.
     pub token: Option<String>,
     /// Allowed clock skew.
@@ -206,7 +207,7 @@ impl StoreHost {
     /// Parses `outrigger://host[:port]`, or several addresses with commas.
     fn read(
         text: &str,
-        secret: Option<Secret>,
+        secret: Option<Credentials>,
         layers: &Layers,
         environment: &Environment,
     ) -> Result<Self, Failure> {
@@ -287,7 +288,7 @@ impl NodeSettings {
             }
             (Some(store), _) => DataLocation::Host(StoreHost::read(
                 store,
-                cluster.secret.clone(),
+                cluster.credentials(),
                 layers,
                 environment,
             )?),

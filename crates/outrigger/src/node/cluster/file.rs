@@ -22,6 +22,9 @@ pub(crate) struct ClusterFile {
     /// Where the other nodes reach this one.
     pub(crate) address: String,
     pub(crate) secret: Secret,
+    /// The secret that `secret` replaces, until a start with `secret` alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) previous_secret: Option<Secret>,
     /// The last known addresses of the members. Empty until a founding node has started.
     pub(crate) nodes: Vec<String>,
     pub(crate) election_timeout_ms: Option<u64>,
@@ -58,6 +61,7 @@ impl ClusterFile {
                 Self {
                     address: address.ok_or_else(unknown)?,
                     secret,
+                    previous_secret: None,
                     nodes: Vec::new(),
                     election_timeout_ms: None,
                 }
@@ -65,7 +69,9 @@ impl ClusterFile {
         };
         let ClusterSettings { address, join, secret, election_timeout, .. } = settings.clone();
         file.address = address.unwrap_or(file.address);
-        file.secret = secret.unwrap_or(file.secret);
+        if let Some(secret) = secret {
+            (file.secret, file.previous_secret) = (secret, settings.previous_secret.clone());
+        }
         file.nodes = if join.is_empty() { file.nodes } else { join };
         let millis = election_timeout.and_then(|time| u64::try_from(time.as_millis()).ok());
         file.election_timeout_ms = millis.or(file.election_timeout_ms);
@@ -94,8 +100,12 @@ impl ClusterFile {
         [vec![self.address.clone()], self.others()].concat()
     }
 
+    pub(crate) fn credentials(&self) -> tls::Credentials {
+        self.secret.with(self.previous_secret.as_ref())
+    }
+
     pub(crate) fn client(&self, world: Arc<dyn World>) -> io::Result<tls::Client> {
-        Ok(tls::Client::new(tls::configs(&self.secret.0)?.0, world))
+        Ok(tls::Client::new(self.credentials().for_nodes()?.0, world))
     }
 }
 

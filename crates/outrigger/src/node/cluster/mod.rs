@@ -15,8 +15,9 @@ use crate::settings::cluster::ClusterSettings;
 use futures_util::future::join_all;
 use outrigger_engine_raft::{self as raft, Blocking, Cluster, NodeStatus, Options, tls};
 use outrigger_engine_remote::Opened;
+use outrigger_identity::Revocations;
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_keyspace::{Direction, KeyRange, replica::Replica};
+use outrigger_keyspace::{Direction, KeyRange, Space, replica::Replica};
 use port::ClusterPort;
 use std::{
     io,
@@ -75,7 +76,12 @@ pub(super) async fn open(
     )
     .await?;
     drop(port.node.set(Arc::clone(&node)));
-    if let Err(error) = wait_for_data(&node, until, &**world).await {
+    let revocations = Revocations::new(Space::new(Arc::clone(&node) as _, Arc::clone(world)));
+    let prepared = async {
+        wait_for_data(&node, until, &**world).await?;
+        revocations.refresh().await.map_err(io::Error::other)
+    };
+    if let Err(error) = prepared.await {
         node.close().await;
         return Err(error.into());
     }
@@ -85,7 +91,8 @@ pub(super) async fn open(
         Arc::clone(world),
         port.stop.clone(),
     );
-    drop(port.store.set(store));
+    port.spawn("revoked hosts", Arc::clone(&revocations).follow());
+    drop(port.store.set((store, revocations)));
     port.spawn(
         "cluster file",
         save_members(folder.to_owned(), file, Arc::clone(&node), Arc::clone(world)),

@@ -1,16 +1,21 @@
-//! The port of a node. Inside TLS that only holders of the cluster's secret pass, it serves two protocols: Raft for the other
-//! nodes, and HTTP/2 for runtimes that reach the processes of this data folder.
+//! The port of a node. Inside TLS it serves two protocols: Raft for holders of the cluster's secret, and HTTP/2 for runtimes that
+//! reach the processes of this data folder. Those may have a host's token instead, and are cut off when it is revoked or expires.
 
 use super::ClusterFile;
 use crate::{node::peers::StoreServer, settings::cluster::host_and_port};
 use futures_util::FutureExt;
-use hyper::{server::conn::http2, service::service_fn};
+use http::{Request, Response};
+use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use outrigger_api::{REFUSAL_CONNECTION_MAX, refuse_host};
+use outrigger_calls::Body;
 use outrigger_engine_raft::{Cluster, answer_without_cluster, tls};
+use outrigger_identity::Revocations;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use socket2::{SockRef, TcpKeepalive};
 use std::{
     convert::Infallible,
+    future::ready,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::{Arc, OnceLock},
@@ -34,7 +39,7 @@ pub(super) struct ClusterPort {
     /// Set once the node has founded or joined a cluster.
     pub(super) node: OnceLock<Arc<Cluster>>,
     /// Set once the node has the data.
-    pub(super) store: OnceLock<Arc<StoreServer>>,
+    pub(super) store: OnceLock<(Arc<StoreServer>, Arc<Revocations>)>,
     pub(super) stop: CancellationToken,
     acceptor: TlsAcceptor,
     world: Arc<dyn World>,
@@ -50,7 +55,7 @@ impl ClusterPort {
         let listener = listener.map_err(|error| {
             io::Error::other(format!("cannot listen on {}: {error}", file.address))
         })?;
-        let (_, mut config) = tls::configs(&file.secret.0)?;
+        let (_, mut config) = file.credentials().for_nodes()?;
         config.alpn_protocols.push(b"h2".to_vec());
         let (acceptor, stop) = (Arc::new(config).into(), CancellationToken::new());
         let port =
@@ -98,11 +103,32 @@ impl ClusterPort {
             .await
             .map_err(io::Error::other)??;
         drop(permit);
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         if stream.get_ref().1.alpn_protocol() == Some(tls::PROTOCOL) {
+            if !tls::is_node(chain) {
+                return Err(io::ErrorKind::PermissionDenied.into());
+            }
             return tls::serve(stream, |request| self.handle_raft(request)).await;
         }
-        let store = Arc::clone(self.store.get().ok_or(io::ErrorKind::NotConnected)?);
-        serve_runtime(stream, store).await.map_err(io::Error::other)
+        let (store, revocations) = self.store.get().cloned().ok_or(io::ErrorKind::NotConnected)?;
+        if let Err(refused) = revocations.check(chain) {
+            let (until, why) =
+                (Deadline::after(&*self.world, REFUSAL_CONNECTION_MAX), refused.clone());
+            let told = serve_runtime(stream, move |_| ready(refuse_host(&why)));
+            drop(within(&*self.world, until, told).await);
+            return Err(io::Error::other(refused));
+        }
+        let refused = revocations.refused(chain, None);
+        tokio::select! {
+            biased;
+            why = refused => {
+                tracing::warn!("a connection from another host is closed: {why} ({})", why.code());
+                Ok(())
+            }
+            ended = serve_runtime(stream, move |request| Arc::clone(&store).handle(request)) => {
+                ended.map_err(io::Error::other)
+            }
+        }
     }
 
     async fn handle_raft(&self, request: Vec<u8>) -> Vec<u8> {
@@ -113,12 +139,11 @@ impl ClusterPort {
     }
 }
 
-fn serve_runtime(
+fn serve_runtime<F: Future<Output = Response<Body>> + Send + 'static>(
     stream: TlsStream<TcpStream>,
-    store: Arc<StoreServer>,
+    handle: impl Fn(Request<Incoming>) -> F + Send + 'static,
 ) -> BoxFuture<'static, hyper::Result<()>> {
-    let service =
-        service_fn(move |request| Arc::clone(&store).handle(request).map(Ok::<_, Infallible>));
+    let service = service_fn(move |request| handle(request).map(Ok::<_, Infallible>));
     let mut builder = http2::Builder::new(TokioExecutor::new());
     // A stream whose reader is stopped must not use up the window of the others.
     builder.max_concurrent_streams(STREAMS_MAX).initial_connection_window_size(1 << 30);

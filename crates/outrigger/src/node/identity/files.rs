@@ -32,6 +32,8 @@ pub(super) fn folder_of_app(folder: &Path, app_id: &str) -> PathBuf {
 }
 
 pub(crate) fn read(folder: &Path) -> Result<PemFiles, String> {
+    // Excludes `write`.
+    let _locked = fs::File::open(folder).inspect(|folder| drop(folder.lock_shared()));
     let read = |name: &str| {
         let path = folder.join(name);
         let with_path = |error: io::Error| format!("{}: {error}", path.display());
@@ -48,11 +50,16 @@ pub(crate) fn read(folder: &Path) -> Result<PemFiles, String> {
 pub(crate) fn write(folder: &Path, credentials: &Credentials) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let [key, chain, bundle] = credentials.to_pem();
+    let mut written = Vec::new();
     for (name, text) in [("tls.key", key), ("tls.crt", chain), ("ca.crt", bundle)] {
-        // Replace any existing file atomically.
         let mut file = NamedTempFile::new_in(folder)?;
         file.write_all(text.as_bytes())?;
         file.as_file().sync_all()?;
+        written.push((name, file));
+    }
+    // The runtimes of a host renew at the same time, and the key of one must not end up beside the certificate of another.
+    let _locked = fs::File::open(folder).inspect(|folder| drop(folder.lock()))?;
+    for (name, file) in written {
         file.persist(folder.join(name))?;
     }
     Ok(())

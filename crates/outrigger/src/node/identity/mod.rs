@@ -34,7 +34,7 @@ use crate::{
 use arc_swap::ArcSwap;
 use outrigger_api::{HostStatus, Listener, StoreRequests, serve_hosts};
 use outrigger_calls::Relay;
-use outrigger_identity::{AuthoritySettings, STORE, SealKey, Workload};
+use outrigger_identity::{AuthoritySettings, Revocations, STORE, SealKey, Workload};
 use outrigger_kernel::World;
 use outrigger_keyspace::Space;
 use peers::Hosted;
@@ -50,8 +50,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub(crate) struct Identities {
     source: Source,
     hosted: ArcSwap<Vec<Hosted>>,
-    /// The identity and the handler for runtimes of other hosts that use this host's store.
-    store: OnceLock<(Hosted, StoreRequests)>,
+    /// The identity, the handler and the check for runtimes of other hosts that use this host's store.
+    store: OnceLock<(Hosted, StoreRequests, Arc<Revocations>)>,
     authority_tls: tokio::sync::Mutex<Option<peers::AuthorityTls>>,
     stop: CancellationToken,
     serving: TaskTracker,
@@ -144,19 +144,7 @@ impl Node {
             hosted.push(Hosted::new(workload).map_err(Failure::internal)?);
         }
         identities.hosted.store(Arc::new(hosted));
-        if let (Source::Local(_), Some(folder), Some(peers)) =
-            (&identities.source, self.engines.shared_folder(), self.engines.peers())
-        {
-            let workload =
-                identities.first_certificate(STORE.0, STORE.1).await.map_err(Failure::internal)?;
-            let requests = peers.serve_hosts(
-                folder,
-                self.engines.space(Backend::Engine)?,
-                identities.stop.clone(),
-            );
-            let hosted = Hosted::new(workload).map_err(Failure::internal)?;
-            drop(identities.store.set((hosted, requests)));
-        }
+        self.serve_store(&identities).await?;
         let relay = Arc::new(Relay::new(Arc::clone(&self.directory), Arc::clone(&self.invoker)));
         for listener in bound.listeners()? {
             let serve = serve_hosts(
@@ -173,6 +161,27 @@ impl Node {
         self.directory
             .set_peer_connector(Some(Box::new(peers::PeerChannels(Arc::clone(&identities)))));
         drop(self.identities.set(identities));
+        Ok(())
+    }
+
+    /// Admits the runtimes of other hosts to the store, if it is here and has the authority.
+    async fn serve_store(&self, identities: &Identities) -> Result<(), Failure> {
+        if let (Source::Local(_), Some(folder), Some(peers)) =
+            (&identities.source, self.engines.shared_folder(), self.engines.peers())
+        {
+            let workload =
+                identities.first_certificate(STORE.0, STORE.1).await.map_err(Failure::internal)?;
+            let requests = peers.serve_hosts(
+                folder,
+                self.engines.space(Backend::Engine)?,
+                identities.stop.clone(),
+            );
+            let hosted = Hosted::new(workload).map_err(Failure::internal)?;
+            let revocations = Revocations::new(self.engines.space(Backend::Engine)?);
+            revocations.refresh().await.map_err(source_failed)?;
+            identities.spawn("revoked hosts", Arc::clone(&revocations).follow());
+            drop(identities.store.set((hosted, requests, revocations)));
+        }
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! Mutual TLS with other hosts: which app answers to which server name, and the channels on which our apps call theirs.
 
 use super::{Identities, renewal::roots_of, source::Source};
+use futures_util::FutureExt;
 use outrigger_api::{SniResolver, SniTarget};
 use outrigger_calls::{
     AppChannel, AppProtocol, CallError, Caller, ClientTls, PeerAddress, PeerConnector,
@@ -46,16 +47,22 @@ impl SniResolver for Identities {
         if name == AUTHORITY_NAME {
             return Box::pin(self.authority());
         }
-        if let Some((hosted, requests)) = self.store.get().filter(|(hosted, _)| hosted.name == name)
+        if let Some((hosted, requests, revocations)) =
+            self.store.get().filter(|(hosted, ..)| hosted.name == name)
         {
-            let (tls, requests) = (Arc::clone(&hosted.tls), requests.clone());
-            return Box::pin(std::future::ready(Some(SniTarget::Store { tls, requests })));
+            return Box::pin(std::future::ready(Some(SniTarget::Store {
+                tls: Arc::clone(&hosted.tls),
+                workload: Arc::clone(&hosted.workload),
+                revocations: Arc::clone(revocations),
+                requests: requests.clone(),
+            })));
         }
         let hosted = self.hosted.load();
         let found = hosted.iter().find(|hosted| hosted.name == name).map(|hosted| {
             let identity = hosted.workload.identity();
             SniTarget::App {
                 tls: Arc::clone(&hosted.tls),
+                workload: Arc::clone(&hosted.workload),
                 namespace: identity.namespace().to_owned(),
                 app_id: identity.app_id().to_owned(),
                 skew: hosted.workload.credentials().skew(),
@@ -102,7 +109,8 @@ impl PeerCredentials for Identities {
             .ok_or_else(|| format!("the calling app {} has no identity", caller.app_id))?;
         let config = workload.calling(namespace, app_id).map_err(|refused| refused.to_string())?;
         let name = Identity::server_name(namespace, app_id);
-        ClientTls::mutual(config, &name).map_err(|error| error.to_string())
+        let tls = ClientTls::mutual(config, &name).map_err(|error| error.to_string())?;
+        Ok(tls.until(move |chain| workload.distrusted(chain).map(|refused| refused.explained())))
     }
 }
 

@@ -26,7 +26,7 @@ impl Identities {
             let (identities, authority) = (Arc::clone(self), authority.clone());
             self.spawn("authority", async move { identities.maintain(&authority).await });
         }
-        let store = self.store.get().map(|(hosted, _)| hosted);
+        let store = self.store.get().map(|(hosted, ..)| hosted);
         for hosted in self.hosted.load().iter().chain(store) {
             let (identities, workload) = (Arc::clone(self), Arc::clone(&hosted.workload));
             self.spawn("identity", async move {

@@ -8,10 +8,13 @@
 
 use super::{Instance, Node, members::RefusedSockets, remote::RemoteStore};
 use crate::settings::cluster::host_and_port;
+use futures_util::FutureExt;
 use outrigger_api::{DirectCallers, Listener, serve_direct};
 use outrigger_calls::{ClientTls, DirectRoute, PeerAddress, Relay};
 use outrigger_coordination::RegisteredProcess;
+use outrigger_identity::Revocations;
 use outrigger_kernel::{Deadline, World};
+use outrigger_keyspace::Space;
 use std::{
     collections::HashMap,
     io,
@@ -42,6 +45,9 @@ pub(super) struct DirectCalls {
     port: Option<io::Result<u16>>,
     /// By process: its address, and the route there, which is probed until it is removed.
     routes: HashMap<String, (String, Arc<DirectRoute>, DropGuard)>,
+    /// The hosts that are no longer admitted, neither as callers nor as callees.
+    revocations: Arc<Revocations>,
+    is_following: bool,
     refused_sockets: Arc<RefusedSockets>,
     stop: CancellationToken,
     serving: TaskTracker,
@@ -49,10 +55,12 @@ pub(super) struct DirectCalls {
 }
 
 impl DirectCalls {
-    pub(super) fn new(peers: &super::PeerProcesses) -> Self {
+    pub(super) fn new(peers: &super::PeerProcesses, space: Space) -> Self {
         Self {
             port: None,
             routes: HashMap::new(),
+            revocations: Revocations::new(space),
+            is_following: false,
             refused_sockets: Arc::clone(peers.heartbeats.refused_sockets()),
             stop: peers.stop.clone(),
             serving: peers.serving.clone(),
@@ -62,6 +70,7 @@ impl DirectCalls {
 
     /// Opens the port as soon as the address of this host is known, and enters it into `own`.
     pub(super) async fn describe(&mut self, own: &mut Instance, node: &Node, store: &RemoteStore) {
+        self.follow_revocations(store);
         let listen = node.settings.cluster.listen;
         let given = listen.filter(|address| !address.is_unspecified());
         let Some(host) = given.map(|it| it.to_string()).or_else(|| store.own_host()) else {
@@ -74,7 +83,13 @@ impl DirectCalls {
                 let relay = Relay::new(Arc::clone(&node.directory), Arc::clone(&node.invoker));
                 let (callers, listener) = (store.direct.callers.clone(), Listener::Tcp(listener));
                 let (world, stop) = (Arc::clone(&self.world), self.stop.clone());
-                let serving = serve_direct(relay.into(), (callers, &own.id), world, listener, stop);
+                let serving = serve_direct(
+                    relay.into(),
+                    (callers, Arc::clone(&self.revocations), &own.id),
+                    world,
+                    listener,
+                    stop,
+                );
                 drop(
                     self.world.spawn("direct calls", Box::pin(self.serving.track_future(serving))),
                 );
@@ -91,6 +106,18 @@ impl DirectCalls {
             } else {
                 format!("{host}:{port}")
             };
+        }
+    }
+
+    fn follow_revocations(&mut self, store: &RemoteStore) {
+        if std::mem::replace(&mut self.is_following, true) {
+            return;
+        }
+        let own = store.direct.callers.workload.clone();
+        let roots = own.map(|own| Arc::clone(&self.revocations).follow_roots(own).boxed());
+        for work in roots.into_iter().chain([Arc::clone(&self.revocations).follow().boxed()]) {
+            let work = self.stop.clone().run_until_cancelled_owned(work);
+            drop(self.world.spawn("revoked hosts", Box::pin(work.map(drop))));
         }
     }
 
@@ -120,7 +147,12 @@ impl DirectCalls {
         address: &str,
         store: &RemoteStore,
     ) -> (String, Arc<DirectRoute>, DropGuard) {
-        let ((host, port), tls) = (host_and_port(address), Arc::clone(&store.direct.client));
+        let (revocations, own) =
+            (Arc::clone(&self.revocations), store.direct.callers.workload.clone());
+        let tls = store.direct.client.until(move |chain| {
+            revocations.refused(chain, own.as_ref()).map(|refused| refused.to_string())
+        });
+        let (host, port) = host_and_port(address);
         let route = DirectRoute::new(PeerAddress { host, port }, tls, Arc::clone(&self.world));
         let (refused_sockets, world) = (Arc::clone(&self.refused_sockets), Arc::clone(&self.world));
         let probing = keep_probing(Arc::clone(&route), process.to_owned(), refused_sockets, world);

@@ -80,7 +80,12 @@ pub(super) struct Members {
 const REPROBE_DELAY: Duration = Duration::from_secs(1);
 
 impl Members {
-    pub(super) fn new(peers: &PeerProcesses, registry: Registry, node: Weak<Node>) -> Self {
+    pub(super) fn new(
+        peers: &PeerProcesses,
+        registry: Registry,
+        direct: DirectCalls,
+        node: Weak<Node>,
+    ) -> Self {
         let directory = node.upgrade().map(|node| Arc::clone(&node.directory)).unwrap_or_default();
         Self {
             sockets: Arc::clone(&peers.sockets),
@@ -94,7 +99,7 @@ impl Members {
             own: peers.heartbeats.own().clone(),
             published: Vec::new(),
             channels: HashMap::new(),
-            direct: DirectCalls::new(peers),
+            direct,
             probe_all: true,
         }
     }
@@ -166,11 +171,12 @@ impl Members {
         drop(node);
         self.registry.announce(&self.own, &apps).await?;
         let mut processes = self.registry.processes().await?;
-        self.node
-            .upgrade()
-            .iter()
-            .filter_map(|node| node.engines.peers())
-            .for_each(|peers| peers.reach_cluster());
+        if let Some(node) = self.node.upgrade() {
+            node.engines
+                .peers()
+                .iter()
+                .for_each(|peers| peers.reach_cluster(&node.settings.cluster));
+        }
         let own = processes.extract_if(.., |process| process.instance.id == self.own.id);
         let own = own.map(|process| process.incarnation).max().unwrap_or_default();
         let mut refused_sockets = self.refused_sockets.take();

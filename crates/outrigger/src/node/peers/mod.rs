@@ -22,7 +22,10 @@ pub(super) use remote::{Served, StoreServer};
 pub(crate) use sockets::connect;
 
 use super::{Node, cluster::ClusterFile};
-use crate::{settings::node::StoreHost, stop_request, topic_tail};
+use crate::{
+    settings::{cluster::ClusterSettings, node::StoreHost},
+    stop_request, topic_tail,
+};
 use heartbeats::Heartbeats;
 use http::StatusCode;
 use members::Members;
@@ -119,13 +122,21 @@ impl PeerProcesses {
     }
 
     /// Starts routing to the processes of the other nodes, if the data folder is a cluster node or has become one.
-    pub(super) fn reach_cluster(&self) {
+    pub(super) fn reach_cluster(&self, settings: &ClusterSettings) {
         if self.sockets.remote().is_none()
             && let Ok(Some(file)) = ClusterFile::read(&self.data)
         {
             let (refused_sockets, world) =
                 (Arc::clone(self.heartbeats.refused_sockets()), Arc::clone(&self.world));
-            match RemoteStore::of_node(&file, self.sockets.proxies(), refused_sockets, world) {
+            // While the secret changes, the process that holds the folder may not have been restarted yet.
+            let credentials = settings.credentials().unwrap_or_else(|| file.credentials());
+            match RemoteStore::of_node(
+                &file,
+                &credentials,
+                self.sockets.proxies(),
+                refused_sockets,
+                world,
+            ) {
                 Ok(store) => self.sockets.route_through(store),
                 Err(error) => tracing::warn!(%error, "runtimes of other nodes cannot be reached"),
             }
@@ -186,9 +197,10 @@ impl PeerProcesses {
         node.directory.expect_peer_instances();
         let first = self.serve(node, open);
         self.spawn("peer sockets", Arc::clone(self).keep_open(Arc::downgrade(node), first));
+        let direct = direct::DirectCalls::new(self, space.clone());
         let registry = Registry::new(space);
         *self.registry.lock().unwrap_or_else(PoisonError::into_inner) = Some(registry.clone());
-        let mut members = Members::new(self, registry, Arc::downgrade(node));
+        let mut members = Members::new(self, registry, direct, Arc::downgrade(node));
         let deadline = Deadline::after(&*self.world, ANNOUNCE_TIMEOUT);
         if within(&*self.world, deadline, members.reconcile()).await.is_err() {
             tracing::warn!("the registry of this machine's apps does not answer yet");

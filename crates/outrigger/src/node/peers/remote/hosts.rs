@@ -1,8 +1,8 @@
 //! Finds the hosts of a remote store (the one with its data folder, the holder of its database, or the nodes of a cluster),
 //! and the host that a process runs on.
 
-use super::{BASE, PROCESSES};
-use crate::settings::cluster::{Secret, host_and_port};
+use super::{BASE, PROCESSES, token::Refusal};
+use crate::settings::cluster::host_and_port;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream::FuturesUnordered};
 use http::{Method, Request, Response, StatusCode, Uri};
@@ -42,6 +42,7 @@ pub(super) struct StoreHosts {
     /// balancer.
     given: Vec<String>,
     known: Mutex<HostCache>,
+    pub(super) refusal: Refusal,
     world: Arc<dyn World>,
 }
 
@@ -57,15 +58,22 @@ struct HostCache {
 
 impl StoreHosts {
     pub(super) fn one(given: Vec<String>, tls: Arc<ClientTls>, world: Arc<dyn World>) -> Self {
-        Self { is_cluster: false, tls, given, known: Mutex::default(), world }
+        Self {
+            is_cluster: false,
+            tls,
+            given,
+            known: Mutex::default(),
+            refusal: Refusal::default(),
+            world,
+        }
     }
 
     pub(super) fn cluster(
         given: Vec<String>,
-        secret: &Secret,
+        secret: &tls::Credentials,
         world: Arc<dyn World>,
     ) -> io::Result<Self> {
-        let (mut config, _) = tls::configs(&secret.0)?;
+        let (mut config, _) = secret.for_nodes()?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         let tls = ClientTls::mutual(config, tls::SERVER_NAME).map_err(io::Error::other)?;
         Ok(Self { is_cluster: true, ..Self::one(given, tls, world) })
@@ -128,6 +136,7 @@ impl StoreHosts {
             }
             _ => io::Error::other(error),
         })?;
+        self.refusal.note(&response);
         match response.status() {
             status if status.is_success() => Ok(response),
             StatusCode::NOT_FOUND => Err(io::ErrorKind::NotFound.into()),

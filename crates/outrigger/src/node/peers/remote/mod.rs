@@ -22,6 +22,7 @@ mod certificate;
 mod hosts;
 mod server;
 mod streams;
+mod token;
 
 pub(crate) use server::{Served, StoreServer};
 pub(super) use streams::is_process;
@@ -33,10 +34,7 @@ use super::{
 };
 use crate::{
     node::cluster::{ClusterFile, own_ip},
-    settings::{
-        cluster::{Secret, host_and_port},
-        node::StoreHost,
-    },
+    settings::{cluster::host_and_port, node::StoreHost},
 };
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -107,11 +105,11 @@ struct Attachment {
 }
 
 /// How the runtimes of a cluster call each other.
-fn cluster_tls(secret: &Secret) -> io::Result<DirectTls> {
-    let (mut client, mut server) = tls::configs(&secret.0)?;
-    (client.alpn_protocols, server.alpn_protocols) = (vec![b"h2".to_vec()], vec![b"h2".to_vec()]);
-    let client = ClientTls::mutual(client, tls::SERVER_NAME).map_err(io::Error::other)?;
-    Ok(DirectTls { client, callers: DirectCallers { tls: Arc::new(server), admits: |_| true } })
+fn cluster_tls(credentials: &tls::Credentials) -> io::Result<DirectTls> {
+    let (client, server) = credentials.for_calls()?;
+    let client = ClientTls::mutual(client, tls::RUNTIME_NAME).map_err(io::Error::other)?;
+    let callers = DirectCallers { tls: Arc::new(server), admits: |_| true, workload: None };
+    Ok(DirectTls { client, callers })
 }
 
 /// How the runtimes with a certificate for a store call each other, and its host.
@@ -119,6 +117,7 @@ fn store_tls(workload: &Arc<Workload>) -> io::Result<DirectTls> {
     let client = workload.calling(STORE.0, STORE.1).map_err(io::Error::other)?;
     let client = ClientTls::mutual(client, &Identity::server_name(STORE.0, STORE.1));
     let callers = DirectCallers {
+        workload: Some(Arc::clone(workload)),
         tls: workload.server().map_err(io::Error::other)?,
         admits: |chain| matches!(peer(Some(chain)), Ok(Some((it, _))) if it.is_app(STORE.0, STORE.1)),
     };
@@ -150,13 +149,14 @@ impl RemoteStore {
     /// A client for a process of a cluster node: proxies sockets in `folder` to the processes of the other nodes.
     pub(super) fn of_node(
         file: &ClusterFile,
+        credentials: &tls::Credentials,
         folder: PathBuf,
         refused_sockets: Arc<RefusedSockets>,
         world: Arc<dyn World>,
     ) -> io::Result<Arc<Self>> {
         let hosts =
-            StoreHosts::cluster(vec![file.address.clone()], &file.secret, Arc::clone(&world))?;
-        let place = (hosts, cluster_tls(&file.secret)?, file.address.clone());
+            StoreHosts::cluster(vec![file.address.clone()], credentials, Arc::clone(&world))?;
+        let place = (hosts, cluster_tls(credentials)?, file.address.clone());
         Ok(Self::new(place, folder, refused_sockets, world))
     }
 
@@ -173,6 +173,7 @@ impl RemoteStore {
         world: Arc<dyn World>,
     ) -> io::Result<Arc<Self>> {
         let (given, mut renewing) = (host.addresses.clone(), None);
+        let expiry = token::of_cluster(host, &*world)?;
         let (hosts, direct) = if let Some(secret) = &host.secret {
             (StoreHosts::cluster(given, secret, Arc::clone(&world))?, cluster_tls(secret)?)
         } else {
@@ -189,6 +190,11 @@ impl RemoteStore {
             "store of another host",
             stop,
             Arc::clone(&store).stay_attached(attached, Arc::clone(own)),
+        );
+        store.spawn(
+            "expiry of a token",
+            stop,
+            token::warn_of_expiry(expiry, Arc::clone(&store.world)),
         );
         store.spawn("engine of another host", stop, Arc::clone(&store).proxy(engine, None));
         renewing
@@ -209,6 +215,7 @@ impl RemoteStore {
                 Ok(attached) => return Ok(Some(attached)),
                 Err(error) => error,
             };
+            self.hosts.refusal.check()?;
             let waited = self.world.mono().since(begun);
             if error.kind() != io::ErrorKind::PermissionDenied && waited >= START_DELAY {
                 tracing::warn!(
@@ -308,11 +315,16 @@ impl RemoteStore {
     }
 
     async fn attach_again(self: &Arc<Self>, own: &Arc<PeerSockets>) -> (Body, Arc<Attachment>) {
+        let mut reported = false;
         loop {
             match self.attach(own).await {
                 Ok(attached) => {
                     tracing::info!(host = attached.1.host, "the host of the store answers again");
                     return attached;
+                }
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !reported => {
+                    reported = true;
+                    tracing::warn!(%error, "this host and its store do not trust each other; it may need a new token");
                 }
                 Err(error) => tracing::debug!(%error, "the host of the store does not answer"),
             }

@@ -1,0 +1,292 @@
+//! What a process proves to the others of its cluster: that it knows the secret, or that it was given a key for one host.
+//!
+//! ```text
+//!   secret --> node root --> a fresh key of each process that knows the secret     names: node, runtime
+//!          '-> host root --> the key of one host, until it expires                 name:  runtime
+//! ```
+//!
+//! The keys of both roots are derived from the secret, so trust between nodes needs neither the store nor a right clock. Only the
+//! node root is trusted for a node, so a host cannot pose as one; and a release that cannot revoke a host does not know the host
+//! root, and admits none.
+//!
+//! While the secret changes, a process trusts the roots of both secrets. Its certificate is then signed by a fresh intermediate key
+//! that both node roots have signed, so processes with either secret alone accept it.
+
+use super::PROTOCOL;
+use aws_lc_rs::{hmac, signature::Ed25519KeyPair};
+use outrigger_kernel::Wall;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, PKCS_ED25519};
+use rustls::{
+    ClientConfig, RootCertStore, ServerConfig,
+    client::verify_server_name,
+    pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName},
+    server::{ParsedCertificate, WebPkiClientVerifier},
+    version::TLS13,
+};
+use std::{error::Error, fmt, io, sync::Arc, time::Duration};
+
+/// The name in the certificates of those who know the secret.
+pub const SERVER_NAME: &str = "cluster.outrigger.internal";
+/// The name in the certificates of all runtimes, also those with a [`HostKey`].
+pub const RUNTIME_NAME: &str = "runtime.outrigger.internal";
+
+/// The roots of a secret: the purpose for which each key is derived, and its common name.
+const NODE_ROOT: (&str, &str) = ("outrigger cluster root", "Outrigger cluster");
+const HOST_ROOT: (&str, &str) = ("outrigger cluster host root", "Outrigger cluster hosts");
+/// The last second that a certificate can name, in the year 9999.
+const SECONDS_MAX: u64 = 253_402_300_799;
+
+type Fallible<T> = Result<T, Box<dyn Error + Send + Sync>>;
+
+/// The credentials of a process in a cluster. `Debug` shows none of them.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Credentials {
+    /// The cluster's secret.
+    Secret {
+        /// The secret.
+        current: String,
+        /// The one that it replaces, while some processes may know only that.
+        previous: Option<String>,
+    },
+    /// The key of one host without data.
+    Host(HostKey),
+}
+
+/// A key with which one host uses a cluster. The secret cannot be computed from it. All parts are DER.
+#[derive(Clone, PartialEq, Eq)]
+pub struct HostKey {
+    /// The private key (PKCS#8).
+    pub key: Vec<u8>,
+    /// Its certificate.
+    pub certificate: Vec<u8>,
+    /// The root of the nodes.
+    pub node_root: Vec<u8>,
+    /// The root of the hosts.
+    pub host_root: Vec<u8>,
+}
+
+impl HostKey {
+    /// A new key in the cluster of `secret`, whose certificate has the common name `subject` and is valid until `expires`.
+    ///
+    /// # Errors
+    /// When the system has no random numbers.
+    pub fn issue(secret: &str, subject: &str, expires: Wall) -> io::Result<Self> {
+        let issue = || -> Fallible<Self> {
+            let (host_root, issuer) = root(secret, HOST_ROOT)?;
+            let (key, mut own) = (KeyPair::generate_for(&PKCS_ED25519)?, leaf(&[RUNTIME_NAME])?);
+            own.distinguished_name.push(DnType::CommonName, subject);
+            own.not_after =
+                own.not_before + Duration::from_secs((expires.0 / 1_000).min(SECONDS_MAX));
+            Ok(Self {
+                certificate: own.signed_by(&key, &issuer)?.der().to_vec(),
+                key: key.serialize_der(),
+                node_root: root(secret, NODE_ROOT)?.0.to_vec(),
+                host_root: host_root.to_vec(),
+            })
+        };
+        issue().map_err(io::Error::other)
+    }
+}
+
+impl Credentials {
+    /// The settings for connections to a node, and for a node's port; both offer [`PROTOCOL`]. The client expects
+    /// [`SERVER_NAME`]. The server admits hosts too, so it must ask [`is_node`] before it speaks that protocol.
+    ///
+    /// # Errors
+    /// When the system has no random numbers, or a [`HostKey`] is damaged.
+    pub fn for_nodes(&self) -> io::Result<(ClientConfig, ServerConfig)> {
+        self.configs(PROTOCOL, false).map_err(io::Error::other)
+    }
+
+    /// The settings for HTTP/2 between two runtimes, either of which may be a host. The client expects [`RUNTIME_NAME`].
+    ///
+    /// # Errors
+    /// As [`Self::for_nodes`].
+    pub fn for_calls(&self) -> io::Result<(ClientConfig, ServerConfig)> {
+        self.configs(b"h2", true).map_err(io::Error::other)
+    }
+
+    fn configs(
+        &self,
+        protocol: &[u8],
+        calls_hosts: bool,
+    ) -> Fallible<(ClientConfig, ServerConfig)> {
+        let Material { key, chain, node_roots, host_roots } = self.material()?;
+        let mut roots = RootCertStore::empty();
+        node_roots.into_iter().try_for_each(|root| roots.add(root))?;
+        let node_roots = Arc::new(roots.clone());
+        host_roots.into_iter().try_for_each(|root| roots.add(root))?;
+        let (roots, provider) =
+            (Arc::new(roots), Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
+        let key = || PrivatePkcs8KeyDer::from(key.clone()).into();
+        let mut client = ClientConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(&[&TLS13])?
+            .with_root_certificates(if calls_hosts { roots.clone() } else { node_roots })
+            .with_client_auth_cert(chain.clone(), key())?;
+        let mut server = ServerConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(&[&TLS13])?
+            .with_client_cert_verifier(
+                WebPkiClientVerifier::builder_with_provider(roots, provider).build()?,
+            )
+            .with_single_cert(chain, key())?;
+        client.alpn_protocols = vec![protocol.to_vec()];
+        server.alpn_protocols = vec![protocol.to_vec()];
+        Ok((client, server))
+    }
+
+    fn material(&self) -> Fallible<Material> {
+        match self {
+            Self::Secret { current, previous } => {
+                Material::of_secrets(current, previous.as_deref())
+            }
+            Self::Host(host) => Ok(Material {
+                key: host.key.clone(),
+                chain: vec![host.certificate.clone().into()],
+                node_roots: vec![host.node_root.clone().into()],
+                host_roots: vec![host.host_root.clone().into()],
+            }),
+        }
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Credentials")
+    }
+}
+
+/// Whether the peer that has authenticated with `chain` knows the secret.
+#[must_use]
+pub fn is_node(chain: &[CertificateDer<'_>]) -> bool {
+    let leaf = chain.first().and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
+    leaf.zip(ServerName::try_from(SERVER_NAME).ok())
+        .is_some_and(|(leaf, name)| verify_server_name(&leaf, &name).is_ok())
+}
+
+/// Derives 32 bytes from `secret`, different for each `purpose`.
+#[must_use]
+pub fn derive(secret: &str, purpose: &str) -> [u8; 32] {
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), purpose.as_bytes());
+    std::array::from_fn(|at| tag.as_ref()[at])
+}
+
+/// What a process presents, and what it trusts.
+struct Material {
+    key: Vec<u8>,
+    chain: Vec<CertificateDer<'static>>,
+    node_roots: Vec<CertificateDer<'static>>,
+    host_roots: Vec<CertificateDer<'static>>,
+}
+
+impl Material {
+    fn of_secrets(current: &str, previous: Option<&str>) -> Fallible<Self> {
+        let (node_root, mut issuer) = root(current, NODE_ROOT)?;
+        let (mut node_roots, mut host_roots) = (vec![node_root], vec![root(current, HOST_ROOT)?.0]);
+        let mut chain = Vec::new();
+        if let Some(previous) = previous {
+            let (node_root, previous_issuer) = root(previous, NODE_ROOT)?;
+            node_roots.push(node_root);
+            host_roots.push(root(previous, HOST_ROOT)?.0);
+            let (key, mut both) = (KeyPair::generate_for(&PKCS_ED25519)?, authority("Outrigger"));
+            both.not_before = rcgen::date_time_ymd(1970, 1, 1);
+            for root in [&issuer, &previous_issuer] {
+                chain.push(both.signed_by(&key, root)?.der().clone());
+            }
+            issuer = Issuer::new(both, key);
+        }
+        let key = KeyPair::generate_for(&PKCS_ED25519)?;
+        chain
+            .insert(0, leaf(&[SERVER_NAME, RUNTIME_NAME])?.signed_by(&key, &issuer)?.der().clone());
+        Ok(Self { key: key.serialize_der(), chain, node_roots, host_roots })
+    }
+}
+
+fn root(
+    secret: &str,
+    (purpose, name): (&str, &str),
+) -> Fallible<(CertificateDer<'static>, Issuer<'static, KeyPair>)> {
+    let key = Ed25519KeyPair::from_seed_unchecked(&derive(secret, purpose))?;
+    let (key, root) = (KeyPair::try_from(key.to_pkcs8v1()?.as_ref())?, authority(name));
+    Ok((root.self_signed(&key)?.into(), Issuer::new(root, key)))
+}
+
+/// A certificate that may sign. Only a root's key and name are trusted, so its path length does not exclude an intermediate.
+fn authority(name: &str) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params
+}
+
+fn leaf(names: &[&str]) -> Fallible<CertificateParams> {
+    let names: Vec<_> = names.iter().copied().map(str::to_owned).collect();
+    let mut params = CertificateParams::new(names)?;
+    params.not_before = rcgen::date_time_ymd(1970, 1, 1);
+    Ok(params)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Credentials, HostKey, RUNTIME_NAME, SERVER_NAME, is_node};
+    use outrigger_kernel::Wall;
+    use rustls::{ClientConfig, ServerConfig};
+    use std::sync::Arc;
+    use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+    fn secret(current: &str, previous: Option<&str>) -> Credentials {
+        Credentials::Secret { current: current.to_owned(), previous: previous.map(str::to_owned) }
+    }
+
+    fn host(secret: &str, expires: u64) -> Credentials {
+        Credentials::Host(HostKey::issue(secret, "south", Wall(expires)).unwrap())
+    }
+
+    /// Whether the server takes the client for a node; `None` if either refuses the other.
+    async fn meet(client: ClientConfig, server: ServerConfig, name: &'static str) -> Option<bool> {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let (client, server) = tokio::join!(
+            TlsConnector::from(Arc::new(client)).connect(name.try_into().unwrap(), near),
+            TlsAcceptor::from(Arc::new(server)).accept(far)
+        );
+        client.ok()?;
+        Some(is_node(server.ok()?.get_ref().1.peer_certificates()?))
+    }
+
+    async fn at_node(client: &Credentials, server: &Credentials) -> Option<bool> {
+        meet(client.for_nodes().unwrap().0, server.for_nodes().unwrap().1, SERVER_NAME).await
+    }
+
+    async fn calls(client: &Credentials, server: &Credentials) -> Option<bool> {
+        meet(client.for_calls().unwrap().0, server.for_calls().unwrap().1, RUNTIME_NAME).await
+    }
+
+    #[tokio::test]
+    async fn processes_meet_if_they_share_one_secret() {
+        let steps = [secret("old", None), secret("new", Some("old")), secret("new", None)];
+        for (at, client) in steps.iter().enumerate() {
+            for (other, server) in steps.iter().enumerate() {
+                let expected = (at.abs_diff(other) < 2).then_some(true);
+                assert_eq!(at_node(client, server).await, expected, "{at} to {other}");
+                assert_eq!(calls(client, server).await, expected, "{at} to {other}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_host_is_a_runtime_and_never_a_node() {
+        let (node, south) = (secret("one", None), host("one", u64::MAX));
+        assert_eq!(at_node(&south, &node).await, Some(false));
+        assert_eq!(at_node(&node, &south).await, None);
+        assert_eq!(at_node(&host("one", u64::MAX), &south).await, None);
+        assert_eq!(calls(&node, &south).await, Some(true));
+        assert_eq!(calls(&host("one", u64::MAX), &south).await, Some(false));
+    }
+
+    #[tokio::test]
+    async fn a_host_key_ends_with_its_expiry_and_with_its_secret() {
+        assert_eq!(at_node(&host("old", 1_000), &secret("old", None)).await, None);
+        let south = host("old", u64::MAX);
+        assert_eq!(at_node(&south, &secret("new", Some("old"))).await, Some(false));
+        assert_eq!(at_node(&south, &secret("new", None)).await, None);
+    }
+}

@@ -1,0 +1,212 @@
+//! Credentials of named hosts, and the list of them in the store.
+//!
+//! A credential is the subject of a certificate, whether a cluster's secret or an authority has signed it. So the holder can
+//! change neither its name nor its expiry, and every renewed certificate stands for the same credential. It is valid only while
+//! the list has it unrevoked: one that the list has lost, as after a restore, could not be revoked, and is refused.
+
+use crate::{
+    AuthorityError, Refused,
+    authority::tables::{HOSTS, HostRow},
+    id::check_segment,
+    signing::random,
+};
+use outrigger_kernel::{Deadline, Wall};
+use outrigger_keyspace::{Direction, Level, Space, TransactError, Tx};
+use std::time::Duration;
+use x509_parser::{certificate::X509Certificate, prelude::FromDer};
+
+/// The shortest and the longest lifetime of a host credential.
+pub const HOST_TTL: (Duration, Duration) =
+    (Duration::from_secs(10), Duration::from_secs(3_650 * 24 * 60 * 60));
+
+const SUBJECT_PREFIX: &str = "outrigger-host ";
+/// How long a credential stays in the list after its expiry.
+const RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const COMMIT_WITHIN: Duration = Duration::from_secs(10);
+/// The maximum number of credentials in the list.
+const CREDENTIALS_MAX: usize = 10_000;
+
+/// The right of one host to use a store.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HostCredential {
+    /// The name of the host.
+    pub name: String,
+    /// Random; tells the credentials of one name apart.
+    pub id: u64,
+    /// When it expires, in whole seconds.
+    pub expires: Wall,
+}
+
+impl HostCredential {
+    /// The credential that the certificate `der` stands for, if any. The certificate is not verified.
+    #[must_use]
+    pub fn of(der: &[u8]) -> Option<Self> {
+        let (_, certificate) = X509Certificate::from_der(der).ok()?;
+        Self::parse(certificate.subject().iter_common_name().next()?.as_str().ok()?)
+    }
+
+    /// The common name of its certificates.
+    #[must_use]
+    pub fn subject(&self) -> String {
+        format!("{SUBJECT_PREFIX}{} {:016x} {}", self.name, self.id, self.expires.0)
+    }
+
+    pub(crate) fn parse(subject: &str) -> Option<Self> {
+        let parts: Vec<_> = subject.strip_prefix(SUBJECT_PREFIX)?.split(' ').collect();
+        let [name, id, expires] = parts[..] else { return None };
+        let (id, expires) = (u64::from_str_radix(id, 16).ok()?, Wall(expires.parse().ok()?));
+        Some(Self { name: name.to_owned(), id, expires })
+    }
+
+    /// Checks its expiry.
+    ///
+    /// # Errors
+    /// [`Refused::HostExpired`].
+    pub fn check_expiry(&self, now: Wall) -> Result<(), Refused> {
+        if now < self.expires { Ok(()) } else { Err(Refused::HostExpired(self.name.clone())) }
+    }
+
+    /// Checks it against the list, as `tx` reads it.
+    pub(crate) async fn check(
+        &self,
+        tx: &Tx,
+        now: Wall,
+    ) -> Result<(), TransactError<AuthorityError>> {
+        let checked = match tx.get(&HOSTS, &self.key()).await? {
+            Some((row, _)) if row.revoked_ms == 0 => self.check_expiry(now),
+            Some(_) => Err(Refused::HostRevoked(self.name.clone())),
+            None => self.check_expiry(now).and(Err(Refused::HostUnknown(self.name.clone()))),
+        };
+        checked.map_err(|refused| TransactError::Refused(refused.into()))
+    }
+
+    fn key(&self) -> (String, u64) {
+        (self.name.clone(), self.id)
+    }
+}
+
+/// A credential in the list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostEntry {
+    /// The credential.
+    pub credential: HostCredential,
+    /// When it was issued.
+    pub issued: Wall,
+    /// When it was revoked.
+    pub revoked: Option<Wall>,
+}
+
+/// The host credentials of one key space.
+#[derive(Clone, Debug)]
+pub struct HostList {
+    pub(crate) space: Space,
+}
+
+impl HostList {
+    /// The list in `space`.
+    #[must_use]
+    pub fn new(space: Space) -> Self {
+        Self { space }
+    }
+
+    /// Adds a credential for the host `name`, which lasts `ttl`, within [`HOST_TTL`]. Its earlier ones stay valid.
+    ///
+    /// # Errors
+    /// When the name is invalid, the list is full, or the store fails.
+    pub async fn issue(&self, name: &str, ttl: Duration) -> Result<HostCredential, AuthorityError> {
+        check_segment(name)?;
+        if self.read(Level::Linearizable).await?.len() >= CREDENTIALS_MAX {
+            return Err(AuthorityError::TooManyHosts(CREDENTIALS_MAX));
+        }
+        let issued = self.space.world().wall();
+        let expires = Wall(issued.plus(ttl.clamp(HOST_TTL.0, HOST_TTL.1)).0 / 1_000 * 1_000);
+        let credential =
+            HostCredential { name: name.to_owned(), id: u64::from_le_bytes(random()?), expires };
+        let entry = HostEntry { credential, issued, revoked: None };
+        self.write(std::slice::from_ref(&entry)).await?;
+        Ok(entry.credential)
+    }
+
+    /// All credentials, by name and then by age.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn all(&self) -> Result<Vec<HostEntry>, AuthorityError> {
+        let mut all = self.read(Level::Linearizable).await?;
+        all.sort_by_key(|entry| (entry.credential.name.clone(), entry.issued));
+        Ok(all)
+    }
+
+    /// Revokes the credentials of the host `name`, or only the one with `id`. Returns them, also those revoked earlier.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn revoke(
+        &self,
+        name: &str,
+        id: Option<u64>,
+    ) -> Result<Vec<HostEntry>, AuthorityError> {
+        let mut entries = self.all().await?;
+        entries.retain(|HostEntry { credential, .. }| {
+            credential.name == name && id.is_none_or(|id| id == credential.id)
+        });
+        for entry in &mut entries {
+            entry.revoked.get_or_insert(Wall(self.space.world().wall().0.max(1)));
+        }
+        self.write(&entries).await?;
+        Ok(entries)
+    }
+
+    /// Checks `credential` against the latest list.
+    pub(crate) async fn check(&self, credential: &HostCredential) -> Result<(), AuthorityError> {
+        let world = &**self.space.world();
+        let body = async |tx: Tx| credential.check(&tx, world.wall()).await;
+        self.space.transact(Deadline::after(world, COMMIT_WITHIN), body).await?;
+        Ok(())
+    }
+
+    pub(crate) async fn read(&self, level: Level) -> Result<Vec<HostEntry>, AuthorityError> {
+        let read = async {
+            let (snapshot, mut entries) = (self.space.snapshot(level).await?, Vec::new());
+            let mut range = HOSTS.range(&());
+            loop {
+                let page = snapshot.scan(&range, 1_000, Direction::Forward).await?;
+                for entry in &page.entries {
+                    let (name, id) = HOSTS.decode_key(&entry.key)?;
+                    let row = HOSTS.decode(entry.value.bytes.clone())?;
+                    entries.push(HostEntry {
+                        credential: HostCredential { name, id, expires: Wall(row.expires_ms) },
+                        issued: Wall(row.issued_ms),
+                        revoked: (row.revoked_ms != 0).then_some(Wall(row.revoked_ms)),
+                    });
+                }
+                match page.entries.last().filter(|_| page.more) {
+                    Some(last) => range = range.after(&last.key),
+                    None => return Ok::<_, TransactError<AuthorityError>>(entries),
+                }
+            }
+        };
+        Ok(read.await?)
+    }
+
+    async fn write(&self, entries: &[HostEntry]) -> Result<(), AuthorityError> {
+        let body = async |tx: Tx| {
+            for HostEntry { credential, issued, revoked } in entries {
+                let row = HostRow {
+                    issued_ms: issued.0,
+                    expires_ms: credential.expires.0,
+                    revoked_ms: revoked.map_or(0, |at| at.0),
+                };
+                tx.put(&HOSTS, &credential.key(), &row, Some(credential.expires.plus(RETENTION)));
+                if revoked.is_some() {
+                    // A host that has filled the disk can still be revoked.
+                    tx.making_room();
+                }
+            }
+            Ok::<_, TransactError<AuthorityError>>(())
+        };
+        let deadline = Deadline::after(&**self.space.world(), COMMIT_WITHIN);
+        self.space.transact(deadline, body).await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,136 @@
+//! `outrigger host`: the tokens of named hosts, of a cluster or of one host's store.
+
+use super::{
+    Context, Outcome,
+    backup::{DataArgs, GRACE},
+    output::{self, Column, OutputArgs},
+};
+use crate::{
+    failure::{Exit, Failure},
+    node::{self, identity::source_failed},
+};
+use outrigger_identity::{AuthorityError, HOST_TTL, HostCredential, HostEntry, HostList};
+use outrigger_kernel::{Wall, World};
+use outrigger_keyspace::Space;
+use outrigger_resources::spellings;
+use serde_json::{Value, json};
+use std::{process::ExitCode, sync::Arc, time::Duration};
+
+/// List and revoke the tokens with which named hosts use this store.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct HostArgs {
+    #[command(subcommand)]
+    subcommand: HostCommand,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+struct CommonArgs {
+    #[command(flatten)]
+    data: DataArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum HostCommand {
+    /// List the tokens made with --host, until a week after their expiry.
+    List(CommonArgs),
+    /// Revoke the tokens of a host, and close its connections.
+    Revoke {
+        /// The name of the host.
+        name: String,
+        /// Only the token with this id, as after replacing it.
+        #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16))]
+        id: Option<u64>,
+        #[command(flatten)]
+        common: CommonArgs,
+    },
+}
+
+/// The host that a token is made for.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct NamedHostArgs {
+    /// Make the token for one host without data; it expires, and `outrigger host revoke NAME` takes it back.
+    #[arg(long, value_name = "NAME")]
+    pub(super) host: Option<String>,
+    /// How long that host may use the store, from 10s to 3650d.
+    #[arg(long, value_name = "TIME", default_value = "90d", requires = "host", value_parser = ttl)]
+    pub(super) ttl: Duration,
+}
+
+fn ttl(text: &str) -> Result<Duration, String> {
+    let ttl = spellings::duration(text).map_err(|error| error.to_string())?;
+    let is_allowed = (HOST_TTL.0..=HOST_TTL.1).contains(&ttl);
+    is_allowed.then_some(ttl).ok_or_else(|| "it must be between 10s and 3650d".to_owned())
+}
+
+const COLUMNS: [Column; 4] = [
+    Column("HOST", "host"),
+    Column("ID", "id"),
+    Column("STATE", "state"),
+    Column("EXPIRES", "expires"),
+];
+
+pub(super) async fn run(HostArgs { subcommand }: HostArgs, context: Context) -> Outcome {
+    let (HostCommand::List(common) | HostCommand::Revoke { common, .. }) = &subcommand;
+    let entries = with_list(&common.data, &context, async |list| match &subcommand {
+        HostCommand::List(_) => list.all().await,
+        HostCommand::Revoke { name, id, .. } => list.revoke(name, *id).await,
+    });
+    let entries = entries.await?;
+    if let (HostCommand::Revoke { name, .. }, []) = (&subcommand, &entries[..]) {
+        let what = format!("the host {name:?} has no such token");
+        return Err(Failure::new("OUTR-0022", Exit::NotFound, what).help(
+            "`outrigger host list` shows them; only tokens made with --host can be revoked",
+        ));
+    }
+    let rows: Vec<_> = entries.iter().map(|entry| row(entry, context.world.wall())).collect();
+    output::rows(common.output.format(), &COLUMNS, &rows);
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Runs `work` on the list in the store that `data` names.
+pub(super) async fn with_list<T>(
+    data: &DataArgs,
+    context: &Context,
+    work: impl AsyncFnOnce(HostList) -> Result<T, AuthorityError>,
+) -> Result<T, Failure> {
+    let world: Arc<dyn World> = context.world.clone();
+    let shared = match data.database(context)? {
+        Some(database) => node::follow(&database.folder, Arc::clone(&world)).await?,
+        None => {
+            let folder = data.folder(context)?;
+            if !folder.join("FORMAT").exists() {
+                let what = format!("there is no data in {}", folder.display());
+                return Err(Failure::new("OUTR-0022", Exit::NotFound, what)
+                    .help("run this where the store is, and name its folder with --data-dir"));
+            }
+            node::share(&folder, Arc::clone(&world)).await?
+        }
+    };
+    let done = work(HostList::new(Space::new(Arc::clone(&shared) as _, world))).await;
+    shared.close(GRACE).await;
+    done.map_err(source_failed)
+}
+
+/// The JSON output of a command that has made `token` for `host`.
+pub(super) fn issued(token: &str, host: &HostCredential) -> Value {
+    let (id, expires) = (format!("{:016x}", host.id), output::time(host.expires.0));
+    json!({ "token": token, "host": host.name, "id": id, "expires": expires })
+}
+
+fn row(HostEntry { credential, issued, revoked }: &HostEntry, now: Wall) -> Value {
+    let state = match revoked {
+        Some(_) => "revoked",
+        None if credential.check_expiry(now).is_err() => "expired",
+        None => "valid",
+    };
+    json!({
+        "host": credential.name,
+        "id": format!("{:016x}", credential.id),
+        "state": state,
+        "issued": output::time(issued.0),
+        "expires": output::time(credential.expires.0),
+        "revoked": revoked.map(|at| output::time(at.0)),
+    })
+}
