@@ -30,6 +30,7 @@ impl Store {
         if deadline.expired(self.space().world().mono()) {
             return Err(ApplyError::TooLate);
         }
+        self.space().check_outage()?;
         let body = |tx: Tx| async move {
             let mut current = BTreeMap::new();
             for change in changes {

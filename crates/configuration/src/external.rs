@@ -66,13 +66,13 @@ pub enum AnyStore {
 }
 
 impl AnyStore {
-    /// As [`Store::get`].
+    /// As [`Store::get`]; during an outage [the last known values](Store::with_last_known).
     ///
     /// # Errors
     /// See [`GetError`].
     pub async fn get(&self, keys: &[String]) -> Result<BTreeMap<String, Version>, GetError> {
         match self {
-            Self::Embedded(store) => store.get(keys).await,
+            Self::Embedded(store) => store.get_or_last_known(keys).await,
             Self::External { store, .. } => store.get(keys).await,
         }
     }
@@ -111,7 +111,9 @@ impl AnyStore {
     pub async fn follow(&self, keys: &[String]) -> Result<AnyFollower, GetError> {
         let (store, world) = match self {
             Self::Embedded(store) => {
-                return Ok(AnyFollower::Embedded(Box::new(store.follow(keys).await?)));
+                return Ok(AnyFollower::Embedded(Box::new(
+                    store.follow_or_last_known(keys).await?,
+                )));
             }
             Self::External { store, world } => (Arc::clone(store), Arc::clone(world)),
         };
@@ -184,7 +186,9 @@ impl ExternalFollower {
                 Err(error) => error,
             };
             failures = failures.saturating_add(1);
-            tracing::warn!(%failed, "configuration cannot be followed; trying again");
+            if failures == 1 {
+                tracing::warn!(%failed, "configuration cannot be followed; trying again");
+            }
             self.world.sleep(RETRY_BACKOFF.delay(failures, self.world.random())).await;
         }
     }

@@ -23,7 +23,7 @@ pub struct Follower {
     keys: Vec<String>,
     watch: Watch,
     /// The last reported revision of each key; 0 for a key that was forgotten.
-    seen: BTreeMap<String, u64>,
+    pub(crate) seen: BTreeMap<String, u64>,
     /// The position up to which all changes were reported.
     read: Option<ReadPosition>,
     /// Whether there may be unread changes.
@@ -73,7 +73,9 @@ impl Follower {
                 Ok(changed) => return changed,
                 Err(error) => {
                     failures = failures.saturating_add(1);
-                    tracing::warn!(%error, "configuration cannot be read; the last known values stay in force");
+                    if failures == 1 {
+                        tracing::warn!(%error, "configuration cannot be read; the last known values stay in force");
+                    }
                     let world = self.store.space().world();
                     world.sleep(RETRY_BACKOFF.delay(failures, world.random())).await;
                 }

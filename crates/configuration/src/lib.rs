@@ -54,6 +54,7 @@ mod error;
 mod external;
 pub mod flags;
 mod follow;
+mod last_known;
 pub mod limits;
 mod read;
 mod store;

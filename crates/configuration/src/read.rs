@@ -53,6 +53,7 @@ impl Store {
     /// See [`GetError`].
     pub async fn history(&self, key: &str, limit: usize) -> Result<Vec<Version>, GetError> {
         self.current_key(key)?;
+        self.space().check_outage()?;
         let snapshot = self.space().snapshot(Level::Linearizable).await?;
         let scan = Scan::new(&*snapshot, &HISTORY, self.history_range(key)).backward();
         let rows = scan.limit(Limit { rows: limit, ..Limit::NONE }).rows().await;

@@ -2,6 +2,7 @@
 
 use crate::{
     IllegalKey,
+    last_known::LastKnown,
     limits::KEY_BYTES_MAX,
     tables::{CURRENT, HISTORY, VersionRow},
 };
@@ -15,6 +16,7 @@ pub struct Store {
     space: Space,
     name: String,
     section: u8,
+    pub(crate) last_known: Option<Arc<LastKnown>>,
 }
 
 /// A version of a key.
@@ -42,12 +44,12 @@ impl Store {
     /// The configuration store called `name` in `space`.
     #[must_use]
     pub fn new(space: Space, name: impl Into<String>) -> Self {
-        Self { space, name: name.into(), section: 0 }
+        Self { space, name: name.into(), section: 0, last_known: None }
     }
 
     /// The section of the same store that has feature flags.
     pub(crate) fn flags(&self) -> Self {
-        Self { section: 1, ..self.clone() }
+        Self { section: 1, last_known: None, ..self.clone() }
     }
 
     /// Whether both are the same section of the same store of the same engine.

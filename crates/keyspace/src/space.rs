@@ -3,10 +3,13 @@
 //! `transact` runs a closure against one snapshot, records its reads and writes, and commits. If another transaction
 //! changed what it read, it runs again on a fresh snapshot, within the caller's deadline.
 
+mod availability;
+
 use crate::{
     CommitError, Committed, Corrupt, Direction, Durability, KeyRange, KeySpace, KeyTuple, Level,
     Page, ReadError, Record, Snapshot, Table, Transaction, Value, Watch, Write,
 };
+use availability::Availability;
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Wall, World, within};
 use std::{
@@ -22,6 +25,7 @@ pub struct Space {
     engine: Arc<dyn KeySpace>,
     world: Arc<dyn World>,
     durability: Durability,
+    availability: Arc<Availability>,
 }
 
 /// How often a transaction is retried because the store could not be read.
@@ -54,7 +58,7 @@ impl Space {
     /// A space over `engine`, timed by `world`, whose commits are on disk when they return.
     #[must_use]
     pub fn new(engine: Arc<dyn KeySpace>, world: Arc<dyn World>) -> Self {
-        Self { engine, world, durability: Durability::Flush }
+        Self { engine, world, durability: Durability::Flush, availability: Arc::default() }
     }
 
     /// The same space with `durability` for all commits. This makes a store relaxed without a change to its code.
@@ -106,7 +110,7 @@ impl Space {
     /// # Errors
     /// As [`KeySpace::commit`]; never a conflict.
     pub async fn write(&self, writes: Vec<Write>) -> Result<Committed, CommitError> {
-        self.engine.commit(Transaction { writes, ..self.transaction() }).await
+        self.commit(Transaction { writes, ..self.transaction() }).await
     }
 
     /// Like [`Space::write`], for writes that free space, directly or later; see [`Transaction::makes_room`].
@@ -115,7 +119,13 @@ impl Space {
     /// As [`KeySpace::commit`]; never a conflict.
     pub async fn write_making_room(&self, writes: Vec<Write>) -> Result<Committed, CommitError> {
         let makes_room = true;
-        self.engine.commit(Transaction { writes, makes_room, ..self.transaction() }).await
+        self.commit(Transaction { writes, makes_room, ..self.transaction() }).await
+    }
+
+    async fn commit(&self, transaction: Transaction) -> Result<Committed, CommitError> {
+        let result = self.engine.commit(transaction).await;
+        self.availability.observe(&result);
+        result
     }
 
     fn transaction(&self) -> Transaction {
@@ -154,7 +164,7 @@ impl Space {
                     error.into()
                 }
                 Ok(Err(error)) => return Err(error),
-                Err(_) if attempt > 0 => return Err(TransactError::Contended),
+                Err(_) if attempt > read_retries => return Err(TransactError::Contended),
                 Err(_) => {
                     let reason = "reading took longer than the deadline allows";
                     return Err(ReadError::Unavailable(reason.to_owned()).into());
@@ -179,7 +189,7 @@ impl Space {
             let read = Committed { revision: transaction.read_revision, time: self.now() };
             return Ok(Some(read));
         }
-        match within(&*self.world, deadline, self.engine.commit(transaction)).await {
+        match within(&*self.world, deadline, self.commit(transaction)).await {
             Ok(Ok(committed)) => Ok(Some(committed)),
             Ok(Err(CommitError::Conflict | CommitError::TooOld { .. })) => Ok(None),
             Ok(Err(error)) => Err(TransactError::Commit(error)),

@@ -2,6 +2,7 @@
 
 use crate::{
     formats::Parsed,
+    last_known::LastKnown,
     registry::{Registry, SchemaError, current, lineage},
     tables::{LEVELS, VERSIONS, Version},
     upcast::Step,
@@ -12,15 +13,26 @@ use std::{
     collections::HashMap,
     fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 /// Most cached topics; beyond, the cache is cleared.
 const CACHED_MAX: usize = 10_000;
 /// The length of the prefix that Confluent's serializers write: a zero byte, and the schema id.
 const FRAME_BYTES: usize = 5;
+/// How long a lookup waits for the store: if the last known schemas can answer instead, and if not.
+const PATIENCE: Duration = Duration::from_secs(1);
+const PATIENCE_WITHOUT_COPY: Duration = Duration::from_secs(5);
 
 /// Checks payloads against the newest version of the subject `TOPIC-value`, where there is one.
 pub struct Checker {
+    stored: Subjects,
+    /// Only for a store that can be away.
+    last_known: Option<(LastKnown, Subjects)>,
+}
+
+/// The subjects of a registry, parsed on first use.
+struct Subjects {
     registry: Registry,
     cache: Mutex<SubjectCache>,
 }
@@ -138,35 +150,80 @@ impl Checker {
     /// A checker for the schemas of `registry`.
     #[must_use]
     pub fn new(registry: Registry) -> Self {
+        let last_known = registry.space.can_be_away().then(|| {
+            let copy = LastKnown::of(&registry.space);
+            let subjects = Subjects::new(copy.registry.clone());
+            (copy, subjects)
+        });
+        Self { stored: Subjects::new(registry), last_known }
+    }
+
+    /// The registry that it reads.
+    #[must_use]
+    pub fn registry(&self) -> &Registry {
+        &self.stored.registry
+    }
+
+    /// The subject of `topic`, if it has one. While the store is away, the last known one.
+    ///
+    /// # Errors
+    /// When the store cannot be read, and has never been.
+    pub async fn subject(&self, topic: &str) -> Result<Option<Arc<Subject>>, Mismatch> {
+        self.find(topic, None).await
+    }
+
+    /// As [`Checker::subject`], for work that needs no store otherwise: fails rather than wait for one that is away.
+    ///
+    /// # Errors
+    /// As [`Checker::subject`].
+    pub async fn subject_promptly(&self, topic: &str) -> Result<Option<Arc<Subject>>, Mismatch> {
+        self.find(topic, self.last_known.as_ref().map(|_| PATIENCE_WITHOUT_COPY)).await
+    }
+
+    async fn find(
+        &self,
+        topic: &str,
+        patience_without_copy: Option<Duration>,
+    ) -> Result<Option<Arc<Subject>>, Mismatch> {
+        if let Ok(known) = self.stored.cached(topic) {
+            return Ok(known);
+        }
+        let copy = self.last_known.as_ref().filter(|(copy, _)| copy.is_complete());
+        let Some(patience) = copy.map(|_| PATIENCE).or(patience_without_copy) else {
+            return self.stored.get(topic).await;
+        };
+        let read = self.registry().space.unless_away(patience, self.stored.get(topic)).await;
+        match (read.unwrap_or_else(|why| Err(Mismatch::Store(why.into()))), copy) {
+            (Err(Mismatch::Store(StoreFault::Unavailable(_))), Some((_, subjects))) => {
+                subjects.get(topic).await
+            }
+            (read, _) => read,
+        }
+    }
+}
+
+impl Subjects {
+    fn new(registry: Registry) -> Self {
         let (start, end) = (VERSIONS.range(&()).start, LEVELS.range(&()).start);
         let changes = registry.space.watch(KeyRange::new(start, end));
         let cache = SubjectCache { changes, generation: 0, subjects: HashMap::new() };
         Self { registry, cache: Mutex::new(cache) }
     }
 
-    /// The registry that it reads.
-    #[must_use]
-    pub fn registry(&self) -> &Registry {
-        &self.registry
+    /// The cached subject of `topic`, or else the generation of the cache.
+    fn cached(&self, topic: &str) -> Result<Option<Arc<Subject>>, u64> {
+        let mut cache = self.cache();
+        if cache.changes.changed().now_or_never().is_some() || cache.subjects.len() >= CACHED_MAX {
+            cache.subjects.clear();
+            cache.generation += 1;
+        }
+        cache.subjects.get(topic).cloned().ok_or(cache.generation)
     }
 
-    /// The subject of `topic`, if it has one.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub async fn subject(&self, topic: &str) -> Result<Option<Arc<Subject>>, Mismatch> {
-        let generation = {
-            let mut cache = self.cache();
-            if cache.changes.changed().now_or_never().is_some()
-                || cache.subjects.len() >= CACHED_MAX
-            {
-                cache.subjects.clear();
-                cache.generation += 1;
-            }
-            if let Some(known) = cache.subjects.get(topic) {
-                return Ok(known.clone());
-            }
-            cache.generation
+    async fn get(&self, topic: &str) -> Result<Option<Arc<Subject>>, Mismatch> {
+        let generation = match self.cached(topic) {
+            Ok(known) => return Ok(known),
+            Err(generation) => generation,
         };
         let found = Box::pin(self.read(format!("{topic}-value"))).await?;
         let mut cache = self.cache();

@@ -13,6 +13,7 @@
 //! | `compatibility.rs` | [`Compatibility`]: which earlier versions a new one is compared with, and in which direction |
 //! | `formats/` | Avro, JSON Schema and Protobuf, each on its library: parsing, comparing, checking payloads |
 //! | `checker.rs` | [`Checker`]: validates payloads against cached schemas |
+//! | `last_known.rs` | a copy of the tables, for checks while the store is away |
 //! | `upcast.rs` | steps that convert a payload from one version to the next |
 //!
 //! Terms and rules follow Confluent's schema registry, whose clients work with this one.
@@ -21,6 +22,7 @@
 mod checker;
 mod compatibility;
 mod formats;
+mod last_known;
 mod registry;
 mod tables;
 #[cfg(test)]

@@ -213,7 +213,10 @@ impl Registry {
             if found.contains_key(&name) {
                 continue;
             }
-            let missing = |_| SchemaError::Invalid(format!("{subject} has no version {version}"));
+            let missing = |error| match error {
+                SchemaError::Store(_) => error,
+                _ => SchemaError::Invalid(format!("{subject} has no version {version}")),
+            };
             let other = self.version(&subject, &version.to_string()).await.map_err(missing)?;
             open.extend(other.schema.references);
             found.insert(name, other.schema.text);

@@ -1,9 +1,14 @@
 //! Registering, comparing and checking, on an engine in memory.
 
 use crate::{Checker, Compatibility, Kind, Mismatch, NewSchema, Reference, Registry, SchemaError};
-use outrigger_keyspace::{Space, memory::Memory};
+use outrigger_kernel::World;
+use outrigger_keyspace::{
+    Space,
+    conformance::{Interruptible, Interruption},
+    memory::Memory,
+};
 use outrigger_sim::SimWorld;
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 fn registry() -> Registry {
     let world = SimWorld::new(1);
@@ -233,5 +238,38 @@ async fn payloads_are_upcast_along_the_versions() {
     assert_eq!(subject.check(old.as_bytes(), Some("1")), Ok(Some(1)));
     for declared in [None, Some("2"), Some("3"), Some("x")] {
         assert!(subject.check(old.as_bytes(), declared).is_err(), "{declared:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_known_schemas_apply_while_the_store_is_away() {
+    const SECOND: Duration = Duration::from_secs(1);
+    for outage in [Interruption::Hangs, Interruption::Refuses] {
+        let world: Arc<dyn World> = SimWorld::new(1);
+        let (link, space) = Interruptible::open(Arc::clone(&world));
+        let elsewhere = Registry::new(link.uninterrupted());
+        elsewhere.register("old-value", &json("")).await.unwrap();
+        let checker = Checker::new(Registry::new(space.clone()));
+        world.sleep(SECOND).await;
+        elsewhere.register("orders-value", &avro("")).await.unwrap();
+        elsewhere.delete("old-value", None).await.unwrap();
+        world.sleep(SECOND).await;
+
+        link.interrupt(Some(outage));
+        let began = world.mono();
+        let orders = checker.subject("orders").await.unwrap().unwrap();
+        assert!(orders.check(br#"{"id": 1}"#, None).is_ok() && orders.check(b"{}", None).is_err());
+        for topic in ["old", "other"] {
+            assert!(checker.subject(topic).await.unwrap().is_none());
+        }
+        assert!(world.mono().since(began) <= SECOND, "only the first lookup waits");
+        // A process that has never read the store does not take that for "no schema".
+        let started = Checker::new(Registry::new(space));
+        assert!(matches!(started.subject_promptly("orders").await, Err(Mismatch::Store(_))));
+
+        link.interrupt(None);
+        elsewhere.register("other-value", &json("")).await.unwrap();
+        world.sleep(SECOND).await;
+        assert!(checker.subject("other").await.unwrap().is_some());
     }
 }

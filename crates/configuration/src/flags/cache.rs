@@ -5,10 +5,14 @@ use super::{
     flag::Flag,
     observed::Observed,
 };
-use crate::{Action, ApplyError, Change, Follower, GetError, Signature, Store, Version};
+use crate::{
+    Action, ApplyError, Change, Follower, GetError, Signature, Store, Version,
+    last_known::PATIENCE_WITHOUT_COPY,
+};
 use arc_swap::ArcSwap;
 use outrigger_conditions::ConditionError;
 use outrigger_kernel::{Deadline, TaskHandle};
+use outrigger_work::RETRY_DELAY;
 use std::{
     collections::BTreeMap,
     fmt,
@@ -154,6 +158,35 @@ impl Flags {
     /// # Errors
     /// See [`GetError`].
     pub async fn current(&self) -> Result<Arc<FlagSet>, GetError> {
+        match self.cached() {
+            Some(cached) => Ok(cached),
+            None => self.store.space().unless_away(PATIENCE_WITHOUT_COPY, self.load()).await?,
+        }
+    }
+
+    /// Loads the flags in the background, so that they are known when the store goes away.
+    pub fn preload(self: &Arc<Self>) {
+        let (flags, world) = (Arc::downgrade(self), self.store.space().world());
+        let clock = Arc::clone(world);
+        let loading = async move {
+            while let Some(flags) = flags.upgrade() {
+                if flags.load().await.is_ok() {
+                    return;
+                }
+                drop(flags);
+                clock.sleep(RETRY_DELAY).await;
+            }
+        };
+        drop(world.spawn("loading flags", Box::pin(loading)));
+    }
+
+    /// Whether the store of the flags depends on another process or machine.
+    #[must_use]
+    pub fn can_be_away(&self) -> bool {
+        self.store.space().can_be_away()
+    }
+
+    async fn load(&self) -> Result<Arc<FlagSet>, GetError> {
         let running = self.running.get_or_try_init(|| Box::pin(self.start())).await?;
         Ok(running.set.load_full())
     }
@@ -181,6 +214,7 @@ impl Flags {
     /// # Errors
     /// See [`FlagError`].
     pub async fn read(&self, name: &str) -> Result<(Document, Version), FlagError> {
+        self.store.space().check_outage().map_err(GetError::from)?;
         let mut found = self.store.get(&[name.to_owned()]).await?;
         let version = found.remove(name).ok_or_else(|| FlagError::NotFound(name.to_owned()))?;
         let document = Document::parse(version.value.as_deref().unwrap_or_default())?;

@@ -2,6 +2,7 @@
 
 use super::{
     ExternalBroker,
+    dead_letters::Copies,
     deduplication::send_new,
     driver::{Driver, DriverStart},
     outgoing::Outgoing,
@@ -17,7 +18,7 @@ use crate::{
     publish::check_name,
 };
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_keyspace::Space;
+use outrigger_keyspace::{ReadError, Space};
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -48,7 +49,7 @@ pub struct External {
 pub(super) struct Stored {
     pub(super) outgoing: Arc<Outgoing>,
     /// Copies of dead letters.
-    pub(super) dead_letters: Arc<Broker>,
+    pub(super) dead_letters: Copies,
     /// Ends the task that publishes delayed messages.
     closing: CancellationToken,
     /// Cancelled when that task has ended.
@@ -218,7 +219,8 @@ impl External {
         let scoped = namespace.map_or_else(|| name.to_owned(), |it| format!("{it}/{name}"));
         let unscoped = namespace.map(|_| name.to_owned());
         let copies = format!("{name}/dead-letters");
-        let dead_letters = Broker::open(space.clone(), &copies, BrokerSettings::default());
+        let dead_letters =
+            Copies::new(Broker::open(space.clone(), &copies, BrokerSettings::default()));
         let outgoing = Arc::new(Outgoing::new(space, &scoped, Arc::clone(&self.broker)));
         let (closing, closed) = (CancellationToken::new(), CancellationToken::new());
         let (publishing, running) = (
@@ -271,9 +273,18 @@ impl External {
         }
         match &self.stored {
             Some(stored) if messages.iter().any(|message| message.once.is_some()) => {
+                self.check_store()?;
                 self.send_once(Arc::clone(&stored.outgoing), topic.to_owned(), messages, due).await
             }
             _ => self.send(topic, messages, due).await,
+        }
+    }
+
+    /// Refuses a publish that needs our store during an outage, before anything is sent.
+    fn check_store(&self) -> Result<(), PublishError> {
+        match self.stored.as_ref().map(|stored| stored.outgoing.delayed.space.check_outage()) {
+            Some(Err(ReadError::Unavailable(why))) => Err(PublishError::Unavailable(why)),
+            _ => Ok(()),
         }
     }
 
@@ -310,12 +321,15 @@ impl External {
         let publishing = async {
             let is_behind = match self.stored.as_ref().map(|stored| &stored.outgoing.delayed) {
                 Some(delayed) if delayed.may_overtake(&messages, now) => {
-                    !delayed.catch_up(topic, &messages, now).await
+                    delayed.space.is_away() || !delayed.catch_up(topic, &messages, now).await
                 }
                 _ => false,
             };
             let later = messages.extract_if(.., |one| is_delayed(one, now, is_behind));
             let later: Vec<_> = later.map(|one| (topic, one)).collect();
+            if !later.is_empty() {
+                self.check_store()?;
+            }
             for (_, message) in &later {
                 self.broker.check(topic, message).await?;
             }
@@ -351,7 +365,7 @@ impl External {
             broker: Arc::clone(broker),
             world: Arc::clone(world),
             subscriber: Arc::clone(&subscriber),
-            copies: self.stored.as_ref().map(|stored| Arc::clone(&stored.dead_letters)),
+            copies: self.stored.as_ref().map(|stored| stored.dead_letters.clone()),
             member,
             reader,
             commands: commands.clone(),

@@ -11,19 +11,63 @@ use crate::{
     envelope::{self, Envelope},
 };
 use outrigger_kernel::Deadline;
-use std::sync::Arc;
+use outrigger_work::RETRY_DELAY;
+use std::{sync::Arc, time::Duration};
+use tokio::sync::{Semaphore, oneshot};
 
 /// Metadata of a redriven message: the only group that handles it.
 pub(super) const REDRIVE_GROUP: &str = "dead-letter.redrive-group";
 
-/// Keeps a copy of `letter`. The other system has the original, so a failure loses nothing.
-pub(super) async fn keep_copy(copies: &Broker, topic: &str, mut letter: NewMessage, due: Deadline) {
-    // Most systems do not carry the content type.
-    if Envelope::parse(&letter.data).is_ok_and(|event| event.raw("specversion").is_some()) {
-        letter.content_type = envelope::CONTENT_TYPE.to_owned();
+/// The most bytes of copies that wait for the store, and what each counts for beside its payload.
+const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;
+const OVERHEAD_BYTES: usize = 2 * 1024;
+/// How long a dead letter holds its message back until its copy is stored.
+const PATIENCE: Duration = Duration::from_secs(1);
+const STORED_WITHIN: Duration = Duration::from_secs(60);
+
+/// The copies of the dead letters of one external broker.
+#[derive(Clone)]
+pub(super) struct Copies {
+    broker: Arc<Broker>,
+    /// A permit for each byte that may wait.
+    room: Arc<Semaphore>,
+}
+
+impl Copies {
+    pub(super) fn new(broker: Arc<Broker>) -> Self {
+        Self { broker, room: Arc::new(Semaphore::new(WAITING_BYTES_MAX)) }
     }
-    if let Err(error) = copies.publish(topic, vec![letter], due).await {
-        tracing::warn!(topic, %error, "a dead letter was published, but cannot be listed or redriven");
+
+    /// Keeps a copy of `letter`. While the store is away, the copy waits in memory and the caller goes on. The other
+    /// system has the original, so a failure loses nothing.
+    pub(super) async fn keep(&self, topic: &str, mut letter: NewMessage) {
+        const NOT_KEPT: &str = "a dead letter was published, but cannot be listed or redriven";
+        // Most systems do not carry the content type.
+        if Envelope::parse(&letter.data).is_ok_and(|event| event.raw("specversion").is_some()) {
+            letter.content_type = envelope::CONTENT_TYPE.to_owned();
+        }
+        let bytes = u32::try_from(letter.data.len() + OVERHEAD_BYTES).unwrap_or(u32::MAX);
+        let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(bytes) else {
+            tracing::warn!(topic, error = "too many wait for the store", "{NOT_KEPT}");
+            return;
+        };
+        let (broker, topic) = (Arc::clone(&self.broker), topic.to_owned());
+        let (done, ended) = oneshot::channel::<()>();
+        let storing = async move {
+            let space = &broker.shared.space;
+            // The publish is not repeated: after an unknown outcome, that could list the letter twice.
+            while space.is_away() || space.ping().await.is_err() {
+                space.world().sleep(RETRY_DELAY).await;
+            }
+            let due = Deadline::after(&**space.world(), STORED_WITHIN);
+            if let Err(error) = broker.publish(&topic, vec![letter], due).await {
+                tracing::warn!(topic, %error, "{NOT_KEPT}");
+            }
+            drop((room, done));
+        };
+        let space = &self.broker.shared.space;
+        drop(space.world().spawn("copy of a dead letter", Box::pin(storing)));
+        drop(space.unless_away(PATIENCE, ended).await);
     }
 }
 
@@ -33,7 +77,7 @@ impl AnyBroker {
     pub fn dead_letter_store(&self) -> Option<&Arc<Broker>> {
         match self {
             Self::Embedded(broker) => Some(broker),
-            Self::External(external) => Some(&external.stored.as_ref()?.dead_letters),
+            Self::External(external) => Some(&external.stored.as_ref()?.dead_letters.broker),
         }
     }
 

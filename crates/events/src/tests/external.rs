@@ -505,3 +505,39 @@ async fn a_message_id_is_published_once_within_its_window() {
     assert_eq!(log.texts("t"), ["a", "b", "c", "a"]);
     assert!(matches!(send(&[&"x".repeat(10_000)]).await, Err(PublishError::TooLong { .. })));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_external_broker_does_not_wait_for_our_store() {
+    use outrigger_keyspace::conformance::{Interruptible, Interruption};
+    const SECOND: Duration = Duration::from_secs(1);
+    for outage in [Interruption::Hangs, Interruption::Refuses] {
+        let setup = Setup::new();
+        let (link, space) = Interruptible::open(Arc::clone(&setup.world) as _);
+        link.interrupt(Some(outage));
+        let log = Log::new(&setup, 1);
+        let AnyBroker::External(plain) = external(&log) else { unreachable!() };
+        let broker = AnyBroker::External(plain.with_store(space, "app/b"));
+        let recorder = Recorder::new(&setup, |_| Verdict::drop("never"));
+        let asked =
+            SubscribeOptions { dead_letter_topic: Some("dead".to_owned()), ..options("t", "g") };
+        let _handle = subscribe(&broker, asked, &recorder).await;
+        publish(&setup, &broker, &["a", "b", "c", "d", "e"].map(str::to_owned)).await;
+        setup.pass(3 * SECOND).await;
+        assert_eq!(log.settled("t"), 5, "{outage:?}");
+
+        setup.pass(600 * SECOND).await;
+        let began = setup.world.mono();
+        let keyed = NewMessage { key: "k".to_owned(), ..message("keyed") };
+        broker.publish("other", vec![keyed], setup.soon()).await.unwrap();
+        let later = NewMessage { not_before: Some(Wall(u64::MAX / 2)), ..message("later") };
+        let refused = broker.publish("other", vec![message("now"), later], setup.soon()).await;
+        assert!(matches!(refused, Err(PublishError::Unavailable(_))), "{refused:?}");
+        assert!(setup.world.mono().since(began) < SECOND / 2);
+        assert_eq!(log.texts("other"), ["keyed"]);
+
+        link.interrupt(None);
+        setup.pass(3 * SECOND).await;
+        let (copies, all) = (broker.dead_letter_store().unwrap(), crate::Filter::default());
+        assert_eq!(copies.dead_letters("dead", &all, 10).await.unwrap().letters.len(), 5);
+    }
+}

@@ -29,6 +29,7 @@ mod clearing;
 mod conflicts;
 mod expiring;
 pub mod history;
+mod interruptible;
 pub mod model;
 mod naming;
 mod property;
@@ -41,6 +42,7 @@ mod writing;
 #[cfg(test)]
 mod tests;
 
+pub use interruptible::{Interruptible, Interruption};
 pub use suite::{Clock, Suite};
 
 use outrigger_kernel::BoxFuture;

@@ -6,11 +6,7 @@ use crate::{
     dead_letter::{Cause, Provenance, without_expiration},
     dispatch::deliveries::{Outcome, deliver},
     envelope::Envelope,
-    external::{
-        Received,
-        dead_letters::{REDRIVE_GROUP, keep_copy},
-        messages::Item,
-    },
+    external::{Received, dead_letters::REDRIVE_GROUP, messages::Item},
     message::NewMessage,
 };
 use outrigger_kernel::{Deadline, Mono, within};
@@ -161,7 +157,7 @@ impl Driver {
                 Err(elapsed) => Err(elapsed.to_string()),
             };
             if let (Ok(()), Some(copies)) = (&result, copies) {
-                keep_copy(&copies, &dead_letters, dead_letter, due).await;
+                copies.keep(&dead_letters, dead_letter).await;
             }
             (item, result)
         }));

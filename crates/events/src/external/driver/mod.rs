@@ -9,10 +9,10 @@ mod deliveries;
 
 use super::{
     ExternalBroker, Reader, Receipt, Received,
+    dead_letters::Copies,
     messages::{Item, Messages},
 };
 use crate::{
-    Broker,
     consumers::{Consumers, Subscriber},
     dispatch::{
         Running,
@@ -57,7 +57,7 @@ pub(super) struct DriverStart {
     pub(super) world: Arc<dyn World>,
     pub(super) subscriber: Arc<Subscriber>,
     /// Where copies of dead letters are kept.
-    pub(super) copies: Option<Arc<Broker>>,
+    pub(super) copies: Option<Copies>,
     pub(super) member: String,
     pub(super) reader: Arc<dyn Reader>,
     /// For delivery tasks to report their end.
@@ -68,7 +68,7 @@ pub(super) struct Driver {
     broker: Arc<dyn ExternalBroker>,
     world: Arc<dyn World>,
     subscriber: Arc<Subscriber>,
-    copies: Option<Arc<Broker>>,
+    copies: Option<Copies>,
     member: String,
     topic: Arc<str>,
     commands: CommandSender,

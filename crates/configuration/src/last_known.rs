@@ -1,0 +1,169 @@
+//! A copy in memory of a store that can be away, from which reads and new subscriptions are served during an outage.
+//!
+//! Reads go to the store as long as it answers, so they stay linearizable. The copy follows the store like any subscriber.
+
+use crate::{
+    Follower, GetError, Store, Version,
+    limits::{ANSWER_BYTES_MAX, KEYS_MAX},
+};
+use outrigger_kernel::TaskHandle;
+use outrigger_keyspace::{ReadError, StoreFault};
+use outrigger_work::until_done;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+/// How long a read waits for the store before the copy answers: longer than most elections take.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a read waits when there is no copy.
+pub(crate) const PATIENCE_WITHOUT_COPY: Duration = Duration::from_secs(5);
+
+/// The copy of a store, and the task that keeps it current.
+#[derive(Debug)]
+pub(crate) struct LastKnown {
+    values: SharedValues,
+    task: Option<TaskHandle>,
+}
+
+/// `None` until the store has been read, and for a store that is too large.
+type SharedValues = Arc<Mutex<Option<Values>>>;
+
+#[derive(Debug, Default)]
+struct Values {
+    /// The keys that have a value, with the revision that wrote it.
+    by_key: BTreeMap<String, (u64, Version)>,
+    bytes: usize,
+}
+
+impl Store {
+    /// This store with a copy of its values in memory, if it can be away. During an outage, [`crate::AnyStore`] answers
+    /// reads and opens subscriptions from the copy.
+    #[must_use]
+    pub fn with_last_known(self) -> Self {
+        if !self.space().can_be_away() {
+            return self;
+        }
+        let values = SharedValues::default();
+        let copying = Box::pin(copy(self.clone(), Arc::clone(&values)));
+        let task = Some(self.space().world().spawn("last known configuration", copying));
+        let mut store = self;
+        store.last_known = Some(Arc::new(LastKnown { values, task }));
+        store
+    }
+
+    /// As [`Store::get`], but from the copy if the store is away.
+    pub(crate) async fn get_or_last_known(
+        &self,
+        keys: &[String],
+    ) -> Result<BTreeMap<String, Version>, GetError> {
+        let from_copy = |values: &Values| {
+            values.of(keys).map(|(key, (_, version))| (key.clone(), version.clone())).collect()
+        };
+        self.or_from_copy(keys, self.get(keys), from_copy).await
+    }
+
+    /// As [`Store::follow`], but starting from the copy if the store is away.
+    pub(crate) async fn follow_or_last_known(&self, keys: &[String]) -> Result<Follower, GetError> {
+        let from_copy = |values: &Values| {
+            let mut follower = self.follow_from_nothing(keys);
+            let seen = values.of(keys).map(|(key, (revision, _))| (key.clone(), *revision));
+            follower.seen = seen.collect();
+            follower
+        };
+        self.or_from_copy(keys, self.follow(keys), from_copy).await
+    }
+
+    async fn or_from_copy<T>(
+        &self,
+        keys: &[String],
+        read: impl Future<Output = Result<T, GetError>>,
+        from_copy: impl FnOnce(&Values) -> T,
+    ) -> Result<T, GetError> {
+        let Some(LastKnown { values, .. }) = self.last_known.as_deref() else { return read.await };
+        if keys.len() > KEYS_MAX {
+            return Err(GetError::TooManyKeys { count: keys.len() });
+        }
+        keys.iter().try_for_each(|key| self.current_key(key).map(drop))?;
+        let patience = if lock(values).is_some() { PATIENCE } else { PATIENCE_WITHOUT_COPY };
+        let why = match self.space().unless_away(patience, read).await {
+            Ok(Err(GetError::Store(StoreFault::Unavailable(why)))) => ReadError::Unavailable(why),
+            Ok(read) => return read,
+            Err(why) => why,
+        };
+        lock(values).as_ref().map(from_copy).ok_or_else(|| why.into())
+    }
+}
+
+impl Values {
+    /// The entries of `keys`; all if there are none.
+    fn of<'a>(
+        &'a self,
+        keys: &'a [String],
+    ) -> impl Iterator<Item = (&'a String, &'a (u64, Version))> {
+        let all = keys.is_empty().then(|| self.by_key.iter()).into_iter().flatten();
+        all.chain(keys.iter().filter_map(|key| self.by_key.get_key_value(key)))
+    }
+
+    /// Applies the changes that `follower` has reported. Returns whether the copy is within its size limit.
+    fn apply(&mut self, changed: BTreeMap<String, Version>, follower: &Follower) -> bool {
+        for (key, version) in changed {
+            self.bytes -= self.by_key.remove(&key).map_or(0, |(_, old)| bytes(&key, &old));
+            if let Some(revision) = follower.seen.get(&key).filter(|_| version.value.is_some()) {
+                self.bytes += bytes(&key, &version);
+                self.by_key.insert(key, (*revision, version));
+            }
+        }
+        self.bytes <= ANSWER_BYTES_MAX
+    }
+}
+
+fn bytes(key: &str, version: &Version) -> usize {
+    let Version { value, metadata, author, note, .. } = version;
+    let texts = value.iter().chain([author, note]).chain(metadata.keys()).chain(metadata.values());
+    key.len() + texts.map(String::len).sum::<usize>()
+}
+
+/// Keeps `shared` current, until the store is too large.
+async fn copy(store: Store, shared: SharedValues) {
+    let read_all = || async {
+        let (mut follower, mut values) = (store.follow_from_nothing(&[]), Values::default());
+        while follower.has_unread() {
+            if !values.apply(follower.read_changes().await?, &follower) {
+                return Ok(None);
+            }
+        }
+        Ok::<_, GetError>(Some((follower, values)))
+    };
+    let world = &**store.space().world();
+    if let Some((mut follower, values)) = until_done(world, "configuration", read_all).await {
+        *lock(&shared) = Some(values);
+        loop {
+            let changed = follower.changed().await;
+            if !lock(&shared).as_mut().is_some_and(|values| values.apply(changed, &follower)) {
+                break;
+            }
+        }
+    }
+    *lock(&shared) = None;
+    tracing::warn!(
+        store = store.name(),
+        "the configuration is larger than {ANSWER_BYTES_MAX} bytes, so it cannot be read while the store is away"
+    );
+}
+
+fn lock(values: &SharedValues) -> MutexGuard<'_, Option<Values>> {
+    values.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Drop for LastKnown {
+    fn drop(&mut self) {
+        if let Some(task) = self.task.take() {
+            task.abort();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

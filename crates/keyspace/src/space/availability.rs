@@ -1,0 +1,147 @@
+//! What the clones of a [`Space`] know about their store: whether it is away, and whether it refuses writes for lack of room.
+//!
+//! Work that has a last known value to go on with asks here, so that only the first request of an outage waits. While
+//! the store counts as away, one task reads from it until it answers. Otherwise nothing runs.
+
+use super::Space;
+use crate::{CommitError, Committed, Level, ReadError, Write};
+use bytes::Bytes;
+use outrigger_kernel::{Deadline, Mono, within};
+use std::{
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+use tokio::sync::watch;
+
+/// The key that probes use. It is in table 0, which no block has, and never has a value.
+const PROBED: &[u8] = b"\0\0probe";
+/// The pause between two reads from a store that is away, and the timeout of each.
+const PING_PAUSE: Duration = Duration::from_millis(250);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a store may be away for an election or a failover.
+const FAILOVER_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct Availability {
+    is_away: AtomicBool,
+    /// The start and the latest cause of the last absence.
+    absence: Mutex<Option<(Mono, ReadError)>>,
+    /// The reason of the last commit that was refused for lack of room.
+    refusals: watch::Sender<String>,
+}
+
+impl Availability {
+    pub(super) fn observe(&self, result: &Result<Committed, CommitError>) {
+        match result {
+            // A read that follows the commit must see it.
+            Ok(_) if self.is_away.load(SeqCst) => self.is_away.store(false, SeqCst),
+            Err(CommitError::Full(why)) => drop(self.refusals.send_replace(why.clone())),
+            _ => {}
+        }
+    }
+
+    fn absence(&self) -> MutexGuard<'_, Option<(Mono, ReadError)>> {
+        self.absence.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Space {
+    /// Whether the store depends on another process or machine. May access the disk.
+    #[must_use]
+    pub fn can_be_away(&self) -> bool {
+        !matches!(self.engine.status().engine, "local" | "memory")
+    }
+
+    /// Whether the store was [suspected](Space::suspect), and has not answered since.
+    #[must_use]
+    pub fn is_away(&self) -> bool {
+        self.availability.is_away.load(SeqCst)
+    }
+
+    /// Fails at once if the store has been away for longer than a failover takes.
+    ///
+    /// # Errors
+    /// Why the store is away.
+    pub fn check_outage(&self) -> Result<(), ReadError> {
+        match self.absence() {
+            Some((since, why)) if self.world.mono().since(since) >= FAILOVER_MAX => Err(why),
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits up to `patience` for `read`, and not at all while the store is away.
+    ///
+    /// # Errors
+    /// When the store is away, which it counts as once `patience` has run out.
+    pub async fn unless_away<F: Future>(
+        &self,
+        patience: Duration,
+        read: F,
+    ) -> Result<F::Output, ReadError> {
+        if let Some((_, why)) = self.absence() {
+            return Err(why);
+        }
+        within(&*self.world, Deadline::after(&*self.world, patience), read).await.map_err(|_| {
+            let why = ReadError::Unavailable("it does not answer".to_owned());
+            self.suspect(why.clone());
+            why
+        })
+    }
+
+    /// Counts the store as away until it answers a read or accepts a commit.
+    pub fn suspect(&self, why: ReadError) {
+        let mut absence = self.availability.absence();
+        if !self.availability.is_away.swap(true, SeqCst) {
+            *absence = Some((self.world.mono(), why));
+            drop(absence);
+            drop(self.world.spawn("store away", Box::pin(self.clone().ping_until_back())));
+        }
+    }
+
+    /// Makes one linearizable read.
+    ///
+    /// # Errors
+    /// When the engine cannot be read.
+    pub async fn ping(&self) -> Result<(), ReadError> {
+        self.snapshot(Level::Linearizable).await?.get(PROBED).await.map(drop)
+    }
+
+    /// Makes a commit that needs room, and leaves nothing behind.
+    ///
+    /// # Errors
+    /// As [`Space::write`].
+    pub async fn probe_room(&self) -> Result<(), CommitError> {
+        let key = Bytes::from_static(PROBED);
+        let put = Write::Put { key: key.clone(), value: key.clone(), expires_at: None };
+        self.write(vec![put, Write::Delete { key }]).await.map(drop)
+    }
+
+    /// Changes with every commit that is refused for lack of room, and has the reason.
+    #[must_use]
+    pub fn refusals(&self) -> watch::Receiver<String> {
+        self.availability.refusals.subscribe()
+    }
+
+    fn absence(&self) -> Option<(Mono, ReadError)> {
+        self.is_away().then(|| self.availability.absence().clone()).flatten()
+    }
+
+    async fn ping_until_back(self) {
+        while self.is_away() && Arc::strong_count(&self.availability) > 1 {
+            let deadline = Deadline::after(&*self.world, PING_TIMEOUT);
+            match within(&*self.world, deadline, self.ping()).await {
+                Ok(Ok(())) => return self.availability.is_away.store(false, SeqCst),
+                Ok(Err(error)) => {
+                    if let Some((_, why)) = &mut *self.availability.absence() {
+                        *why = error;
+                    }
+                }
+                Err(_) => {}
+            }
+            self.world.sleep(PING_PAUSE).await;
+        }
+    }
+}
