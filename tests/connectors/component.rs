@@ -35,6 +35,7 @@ pub(crate) fn component<T>(
         declared: "tried.yaml:1:1".into(),
         app_id: "app".into(),
         plugged: None,
+        ping: std::sync::Weak::new(),
     };
     open(&Settings::new(&component, &values), &means)
 }

@@ -156,6 +156,7 @@ fn component<T>(
         declared: "measured.yaml".into(),
         app_id: "measured".into(),
         plugged: None,
+        ping: std::sync::Weak::new(),
     };
     let opened = open(&Settings::new(&component, &values), &context);
     opened.map_err(|issue| anyhow!("{issue}"))?.context("no connector serves it")

@@ -9,6 +9,7 @@ use crate::{
     cryptography::CryptoComponent,
     errors::{Entry, Fault},
     events::PubsubComponent,
+    health::Probe,
     locks::LockComponent,
     middleware::Pipeline,
     policies::{CallPolicies, ComponentPolicy},
@@ -41,6 +42,8 @@ pub struct Components {
     pub calls: CallPolicies,
     /// The components that `metadata` lists, in order.
     pub registered: Vec<Registered>,
+    /// The probes of the external systems, by component.
+    pub probes: BTreeMap<String, Probe>,
     /// Names of the resiliency resources in force, for `metadata`.
     pub resiliencies: Vec<String>,
     /// The policies for what other apps may do with the app's workflows.
@@ -58,6 +61,16 @@ impl Components {
     #[must_use]
     pub fn with_state_of(mut self, old: &Self) -> Self {
         self.calls = std::mem::take(&mut self.calls).with_state_of(&old.calls);
+        // A component that goes on with its connections is probed on those.
+        for (name, probe) in &mut self.probes {
+            let brokers = self.pubsub.get(name).zip(old.pubsub.get(name));
+            let bindings = self.bindings.get(name).zip(old.bindings.get(name));
+            let is_kept = brokers.is_some_and(|(new, old)| new.broker.is(&old.broker))
+                || bindings.is_some_and(|(new, old)| new.made_from == old.made_from);
+            if let Some(old) = old.probes.get(name).filter(|_| is_kept) {
+                probe.clone_from(old);
+            }
+        }
         // `Arc::get_mut` succeeds: the new components are not shared yet.
         for (name, store) in &mut self.state {
             if let Some((store, old)) = Arc::get_mut(store).zip(old.state.get(name)) {
@@ -80,11 +93,14 @@ impl Components {
             }
         }
         for (name, store) in &mut self.configurations {
-            // Keep the cached flags, so that they stay available while the store is not.
+            // Keep the cached flags and values, so that they stay available while the store is not.
             if let Some((store, old)) = Arc::get_mut(store).zip(old.configurations.get(name))
                 && old.flags.is_same(&store.flags)
             {
                 store.flags = Arc::clone(&old.flags);
+                if old.store.is_same(&store.store) {
+                    store.store = old.store.clone();
+                }
             }
         }
         self

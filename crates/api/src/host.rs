@@ -12,7 +12,7 @@ use crate::{
     configuration::Feeds,
     events::{DeliveryTarget, Pullers, Subscriptions},
     flags,
-    health::Health,
+    health::{self, Health},
     metadata::AppMetadata,
     metrics::{AppMetrics, policies::Direction},
     names,
@@ -337,6 +337,7 @@ impl Host {
             );
         }
         let before = self.components.swap(Arc::clone(&components));
+        health::use_components(self, &components);
         for component in &components.registered {
             if !before.registered.contains(component) {
                 self.metrics.component_ready(&component.type_name);

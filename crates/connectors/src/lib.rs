@@ -31,11 +31,17 @@ pub mod state;
 #[cfg(feature = "vault")]
 mod vault;
 
-use outrigger_kernel::World;
-use std::{sync::Arc, time::Duration};
+use outrigger_kernel::{BoxFuture, World};
+use std::{
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
 
 /// Default connect timeout.
 pub const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+
+/// Finds out whether an external system answers. The error is the cause, without secrets.
+pub type Ping = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// What a connector needs beside the settings of its component.
 #[derive(Clone)]
@@ -52,9 +58,23 @@ pub struct ConnectorContext {
     pub app_id: Arc<str>,
     /// The connection to the program that implements the component, if it is a pluggable component.
     pub plugged: Option<Arc<pluggable::Link>>,
+    /// Where the connector leaves the ping of its system, if that has one.
+    pub ping: Weak<OnceLock<Ping>>,
 }
 
 impl ConnectorContext {
+    /// Offers `ping`, which is given a clone of `client` for each call.
+    pub fn offer_ping<C, F>(&self, client: &C, ping: impl Fn(C) -> F + Send + Sync + 'static)
+    where
+        C: Clone + Send + Sync + 'static,
+        F: Future<Output = Result<(), String>> + Send + 'static,
+    {
+        if let Some(slot) = self.ping.upgrade() {
+            let client = client.clone();
+            slot.get_or_init(|| Arc::new(move || Box::pin(ping(client.clone()))));
+        }
+    }
+
     /// The component with its file and line, for error messages.
     #[must_use]
     pub fn origin(&self) -> String {

@@ -155,7 +155,7 @@ impl<'a> Service<Request<tonic::body::Body>> for OnInvoke<'a> {
                 ..defaults
             });
             let response = response.await;
-            record_result(host, trace, &response);
+            record_result(host, trace, callee, &response);
             Ok(errors_as_status(response?))
         })
     }

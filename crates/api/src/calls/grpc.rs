@@ -134,7 +134,7 @@ async fn to_http(
         ..defaults
     });
     let answer = answer.await;
-    record_result(&x.host, &x.trace, &answer);
+    record_result(&x.host, &x.trace, callee, &answer);
     let (head, content) =
         answer.map_err(|error| fault(id, &callee.reported_error(error)))?.into_parts();
     let content = body::collect(content, x.host.settings.max_body_bytes).await;
@@ -262,7 +262,7 @@ pub(crate) async fn proxy(
         ..invocation(host, &x.trace, &callee, &path, None)
     });
     let answer = answer.await;
-    record_result(host, &x.trace, &answer);
+    record_result(host, &x.trace, &callee, &answer);
     let answer = answer.unwrap_or_else(|error| proxy_grpc::refused(&callee.reported_error(error)));
     let took = x.started.elapsed(&*host.world);
     let refused = answer.headers().get("grpc-status").is_some_and(|code| code != "0");

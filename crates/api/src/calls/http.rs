@@ -107,7 +107,7 @@ async fn call(
                 ..invocation(x.host, x.trace, &callee, &path, x.named_deadline)
             });
             let answer = answer.await;
-            record_result(x.host, x.trace, &answer);
+            record_result(x.host, x.trace, &callee, &answer);
             answer.map_err(|error| fault(address, &callee.reported_error(error)))
         }
     };

@@ -3,6 +3,7 @@
 
 use crate::{
     errors::{Fault, catalogue},
+    health,
     host::{Host, HostParts, Settings},
     metrics::policies::Direction,
     names,
@@ -85,11 +86,16 @@ pub(crate) async fn resolve(
             // The policy of an app that is gone may have cached answers or a fallback.
             let known = components.calls.known(&app);
             if !known.is_some_and(|policy| policy.answers_without_target()) {
-                return Err(CallError::NotFound { app, namespace });
+                let error = CallError::NotFound { app: app.clone(), namespace: namespace.clone() };
+                health::not_reached(host, (&app, &namespace), &error);
+                return Err(error);
             }
             (Target::absent(&app, &namespace), true)
         }
-        Err(error) => return Err(error),
+        Err(error) => {
+            health::not_reached(host, address.split_once('.').unwrap_or((address, "")), &error);
+            return Err(error);
+        }
     };
     let calls = &components.calls;
     let policy = calls.of(&target, &host.namespace);
@@ -209,8 +215,15 @@ fn edits<'a>(host: &'a Host, callee: &Callee, trace: &Trace) -> HeaderEdits<'a> 
 pub(crate) fn record_result(
     host: &Host,
     trace: &Trace,
+    callee: &Callee,
     result: &Result<Response<Body>, CallError>,
 ) {
+    let policy = callee.policy.as_deref();
+    match &callee.target {
+        Target::App(app) => health::called(host, (app.app_id(), app.namespace()), policy, result),
+        Target::Endpoint(_) => health::called(host, (callee.target.id(), ""), policy, result),
+        Target::Url(base) => health::called(host, (base.root(), ""), policy, result),
+    }
     // In a trace that begins here, no caller waits for the app.
     if let Some(app) = host.app.as_ref().filter(|_| trace.parent.is_some()) {
         app.remember_no_retry(&trace.context, result);

@@ -56,7 +56,7 @@ catalogue! {
     OUTBOUND_HEALTH_NOT_READY = "ERR_OUTBOUND_HEALTH_NOT_READY", "", 500, Internal,
         "Wait until the components are up.";
     HEALTH_COMPONENT_UNREACHABLE = "ERR_HEALTH_COMPONENT_UNREACHABLE", "", 503, Unavailable,
-        "See whether the systems that these components name are running.";
+        "See whether these systems are running, can be reached and have room; `outrigger doctor` tells more.";
     HEALTH_APP_ID_MISMATCH = "ERR_HEALTH_APPID_NOT_MATCH", "", 500, Internal,
         "Send the request to the runtime of the intended app.";
     DIRECT_INVOKE = "ERR_DIRECT_INVOKE", "", 500, Internal,

@@ -203,9 +203,14 @@ impl<'a> Topic<'a> {
             _ => self.fault(&catalogue::PUBSUB_SCHEMA, error.to_string()).with("topic", &self.name),
         };
         let mut version = None;
-        if let Some(checker) = self.host.schemas.get()
-            && let Some(subject) = checker.subject(&self.name).await.map_err(mismatch)?
-        {
+        let subject = match self.host.schemas.get() {
+            Some(checker) if self.component.broker.is_external() => {
+                checker.subject_promptly(&self.name).await
+            }
+            Some(checker) => checker.subject(&self.name).await,
+            None => Ok(None),
+        };
+        if let Some(subject) = subject.map_err(mismatch)? {
             let declared = find_entry(&event.metadata, names::SCHEMA_VERSION);
             version = schemas::check(&subject, &event, declared).map_err(mismatch)?;
         }

@@ -16,15 +16,10 @@ use outrigger_configuration::{
 };
 use outrigger_kernel::World;
 use serde_json::Value;
-use std::{
-    sync::{Arc, Weak},
-    time::Duration,
-};
+use std::sync::{Arc, Weak};
 use tonic::Code;
 
 static FLAGS_HEADER: HeaderName = HeaderName::from_static(names::FLAGS);
-/// The pause before a failed read of the flags is retried.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Finds the store that has the app's flags.
 pub(crate) fn find(host: &Host) -> Result<Arc<ConfigurationComponent>, Fault> {
@@ -76,28 +71,18 @@ pub(crate) fn fault(store: &ConfigurationComponent, error: &FlagError) -> Fault 
 }
 
 /// Connects flag-controlled fallbacks to the flag store. A call never waits for a read: until the store has been read once,
-/// a flag counts as off.
+/// a flag counts as off. The flags of a store that can be away are loaded ahead of their first use.
 pub(crate) fn connect(components: &Components, world: &Arc<dyn World>) {
-    let mut flagged =
-        components.calls.fallbacks().filter(|fallback| fallback.settings().flag.is_some());
-    let Some((first, store)) = flagged.next().zip(components.configurations.values().next()) else {
-        return;
-    };
-    for fallback in std::iter::once(first).chain(flagged) {
+    let Some(store) = components.configurations.values().next() else { return };
+    let mut is_needed = false;
+    for fallback in components.calls.fallbacks().filter(|one| one.settings().flag.is_some()) {
         let (flags, clock) = (Arc::clone(&store.flags), Arc::clone(world));
         fallback.set_flag_source(move |flag| is_on(&flags, flag, &*clock));
+        is_needed = true;
     }
-    let (flags, clock) = (Arc::downgrade(&store.flags), Arc::clone(world));
-    let read = async move {
-        while let Some(flags) = flags.upgrade() {
-            if flags.current().await.is_ok() {
-                return;
-            }
-            drop(flags);
-            clock.sleep(RETRY_AFTER).await;
-        }
-    };
-    drop(world.spawn("flags of fallbacks", Box::pin(read)));
+    if is_needed || store.flags.can_be_away() {
+        store.flags.preload();
+    }
 }
 
 /// Whether a flag is `true` for a target without attributes.

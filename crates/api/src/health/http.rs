@@ -1,26 +1,27 @@
 //! HTTP readiness probes: `healthz` and `healthz/outbound`.
 
+use super::outages::{Entry as Outage, State};
 use crate::{
+    clock::rfc3339,
     errors::{Entry, Fault, catalogue},
     host::Host,
     server::http::{
-        Exchange, Reply, empty,
+        ErrorCode, Exchange, Reply, empty,
+        json::json_as,
         route::{PROBE, Route, V1, route},
     },
 };
-use futures_util::future::{join_all, select_ok};
-use outrigger_kernel::{Deadline, within};
-use outrigger_resources::type_catalog::HostPort;
+use http::StatusCode;
+use serde_json::json;
 use std::time::Duration;
-use tokio::net::TcpStream;
 
 pub(crate) static ROUTES: &[Route] = &[
     route(PROBE, V1, "healthz", "Healthz", |x, _| Box::pin(healthz(x))),
     route(PROBE, V1, "healthz/outbound", "HealthzOutbound", |x, _| Box::pin(async { outbound(x) })),
 ];
 
-/// The timeout for connecting to a component's external system: below the one second that probes commonly wait.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
+/// How long after the start of its first probe an answer waits for a dependency, so that a healthy one is never reported.
+const FIRST_PROBE_WITHIN: Duration = Duration::from_millis(700);
 
 async fn healthz(x: &Exchange<'_>) -> Result<Reply, Fault> {
     if let Some(value) = x.query.get("appid")
@@ -30,26 +31,62 @@ async fn healthz(x: &Exchange<'_>) -> Result<Reply, Fault> {
         return Err(Fault::new(&catalogue::HEALTH_APP_ID_MISMATCH, message));
     }
     let ready = x.host.health.is_ready();
-    if ready && x.query.get("components").is_some_and(|value| *value == *"true") {
-        let names = unreachable(x.host).await;
-        let message = format!("no connection to the systems of these components: {names}");
-        return respond(names.is_empty(), &catalogue::HEALTH_COMPONENT_UNREACHABLE, &message);
+    let plain = respond(ready, &catalogue::HEALTH_NOT_READY, "the runtime is not ready");
+    if x.query.get("components").is_some_and(|value| *value == *"true") {
+        return with_outages(x, plain, &outages(x.host).await);
     }
-    respond(ready, &catalogue::HEALTH_NOT_READY, "the runtime is not ready")
+    plain
 }
 
-/// The names of the components whose external system is unreachable at all of its addresses.
-async fn unreachable(host: &Host) -> String {
-    let components = host.components.load_full();
-    let due = Deadline::after(&*host.world, CONNECT_TIMEOUT);
-    let external = components.registered.iter().filter(|component| !component.addresses.is_empty());
-    let checks = external.map(async |component| {
-        let connecting = |at: &HostPort| Box::pin(TcpStream::connect((at.host.clone(), at.port)));
-        let connected = select_ok(component.addresses.iter().map(connecting));
-        let reached = within(&*host.world, due, connected).await.is_ok_and(|first| first.is_ok());
-        (!reached).then_some(&*component.name)
-    });
-    join_all(checks).await.into_iter().flatten().collect::<Vec<_>>().join(", ")
+/// The outages of `host`, and the dependencies that have not answered yet.
+async fn outages(host: &Host) -> Vec<Outage> {
+    let is_new = |one: &Outage| {
+        one.state == State::Unknown && one.duration(&*host.world) < FIRST_PROBE_WITHIN
+    };
+    loop {
+        let mut troubles = host.outages().troubles(&host.app_id);
+        if !troubles.iter().any(is_new) {
+            troubles.retain(|one| matches!(one.state, State::Away | State::Unknown));
+            return troubles;
+        }
+        host.world.sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Adds `outages` to the answer. A callee or a breaker does not fail it: an app without traffic would never find out
+/// that they work again, and each outage would spread to the callers' callers.
+fn with_outages(
+    x: &Exchange<'_>,
+    plain: Result<Reply, Fault>,
+    outages: &[Outage],
+) -> Result<Reply, Fault> {
+    if outages.is_empty() {
+        return plain;
+    }
+    // Causes name addresses and files.
+    let is_trusted = x.host.settings.admits(&x.parts.headers);
+    let (mut listed, mut failing) = (Vec::new(), Vec::new());
+    for outage @ Outage { kind, name, cause, .. } in outages {
+        let ([what, _], since) = (kind.sentences(name), rfc3339(outage.since.0));
+        let seconds = outage.duration(&*x.host.world).as_secs();
+        let mut one = json!({ "kind": kind.word(), "name": name, "what": what, "since": since, "seconds": seconds });
+        let mut sentence = format!("{what} since {since}");
+        if is_trusted {
+            one["cause"] = cause.as_str().into();
+            sentence = format!("{sentence}: {cause}");
+        }
+        listed.push(one);
+        failing.extend(kind.is_probed().then_some(sentence));
+    }
+    let unreachable = &catalogue::HEALTH_COMPONENT_UNREACHABLE;
+    let fault = plain.and(respond(failing.is_empty(), unreachable, &failing.join("; "))).err();
+    let mut body = fault.as_ref().map_or_else(|| json!({}), Fault::to_json);
+    body["outages"] = listed.into();
+    let mut reply = json_as(fault.as_ref().map_or(StatusCode::OK, Fault::http), &body)?;
+    if let Some(fault) = fault {
+        reply.extensions_mut().insert(ErrorCode(fault.code()));
+    }
+    Ok(reply)
 }
 
 fn outbound(x: &Exchange<'_>) -> Result<Reply, Fault> {

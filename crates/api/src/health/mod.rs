@@ -1,27 +1,63 @@
-//! Health: readiness probes of the runtime over HTTP and gRPC, and the runtime's health check of the app.
+//! Health: readiness probes of the runtime over HTTP and gRPC, the runtime's health check of the app, and outages of what
+//! the app depends on.
 //!
-//! Probes need no token. They do no work and never wait, unless they also ask to check the components' external systems.
+//! Probes need no token. They are answered from memory: `probes.rs` and `traffic.rs` keep the table of `outages.rs` current.
 
 mod app;
 mod grpc;
 mod http;
+mod outages;
+mod probes;
+#[cfg(test)]
+mod tests;
+mod traffic;
 
 pub use app::watch_app;
 pub(crate) use grpc::GrpcHealth;
 pub(crate) use http::ROUTES;
+pub(crate) use outages::{Kind as OutageKind, Outages};
+pub use probes::{Probe, watch_store};
+pub(crate) use traffic::{called, not_reached};
 
-use tokio::sync::watch;
+use crate::{Components, Host};
+use futures_util::future::join;
+use std::sync::Arc;
+use tokio::sync::{Notify, watch};
+
+/// Reports the outages of the components, callees and breakers of `host`, until the future is dropped.
+pub async fn watch_outages(host: Arc<Host>) {
+    join(probes::probe_components(&host), traffic::follow(&host)).await;
+}
+
+/// Watches `components`, which have replaced those of `host`.
+pub(crate) fn use_components(host: &Host, components: &Components) {
+    probes::expect_components(host, components);
+    host.health.components_changed.notify_one();
+    host.metrics.troubled.notify_one();
+}
+
+impl Host {
+    pub(crate) fn outages(&self) -> &Outages {
+        &self.metrics.node().outages
+    }
+
+    /// Removes the outages of an app that has stopped.
+    pub fn forget_outages(&self) {
+        self.outages().forget(&*self.world, &self.app_id, |_| true);
+    }
+}
 
 /// The two readiness flags, which the binary sets during start and clears during shutdown.
 #[derive(Debug)]
 pub struct Health {
     /// Ready, and ready for outbound calls.
     state: watch::Sender<(bool, bool)>,
+    components_changed: Notify,
 }
 
 impl Default for Health {
     fn default() -> Self {
-        Self { state: watch::Sender::new((false, false)) }
+        Self { state: watch::Sender::new((false, false)), components_changed: Notify::new() }
     }
 }
 

@@ -110,6 +110,14 @@ impl CallPolicies {
         self.named.get(target).cloned().or_else(known)
     }
 
+    /// All existing policies, each with its target.
+    pub(crate) fn all(&self) -> Vec<(String, Arc<CallPolicy>)> {
+        let derived = self.derived.lock().unwrap_or_else(PoisonError::into_inner);
+        let derived = derived.by_target.iter().map(|(target, derived)| (target, &derived.policy));
+        let all = self.named.iter().chain(derived);
+        all.map(|(target, policy)| (target.clone(), Arc::clone(policy))).collect()
+    }
+
     /// Sets the retry for apps that cannot be reached.
     #[must_use]
     pub fn reconnecting(mut self, retry: Retry) -> Self {

@@ -65,6 +65,7 @@ async fn apply_verb(x: &Exchange<'_>) -> Result<Reply, Fault> {
         let message = format!("the policy of {target:?} does not have {part}");
         return Err(Fault::new(&catalogue::POLICY_NOT_FOUND, message));
     }
+    x.host.metrics.troubled.notify_one();
     tracing::info!(%target, %verb, "a policy was changed by an operator");
     json(&policy.to_json(target, now))
 }

@@ -298,6 +298,11 @@ impl StateStore<'_> {
         let started = host.world.mono();
         let result = component.outbound.run(host, target, deadline, class, attempt).await;
         let ok = matches!(result, Ok(Ok(_)));
+        if ok {
+            // An app that can use the store again must not find it listed as away.
+            let key = (&*host.app_id, crate::health::OutageKind::Component, target.1);
+            host.outages().works(&*host.world, key);
+        }
         let took = host.world.mono().since(started);
         host.metrics.component_operation(
             (ComponentKind::State, &component.name),

@@ -10,6 +10,7 @@ use crate::{CONNECT_WITHIN, ConnectorContext};
 use arc_swap::ArcSwapOption;
 use krafka::{
     Kafka, KrafkaError, Record,
+    admin::DescribeFeaturesOptions,
     producer::{Acks, Producer},
 };
 use outrigger_events::PublishError;
@@ -20,6 +21,8 @@ use tokio::sync::Mutex;
 
 /// Connect timeout of one broker: shorter than that of the whole bootstrap.
 const BROKER_CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a ping waits for one broker, before it connects anew to any.
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// Request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a publish waits for the metadata of its topic, or for room in the buffer.
@@ -33,6 +36,8 @@ pub(super) struct Cluster {
     producer: ArcSwapOption<Producer>,
     /// Held while a producer is created; time and cause of the last failure.
     failed: Mutex<Option<(Mono, KafkaFault)>>,
+    /// The client for pings.
+    pinged: ArcSwapOption<Kafka>,
 }
 
 impl Cluster {
@@ -40,13 +45,31 @@ impl Cluster {
         settings: &Settings<'_>,
         context: &ConnectorContext,
     ) -> Result<Arc<Self>, Issue> {
-        Ok(Arc::new(Self {
+        let cluster = Arc::new(Self {
             options: Options::read(settings)?,
             context: context.clone(),
             registry: Registry::open(settings, context)?.map(Arc::new),
             producer: ArcSwapOption::empty(),
             failed: Mutex::default(),
-        }))
+            pinged: ArcSwapOption::empty(),
+        });
+        context.offer_ping(&cluster, Self::ping);
+        Ok(cluster)
+    }
+
+    /// Succeeds if any broker answers.
+    async fn ping(self: Arc<Self>) -> Result<(), String> {
+        if let Some(kafka) = self.pinged.swap(None) {
+            let (world, admin) = (&*self.context.world, kafka.admin());
+            let asking = Box::pin(admin.describe_features(DescribeFeaturesOptions::default()));
+            if let Ok(Ok(_)) = within(world, Deadline::after(world, PING_TIMEOUT), asking).await {
+                self.pinged.store(Some(kafka));
+                return Ok(());
+            }
+        }
+        let kafka = Box::pin(self.connect()).await.map_err(|fault| fault.to_string())?;
+        self.pinged.store(Some(Arc::new(kafka)));
+        Ok(())
     }
 
     /// The schema registry, if this `valueSchemaType` asks for one.

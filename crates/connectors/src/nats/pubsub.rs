@@ -39,7 +39,7 @@ pub(super) const EXPIRES: &str = "Outrigger-Expires";
 
 /// A broker whose topics are JetStream subjects.
 pub(crate) struct JetStream {
-    server: NatsServer,
+    server: Arc<NatsServer>,
     stream: Option<String>,
     /// The consumer that the component names, and the group that it is for.
     durable: Option<(String, String)>,
@@ -49,7 +49,8 @@ pub(crate) struct JetStream {
 
 impl JetStream {
     pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
-        let server = NatsServer::read(settings, context)?;
+        let server = Arc::new(NatsServer::read(settings, context)?);
+        context.offer_ping(&server, |server| async move { server.connection().await.map(drop) });
         let word = |name| settings.text(name).map(str::to_ascii_lowercase).unwrap_or_default();
         let number = |name, least| settings.integer(name, least..=i64::MAX);
         if !matches!(&*word("ackPolicy"), "" | "explicit" | "all" | "none") {

@@ -20,6 +20,8 @@ use tokio::sync::{Mutex, watch};
 const RECONNECT_DELAY_MAX: Duration = Duration::from_millis(500);
 /// How long a call waits for a connection that was lost.
 const RECONNECT_WAIT: Duration = Duration::from_secs(2);
+/// The silence after which the server is pinged. After three of these, the connection counts as lost.
+const PING_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a failed connect is cached.
 const FAILURE_TTL: Duration = Duration::from_millis(250);
 /// Request timeout. Below five seconds, within which a failure is to be reported.
@@ -96,6 +98,7 @@ impl NatsServer {
         options = options
             .name(name)
             .connection_timeout(CONNECT_WITHIN)
+            .ping_interval(PING_INTERVAL)
             .request_timeout(Some(REQUEST_TIMEOUT))
             .reconnect_delay_callback(|attempts| {
                 let attempts = u32::try_from(attempts).unwrap_or(u32::MAX);

@@ -6,7 +6,8 @@ use hyper::{body::Incoming, client::conn::http2::SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use outrigger_proto::components::v1::{
-    FeaturesRequest, FeaturesResponse, InitRequest, InitResponse, MetadataRequest,
+    FeaturesRequest, FeaturesResponse, InitRequest, InitResponse, MetadataRequest, PingRequest,
+    PingResponse,
 };
 use std::{
     collections::BTreeMap,
@@ -215,6 +216,23 @@ impl Link {
         state.channel = connected.as_ref().ok().cloned();
         state.failed = connected.as_ref().err().map(|why| (self.world.mono(), why.clone()));
         connected
+    }
+
+    /// Asks the component whether it is healthy. One that does not implement `Ping` is, if it says so.
+    ///
+    /// # Errors
+    /// Why it is not.
+    pub async fn ping(self: Arc<Self>) -> Result<(), String> {
+        let channel = self.ready().await?;
+        let Some(service) = self.offer.services.iter().find(|one| **one != TRANSACTIONS) else {
+            return Ok(());
+        };
+        match call::<_, PingResponse>(&channel, service, "Ping", PingRequest {}).await {
+            Err(status) if status.code() != Code::Unimplemented => {
+                Err(self.failed(status).to_string())
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn connect(&self) -> Result<Channel, String> {

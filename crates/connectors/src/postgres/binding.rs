@@ -29,7 +29,7 @@ impl SqlBinding {
     /// # Errors
     /// If a setting is missing or invalid.
     pub fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
-        PostgresClient::open(settings, context).map(Self)
+        Ok(Self(PostgresClient::open(settings, context)?.with_leasing_ping()))
     }
 
     /// Executes a statement and returns the number of affected rows.

@@ -92,6 +92,37 @@ impl PostgresClient {
         })))
     }
 
+    /// Offers a ping on the connection that reads share.
+    pub(super) fn with_reading_ping(self) -> Self {
+        self.0.context.offer_ping(&self, |client| async move {
+            let read = client.read(&Sql::new("SELECT 1", []), &[]).await;
+            read.map(drop).map_err(|fault| fault.to_string())
+        });
+        self
+    }
+
+    /// Offers a ping that keeps no connection from the app's statements.
+    pub(super) fn with_leasing_ping(self) -> Self {
+        self.0.context.offer_ping(&self, |client| async move {
+            client.ping().await.map_err(|fault| fault.for_read().to_string())
+        });
+        self
+    }
+
+    async fn ping(&self) -> Result<(), PostgresFault> {
+        let PostgresClientInner { target, pool, .. } = &*self.0;
+        let status = pool.status();
+        if pool.is_closed() {
+            Ok(())
+        } else if status.available == 0 && status.size >= status.max_size {
+            // Long statements may hold every connection of a healthy server.
+            let connected = target.config.connect(MakeRustlsConnect::new(target.tls.clone())).await;
+            connected.map(drop).map_err(|error| self.explain(&error))
+        } else {
+            self.lease(self.due()).await?.batch("SELECT 1").await
+        }
+    }
+
     /// The server's address, for messages.
     #[must_use]
     pub fn place(&self) -> &str {

@@ -36,7 +36,7 @@ impl Configuration {
         let rows =
             format!("SELECT key::text, value::text, version::text, metadata::text FROM {table}");
         Ok(Self {
-            client: PostgresClient::open(settings, context)?,
+            client: PostgresClient::open(settings, context)?.with_reading_ping(),
             channel: channel.map(str::to_owned),
             select_keys: Sql::new(format!("{rows} WHERE key = ANY($1)"), [Type::TEXT_ARRAY]),
             select_all: Sql::new(rows, []),

@@ -73,13 +73,23 @@ impl RedisClient {
     /// # Errors
     /// If a setting is missing or invalid.
     pub fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
-        Ok(Self(Arc::new(RedisClientInner {
+        let client = Self(Arc::new(RedisClientInner {
             target: RedisTarget::read(settings, context.origin())?,
             context: context.clone(),
             shared: ArcSwapOption::empty(),
             connecting: Mutex::default(),
             connections: AtomicU64::default(),
-        })))
+        }));
+        context.offer_ping(&client, Self::ping);
+        Ok(client)
+    }
+
+    async fn ping(self) -> Result<(), String> {
+        match self.write::<()>(&redis::cmd("PING")).await {
+            // A user who may not ping has been answered all the same.
+            Err(fault) if fault.code() != Some("NOPERM") => Err(fault.for_read().to_string()),
+            _ => Ok(()),
+        }
     }
 
     /// Whether keys live on several servers, so that not all of them can change together.

@@ -5,6 +5,7 @@ use super::{
     cluster::Survey,
     output::{self, OutputArgs, OutputFormat},
     postgres, registry,
+    target::client_at,
 };
 use crate::{
     failure::Exit,
@@ -17,9 +18,10 @@ use crate::{
     ports::{ReservedPorts, WhenTaken, bind},
     settings::{Layers, app::AppSettings, data_dir, flags::Flags, node::StoreDatabase},
 };
+use http::{Method, StatusCode};
 use outrigger_engine_postgres::{Replication, Standby};
 use outrigger_resources::Severity;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::{collections::HashSet, fs, path::Path, process::ExitCode, sync::Arc, time::Duration};
 
 /// Check this machine, with a hint for each problem.
@@ -40,6 +42,8 @@ const SKEW_MAX_MS: i64 = 250;
 const HOST_SILENT_MAX_MS: u64 = 30_000;
 /// Maximum number of stuck workflow instances listed per app.
 const STUCK_MAX: usize = 10;
+/// Timeout for a runtime's list of outages.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for a runtime's scan for stuck workflows.
 const WORKFLOWS_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -86,6 +90,7 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
             ports(&layers, context, &mut findings);
             resources(&layers, &mut findings);
             runtimes(context, &mut findings).await;
+            outages(context, &mut findings).await;
             cluster(&layers, context, &mut findings).await;
             workflows(context, &mut findings).await;
             if let Some(app) = &args.resolve {
@@ -167,6 +172,37 @@ async fn runtimes(context: &Context, findings: &mut Vec<Finding>) {
         let check =
             format!("host {address} sends heartbeats, and its clock agrees ({ahead} ms ahead)");
         findings.push(warn_if_hint(group, check, hint));
+    }
+}
+
+/// Reports what the running apps depend on and is away.
+async fn outages(context: &Context, findings: &mut Vec<Finding>) {
+    let (group, path) = ("outages", "/v1.0/healthz?components=true");
+    let mut seen = HashSet::new();
+    for runtime in context.running() {
+        for app in &runtime.apps {
+            let client = client_at(app.address(), HEALTH_TIMEOUT, context);
+            // A runtime that does not answer is named among the runtimes.
+            let Ok(answer) = client.send(Method::GET, path, &[], "").await else { continue };
+            let app = &app.app_id;
+            if answer.status == StatusCode::NO_CONTENT {
+                findings.push(passed(group, format!("nothing that {app} uses is away")));
+            }
+            let answer: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+            for one in output::items(&answer["outages"]) {
+                let text = |name: &str| one[name].as_str().unwrap_or_default();
+                let (what, since, seconds) = (text("what"), text("since"), &one["seconds"]);
+                let user = match text("kind") {
+                    "store" | "disk" => format!("process {}", runtime.pid),
+                    _ => app.clone(),
+                };
+                let check = format!("{user}: {what} since {since} ({seconds} s)");
+                let hint = one["cause"].as_str().unwrap_or("set DAPR_API_TOKEN to see the cause");
+                if seen.insert((runtime.pid, user, what.to_owned())) {
+                    findings.push(failed(group, check, hint));
+                }
+            }
+        }
     }
 }
 

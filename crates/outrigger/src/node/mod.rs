@@ -47,6 +47,7 @@ use outrigger_api::{
     BodyMemory, HostStatus, OutboxPublisher, RegisteredNode, RegistryView, Shutdown,
     metrics::{Metrics, NodesReport, StoreReport},
     trace::{NoTelemetry, TelemetrySink},
+    watch_store,
 };
 use outrigger_calls::{Directory, Invoker, OutboundClient, OutboundSettings};
 use outrigger_connectors::pluggable::{FOLDER_VARIABLE, Sockets};
@@ -63,6 +64,7 @@ use std::{
     time::Duration,
 };
 use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
 
 /// Callback for an app's shutdown request. Gets the index of the app, counted from 0 in the order of adding.
 pub(crate) type OnShutdown = Arc<dyn Fn(usize, Shutdown) + Send + Sync>;
@@ -94,6 +96,8 @@ pub(crate) struct Node {
     identities: OnceLock<Arc<identity::Identities>>,
     /// The pluggable components of this machine.
     sockets: Sockets,
+    /// Cancelled before the store is closed, which is no outage.
+    closing: CancellationToken,
 }
 
 /// A message for the user.
@@ -162,6 +166,7 @@ impl Node {
             // Start from the wall clock, so that after a restart no reader waits on an old number.
             registered: watch::Sender::new(world.wall().0),
             identities: OnceLock::new(),
+            closing: CancellationToken::new(),
             sockets: Sockets::new(environment.get(FOLDER_VARIABLE), Arc::clone(&world)),
             settings,
             environment,
@@ -482,6 +487,7 @@ impl Node {
 
     /// Leaves the registry and closes the store.
     pub(crate) async fn close_store(&self, within: Duration) {
+        self.closing.cancel();
         if let Some(peers) = self.engines.peers() {
             peers.withdraw().await;
         }
@@ -541,9 +547,28 @@ impl Node {
                 let known = node.engines.peers().map(|peers| peers.heartbeats().report());
                 Some(NodesReport { hosts: node.hosts(), ..known.unwrap_or_default() })
             });
+            self.watch_store(&metrics);
             metrics
         };
         Arc::clone(self.metrics.get_or_init(made))
+    }
+
+    /// Reports the outages of the durable store, where there is one.
+    fn watch_store(&self, metrics: &Metrics) {
+        let place = match &self.settings.data {
+            DataLocation::Folder(folder) => format!("the data folder {}", folder.display()),
+            DataLocation::Host(host) => host.to_string(),
+            DataLocation::Database(_) => "in PostgreSQL".to_owned(),
+            DataLocation::Memory => return,
+        };
+        if let Ok(Some(space)) = self.engines.durable() {
+            let watching = Box::pin(watch_store(metrics, space, place));
+            let watching = self.closing.clone().run_until_cancelled_owned(watching);
+            drop(
+                self.world
+                    .spawn("store outages", Box::pin(async { watching.await.unwrap_or_default() })),
+            );
+        }
     }
 
     /// The sink for spans. The first app whose configuration names a collector sets it for the whole process.

@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use http::{HeaderName, HeaderValue};
 use outrigger_api::{
     AppConnection, Host, HostParts, Settings, Surface, run_jobs, serve_grpc, serve_http,
-    serve_metrics, watch_app,
+    serve_metrics, watch_app, watch_outages,
 };
 use outrigger_calls::{
     AccessList, AppChannel, AppHealth, AppTarget, Caller, ChannelSettings, Directory, Forwarding,
@@ -167,6 +167,11 @@ impl Sidecar {
     fn serve(&self, listeners: Listeners) {
         let (app_id, Ports { http, grpc, .. }) = (self.app_id(), &self.ports);
         let (host, stop) = (|| Arc::clone(&self.host), || self.stop.clone());
+        let (watched, stopped) = (host(), stop());
+        self.spawn("outages", async move {
+            stopped.run_until_cancelled(Box::pin(watch_outages(Arc::clone(&watched)))).await;
+            watched.forget_outages();
+        });
         for listener in listeners.http {
             self.spawn("http server", serve_http(host(), Surface::Full, listener, stop()));
         }

@@ -19,6 +19,7 @@ mod workflows;
 
 pub use reports::{ClusterReport, EngineReport, FolderReport, NodesReport, StoreReport};
 
+use crate::health::Outages;
 use arc_swap::ArcSwapOption;
 use families::{Counters, Families, Histograms};
 use handles::{HandleTables, static_str_id};
@@ -37,6 +38,7 @@ use std::{
     },
     time::Duration,
 };
+use tokio::sync::Notify;
 
 /// All metrics of this process.
 pub struct Metrics {
@@ -44,6 +46,8 @@ pub struct Metrics {
     families: Families,
     store: Source<StoreReport>,
     nodes: Source<NodesReport>,
+    /// What is away, for the gauge and for `healthz`.
+    pub(crate) outages: Outages,
     next_app: AtomicU32,
     apps: RwLock<HashMap<String, AppLabels>>,
 }
@@ -59,8 +63,10 @@ impl Metrics {
         let (store, nodes) = (Source::default(), Source::default());
         registry.register_collector(Box::new(store.clone()));
         registry.register_collector(Box::new(nodes.clone()));
+        let outages = Outages::default();
+        registry.register_collector(Box::new(outages.clone()));
         let (next_app, apps) = (AtomicU32::new(0), RwLock::default());
-        Arc::new(Self { registry, families, store, nodes, next_app, apps })
+        Arc::new(Self { registry, families, store, nodes, outages, next_app, apps })
     }
 
     /// Sets the source of the store's metrics, which is called at every scrape. Only the first call has an effect.
@@ -83,7 +89,7 @@ impl Metrics {
         apps.insert(app_id.to_owned(), app.clone());
         drop(apps);
         let (tables, config) = (Arc::default(), Arc::default());
-        AppMetrics { node: Arc::clone(self), app, tables, config }
+        AppMetrics { node: Arc::clone(self), app, tables, config, troubled: Arc::default() }
     }
 
     /// Everything in the Prometheus text format, version 0.0.4.
@@ -126,6 +132,8 @@ pub struct AppMetrics {
     app: AppLabels,
     tables: Arc<HandleTables>,
     config: Arc<MetricsConfig>,
+    /// Notified when a callee has failed, or a breaker may have changed its phase.
+    pub(crate) troubled: Arc<Notify>,
 }
 
 /// The metrics settings of the app's configuration.

@@ -87,6 +87,9 @@ impl Watch for PolicyWatch {
     }
 
     fn activated(&self, part: Part) {
+        if matches!(part, Part::Breaker(_)) {
+            self.metrics.troubled.notify_one();
+        }
         let labels = self.labels_with_state(part);
         self.metrics.node.families.policies_activated.of(&self.metrics.app, labels).add(1);
     }

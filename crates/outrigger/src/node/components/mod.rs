@@ -28,15 +28,15 @@ use crate::{
 use backend::{Backend, Lookups};
 use outrigger_api::{
     CONFIGURATION_CAPABILITIES, ComponentPolicy, Components, ConfigurationComponent,
-    LOCK_CAPABILITIES, LockComponent, Outbox, PUBSUB_CAPABILITIES, PubsubComponent, Registered,
-    STATE_CAPABILITIES, SecretComponent, StateComponent, middleware,
+    LOCK_CAPABILITIES, LockComponent, Outbox, PUBSUB_CAPABILITIES, Probe, PubsubComponent,
+    Registered, STATE_CAPABILITIES, SecretComponent, StateComponent, middleware,
 };
 use outrigger_calls::{CallOptions, CallPolicy, CallerLimits, HttpEndpoint, Inbound};
 use outrigger_configuration::{
     AnyStore as AnyConfiguration, Store as ConfigurationStore, flags::Flags,
 };
 use outrigger_connectors::{
-    ConnectorContext, claim_check, configuration, locks,
+    ConnectorContext, Ping, claim_check, configuration, locks,
     pluggable::{Link, Offer},
     pubsub, secrets, state,
 };
@@ -55,7 +55,7 @@ use std::{
     collections::BTreeMap,
     net::{TcpStream, ToSocketAddrs},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -115,6 +115,7 @@ pub(super) async fn build(
         fetched: Fetched::new(),
         offers: BTreeMap::new(),
         plugged: None,
+        ping: Arc::default(),
     };
     let components = loaded.components(&app.id, &app.namespace);
     let order: Vec<String> = components.iter().map(|found| found.head.name.clone()).collect();
@@ -170,6 +171,8 @@ struct Builder<'a> {
     offers: BTreeMap<String, Result<Offer, String>>,
     /// The connection to the pluggable component that serves the component being built.
     plugged: Option<Arc<Link>>,
+    /// The ping that the connector of the component being built has offered.
+    ping: Arc<OnceLock<Ping>>,
 }
 
 impl Builder<'_> {
@@ -228,6 +231,7 @@ impl Builder<'_> {
 
     async fn add(&mut self, component: &Component, backend: Backend) -> Result<(), Failure> {
         let values = self.resolve(component)?;
+        self.ping = Arc::default();
         self.plugged = match backend {
             Backend::External => {
                 let plugged = self.plug(component, &values).await;
@@ -293,6 +297,14 @@ impl Builder<'_> {
             app_id = self.app.id,
             "Component loaded: {name} ({kind}/{version})"
         );
+        if let Some(link) = &self.plugged {
+            self.connector_context(component).offer_ping(link, Link::ping);
+        }
+        let probe = addresses.as_ref().and_then(|addresses| match self.ping.get() {
+            Some(ping) => Some(Probe::new(Arc::clone(ping))),
+            None => Probe::connecting(addresses.clone()),
+        });
+        self.built.probes.extend(probe.map(|probe| (name.clone(), probe)));
         self.built.registered.push(Registered {
             name: name.clone(),
             type_name: kind.clone(),
@@ -350,6 +362,7 @@ impl Builder<'_> {
             declared: component.origin.to_string().into(),
             app_id: self.app.id.as_str().into(),
             plugged: self.plugged.clone(),
+            ping: Arc::downgrade(&self.ping),
         }
     }
 
@@ -561,7 +574,7 @@ impl Builder<'_> {
             Some(store) => {
                 AnyConfiguration::External { store, world: Arc::clone(&self.node.world) }
             }
-            None => AnyConfiguration::Embedded(embedded),
+            None => AnyConfiguration::Embedded(embedded.with_last_known()),
         };
         let configuration = ConfigurationComponent { name: name.as_str().into(), store, flags };
         self.built.configurations.insert(name.clone(), Arc::new(configuration));

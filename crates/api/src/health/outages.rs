@@ -1,0 +1,283 @@
+//! [`Outages`]: what is away, since when and why. It is the one source of the log lines, the gauge and the answer of
+//! `healthz?components=true`.
+//!
+//! Probes and calls report every result here, and only a change is logged. Reporting a success costs one atomic load
+//! while nothing is away.
+
+use outrigger_kernel::{Mono, Wall, World};
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric},
+    metrics::{MetricType, gauge::ConstGauge},
+};
+use std::{
+    fmt,
+    sync::{
+        Arc, PoisonError, RwLock, RwLockReadGuard,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+/// The most callees of an app that are listed, and the most breakers: apps choose their names.
+const PER_KIND_MAX: usize = 100;
+
+/// The kinds of things that can be away.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    /// The runtime's own store does not answer.
+    Store,
+    /// The runtime's own store refuses writes for lack of room.
+    Disk,
+    /// The external system of a component.
+    Component,
+    /// An app or endpoint that is called.
+    Callee,
+    /// A circuit breaker that is not closed.
+    Breaker,
+}
+
+impl Kind {
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Self::Store => "store",
+            Self::Disk => "disk",
+            Self::Component => "component",
+            Self::Callee => "callee",
+            Self::Breaker => "breaker",
+        }
+    }
+
+    /// Whether it is probed. The others are known from the app's traffic alone.
+    pub(super) fn is_probed(self) -> bool {
+        matches!(self, Self::Store | Self::Disk | Self::Component)
+    }
+
+    /// Describes the one called `name`: while it is away, and when it has returned.
+    pub(super) fn sentences(self, name: &str) -> [String; 2] {
+        let (subject, states) = match self {
+            Self::Store => ("the store".to_owned(), ["is away", "is back"]),
+            Self::Disk => ("the store".to_owned(), ["is full", "has room again"]),
+            Self::Component => (format!("the component {name}"), ["is away", "is back"]),
+            Self::Callee => (format!("the callee {name}"), ["is away", "is back"]),
+            Self::Breaker => (format!("the circuit breaker of {name}"), ["is open", "has closed"]),
+        };
+        states.map(|state| format!("{subject} {state}"))
+    }
+}
+
+/// Something that can be away: the id of the app that uses it (empty for all of the process), its kind and its name.
+pub(crate) type Dependency<'a> = (&'a str, Kind, &'a str);
+
+/// The state of a dependency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    /// Its first probe has not ended.
+    Unknown,
+    Up,
+    /// It has failed this often in a row, which is not an outage yet.
+    Failing(u32),
+    Away,
+}
+
+/// A dependency and its state.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    app_id: String,
+    pub(super) kind: Kind,
+    pub(super) name: String,
+    pub(super) state: State,
+    /// When it began to fail.
+    pub(super) since: (Wall, Mono),
+    /// The cause and the time of the latest failure.
+    pub(super) cause: String,
+    pub(super) failed_at: Mono,
+}
+
+/// The dependencies of one process. Clones are the same table.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Outages(Arc<Table>);
+
+#[derive(Debug, Default)]
+struct Table {
+    /// Sorted by [`Entry::key`].
+    entries: RwLock<Vec<Entry>>,
+    /// Whether any entry is not up.
+    has_trouble: AtomicBool,
+}
+
+impl Outages {
+    /// Lists a dependency that is about to be probed, unless it is listed.
+    pub(super) fn expect(&self, world: &dyn World, key: Dependency<'_>) {
+        self.change(|entries| {
+            if let Err(at) = find(entries, key) {
+                entries.insert(at, Entry::new(key, (world.wall(), world.mono())));
+            }
+        });
+    }
+
+    /// Records a failure of an attempt that began at `began`. The outage begins with the `threshold`th in a row.
+    pub(super) fn failed(
+        &self,
+        world: &dyn World,
+        key: Dependency<'_>,
+        (began, threshold): (Mono, u32),
+        cause: String,
+    ) {
+        let (now, (app_id, kind, name)) = (world.mono(), key);
+        let ago_ms = u64::try_from(now.since(began).as_millis()).unwrap_or(u64::MAX);
+        let since = (Wall(world.wall().0.saturating_sub(ago_ms)), began);
+        let begins = self.change(|entries| {
+            let of_kind = |one: &&Entry| one.kind == kind && one.app_id == app_id;
+            let at = match find(entries, key) {
+                Ok(at) => at,
+                Err(at)
+                    if kind.is_probed()
+                        || entries.iter().filter(of_kind).count() < PER_KIND_MAX =>
+                {
+                    entries.insert(at, Entry::new(key, since));
+                    at
+                }
+                Err(_) => return false,
+            };
+            let entry = &mut entries[at];
+            entry.cause.clone_from(&cause);
+            entry.failed_at = now;
+            let failures = match entry.state {
+                State::Away => return false,
+                State::Failing(earlier) => earlier + 1,
+                State::Unknown | State::Up => {
+                    entry.since = since;
+                    1
+                }
+            };
+            entry.state = if failures < threshold { State::Failing(failures) } else { State::Away };
+            entry.state == State::Away
+        });
+        if begins {
+            let ([away, _], app_id) =
+                (kind.sentences(name), Some(app_id).filter(|id| !id.is_empty()));
+            tracing::warn!(scope = "health", app_id, kind = kind.word(), name, "{away}: {cause}");
+        }
+    }
+
+    /// Records that a dependency works, which ends its outage.
+    pub(crate) fn works(&self, world: &dyn World, key: Dependency<'_>) {
+        if self.has_trouble() && self.state(key).is_some_and(|state| state != State::Up) {
+            let before = self.change(|entries| {
+                let at = find(entries, key).ok()?;
+                let before = entries[at].clone();
+                entries[at].state = State::Up;
+                if !before.kind.is_probed() {
+                    entries.remove(at);
+                }
+                Some(before)
+            });
+            if let Some(before) = before {
+                let [_, back] = before.kind.sentences(&before.name);
+                before.log_end(world, &back);
+            }
+        }
+    }
+
+    /// Removes the dependencies of an app that `is_unused` selects.
+    pub(super) fn forget(
+        &self,
+        world: &dyn World,
+        app_id: &str,
+        is_unused: impl Fn(&Entry) -> bool,
+    ) {
+        let removed: Vec<Entry> = self.change(|entries| {
+            entries.extract_if(.., |one| one.app_id == app_id && is_unused(one)).collect()
+        });
+        for entry in removed {
+            let [away, _] = entry.kind.sentences(&entry.name);
+            entry.log_end(world, &format!("{away}, but is no longer used,"));
+        }
+    }
+
+    /// Whether anything is not known to be up.
+    pub(super) fn has_trouble(&self) -> bool {
+        self.0.has_trouble.load(Relaxed)
+    }
+
+    pub(super) fn state(&self, key: Dependency<'_>) -> Option<State> {
+        let entries = self.entries();
+        find(&entries, key).ok().map(|at| entries[at].state)
+    }
+
+    /// The dependencies of an app, those of its process included, that are not known to be up.
+    pub(super) fn troubles(&self, app_id: &str) -> Vec<Entry> {
+        let concerns = |one: &&Entry| one.app_id.is_empty() || one.app_id == app_id;
+        self.entries()
+            .iter()
+            .filter(concerns)
+            .filter(|one| one.state != State::Up)
+            .cloned()
+            .collect()
+    }
+
+    fn entries(&self) -> RwLockReadGuard<'_, Vec<Entry>> {
+        self.0.entries.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Vec<Entry>) -> T) -> T {
+        let mut entries = self.0.entries.write().unwrap_or_else(PoisonError::into_inner);
+        let result = change(&mut entries);
+        self.0.has_trouble.store(entries.iter().any(|one| one.state != State::Up), Relaxed);
+        result
+    }
+}
+
+fn find(entries: &[Entry], key: Dependency<'_>) -> Result<usize, usize> {
+    entries.binary_search_by(|one| one.key().cmp(&key))
+}
+
+impl Entry {
+    fn new((app_id, kind, name): Dependency<'_>, since: (Wall, Mono)) -> Self {
+        let (app_id, name, cause) = (app_id.into(), name.into(), "it has not answered yet".into());
+        Self { app_id, kind, name, state: State::Unknown, since, cause, failed_at: since.1 }
+    }
+
+    fn key(&self) -> Dependency<'_> {
+        (&self.app_id, self.kind, &self.name)
+    }
+
+    /// How long it has been failing.
+    pub(super) fn duration(&self, world: &dyn World) -> Duration {
+        world.mono().since(self.since.1)
+    }
+
+    fn log_end(&self, world: &dyn World, what: &str) {
+        if self.state == State::Away {
+            let (Self { name, cause, .. }, kind) = (self, self.kind.word());
+            let seconds = self.duration(world).as_secs();
+            let app_id = Some(&*self.app_id).filter(|id| !id.is_empty());
+            // A warning, so that every log that has the start of an outage has its end too.
+            tracing::warn!(
+                scope = "health",
+                app_id,
+                kind,
+                name,
+                seconds,
+                cause,
+                "{what} after {seconds} s"
+            );
+        }
+    }
+}
+
+impl Collector for Outages {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "1 while the store, its disk, a component or a callee is away, or a circuit breaker is open.";
+        let mut family =
+            encoder.encode_descriptor("outrigger_outage", help, None, MetricType::Gauge)?;
+        for Entry { app_id, kind, name, state, .. } in self.entries().iter() {
+            let name = name.replace(['"', '\\', '\n'], "_");
+            let labels = [("app_id", app_id.as_str()), ("kind", kind.word()), ("name", &name)];
+            ConstGauge::new(i64::from(*state == State::Away))
+                .encode(family.encode_family(&labels)?)?;
+        }
+        Ok(())
+    }
+}

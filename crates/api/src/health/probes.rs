@@ -1,0 +1,190 @@
+//! Probes of the runtime's own store and of the external systems of components, which report to [`Outages`].
+//!
+//! A dependency is away when two probes in a row fail, or when it is silent for five seconds. A store in this process is
+//! not probed, and its disk only after it has refused a write.
+
+use super::outages::{Dependency, Kind, Outages, State};
+use crate::{Components, host::Host, metrics::Metrics};
+use futures_util::future::{join, join_all, select_ok};
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_keyspace::{ReadError, Space};
+use outrigger_resources::type_catalog::HostPort;
+use std::{fmt, future::pending, pin::pin, sync::Arc, time::Duration};
+use tokio::net::TcpStream;
+
+/// The pause between probes.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The same for probes that open a connection each.
+const CONNECT_INTERVAL: Duration = Duration::from_secs(10);
+/// The same during an outage.
+const AWAY_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause before a failed probe is repeated.
+const REPEAT_AFTER: Duration = Duration::from_millis(250);
+/// The silence that is an outage: longer than an election or a failover takes.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// How much longer a probe waits. Clients discard a dead connection only when their own timeout expires.
+const PROBE_MAX: Duration = Duration::from_secs(25);
+
+const STORE: Dependency<'static> = ("", Kind::Store, "store");
+const DISK: Dependency<'static> = ("", Kind::Disk, "store");
+
+type Ping = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
+/// Finds out whether the external system of a component answers.
+#[derive(Clone)]
+pub struct Probe {
+    ping: Ping,
+    interval: Duration,
+}
+
+impl Probe {
+    /// A probe that calls `ping`, whose error is a cause without secrets.
+    #[must_use]
+    pub fn new(ping: Ping) -> Self {
+        Self { ping, interval: INTERVAL }
+    }
+
+    /// A probe that connects to one of `addresses`, for systems that have no ping; `None` without addresses.
+    #[must_use]
+    pub fn connecting(addresses: Vec<HostPort>) -> Option<Self> {
+        addresses.first()?;
+        let connect = |at: &HostPort| {
+            let at = at.clone();
+            Box::pin(async move {
+                let connected = TcpStream::connect((at.host.as_str(), at.port)).await;
+                connected.map_err(|error| format!("cannot connect to {at}: {error}"))
+            })
+        };
+        let ping: Ping = Arc::new(move || {
+            let first = select_ok(addresses.iter().map(connect));
+            Box::pin(async { first.await.map(drop) })
+        });
+        Some(Self { ping, interval: CONNECT_INTERVAL })
+    }
+}
+
+impl fmt::Debug for Probe {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Probe")
+    }
+}
+
+/// Reports the outages of the runtime's own store, which is at `place`, until the future is dropped.
+pub fn watch_store(
+    metrics: &Metrics,
+    space: Space,
+    place: String,
+) -> impl Future<Output = ()> + use<> {
+    let (outages, world) = (metrics.outages.clone(), Arc::clone(space.world()));
+    let mut refusals = space.refusals();
+    outages.expect(&*world, STORE);
+    outages.expect(&*world, DISK);
+    outages.works(&*world, DISK);
+    async move {
+        let world = &*world;
+        let answers = async {
+            let ping = || async {
+                space.ping().await.map_err(|error| match error {
+                    ReadError::Unavailable(why) => why,
+                    damaged => damaged.to_string(),
+                })
+            };
+            let on_failure = |why: String| {
+                let cause = format!("{why} ({place})");
+                space.suspect(ReadError::Unavailable(why));
+                cause
+            };
+            // A process that shares a data folder may come to hold it.
+            while space.can_be_away() {
+                let is_up = probe(world, &outages, STORE, ping, on_failure).await;
+                world.sleep(if is_up { INTERVAL } else { AWAY_INTERVAL }).await;
+            }
+            outages.works(world, STORE);
+        };
+        let has_room = async {
+            while refusals.changed().await.is_ok() {
+                loop {
+                    let why = refusals.borrow_and_update().clone();
+                    outages.failed(world, DISK, (world.mono(), 1), why);
+                    world.sleep(INTERVAL).await;
+                    // Large writes may be refused while the probe's small one fits.
+                    if refusals.has_changed().is_ok_and(|has| !has)
+                        && space.probe_room().await.is_ok()
+                    {
+                        break;
+                    }
+                }
+                outages.works(world, DISK);
+            }
+        };
+        join(answers, has_room).await;
+    }
+}
+
+/// Makes the listed components of `host` those of `components`.
+pub(crate) fn expect_components(host: &Host, components: &Components) {
+    let (outages, world) = (host.outages(), &*host.world);
+    for name in components.probes.keys() {
+        outages.expect(world, (&host.app_id, Kind::Component, name));
+    }
+    outages.forget(world, &host.app_id, |one| {
+        one.kind == Kind::Component && !components.probes.contains_key(&one.name)
+    });
+}
+
+/// Probes the components of `host`, until the future is dropped.
+pub(super) async fn probe_components(host: &Host) {
+    let world = &*host.world;
+    loop {
+        let components = host.components.load_full();
+        // A probe of the previous components may have listed one again.
+        expect_components(host, &components);
+        let probes = components.probes.clone();
+        drop(components);
+        let each = probes.iter().map(async |(name, Probe { ping, interval })| {
+            loop {
+                let key = (&*host.app_id, Kind::Component, name.as_str());
+                let is_up = probe(world, host.outages(), key, &**ping, |why| why).await;
+                world.sleep(if is_up { *interval } else { *interval / 4 }).await;
+            }
+        });
+        tokio::select! {
+            biased;
+            () = host.health.components_changed.notified() => {}
+            _ = join(join_all(each), pending::<()>()) => {}
+        }
+    }
+}
+
+/// Probes once and reports the result. `on_failure` turns an error into the cause. Returns whether it is up.
+async fn probe<F: Future<Output = Result<(), String>>>(
+    world: &dyn World,
+    outages: &Outages,
+    key: Dependency<'_>,
+    ping: impl Fn() -> F,
+    on_failure: impl Fn(String) -> String,
+) -> bool {
+    let began = world.mono();
+    let fail = |why| outages.failed(world, key, (began, 1), on_failure(why));
+    let mut twice = pin!(async {
+        if ping().await.is_ok() {
+            return Ok(());
+        }
+        world.sleep(REPEAT_AFTER).await;
+        ping().await
+    });
+    let mut result = within(world, Deadline::after(world, SILENCE_MAX), &mut twice).await;
+    if result.is_err() {
+        // A known cause says more.
+        if outages.state(key) != Some(State::Away) {
+            fail(format!("it has not answered for {} s", SILENCE_MAX.as_secs()));
+        }
+        result = within(world, Deadline::after(world, PROBE_MAX), twice).await;
+    }
+    match result {
+        Ok(Ok(())) => outages.works(world, key),
+        Ok(Err(why)) => fail(why),
+        Err(_) => {}
+    }
+    outages.state(key) == Some(State::Up)
+}
