@@ -9,6 +9,7 @@ mod kafka;
 mod kubernetes;
 mod locks;
 mod nats;
+mod outages;
 mod pluggable;
 mod postgres;
 mod postgres_node;

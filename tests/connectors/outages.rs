@@ -1,0 +1,84 @@
+//! Outages of real servers behind the binary: each is shown and logged once, and so is its end.
+
+use crate::postgres_node::component;
+use anyhow::{Result, ensure};
+use nix::sys::signal::Signal;
+use outrigger_tests::{
+    Folder, Node, Start, eventually,
+    servers::{Nats, Redis},
+};
+use serde_json::{Value, json};
+
+/// The names of what `node` lists as away.
+fn away(node: &Node) -> Option<Vec<Value>> {
+    let answer = node.get("/v1.0/healthz?components=true").ok()?;
+    match answer.status {
+        204 => Some(Vec::new()),
+        503 => {
+            Some(answer.json()["outages"].as_array()?.iter().map(|it| it["name"].clone()).collect())
+        }
+        _ => None,
+    }
+}
+
+fn until_away(node: &Node, names: &[&str]) {
+    eventually(&format!("{names:?} are away"), || away(node).filter(|away| away == names));
+}
+
+fn logs_once(node: &Node, what: &str) -> Result<()> {
+    let log = eventually("the end is logged", || {
+        Some(node.log()).filter(|log| log.contains(&format!("{what} is back after")))
+    });
+    for line in ["is away: ", "is back after"] {
+        ensure!(log.matches(&format!("{what} {line}")).count() == 1, "{log}");
+    }
+    Ok(())
+}
+
+#[test]
+fn servers_that_stop_and_return_are_noticed_without_traffic() -> Result<()> {
+    let (mut redis, mut nats) = (Redis::start(&[])?, Nats::start(&[])?);
+    let v1 = |name, kind, entry| component(name, kind, &[entry]).replace("\"v2\"", "\"v1\"");
+    let (redis_at, nats_at) = (redis.address(), format!("nats://{}", nats.address()));
+    let node = Start::sidecar("shop")
+        .resource("a.yaml", &v1("carts", "state.redis", ("redisHost", &redis_at)))
+        .resource("b.yaml", &v1("events", "pubsub.jetstream", ("natsURL", &nats_at)))
+        .ready()?;
+    until_away(&node, &[]);
+    redis.kill();
+    nats.kill();
+    until_away(&node, &["carts", "events"]);
+    ensure!(node.get("/v1.0/healthz")?.status == 204);
+    redis.restart()?;
+    nats.restart()?;
+    until_away(&node, &[]);
+    logs_once(&node, "the component carts")?;
+    logs_once(&node, "the component events")
+}
+
+#[test]
+fn a_runtime_goes_on_while_the_holder_of_its_store_is_frozen() -> Result<()> {
+    let (redis, data) = (Redis::shared()?, Folder::new("outages")?);
+    let v1 = |name, kind, entries| component(name, kind, entries).replace("\"v2\"", "\"v1\"");
+    let settings = v1("settings", "configuration.outrigger", &[]);
+    let start = |id| Start::sidecar(id).resource("a.yaml", &settings).data(data.path());
+    let holder = start("holder").ready()?;
+    let change = json!({ "changes": [{ "key": "limit", "value": "10" }] });
+    ensure!(holder.post("/v1.0-alpha1/configuration/settings", &change)?.status == 200);
+    let address = redis.address();
+    let entries = [("redisHost", &*address)];
+    let node = start("shop").resource("b.yaml", &v1("events", "pubsub.redis", &entries)).ready()?;
+    until_away(&node, &[]);
+
+    holder.signal(Signal::SIGSTOP)?;
+    until_away(&node, &["store"]);
+    let read = node.get("/v1.0/configuration/settings?key=limit")?;
+    ensure!(read.json()["limit"]["value"] == "10", "{read:?}");
+    let flags = node.post("/ofrep/v1/evaluate/flags", &json!({ "context": {} }))?;
+    ensure!(flags.status == 200, "{flags:?}");
+    let published = node.post("/v1.0/publish/events/outages?metadata.partitionKey=k", &json!(1))?;
+    ensure!(published.status == 204, "{published:?}");
+    holder.signal(Signal::SIGCONT)?;
+    until_away(&node, &[]);
+    logs_once(&node, "the store")
+}
