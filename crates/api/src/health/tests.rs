@@ -159,3 +159,18 @@ async fn callees_and_breakers_are_shown_and_leave_the_app_ready() {
     assert_eq!(after(&host, 1).await.1.as_array().map(Vec::len), Some(1));
     assert_eq!(after(&host, 400).await.0, 204, "a callee that is no longer called is forgotten");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_breaker_that_nothing_tries_again_is_not_listed_for_ever() {
+    let host = host(Settings::default());
+    let policy = Policy { breaker: Some(BreakerSettings::default()), ..Policy::default() };
+    let policy = Arc::new(CallPolicy::new(policy, 9));
+    let (breaker, now) = (policy.target_breaker().unwrap(), host.world.mono());
+    while let Ok(pass) = breaker.enter(now) {
+        pass.report(outrigger_resilience::Outcome::FAILURE, now);
+    }
+    let calls = CallPolicies::new(BTreeMap::from([("pay".to_owned(), Arc::clone(&policy))]), None);
+    host.use_components(Arc::new(Components { calls, ..Components::default() }));
+    assert_eq!(after(&host, 120).await.0, 200);
+    assert_eq!(after(&host, 300).await.0, 204);
+}

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 /// How many calls in a row must time out, break or get a fallback: one slow path is no outage.
 const FAILURES_MAX: u32 = 3;
-/// How long a callee stays listed after its last failed call.
+/// How long a callee stays listed after its last failed call, and a breaker while it is half-open.
 const LISTED_FOR: Duration = Duration::from_secs(5 * 60);
 /// The shortest pause between two looks at the breakers.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -86,13 +86,13 @@ fn name(host: &Host, (id, namespace): (&str, &str)) -> String {
     if is_own { id.to_owned() } else { format!("{id}.{namespace}") }
 }
 
-/// Follows the breakers of `host`, and forgets callees that are no longer called, until the future is dropped.
+/// Follows the breakers of `host`, and forgets what is no longer called, until the future is dropped.
 pub(super) async fn follow(host: &Host) {
     let (outages, world, app_id) = (host.outages(), &*host.world, &*host.app_id);
     loop {
         let (open, now) = (open_breakers(host), world.mono());
         outages.forget(world, app_id, |one| {
-            one.kind == Kind::Callee && now.since(one.failed_at) >= LISTED_FOR
+            !one.kind.is_probed() && now.since(one.failed_at) >= LISTED_FOR
         });
         let troubles = outages.troubles(app_id);
         for one in troubles.iter().filter(|one| one.kind == Kind::Breaker) {
@@ -101,13 +101,14 @@ pub(super) async fn follow(host: &Host) {
             }
         }
         for (name, cause) in open {
+            let Some(cause) = cause else { continue };
             let callee = troubles.iter().find(|one| one.kind != Kind::Breaker && one.name == name);
             let cause = callee.map_or(cause.clone(), |one| format!("{cause}; {}", one.cause));
             outages.failed(world, (app_id, Kind::Breaker, &name), (now, 1), cause);
         }
         world.sleep(PAUSE).await;
         let troubled = host.metrics.troubled.notified();
-        if troubles.iter().any(|one| one.kind == Kind::Callee) {
+        if outages.troubles(app_id).iter().any(|one| !one.kind.is_probed()) {
             let _ = within(world, Deadline::after(world, LISTED_FOR / 10), troubled).await;
         } else {
             troubled.await;
@@ -115,18 +116,20 @@ pub(super) async fn follow(host: &Host) {
     }
 }
 
-/// The targets that have a breaker which is not closed, each with the reason.
-fn open_breakers(host: &Host) -> BTreeMap<String, String> {
+/// The targets that have a breaker which is not closed, each with the reason; `None` if they are only half-open.
+fn open_breakers(host: &Host) -> BTreeMap<String, Option<String>> {
     let (components, now) = (host.components.load_full(), host.world.mono());
-    let mut open = BTreeMap::new();
+    let mut open = BTreeMap::<_, Option<String>>::new();
     let mut look = |target: &str, calls: &str, breaker: &Breaker| {
         let status = breaker.status(now);
         let why = match status.forced {
-            Some(Forced::Open) => "an operator holds it open".to_owned(),
-            None if status.phase != Phase::Closed => format!("too many {calls} have failed"),
+            Some(Forced::Open) => Some("an operator holds it open".to_owned()),
+            None if status.phase == Phase::Open => Some(format!("too many {calls} have failed")),
+            None if status.phase == Phase::HalfOpen => None,
             _ => return,
         };
-        open.entry(target.to_owned()).or_insert(why);
+        let known = open.entry(target.to_owned()).or_default();
+        *known = known.take().or(why);
     };
     let of_calls = components.calls.all();
     let inbound = host.app.as_ref().and_then(|app| app.inbound());
