@@ -17,7 +17,7 @@ use crate::{
     metrics::{AppMetrics, policies::Direction},
     names,
     registry::RegistryView,
-    server::BodyMemory,
+    server::{AdminToken, BodyMemory},
     trace::{SamplingRate, TelemetrySink},
     workflow::Telemetry,
 };
@@ -79,6 +79,8 @@ pub enum Shutdown {
 pub struct Settings {
     /// The token that requests must carry.
     pub api_token: Option<String>,
+    /// The token that requests for operators' routes must carry as well.
+    pub admin_token: Option<AdminToken>,
     /// The maximum size of a body that is read into memory. Invocations stream and have no such limit.
     pub max_body_bytes: usize,
     /// The memory budget that all buffered bodies share.
@@ -116,6 +118,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             api_token: None,
+            admin_token: None,
             max_body_bytes: 4 * 1024 * 1024,
             body_memory: Arc::default(),
             max_header_bytes: 64 * 1024,
@@ -146,7 +149,7 @@ impl Settings {
 }
 
 /// Compares in constant time. The length may leak; it is no secret.
-fn constant_time_eq(given: &[u8], expected: &[u8]) -> bool {
+pub(crate) fn constant_time_eq(given: &[u8], expected: &[u8]) -> bool {
     let difference = given.iter().zip(expected).fold(0, |all, (a, b)| all | (a ^ b));
     given.len() == expected.len() && std::hint::black_box(difference) == 0
 }

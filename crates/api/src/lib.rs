@@ -68,9 +68,9 @@ pub use policies::{CallPolicies, ComponentPolicy};
 pub use registry::{HostStatus, RegisteredNode, RegistryView};
 pub use secrets::SecretComponent;
 pub use server::{
-    BodyMemory, DirectCallers, Listener, REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver,
-    SniTarget, StoreRequests, Surface, Upgrade, Upgrades, handle, refuse_host, serve_direct,
-    serve_grpc, serve_hosts, serve_http, serve_metrics, serve_peers,
+    AdminToken, BodyMemory, DirectCallers, Listener, REFUSAL_CONNECTION_MAX, REFUSAL_HEADER,
+    SniResolver, SniTarget, StoreRequests, Surface, Upgrade, Upgrades, handle, refuse_host,
+    serve_direct, serve_grpc, serve_hosts, serve_http, serve_metrics, serve_peers,
 };
 pub use state::{Outbox, OutboxPublisher, STATE_CAPABILITIES, StateComponent};
 pub use telemetry::{metrics, trace};

@@ -4,6 +4,8 @@
 
 /// Header (and gRPC metadata) that carries the token a caller must know.
 pub const API_TOKEN: &str = "dapr-api-token";
+/// Header that carries the token for operators' routes.
+pub const ADMIN_TOKEN: &str = "outrigger-admin-token";
 /// Header that names the app to call, where the path does not.
 pub const APP_ID: &str = "dapr-app-id";
 /// Header with the id of the called app; an older name for [`APP_ID`] in gRPC metadata.

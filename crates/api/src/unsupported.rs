@@ -3,7 +3,7 @@
 use crate::{
     components::Components,
     errors::{Fault, catalogue},
-    server::http::route::{ALPHA1, ANY, Route, V1, route},
+    server::http::route::{ALPHA1, ANY, Route, V1, app_route},
 };
 
 pub(crate) static ROUTES: &[Route] = &[
@@ -17,7 +17,7 @@ const fn missing(
     path: &'static str,
     name: &'static str,
 ) -> Route {
-    route(ANY, versions, path, name, |x, _| {
+    app_route(ANY, versions, path, name, |x, _| {
         Box::pin(async { Err(fault(x.matched.route.name, &x.host.components.load())) })
     })
 }

@@ -13,6 +13,7 @@ use hyper_util::{
     client::legacy::{self, connect::HttpConnector},
     rt::{TokioExecutor, TokioIo},
 };
+use outrigger_api::AdminToken;
 use outrigger_calls::{Body, BoxError, body::streamed};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_resources::{json::Json, spellings::url};
@@ -53,6 +54,7 @@ pub(crate) struct Client {
     http: legacy::Client<HttpConnector, Full<Bytes>>,
     address: Address,
     token: Option<String>,
+    admin_token: Option<AdminToken>,
     deadline: Deadline,
     world: Arc<dyn World>,
 }
@@ -75,7 +77,12 @@ impl Client {
     ) -> Self {
         let http = legacy::Client::builder(TokioExecutor::new()).build_http();
         let deadline = Deadline::after(&*world, budget);
-        Self { http, address: address.into(), token, deadline, world }
+        Self { http, address: address.into(), token, admin_token: None, deadline, world }
+    }
+
+    /// This client, sending `admin_token` to the routes that need one.
+    pub(crate) fn with_admin_token(self, admin_token: Option<AdminToken>) -> Self {
+        Self { admin_token, ..self }
     }
 
     /// A copy of this client whose deadline is `budget` from now.
@@ -94,13 +101,14 @@ impl Client {
         headers: &[(&str, &str)],
         body: impl Into<Bytes>,
     ) -> Result<ApiResponse, Failure> {
+        let admin_token = self.admin_token.as_ref().and_then(|it| it.header_for(&method, path));
         let mut request = Request::builder().method(method);
         request = match &self.address {
             Address::Port(port) => request.uri(format!("http://127.0.0.1:{port}{path}")),
             Address::Socket(_) | Address::Folder(_) => request.uri(path).header(HOST, "localhost"),
         };
         let token = self.token.as_deref().map(|token| ("dapr-api-token", token));
-        for (name, value) in headers.iter().copied().chain(token) {
+        for (name, value) in headers.iter().copied().chain(token).chain(admin_token) {
             request = request.header(name, value);
         }
         let request = request.body(Full::new(body.into())).map_err(|error| {

@@ -104,7 +104,7 @@ codes! {
         "A secret store did not give the secret that an entry refers to."
         "Check the secret's name and key, and that the store is loaded and allowed for this app."
     ENV_REFUSED "OUTR-0126" "Environment variable may not be used"
-        "An `envRef` names a variable that holds this process's own secrets (`DAPR_*`, `APP_API_TOKEN`), or is not a valid variable name."
+        "An `envRef` names a variable that holds this process's own secrets (such as `DAPR_*`, `APP_API_TOKEN` and `OUTRIGGER_ADMIN_TOKEN`), or is not a valid variable name."
         "Use a variable of another name."
     ENV_NOT_SET "OUTR-0127" "Environment variable is not set"
         "A file refers to an environment variable that this process does not have."

@@ -17,7 +17,7 @@ pub type EnvReader<'a> = dyn Fn(&str) -> Option<String> + 'a;
 
 /// A component's settings by name as written, with every reference replaced by its value. A reference that cannot be
 /// resolved becomes empty and gets a warning: a secret store that failed or is not named, an environment variable that
-/// may not be read (`DAPR_*`, `APP_API_TOKEN`) or is not set.
+/// [may not be read](is_runtime_secret) or is not set.
 #[must_use]
 pub fn resolve(
     component: &Component,
@@ -131,11 +131,16 @@ fn resolve_one(
 
 /// Variables that hold the sidecar's own secrets are out of reach of resource files.
 fn env_allowed(name: &str) -> bool {
+    !name.is_empty() && !is_runtime_secret(name) && !name.contains([' ', '=', '\0'])
+}
+
+/// Whether the environment variable `name` may hold a secret of the runtime itself, which no app is given.
+#[must_use]
+pub fn is_runtime_secret(name: &str) -> bool {
+    const PREFIXES: [&str; 5] =
+        ["DAPR_", "OUTRIGGER__", "OUTRIGGER_ADMIN_", "OUTRIGGER_CLUSTER_", "OUTRIGGER_JOIN"];
     let name = name.to_ascii_uppercase();
-    !name.is_empty()
-        && name != "APP_API_TOKEN"
-        && !name.starts_with("DAPR_")
-        && !name.contains([' ', '=', '\0'])
+    name == "APP_API_TOKEN" || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// The values of the templates in metadata values.

@@ -159,19 +159,13 @@ pub struct EnvSecrets {
     variables: BTreeMap<String, String>,
 }
 
-/// Variables that hold the runtime's own secrets and are never handed out.
-fn is_withheld(name: &str) -> bool {
-    let name = name.to_ascii_uppercase();
-    name == "APP_API_TOKEN" || name.starts_with("DAPR_")
-}
-
 impl EnvSecrets {
     /// The secrets in the `variables` whose names begin with `prefix`.
     #[must_use]
     pub fn new(variables: impl IntoIterator<Item = (String, String)>, prefix: &str) -> Self {
         let variables = variables
             .into_iter()
-            .filter(|(name, _)| !is_withheld(name))
+            .filter(|(name, _)| !outrigger_resources::is_runtime_secret(name))
             .filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value)))
             .filter(|(name, _)| !name.is_empty())
             .collect();
@@ -266,6 +260,9 @@ mod tests {
             ("A_", "3"),
             ("APP_API_TOKEN", "t"),
             ("DAPR_API_TOKEN", "t"),
+            ("OUTRIGGER_ADMIN_TOKEN", "t"),
+            ("OUTRIGGER__API__ADMIN_TOKEN", "t"),
+            ("OUTRIGGER_JOIN_TOKEN", "t"),
         ];
         let variables = || variables.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned()));
         assert_eq!(all(&EnvSecrets::new(variables(), "A_")).await, r#"{"X": {"X": "1"}}"#);

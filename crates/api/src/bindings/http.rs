@@ -6,7 +6,7 @@ use crate::{
     server::http::{
         Exchange, Reply, data, empty,
         json::{Metadata, any_case, parse},
-        route::{Route, V1, WRITE, route},
+        route::{Route, V1, WRITE, app_route},
     },
 };
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use outrigger_calls::Body;
 use serde_json::value::RawValue;
 
 pub(crate) static ROUTES: &[Route] =
-    &[route(WRITE, V1, "bindings/{name}", "InvokeBinding", |x, body| Box::pin(post(x, body)))];
+    &[app_route(WRITE, V1, "bindings/{name}", "InvokeBinding", |x, body| Box::pin(post(x, body)))];
 
 any_case! {
     /// `POST bindings/{name}`.

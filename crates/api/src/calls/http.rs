@@ -14,7 +14,7 @@ use crate::{
     server::http::{
         Exchange, Reply, data,
         json::json_as,
-        route::{ANY, Route, V1, route},
+        route::{ANY, Route, V1, app_route},
     },
     trace::Started,
 };
@@ -26,17 +26,17 @@ use outrigger_calls::{
 use serde_json::json;
 
 pub(crate) static ROUTES: &[Route] =
-    &[route(ANY, V1, "invoke/{app+}/method/{path*}", "InvokeService", |x, body| {
+    &[app_route(ANY, V1, "invoke/{app+}/method/{path*}", "InvokeService", |x, body| {
         Box::pin(by_path(x, body))
     })];
 
 /// Handles a path that matches no route, when a header names the app to call.
 pub(crate) static BY_HEADER: Route =
-    route(ANY, &[], "", "InvokeService", |x, body| Box::pin(by_header(x, body)));
+    app_route(ANY, &[], "", "InvokeService", |x, body| Box::pin(by_header(x, body)));
 
 /// Handles a path that matches no route, when invocations are not served either.
 pub(crate) static NOT_FOUND: Route =
-    route(ANY, &[], "", "InvokeService", |_, _| Box::pin(async { Err(no_target()) }));
+    app_route(ANY, &[], "", "InvokeService", |_, _| Box::pin(async { Err(no_target()) }));
 
 async fn by_path(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [address, method] = split_raw_path(x.path).map_or(x.matched.names, Into::into);

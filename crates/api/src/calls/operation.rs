@@ -19,7 +19,8 @@ use outrigger_resilience::Retry;
 use std::{fmt, sync::Arc, time::Duration};
 
 /// Request headers that are meant for the runtime and not forwarded.
-static RUNTIME_HEADERS: [HeaderName; 3] = [
+static RUNTIME_HEADERS: [HeaderName; 4] = [
+    HeaderName::from_static(names::ADMIN_TOKEN),
     HeaderName::from_static(names::API_TOKEN),
     HeaderName::from_static(names::APP_ID),
     HeaderName::from_static(names::FORCE_SHUTDOWN),

@@ -9,7 +9,7 @@ use crate::{
     server::http::{
         Exchange, Reply, empty,
         json::{json, object},
-        route::{ALPHA1, GET, Route, V1_AND_ALPHA1, WRITE, route},
+        route::{ALPHA1, GET, Route, V1_AND_ALPHA1, WRITE, admin_route, app_route},
     },
 };
 use outrigger_calls::Body;
@@ -20,27 +20,33 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 pub(crate) static ROUTES: &[Route] = &[
-    route(GET, V1_AND_ALPHA1, "configuration/{store}", "GetConfiguration", |x, _| Box::pin(get(x))),
-    route(
+    app_route(GET, V1_AND_ALPHA1, "configuration/{store}", "GetConfiguration", |x, _| {
+        Box::pin(get(x))
+    }),
+    app_route(
         GET,
         V1_AND_ALPHA1,
         "configuration/{store}/subscribe",
         "SubscribeConfiguration",
         |x, _| Box::pin(subscribe(x)),
     ),
-    route(
+    app_route(
         GET,
         V1_AND_ALPHA1,
         "configuration/{store}/{id}/unsubscribe",
         "UnsubscribeConfiguration",
         |x, _| Box::pin(unsubscribe(x)),
     ),
-    route(WRITE, ALPHA1, "configuration/{store}", "SetConfiguration", |x, body| {
+    admin_route(WRITE, ALPHA1, "configuration/{store}", "SetConfiguration", |x, body| {
         Box::pin(set(x, body))
     }),
-    route(GET, ALPHA1, "configuration/{store}/{key}/history", "GetConfigurationHistory", |x, _| {
-        Box::pin(history(x))
-    }),
+    app_route(
+        GET,
+        ALPHA1,
+        "configuration/{store}/{key}/history",
+        "GetConfigurationHistory",
+        |x, _| Box::pin(history(x)),
+    ),
 ];
 
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {

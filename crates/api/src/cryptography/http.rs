@@ -6,7 +6,7 @@ use crate::{
     names,
     server::http::{
         Exchange, Reply, data,
-        route::{ALPHA1, PUT, Route, route},
+        route::{ALPHA1, PUT, Route, app_route},
     },
 };
 use bytes::BytesMut;
@@ -15,8 +15,12 @@ use outrigger_cryptography::{Head, Segments};
 use outrigger_resources::spellings;
 
 pub(crate) static ROUTES: &[Route] = &[
-    route(PUT, ALPHA1, "crypto/{name}/encrypt", "Encrypt", |x, body| Box::pin(encrypt(x, body))),
-    route(PUT, ALPHA1, "crypto/{name}/decrypt", "Decrypt", |x, body| Box::pin(decrypt(x, body))),
+    app_route(PUT, ALPHA1, "crypto/{name}/encrypt", "Encrypt", |x, body| {
+        Box::pin(encrypt(x, body))
+    }),
+    app_route(PUT, ALPHA1, "crypto/{name}/decrypt", "Decrypt", |x, body| {
+        Box::pin(decrypt(x, body))
+    }),
 ];
 
 async fn encrypt(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {

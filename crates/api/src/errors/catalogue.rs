@@ -45,6 +45,8 @@ catalogue! {
         "Send less, or raise --max-body-size.";
     BODY_MEMORY = "ERR_BODY_MEMORY", "", 503, ResourceExhausted,
         "Send it again in a moment, send less at once, or raise --max-body-memory.";
+    ADMIN_TOKEN = "ERR_ADMIN_TOKEN_REQUIRED", "", 403, PermissionDenied,
+        "Send the runtime's admin token in the header outrigger-admin-token; commands take it from OUTRIGGER_ADMIN_TOKEN.";
     UNIMPLEMENTED = "ERR_API_UNIMPLEMENTED", "", 501, Unimplemented,
         "This part of the API is not implemented yet.";
     INTERNAL = "ERR_INTERNAL", "", 500, Internal,

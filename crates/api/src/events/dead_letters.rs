@@ -8,7 +8,7 @@ use crate::{
     server::http::{
         Exchange, Reply,
         json::{json, object},
-        route::{ALPHA1, GET, POST, Route, route},
+        route::{ALPHA1, GET, POST, Route, admin_route, app_route},
     },
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -25,17 +25,17 @@ use serde_json::{Value, json, value::RawValue};
 use std::{collections::BTreeMap, time::Duration};
 
 pub(crate) static DEAD_LETTER_ROUTES: &[Route] = &[
-    route(GET, ALPHA1, "dead-letters/{pubsub}/{topic}", "ListDeadLetters", |x, _| {
+    app_route(GET, ALPHA1, "dead-letters/{pubsub}/{topic}", "ListDeadLetters", |x, _| {
         Box::pin(list(x))
     }),
-    route(
+    admin_route(
         POST,
         ALPHA1,
         "dead-letters/{pubsub}/{topic}/redrive",
         "RedriveDeadLetters",
         |x, body| Box::pin(settle(x, body, true)),
     ),
-    route(
+    admin_route(
         POST,
         ALPHA1,
         "dead-letters/{pubsub}/{topic}/discard",

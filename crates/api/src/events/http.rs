@@ -7,7 +7,7 @@ use crate::{
     server::http::{
         ErrorCode, Exchange, Reply, empty,
         json::{Metadata, any_case, json_as, why_unread},
-        route::{Route, V1, V1_AND_ALPHA1, WRITE, route},
+        route::{Route, V1, V1_AND_ALPHA1, WRITE, app_route},
     },
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -24,10 +24,14 @@ use std::collections::{BTreeMap, HashSet};
 
 pub(crate) static ROUTES: &[Route] = &[
     // The bulk route takes precedence, so a component called "bulk" cannot be published to singly.
-    route(WRITE, V1_AND_ALPHA1, "publish/bulk/{pubsub}/{topic+}", "BulkPublishEvent", |x, body| {
-        Box::pin(bulk(x, body))
-    }),
-    route(WRITE, V1, "publish/{pubsub?}/{topic*}", "PublishEvent", |x, body| {
+    app_route(
+        WRITE,
+        V1_AND_ALPHA1,
+        "publish/bulk/{pubsub}/{topic+}",
+        "BulkPublishEvent",
+        |x, body| Box::pin(bulk(x, body)),
+    ),
+    app_route(WRITE, V1, "publish/{pubsub?}/{topic*}", "PublishEvent", |x, body| {
         Box::pin(one(x, body))
     }),
 ];

@@ -10,7 +10,7 @@ use crate::{
     server::http::{
         Exchange, Reply,
         json::{json, object},
-        route::{ALPHA1, POST, Route, route},
+        route::{ALPHA1, POST, Route, app_route},
     },
 };
 use outrigger_calls::Body;
@@ -27,13 +27,13 @@ use std::{
 };
 
 pub(crate) static PULL_ROUTES: &[Route] = &[
-    route(POST, ALPHA1, "topics/{pubsub}/{topic}/receive", "ReceiveEvents", |x, body| {
+    app_route(POST, ALPHA1, "topics/{pubsub}/{topic}/receive", "ReceiveEvents", |x, body| {
         Box::pin(receive(x, body))
     }),
-    route(POST, ALPHA1, "topics/{pubsub}/{topic}/settle", "SettleEvents", |x, body| {
+    app_route(POST, ALPHA1, "topics/{pubsub}/{topic}/settle", "SettleEvents", |x, body| {
         Box::pin(settle(x, body))
     }),
-    route(POST, ALPHA1, "topics/{pubsub}/{topic}/extend", "ExtendEvents", |x, body| {
+    app_route(POST, ALPHA1, "topics/{pubsub}/{topic}/extend", "ExtendEvents", |x, body| {
         Box::pin(extend(x, body))
     }),
 ];

@@ -9,7 +9,7 @@ use crate::{
     server::http::{
         Exchange, Reply,
         json::{json, object},
-        route::{ALPHA1, GET, POST, Route, route},
+        route::{ALPHA1, GET, POST, Route, admin_route, app_route},
     },
 };
 use outrigger_calls::Body;
@@ -21,15 +21,15 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 pub(crate) static TOPIC_ROUTES: &[Route] = &[
-    route(GET, ALPHA1, "topics/{pubsub}", "ListTopics", |x, _| Box::pin(list(x))),
-    route(GET, ALPHA1, "topics/{pubsub}/{topic}", "GetTopic", |x, _| Box::pin(get(x))),
-    route(POST, ALPHA1, "topics/{pubsub}/{topic}/replay", "ReplayTopic", |x, body| {
+    app_route(GET, ALPHA1, "topics/{pubsub}", "ListTopics", |x, _| Box::pin(list(x))),
+    app_route(GET, ALPHA1, "topics/{pubsub}/{topic}", "GetTopic", |x, _| Box::pin(get(x))),
+    admin_route(POST, ALPHA1, "topics/{pubsub}/{topic}/replay", "ReplayTopic", |x, body| {
         Box::pin(replay(x, body))
     }),
-    route(POST, ALPHA1, "topics/{pubsub}/{topic}/pause", "PauseGroup", |x, body| {
+    admin_route(POST, ALPHA1, "topics/{pubsub}/{topic}/pause", "PauseGroup", |x, body| {
         Box::pin(pause(x, body, true))
     }),
-    route(POST, ALPHA1, "topics/{pubsub}/{topic}/resume", "ResumeGroup", |x, body| {
+    admin_route(POST, ALPHA1, "topics/{pubsub}/{topic}/resume", "ResumeGroup", |x, body| {
         Box::pin(pause(x, body, false))
     }),
 ];

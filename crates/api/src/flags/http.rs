@@ -11,7 +11,7 @@ use crate::{
     server::http::{
         Exchange, Reply, empty,
         json::json,
-        route::{ALPHA1, DELETE, GET, POST, Route, WRITE, route},
+        route::{ALPHA1, DELETE, GET, POST, Route, WRITE, admin_route, app_route},
     },
 };
 use outrigger_calls::Body;
@@ -28,20 +28,20 @@ use std::collections::BTreeMap;
 const OFREP: &[&str] = &["ofrep"];
 
 pub(crate) static ROUTES: &[Route] = &[
-    route(POST, OFREP, "v1/evaluate/flags/{flag}", "EvaluateFlag", |x, body| {
+    app_route(POST, OFREP, "v1/evaluate/flags/{flag}", "EvaluateFlag", |x, body| {
         Box::pin(ofrep::evaluate_one(x, body))
     })
     .of("flags"),
-    route(POST, OFREP, "v1/evaluate/flags", "EvaluateFlags", |x, body| {
+    app_route(POST, OFREP, "v1/evaluate/flags", "EvaluateFlags", |x, body| {
         Box::pin(ofrep::evaluate_all(x, body))
     })
     .of("flags"),
-    route(GET, ALPHA1, "flags", "ListFlags", |x, _| Box::pin(list(x))),
-    route(GET, ALPHA1, "flags/{flag}", "GetFlag", |x, _| Box::pin(get(x))),
-    route(WRITE, ALPHA1, "flags/{flag}", "SetFlag", |x, body| Box::pin(put(x, body))),
-    route(DELETE, ALPHA1, "flags/{flag}", "DeleteFlag", |x, _| Box::pin(delete(x))),
-    route(GET, ALPHA1, "flags/{flag}/history", "GetFlagHistory", |x, _| Box::pin(history(x))),
-    route(POST, ALPHA1, "flags/{flag}/outcomes", "ReportOutcomes", |x, body| {
+    app_route(GET, ALPHA1, "flags", "ListFlags", |x, _| Box::pin(list(x))),
+    app_route(GET, ALPHA1, "flags/{flag}", "GetFlag", |x, _| Box::pin(get(x))),
+    admin_route(WRITE, ALPHA1, "flags/{flag}", "SetFlag", |x, body| Box::pin(put(x, body))),
+    admin_route(DELETE, ALPHA1, "flags/{flag}", "DeleteFlag", |x, _| Box::pin(delete(x))),
+    app_route(GET, ALPHA1, "flags/{flag}/history", "GetFlagHistory", |x, _| Box::pin(history(x))),
+    app_route(POST, ALPHA1, "flags/{flag}/outcomes", "ReportOutcomes", |x, body| {
         Box::pin(report(x, body))
     }),
 ];

@@ -11,7 +11,7 @@ use crate::{
     server::http::{
         Exchange, Reply,
         json::{json, object},
-        route::{ALPHA1, GET, POST, Route, route},
+        route::{ALPHA1, GET, POST, Route, app_route},
     },
 };
 use outrigger_calls::Body;
@@ -22,19 +22,19 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 pub(crate) static ROUTES: &[Route] = &[
-    route(POST, ALPHA1, "groups/{store}/{group}/join", "JoinGroup", |x, body| {
+    app_route(POST, ALPHA1, "groups/{store}/{group}/join", "JoinGroup", |x, body| {
         Box::pin(join(x, body))
     }),
-    route(POST, ALPHA1, "groups/{store}/{group}/release", "ReleaseSlots", |x, body| {
+    app_route(POST, ALPHA1, "groups/{store}/{group}/release", "ReleaseSlots", |x, body| {
         Box::pin(release(x, body))
     }),
-    route(POST, ALPHA1, "groups/{store}/{group}/leave", "LeaveGroup", |x, body| {
+    app_route(POST, ALPHA1, "groups/{store}/{group}/leave", "LeaveGroup", |x, body| {
         Box::pin(leave(x, body))
     }),
-    route(POST, ALPHA1, "groups/{store}/{group}/resize", "ResizeGroup", |x, body| {
+    app_route(POST, ALPHA1, "groups/{store}/{group}/resize", "ResizeGroup", |x, body| {
         Box::pin(resize(x, body))
     }),
-    route(GET, ALPHA1, "groups/{store}/{group}", "GetGroup", |x, _| Box::pin(status(x))),
+    app_route(GET, ALPHA1, "groups/{store}/{group}", "GetGroup", |x, _| Box::pin(status(x))),
 ];
 
 /// The request body of all routes; each route reads only its own fields.

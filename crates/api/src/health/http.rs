@@ -8,7 +8,7 @@ use crate::{
     server::http::{
         ErrorCode, Exchange, Reply, empty,
         json::json_as,
-        route::{PROBE, Route, V1, route},
+        route::{PROBE, Route, V1, app_route},
     },
 };
 use http::StatusCode;
@@ -16,8 +16,10 @@ use serde_json::json;
 use std::time::Duration;
 
 pub(crate) static ROUTES: &[Route] = &[
-    route(PROBE, V1, "healthz", "Healthz", |x, _| Box::pin(healthz(x))),
-    route(PROBE, V1, "healthz/outbound", "HealthzOutbound", |x, _| Box::pin(async { outbound(x) })),
+    app_route(PROBE, V1, "healthz", "Healthz", |x, _| Box::pin(healthz(x))),
+    app_route(PROBE, V1, "healthz/outbound", "HealthzOutbound", |x, _| {
+        Box::pin(async { outbound(x) })
+    }),
 ];
 
 /// How long after the start of its first probe an answer waits for a dependency, so that a healthy one is never reported.

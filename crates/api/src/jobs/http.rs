@@ -10,7 +10,7 @@ use crate::{
     server::http::{
         Exchange, Reply, empty,
         json::{any_case, json, parse},
-        route::{ALPHA1, DELETE, GET, Route, V1_AND_ALPHA1, WRITE, route},
+        route::{ALPHA1, DELETE, GET, Route, V1_AND_ALPHA1, WRITE, app_route},
     },
 };
 use outrigger_calls::Body;
@@ -21,10 +21,12 @@ use serde::Serialize;
 use serde_json::{Value, json, value::RawValue};
 
 pub(crate) static ROUTES: &[Route] = &[
-    route(WRITE, V1_AND_ALPHA1, "jobs/{name+}", "ScheduleJob", |x, body| Box::pin(add(x, body))),
-    route(GET, ALPHA1, "jobs", "ListJobs", |x, _| Box::pin(list(x))),
-    route(GET, V1_AND_ALPHA1, "jobs/{name+}", "GetJob", |x, _| Box::pin(get(x))),
-    route(DELETE, V1_AND_ALPHA1, "jobs/{name+}", "DeleteJob", |x, _| Box::pin(delete(x))),
+    app_route(WRITE, V1_AND_ALPHA1, "jobs/{name+}", "ScheduleJob", |x, body| {
+        Box::pin(add(x, body))
+    }),
+    app_route(GET, ALPHA1, "jobs", "ListJobs", |x, _| Box::pin(list(x))),
+    app_route(GET, V1_AND_ALPHA1, "jobs/{name+}", "GetJob", |x, _| Box::pin(get(x))),
+    app_route(DELETE, V1_AND_ALPHA1, "jobs/{name+}", "DeleteJob", |x, _| Box::pin(delete(x))),
 ];
 
 any_case! {

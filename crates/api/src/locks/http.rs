@@ -14,7 +14,7 @@ use crate::{
     server::http::{
         Exchange, Reply,
         json::{json, object},
-        route::{ALPHA1, DELETE, GET, POST, Route, route},
+        route::{ALPHA1, DELETE, GET, POST, Route, admin_route, app_route},
     },
 };
 use outrigger_calls::Body;
@@ -28,29 +28,35 @@ use std::time::Duration;
 const WAITING_SHOWN_MAX: usize = 1_000;
 
 pub(crate) static ROUTES: &[Route] = &[
-    route(POST, ALPHA1, "lock/{store}", "TryLockAlpha1", |x, body| Box::pin(acquire(x, body))),
-    route(POST, ALPHA1, "unlock/{store}", "UnlockAlpha1", |x, body| Box::pin(release(x, body))),
-    route(POST, ALPHA1, "lock/{store}/renew", "RenewLock", |x, body| Box::pin(renew(x, body))),
-    route(GET, ALPHA1, "lock/{store}/{resource}", "GetLock", |x, _| Box::pin(status(x))),
-    route(DELETE, ALPHA1, "lock/{store}/{resource}", "ForceUnlock", |x, _| Box::pin(force(x)))
-        .of("unlock"),
-    route(POST, ALPHA1, "sessions/{store}", "OpenSession", |x, body| {
+    app_route(POST, ALPHA1, "lock/{store}", "TryLockAlpha1", |x, body| Box::pin(acquire(x, body))),
+    app_route(POST, ALPHA1, "unlock/{store}", "UnlockAlpha1", |x, body| Box::pin(release(x, body))),
+    app_route(POST, ALPHA1, "lock/{store}/renew", "RenewLock", |x, body| Box::pin(renew(x, body))),
+    app_route(GET, ALPHA1, "lock/{store}/{resource}", "GetLock", |x, _| Box::pin(status(x))),
+    admin_route(DELETE, ALPHA1, "lock/{store}/{resource}", "ForceUnlock", |x, _| {
+        Box::pin(force(x))
+    })
+    .of("unlock"),
+    app_route(POST, ALPHA1, "sessions/{store}", "OpenSession", |x, body| {
         Box::pin(sessions::open(x, body))
     })
     .of("lock"),
-    route(POST, ALPHA1, "sessions/{store}/{id}", "RenewSession", |x, _| {
+    app_route(POST, ALPHA1, "sessions/{store}/{id}", "RenewSession", |x, _| {
         Box::pin(sessions::renew(x))
     })
     .of("lock"),
-    route(GET, ALPHA1, "sessions/{store}/{id}", "GetSession", |x, _| Box::pin(sessions::status(x)))
-        .of("lock"),
-    route(DELETE, ALPHA1, "sessions/{store}/{id}", "CloseSession", |x, _| {
+    app_route(GET, ALPHA1, "sessions/{store}/{id}", "GetSession", |x, _| {
+        Box::pin(sessions::status(x))
+    })
+    .of("lock"),
+    app_route(DELETE, ALPHA1, "sessions/{store}/{id}", "CloseSession", |x, _| {
         Box::pin(sessions::close(x))
     })
     .of("lock"),
-    route(POST, ALPHA1, "barrier/{store}", "ArriveAtBarrier", |x, body| Box::pin(arrive(x, body)))
-        .of("lock"),
-    route(GET, ALPHA1, "barrier/{store}/{barrier}", "GetBarrier", |x, _| Box::pin(barrier(x)))
+    app_route(POST, ALPHA1, "barrier/{store}", "ArriveAtBarrier", |x, body| {
+        Box::pin(arrive(x, body))
+    })
+    .of("lock"),
+    app_route(GET, ALPHA1, "barrier/{store}/{barrier}", "GetBarrier", |x, _| Box::pin(barrier(x)))
         .of("lock"),
 ];
 

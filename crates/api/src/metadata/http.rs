@@ -6,17 +6,17 @@ use crate::{
     server::http::{
         Exchange, Reply, empty,
         json::json,
-        route::{GET, POST, PUT, Route, V1, route},
+        route::{GET, POST, PUT, Route, V1, app_route},
     },
 };
 use outrigger_calls::Body;
 
 pub(crate) static ROUTES: &[Route] = &[
-    route(GET, V1, "metadata", "GetMetadata", |x, _| {
+    app_route(GET, V1, "metadata", "GetMetadata", |x, _| {
         Box::pin(async { json(&to_json(&get(x.host))) })
     }),
-    route(PUT, V1, "metadata/{key}", "SetMetadata", |x, body| Box::pin(put(x, body))),
-    route(POST, V1, "shutdown", "Shutdown", |x, _| {
+    app_route(PUT, V1, "metadata/{key}", "SetMetadata", |x, body| Box::pin(put(x, body))),
+    app_route(POST, V1, "shutdown", "Shutdown", |x, _| {
         Box::pin(async {
             shut_down(x.host, &x.parts.headers);
             Ok(empty())

@@ -8,7 +8,7 @@ use crate::{
     server::http::{
         Exchange, Reply,
         json::json,
-        route::{ALPHA1, GET, POST, Route, route},
+        route::{ALPHA1, GET, POST, Route, admin_route, app_route},
     },
 };
 use outrigger_calls::CallPolicy;
@@ -23,8 +23,10 @@ const BREAKERS_MAX: usize = 100;
 const ALL: &str = "*";
 
 pub(crate) static ROUTES: &[Route] = &[
-    route(GET, ALPHA1, "policies/{target}", "GetPolicy", |x, _| Box::pin(get(x))),
-    route(POST, ALPHA1, "policies/{target}/{verb}", "SetPolicy", |x, _| Box::pin(apply_verb(x))),
+    app_route(GET, ALPHA1, "policies/{target}", "GetPolicy", |x, _| Box::pin(get(x))),
+    admin_route(POST, ALPHA1, "policies/{target}/{verb}", "SetPolicy", |x, _| {
+        Box::pin(apply_verb(x))
+    }),
 ];
 
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {

@@ -7,7 +7,7 @@ use crate::{
     server::http::{
         Exchange, Reply,
         json::json,
-        route::{ALPHA1, GET, Route, route},
+        route::{ALPHA1, GET, Route, app_route},
     },
 };
 use outrigger_coordination::App;
@@ -19,7 +19,7 @@ use std::time::Duration;
 const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 
 pub(crate) static ROUTES: &[Route] =
-    &[route(GET, ALPHA1, "registry/{app?}", "GetRegistry", |x, _| Box::pin(get(x)))];
+    &[app_route(GET, ALPHA1, "registry/{app?}", "GetRegistry", |x, _| Box::pin(get(x)))];
 
 /// With `after`, a long poll until the registry changes.
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {

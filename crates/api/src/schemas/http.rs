@@ -7,7 +7,7 @@ use crate::{
     server::http::{
         Exchange, Reply,
         json::{any_case, json, json_as, parse},
-        route::{ALPHA1, DELETE, GET, POST, PUT, Route, route},
+        route::{ALPHA1, DELETE, GET, POST, PUT, Route, admin_route, app_route},
     },
 };
 use http::StatusCode;
@@ -18,78 +18,92 @@ use outrigger_schemas::{
 use serde_json::{Value, json};
 
 pub(crate) static ROUTES: &[Route] = &[
-    route(GET, ALPHA1, "asyncapi", "GetAsyncApi", |x, _| Box::pin(asyncapi::get(x))),
-    route(GET, ALPHA1, "schema-registry", "GetSchemaRegistry", |_, _| {
+    app_route(GET, ALPHA1, "asyncapi", "GetAsyncApi", |x, _| Box::pin(asyncapi::get(x))),
+    app_route(GET, ALPHA1, "schema-registry", "GetSchemaRegistry", |_, _| {
         Box::pin(async { json(&json!({})) })
     }),
-    route(GET, ALPHA1, "schema-registry/subjects", "ListSchemaSubjects", |x, _| {
+    app_route(GET, ALPHA1, "schema-registry/subjects", "ListSchemaSubjects", |x, _| {
         Box::pin(subjects(x))
     }),
-    route(POST, ALPHA1, "schema-registry/subjects/{subject}", "FindSchema", |x, body| {
+    app_route(POST, ALPHA1, "schema-registry/subjects/{subject}", "FindSchema", |x, body| {
         Box::pin(find(x, body))
     }),
-    route(DELETE, ALPHA1, "schema-registry/subjects/{subject}", "DeleteSchemaSubject", |x, _| {
-        Box::pin(delete(x))
-    }),
-    route(
+    admin_route(
+        DELETE,
+        ALPHA1,
+        "schema-registry/subjects/{subject}",
+        "DeleteSchemaSubject",
+        |x, _| Box::pin(delete(x)),
+    ),
+    app_route(
         GET,
         ALPHA1,
         "schema-registry/subjects/{subject}/versions",
         "ListSchemaVersions",
         |x, _| Box::pin(versions(x)),
     ),
-    route(
+    app_route(
         POST,
         ALPHA1,
         "schema-registry/subjects/{subject}/versions",
         "RegisterSchema",
         |x, body| Box::pin(register(x, body)),
     ),
-    route(
+    app_route(
         GET,
         ALPHA1,
         "schema-registry/subjects/{subject}/versions/{version}",
         "GetSchemaVersion",
         |x, _| Box::pin(version(x)),
     ),
-    route(
+    app_route(
         GET,
         ALPHA1,
         "schema-registry/subjects/{subject}/versions/{version}/schema",
         "GetSchemaText",
         |x, _| Box::pin(version_text(x)),
     ),
-    route(
+    admin_route(
         DELETE,
         ALPHA1,
         "schema-registry/subjects/{subject}/versions/{version}",
         "DeleteSchemaVersion",
         |x, _| Box::pin(delete(x)),
     ),
-    route(GET, ALPHA1, "schema-registry/schemas/types", "ListSchemaTypes", |_, _| {
+    app_route(GET, ALPHA1, "schema-registry/schemas/types", "ListSchemaTypes", |_, _| {
         Box::pin(async { json(&json!(["JSON", "PROTOBUF", "AVRO"])) })
     }),
-    route(GET, ALPHA1, "schema-registry/schemas/ids/{id}", "GetSchema", |x, _| Box::pin(by_id(x))),
-    route(GET, ALPHA1, "schema-registry/schemas/ids/{id}/{part}", "GetSchemaUse", |x, _| {
+    app_route(GET, ALPHA1, "schema-registry/schemas/ids/{id}", "GetSchema", |x, _| {
         Box::pin(by_id(x))
     }),
-    route(GET, ALPHA1, "schema-registry/config/{subject?}", "GetSchemaCompatibility", |x, _| {
-        Box::pin(level(x))
+    app_route(GET, ALPHA1, "schema-registry/schemas/ids/{id}/{part}", "GetSchemaUse", |x, _| {
+        Box::pin(by_id(x))
     }),
-    route(PUT, ALPHA1, "schema-registry/config/{subject?}", "SetSchemaCompatibility", |x, body| {
-        Box::pin(set_level(x, body))
-    }),
-    route(
+    app_route(
+        GET,
+        ALPHA1,
+        "schema-registry/config/{subject?}",
+        "GetSchemaCompatibility",
+        |x, _| Box::pin(level(x)),
+    ),
+    admin_route(
+        PUT,
+        ALPHA1,
+        "schema-registry/config/{subject?}",
+        "SetSchemaCompatibility",
+        |x, body| Box::pin(set_level(x, body)),
+    ),
+    admin_route(
         DELETE,
         ALPHA1,
         "schema-registry/config/{subject?}",
         "DeleteSchemaCompatibility",
         |x, _| Box::pin(delete_level(x)),
     ),
-    route(GET, ALPHA1, "schema-registry/mode/{subject?}", "GetSchemaMode", |_, _| {
+    app_route(GET, ALPHA1, "schema-registry/mode/{subject?}", "GetSchemaMode", |_, _| {
         Box::pin(async { json(&json!({ "mode": "READWRITE" })) })
     }),
-    route(
+    app_route(
         POST,
         ALPHA1,
         "schema-registry/compatibility/subjects/{subject}/versions/{version?}",

@@ -6,13 +6,13 @@ use crate::{
     server::http::{
         Exchange, Reply,
         json::json,
-        route::{GET, Route, V1, route},
+        route::{GET, Route, V1, app_route},
     },
 };
 
 pub(crate) static ROUTES: &[Route] = &[
-    route(GET, V1, "secrets/{store}/bulk", "GetBulkSecret", |x, _| Box::pin(get_bulk(x))),
-    route(GET, V1, "secrets/{store}/{key+}", "GetSecret", |x, _| Box::pin(get(x))),
+    app_route(GET, V1, "secrets/{store}/bulk", "GetBulkSecret", |x, _| Box::pin(get_bulk(x))),
+    app_route(GET, V1, "secrets/{store}/{key+}", "GetSecret", |x, _| Box::pin(get(x))),
 ];
 
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {

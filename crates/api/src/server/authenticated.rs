@@ -15,11 +15,12 @@ const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 const PREFIX_BYTES: usize = 5;
 
 /// Headers that only the runtime may set, or that are meant for it and not forwarded.
-const RUNTIME_HEADERS: [&str; 6] = [
+const RUNTIME_HEADERS: [&str; 7] = [
     names::CALLER_APP_ID,
     names::CALLER_NAMESPACE,
     names::CALLEE_APP_ID,
     names::API_TOKEN,
+    names::ADMIN_TOKEN,
     names::APP_ID,
     names::FORCE_SHUTDOWN,
 ];

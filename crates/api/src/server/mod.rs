@@ -51,7 +51,7 @@ use tokio::{
 use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
 
 use self::http::handle_from;
-pub use self::http::{Surface, handle};
+pub use self::http::{AdminToken, Surface, handle};
 pub use body_memory::BodyMemory;
 pub use direct::{DirectCallers, serve_direct};
 pub use hosts::{

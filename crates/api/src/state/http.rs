@@ -14,7 +14,7 @@ use crate::{
     server::http::{
         Exchange, Reply, data, empty,
         json::{Metadata, any_case, json, parse, parse_list},
-        route::{self, ALPHA1, GET, Route, V1, WRITE, route},
+        route::{self, ALPHA1, GET, Route, V1, WRITE, app_route},
         set_header,
     },
 };
@@ -28,14 +28,16 @@ use serde_json::value::RawValue;
 use std::{borrow::Cow, collections::BTreeMap};
 
 pub(crate) static ROUTES: &[Route] = &[
-    route(GET, V1, "state/{store}/{key+}", "GetState", |x, _| Box::pin(get(x))),
-    route(route::DELETE, V1, "state/{store}/{key+}", "DeleteState", |x, _| Box::pin(delete(x))),
-    route(WRITE, V1, "state/{store}", "SaveState", |x, body| Box::pin(save(x, body))),
-    route(WRITE, V1, "state/{store}/bulk", "GetBulkState", |x, body| Box::pin(get_many(x, body))),
-    route(WRITE, V1, "state/{store}/transaction", "ExecuteStateTransaction", |x, body| {
+    app_route(GET, V1, "state/{store}/{key+}", "GetState", |x, _| Box::pin(get(x))),
+    app_route(route::DELETE, V1, "state/{store}/{key+}", "DeleteState", |x, _| Box::pin(delete(x))),
+    app_route(WRITE, V1, "state/{store}", "SaveState", |x, body| Box::pin(save(x, body))),
+    app_route(WRITE, V1, "state/{store}/bulk", "GetBulkState", |x, body| {
+        Box::pin(get_many(x, body))
+    }),
+    app_route(WRITE, V1, "state/{store}/transaction", "ExecuteStateTransaction", |x, body| {
         Box::pin(transact(x, body))
     }),
-    route(WRITE, ALPHA1, "state/{store}/query", "QueryStateAlpha1", |x, _| Box::pin(query(x))),
+    app_route(WRITE, ALPHA1, "state/{store}/query", "QueryStateAlpha1", |x, _| Box::pin(query(x))),
 ];
 
 any_case! {

@@ -15,7 +15,7 @@ use crate::{
     server::http::{
         Exchange, Reply, empty,
         json::{any_case, json, json_as, parse},
-        route::{ALPHA1, GET, POST, Route, route},
+        route::{ALPHA1, GET, POST, Route, app_route, owner_route},
     },
 };
 use http::StatusCode;
@@ -27,32 +27,36 @@ use serde_json::{json, value::RawValue};
 const VERSIONS: &[&str] = &["v1.0", "v1.0-beta1", "v1.0-alpha1"];
 
 pub(crate) static ROUTES: &[Route] = &[
-    route(POST, VERSIONS, "workflows/{component}/{name}/start", "StartWorkflow", |x, body| {
+    app_route(POST, VERSIONS, "workflows/{component}/{name}/start", "StartWorkflow", |x, body| {
         Box::pin(start(x, body))
     }),
-    route(GET, VERSIONS, "workflows/{component}/{id}", "GetWorkflow", |x, _| Box::pin(get(x))),
-    route(POST, VERSIONS, "workflows/{component}/{id}/terminate", "TerminateWorkflow", |x, _| {
+    app_route(GET, VERSIONS, "workflows/{component}/{id}", "GetWorkflow", |x, _| Box::pin(get(x))),
+    owner_route(
+        POST,
+        VERSIONS,
+        "workflows/{component}/{id}/terminate",
+        "TerminateWorkflow",
+        |x, _| Box::pin(control(x)),
+    ),
+    owner_route(POST, VERSIONS, "workflows/{component}/{id}/pause", "PauseWorkflow", |x, _| {
         Box::pin(control(x))
     }),
-    route(POST, VERSIONS, "workflows/{component}/{id}/pause", "PauseWorkflow", |x, _| {
+    owner_route(POST, VERSIONS, "workflows/{component}/{id}/resume", "ResumeWorkflow", |x, _| {
         Box::pin(control(x))
     }),
-    route(POST, VERSIONS, "workflows/{component}/{id}/resume", "ResumeWorkflow", |x, _| {
+    owner_route(POST, VERSIONS, "workflows/{component}/{id}/purge", "PurgeWorkflow", |x, _| {
         Box::pin(control(x))
     }),
-    route(POST, VERSIONS, "workflows/{component}/{id}/purge", "PurgeWorkflow", |x, _| {
-        Box::pin(control(x))
-    }),
-    route(GET, ALPHA1, "workflows", "ListWorkflows", |x, _| Box::pin(list(x))),
-    route(GET, ALPHA1, "workflows/stuck", "ListStuckWorkflows", |x, _| Box::pin(stuck(x))),
-    route(GET, ALPHA1, "workflows/{component}/{id}/history", "GetWorkflowHistory", |x, _| {
+    app_route(GET, ALPHA1, "workflows", "ListWorkflows", |x, _| Box::pin(list(x))),
+    app_route(GET, ALPHA1, "workflows/stuck", "ListStuckWorkflows", |x, _| Box::pin(stuck(x))),
+    app_route(GET, ALPHA1, "workflows/{component}/{id}/history", "GetWorkflowHistory", |x, _| {
         Box::pin(history(x))
     }),
-    route(POST, ALPHA1, "workflows/{component}/{id}/rerun", "RerunWorkflow", |x, body| {
+    owner_route(POST, ALPHA1, "workflows/{component}/{id}/rerun", "RerunWorkflow", |x, body| {
         Box::pin(rerun(x, body))
     }),
     // The id and the name of the event, with `raiseEvent` between them.
-    route(POST, VERSIONS, "workflows/{component}/{event+}", "RaiseEventWorkflow", |x, body| {
+    app_route(POST, VERSIONS, "workflows/{component}/{event+}", "RaiseEventWorkflow", |x, body| {
         Box::pin(raise(x, body))
     }),
 ];

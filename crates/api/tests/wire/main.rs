@@ -5,6 +5,8 @@
 //! binary.
 
 #[cfg(test)]
+mod admin;
+#[cfg(test)]
 mod app;
 #[cfg(test)]
 mod chain;

@@ -6,9 +6,10 @@ use crate::{
     failure::{Exit, Failure},
     node::{resource_paths, resources, socket_name},
     running::RunningApp,
-    settings::{Layers, data_dir, flags::Flags},
+    settings::{Layers, catalogue::ADMIN_TOKEN_VARIABLES, data_dir, flags::Flags},
 };
 use bytes::Bytes;
+use outrigger_api::AdminToken;
 use outrigger_resources::{Body, spellings};
 use std::{
     io::Read,
@@ -124,10 +125,12 @@ impl PortArgs {
     }
 }
 
-/// A client for the runtime at `address`, with the API token of the environment.
+/// A client for the runtime at `address`, with the tokens of the environment.
 pub(super) fn client_at(address: Address, timeout: Duration, context: &Context) -> Client {
     let token = context.environment.get("DAPR_API_TOKEN").map(ToOwned::to_owned);
+    let admin_token = ADMIN_TOKEN_VARIABLES.iter().find_map(|name| context.environment.get(name));
     Client::new(address, token, timeout, Arc::clone(&context.world) as _)
+        .with_admin_token(admin_token.and_then(AdminToken::new))
 }
 
 /// The socket in `folder` of the runtime of `app_id`, or without an id the only HTTP socket there.

@@ -2,7 +2,7 @@
 
 use super::{Environment, Layers};
 use crate::failure::{Exit, Failure};
-use outrigger_api::{AppConnection, AppHealthCheck, Settings};
+use outrigger_api::{AdminToken, AppConnection, AppHealthCheck, Settings};
 use outrigger_coordination::Profile;
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
@@ -148,6 +148,7 @@ fn api(layers: &Layers) -> Settings {
     let header = size(layers, "limits.header-size", "limits.header-size-kb", 1 << 10);
     Settings {
         api_token: layers.owned("api.token"),
+        admin_token: layers.text("api.admin-token").and_then(AdminToken::new),
         max_body_bytes: size(layers, "limits.body-size", "limits.body-size-mb", 1 << 20),
         // Dapr's 4 KiB limit is for one line; this limit is for the whole head, so it is at least 64 KiB.
         max_header_bytes: header.max(64 * 1024),

@@ -113,6 +113,10 @@ const fn one_of(key: &'static str, flag: &'static str, words: &'static [&'static
     setting(key, flag, ValueType::OneOf(words))
 }
 
+/// The variables that hold the admin token, strongest first.
+pub(crate) const ADMIN_TOKEN_VARIABLES: [&str; 2] =
+    ["OUTRIGGER__API__ADMIN_TOKEN", "OUTRIGGER_ADMIN_TOKEN"];
+
 impl Setting {
     const fn help(self, help: &'static str) -> Self {
         Self { help, ..self }
@@ -242,6 +246,10 @@ pub(crate) static CATALOGUE: &[Setting] = &[
         .env(&["DAPR_API_TOKEN"])
         .secret()
         .help("Token that callers of the API must send."),
+    text("api.admin-token", "admin-token")
+        .env(&["OUTRIGGER_ADMIN_TOKEN"])
+        .secret()
+        .help("Token that operators' routes need, such as pause, redrive and changes of flags; open when unset."),
     switch("api.logging", "enable-api-logging").default("false").help("Log every API call."),
     text("api.allowed-origins", "allowed-origins").help(
         "Origins that browsers may call from, separated by commas; `*` for all, none when unset.",

@@ -4,7 +4,10 @@ use super::{
     SHIM,
     log_forwarding::{LogForwarder, Prefix},
 };
-use crate::failure::{Exit, Failure};
+use crate::{
+    failure::{Exit, Failure},
+    settings::catalogue::ADMIN_TOKEN_VARIABLES,
+};
 use nix::{
     sys::signal::{Signal, killpg},
     unistd::Pid,
@@ -81,7 +84,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts `command`, its output going to `log`.
+    /// Starts `command` as an app: without the admin token, its output going to `log`.
     ///
     /// # Errors
     /// When the folder or the program does not exist or may not be run.
@@ -90,7 +93,8 @@ impl Process {
         log: Arc<LogForwarder>,
         world: Arc<dyn World>,
     ) -> Result<Self, Failure> {
-        Self::begin(command, log, world, [Stdio::null(), Stdio::piped(), Stdio::piped()])
+        let streams = [Stdio::null(), Stdio::piped(), Stdio::piped()];
+        Self::begin(command, &ADMIN_TOKEN_VARIABLES, log, world, streams)
     }
 
     /// Starts `command` with this process's output, and with its input unless that is a terminal, which only the
@@ -102,11 +106,12 @@ impl Process {
         let name = command.line.first().cloned().unwrap_or_default();
         let log = LogForwarder::new(&name, Prefix::Banner, false, None);
         let input = if std::io::stdin().is_terminal() { Stdio::null() } else { Stdio::inherit() };
-        Self::begin(command, log, world, [input, Stdio::inherit(), Stdio::inherit()])
+        Self::begin(command, &[], log, world, [input, Stdio::inherit(), Stdio::inherit()])
     }
 
     fn begin(
         command: &Command,
+        withheld_variables: &[&str],
         log: Arc<LogForwarder>,
         world: Arc<dyn World>,
         [input, output, errors]: [Stdio; 3],
@@ -133,6 +138,9 @@ impl Process {
             .stdout(output)
             .stderr(errors)
             .process_group(0);
+        for name in withheld_variables {
+            start.env_remove(name);
+        }
         let mut child = tokio::process::Command::from(start).spawn().map_err(|error| {
             Failure::new("OUTR-0017", Exit::Failed, format!("{program} could not be started"))
                 .why(error)

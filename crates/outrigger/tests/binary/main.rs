@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on should say where and end")]
 #![expect(clippy::too_many_lines, reason = "a list of flags is as long as there are flags")]
 
+mod admin;
 mod commands;
 mod dapr_cli;
 mod drain;

@@ -6,7 +6,8 @@
 //!                     '-- any other service: passed on to another app, undecoded
 //! ```
 //!
-//! Every method of the API is a row beside its handler, like the routes of HTTP.
+//! Every method of the API is a row beside its handler, like the routes of HTTP. All are methods that the SDKs call,
+//! and the SDKs have no admin token, so an operator's action gets an HTTP route and no method.
 
 mod body;
 

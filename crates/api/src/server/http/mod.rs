@@ -2,17 +2,19 @@
 //! handler.
 //!
 //! ```text
-//!   handle -- cross-origin -- pipeline -- route -- allowed? -- token? --> the route's handler
+//!   handle -- cross-origin -- pipeline -- route -- allowed? -- tokens? --> the route's handler
 //!      '------ afterwards: metrics, span, one log event, cross-origin headers
 //! ```
 //!
 //! [`handle`] always answers. Whatever a client sends ends in a reply with a stable code; no input reaches a panic.
 
+mod admin;
 mod cross_origin;
 pub(crate) mod json;
 mod message;
 pub(crate) mod route;
 
+pub use admin::AdminToken;
 pub(crate) use message::{ErrorCode, Query, Reply, data, empty, read, reply, set_header};
 
 use crate::{
@@ -168,7 +170,7 @@ pub(super) async fn handle_from(
     let mut reply = if !has_one_host(&parts) {
         malformed("the request must have one Host header").into_reply()
     } else if needs_no_token || host.settings.admits(&parts.headers) {
-        let answer = match pipeline_result {
+        let answer = match pipeline_result.and_then(|()| admin::authorize(&exchange)) {
             Ok(()) => (matched.route.handler)(&exchange, body).await,
             Err(fault) => Err(fault),
         };

@@ -1,5 +1,5 @@
 //! The HTTP route table and its matching: every block declares its own routes, one row each, and one search covers them
-//! all.
+//! all. A row is made by [`app_route`], [`owner_route`] or [`admin_route`], and so says who may use it.
 
 use super::{Exchange, Reply};
 use crate::errors::Fault;
@@ -38,17 +38,52 @@ pub(crate) struct Route {
     /// The operation, as logs and spans name it.
     pub(crate) name: &'static str,
     api: Option<&'static str>,
+    pub(crate) access: Access,
     pub(crate) handler: Handler,
 }
 
-pub(crate) const fn route(
+/// Who may use a route of a runtime that has an [admin token](crate::AdminToken).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// Every client of the API.
+    App,
+    /// Every client, unless the request names another app.
+    Owner,
+    /// Only a client with the admin token.
+    Admin,
+}
+
+/// A route that reads, or does an app's ordinary work.
+pub(crate) const fn app_route(
     methods: &'static [Method],
     versions: &'static [&'static str],
     path: &'static str,
     name: &'static str,
     handler: Handler,
 ) -> Route {
-    Route { methods, versions, path, name, api: None, handler }
+    Route { methods, versions, path, name, api: None, access: Access::App, handler }
+}
+
+/// A route that interferes with the work of the app named by the parameter `appID`, by default the caller's own.
+pub(crate) const fn owner_route(
+    methods: &'static [Method],
+    versions: &'static [&'static str],
+    path: &'static str,
+    name: &'static str,
+    handler: Handler,
+) -> Route {
+    Route { access: Access::Owner, ..app_route(methods, versions, path, name, handler) }
+}
+
+/// An operator's route: it changes what other apps get, or overrides the rules that the app is given.
+pub(crate) const fn admin_route(
+    methods: &'static [Method],
+    versions: &'static [&'static str],
+    path: &'static str,
+    name: &'static str,
+    handler: Handler,
+) -> Route {
+    Route { access: Access::Admin, ..app_route(methods, versions, path, name, handler) }
 }
 
 impl Route {

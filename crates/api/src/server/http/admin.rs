@@ -1,0 +1,61 @@
+//! The admin token: a runtime that has one serves operators' routes only to requests that carry it.
+
+use super::{
+    Exchange,
+    route::{Access, find},
+};
+use crate::{
+    errors::{Fault, catalogue},
+    host::constant_time_eq,
+    names,
+};
+use http::Method;
+use std::fmt;
+
+/// The token that operators' routes need. Its `Debug` form does not show it.
+#[derive(Clone)]
+pub struct AdminToken(String);
+
+impl AdminToken {
+    /// The token `text`, without the white space around it, which no header can carry. `None` if `text` is empty.
+    #[must_use]
+    pub fn new(text: &str) -> Option<Self> {
+        (!text.is_empty()).then(|| Self(text.trim().to_owned()))
+    }
+
+    /// The header with the token, if a request for `target` (path and query) is one of an operator. Other requests go
+    /// without it, since their headers may be passed on to an app.
+    #[must_use]
+    pub fn header_for(&self, method: &Method, target: &str) -> Option<(&'static str, &str)> {
+        let path = target.split_once('?').map_or(target, |(path, _)| path);
+        let is_needed = find(method, path).is_some_and(|found| found.route.access != Access::App);
+        is_needed.then_some((names::ADMIN_TOKEN, &self.0))
+    }
+}
+
+impl fmt::Debug for AdminToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("AdminToken(..)")
+    }
+}
+
+/// Refuses a request that needs the admin token and does not carry it.
+pub(super) fn authorize(x: &Exchange<'_>) -> Result<(), Fault> {
+    let Some(AdminToken(expected)) = &x.host.settings.admin_token else { return Ok(()) };
+    let is_other = |app: &str| !app.is_empty() && app != &*x.host.app_id;
+    let scope = match x.matched.route.access {
+        Access::Admin => "",
+        Access::Owner if x.query.get("appID").is_some_and(|app| is_other(&app)) => {
+            " for another app"
+        }
+        Access::App | Access::Owner => return Ok(()),
+    };
+    let found = match x.parts.headers.get(names::ADMIN_TOKEN).filter(|given| !given.is_empty()) {
+        Some(given) if constant_time_eq(given.as_bytes(), expected.as_bytes()) => return Ok(()),
+        Some(_) => "another one",
+        None => "none",
+    };
+    let name = x.matched.route.name;
+    let message = format!("{name}{scope} needs the admin token, and the request has {found}");
+    Err(Fault::new(&catalogue::ADMIN_TOKEN, message))
+}
