@@ -58,6 +58,8 @@ spec:
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - name: OUTRIGGER_CLUSTER_SECRET
               valueFrom: {secretKeyRef: {name: "outrigger", key: cluster-secret}}
+            - name: OUTRIGGER_ADMIN_TOKEN
+              valueFrom: {secretKeyRef: {name: "outrigger", key: admin-token, optional: true}}
             - name: OUTRIGGER_STORE
               value: outrigger://outrigger-0.outrigger.$(NAMESPACE).svc:50002,outrigger-1.outrigger.$(NAMESPACE).svc:50002,outrigger-2.outrigger.$(NAMESPACE).svc:50002
             - {name: OUTRIGGER_DATA_DIR, value: /tmp/outrigger}

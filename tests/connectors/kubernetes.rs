@@ -81,6 +81,13 @@ fn the_api_server_accepts_all_of_it_under_the_restricted_policy() -> Result<()> 
     )?;
     assert_eq!(cluster.get(&format!("{CORE}/secrets/outrigger"))?["data"], secret["data"]);
     ensure!(install("outrigger", &chart, "replicas=2").is_err());
+    // An upgrade adds the admin token to a Secret that lacks it, and keeps the cluster's secret.
+    for (values, has_token) in [("adminToken=false", false), ("apps.orders.image=orders", true)] {
+        install("outrigger", &chart, values)?;
+        let data = &cluster.get(&format!("{CORE}/secrets/outrigger"))?["data"];
+        assert_eq!(data["cluster-secret"], secret["data"]["cluster-secret"]);
+        assert_eq!(data["admin-token"].is_string(), has_token, "{values}");
+    }
 
     // As a chart, so that Kubernetes' own YAML reader gets the command's output.
     let injected = Folder::new("chart")?;
@@ -142,6 +149,10 @@ fn annotations_configure_the_sidecar() -> Result<()> {
     ] {
         ensure!(list.as_array().unwrap().contains(&item), "{item} is not in {list}");
     }
+    let mut admin_token = secret("OUTRIGGER_ADMIN_TOKEN", "outrigger", "admin-token");
+    admin_token["valueFrom"]["secretKeyRef"]["optional"] = true.into();
+    ensure!(sidecar["env"].as_array().unwrap().contains(&admin_token));
+    ensure!(!app.to_string().contains("ADMIN_TOKEN"), "{app}");
     assert_eq!(sidecar["resources"], json!({ "limits": { "memory": "256Mi" } }));
     assert_eq!(sidecar["readinessProbe"]["failureThreshold"], 9);
     assert_eq!(spec["terminationGracePeriodSeconds"], 70);

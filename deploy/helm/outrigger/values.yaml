@@ -5,8 +5,12 @@ imagePullSecrets: []
 # Nodes of the cluster: 3 or 5.
 replicas: 3
 
-# A Secret with at least 32 characters under the key cluster-secret. Empty: the chart generates one, named as the release.
+# A Secret with at least 32 characters under the key cluster-secret, and a token under admin-token. Empty: the chart
+# generates one, named as the release.
 existingSecret: ""
+
+# Whether the generated Secret has an admin token. Without one, every app can pause, skip, discard, change flags and so on.
+adminToken: true
 
 # The volume of each node. An empty class is the default one.
 storage:

@@ -10,4 +10,8 @@ metadata:
     helm.sh/resource-policy: keep
 data:
   cluster-secret: {{ dig "data" "cluster-secret" (randAlphaNum 48 | b64enc) $old | quote }}
+  {{- /* An upgrade with --reuse-values may lack the value. */}}
+  {{- if ne (toString .Values.adminToken) "false" }}
+  admin-token: {{ dig "data" "admin-token" (randAlphaNum 48 | b64enc) $old | quote }}
+  {{- end }}
 {{- end }}

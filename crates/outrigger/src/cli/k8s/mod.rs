@@ -37,7 +37,7 @@ struct InjectArgs {
     /// Nodes of the cluster: outrigger://HOST:PORT,... [default: the three of `outrigger` in the pod's namespace].
     #[arg(long, value_name = "URL", default_value = STORE, hide_default_value = true)]
     store: String,
-    /// Secret that has the cluster's secret under the key cluster-secret.
+    /// Secret that has the cluster's secret under the key cluster-secret, and the admin token under admin-token.
     #[arg(long, value_name = "NAME", default_value = "outrigger")]
     secret: String,
 }
