@@ -50,6 +50,7 @@
 
 mod apply;
 mod change;
+mod encryption;
 mod error;
 mod etag;
 mod external;
@@ -63,6 +64,7 @@ mod tests;
 
 pub use apply::OPERATIONS_MAX;
 pub use change::{Change, Concurrency, Delete, Set, Ttl};
+pub use encryption::{Encryption, EncryptionError, EncryptionKey};
 pub use error::{ApplyError, GetError, IllegalKey};
 pub use external::ExternalStore;
 pub use list::{Listed, Listing};

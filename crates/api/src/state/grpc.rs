@@ -65,8 +65,11 @@ async fn get_many(
         find(&x.host, &request.store_name)?.with_consistency(consistency, headers.as_ref())?;
     let found = store.get_many(&request.keys, x.deadline).await?;
     let items = request.keys.into_iter().zip(found).map(|(key, item)| match item {
-        None => pb::BulkStateItem { key, ..Default::default() },
-        Some(item) => {
+        Err(fault) => {
+            pb::BulkStateItem { key, error: operation::item_error(&fault), ..Default::default() }
+        }
+        Ok(None) => pb::BulkStateItem { key, ..Default::default() },
+        Ok(Some(item)) => {
             let metadata = response_metadata(&item);
             let error = String::new();
             pb::BulkStateItem { key, data: item.data, etag: item.etag, error, metadata }

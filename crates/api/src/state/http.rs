@@ -190,7 +190,7 @@ async fn get_many(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let request: BulkGet<'_> = parse(&body)?;
     let keys = request.keys.unwrap_or_default();
     let items = store.get_many(&keys, x.deadline).await?;
-    let rows = keys.iter().zip(&items).map(|(key, item)| BulkItem::new(key, item.as_ref()));
+    let rows = keys.iter().zip(&items).map(|(key, item)| BulkItem::new(key, item));
     Ok(with_revision(json(&rows.collect::<Vec<_>>())?, &store))
 }
 
@@ -208,6 +208,8 @@ struct BulkItem<'a> {
     etag: Option<&'a str>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     metadata: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
 }
 
 /// A stored value inside a JSON response: unchanged if it is JSON, else as a string.
@@ -219,10 +221,12 @@ enum EmbeddedValue<'a> {
 }
 
 impl<'a> BulkItem<'a> {
-    fn new(key: &'a str, item: Option<&'a Item>) -> Self {
+    fn new(key: &'a str, found: &'a Result<Option<Item>, Fault>) -> Self {
+        let error = found.as_ref().err().map(operation::item_error);
+        let item = found.as_ref().ok().and_then(Option::as_ref);
         let metadata = item.map(response_metadata).unwrap_or_default();
         let data = item.map(|item| EmbeddedValue::new(&item.data));
-        Self { key, data, etag: item.map(|item| item.etag.as_str()), metadata }
+        Self { key, data, etag: item.map(|item| item.etag.as_str()), metadata, error }
     }
 }
 

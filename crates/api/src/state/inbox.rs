@@ -42,7 +42,7 @@ impl Transaction<'_> {
         let json = Some(names::JSON.to_owned());
         self.changes.push(store.set(&key, Bytes::from_static(b"true"), json, write_options)?);
         let Err(fault) = self.commit(fences, trace, deadline).await else { return Ok(false) };
-        match store.get(&key, deadline).await {
+        match store.get_stored(&key, deadline).await {
             Ok(Some(_)) => Ok(true),
             _ => Err(fault),
         }

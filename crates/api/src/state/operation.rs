@@ -1,4 +1,4 @@
-//! State operations shared by HTTP and gRPC: applies key prefix and TTL, the store's resiliency policy, and metrics.
+//! State operations shared by HTTP and gRPC: applies key prefix, TTL and encryption, the store's resiliency policy, and metrics.
 
 use super::outbox::Outbox;
 use crate::{
@@ -19,8 +19,8 @@ use outrigger_keyspace::{Space, StoreFault, Write};
 use outrigger_resilience::{Class, GaveUp};
 use outrigger_resources::spellings;
 use outrigger_state::{
-    AnyStore, ApplyError, Change, Concurrency, Delete, GetError, IllegalKey, Item, KeyPrefix, Set,
-    Ttl,
+    AnyStore, ApplyError, Change, Concurrency, Delete, Encryption, EncryptionError, GetError,
+    IllegalKey, Item, KeyPrefix, Set, Ttl,
 };
 use std::{
     collections::BTreeMap,
@@ -43,6 +43,8 @@ pub struct StateComponent {
     pub name: Arc<str>,
     /// The backing store.
     pub store: AnyStore,
+    /// How its values are encrypted.
+    pub encryption: Encryption,
     /// The key prefix.
     pub prefix: KeyPrefix,
     /// The TTL of values that are written without one.
@@ -189,22 +191,40 @@ impl StateStore<'_> {
 
     /// Reads one key.
     pub(super) async fn get(&self, key: &str, deadline: Deadline) -> Result<Option<Item>, Fault> {
+        self.decrypt(key, self.get_stored(key, deadline).await?)
+    }
+
+    /// Reads one key, without decrypting its value.
+    pub(super) async fn get_stored(
+        &self,
+        key: &str,
+        deadline: Deadline,
+    ) -> Result<Option<Item>, Fault> {
         let physical = [self.physical(key)?];
         let reading = |_| self.component.store.read(&physical, self.oldest);
         let result = self.run("get", deadline, read_class, reading).await;
         Ok(self.read(result, &catalogue::STATE_GET, &format!("get {key} from"))?.pop().flatten())
     }
 
-    /// Reads several keys in one snapshot, in the order asked for.
+    /// Reads several keys in one snapshot, in the order asked for. A value that cannot be decrypted is an error of its key.
     pub(super) async fn get_many(
         &self,
         keys: &[String],
         deadline: Deadline,
-    ) -> Result<Vec<Option<Item>>, Fault> {
+    ) -> Result<Vec<Result<Option<Item>, Fault>>, Fault> {
         let physical = keys.iter().map(|key| self.physical(key)).collect::<Result<Vec<_>, _>>()?;
         let reading = |_| self.component.store.read(&physical, self.oldest);
         let result = self.run("bulk_get", deadline, read_class, reading).await;
-        self.read(result, &catalogue::STATE_BULK_GET, "get keys from")
+        let items = self.read(result, &catalogue::STATE_BULK_GET, "get keys from")?;
+        Ok(keys.iter().zip(items).map(|(key, item)| self.decrypt(key, item)).collect())
+    }
+
+    fn decrypt(&self, key: &str, stored: Option<Item>) -> Result<Option<Item>, Fault> {
+        let StateComponent { name, encryption, .. } = &*self.component;
+        stored.map(|item| encryption.decrypt(item)).transpose().map_err(|error| {
+            let message = format!("could not get {key} from state store {name}: {error}");
+            Fault::new(&catalogue::STATE_DECRYPT, message)
+        })
     }
 
     /// The change that sets a key to a value.
@@ -263,6 +283,13 @@ impl StateStore<'_> {
             let fault = Fault::new(&catalogue::STATE_NO_TRANSACTIONS, message);
             return Err(fault.about("state", name, false));
         }
+        let WriteKind(operation, entry, what) = kind;
+        let what = || format!("could not {what} {}", self.component.name);
+        self.component.encryption.encrypt(&mut changes).map_err(|error| {
+            let is_input = error == EncryptionError::Ambiguous;
+            let entry = if is_input { &catalogue::STATE_ENCRYPT } else { entry };
+            Fault::new(entry, format!("{}: {error}", what()))
+        })?;
         let once = self.component.outbound.is_idle();
         let applying = |deadline| {
             let (changes, also) = if once {
@@ -272,8 +299,6 @@ impl StateStore<'_> {
             };
             store.apply_with(changes, fences.clone(), also, deadline)
         };
-        let WriteKind(operation, entry, what) = kind;
-        let what = || format!("could not {what} {}", self.component.name);
         let result = self.run(operation, deadline, apply_class, applying).await;
         let fault = |gave_up: &GaveUp| Fault::new(entry, format!("{}: {gave_up}", what()));
         let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
@@ -440,6 +465,11 @@ pub(super) fn flag(metadata: &BTreeMap<String, String>, name: &str) -> Result<bo
     let Some((_, text)) = found else { return Ok(false) };
     let wrong = || malformed(&format!("{name} is true or false, not {text:?}"));
     spellings::switch(text).map_err(|_| wrong())
+}
+
+/// The error of one key of a bulk read, which has no field for a code.
+pub(super) fn item_error(fault: &Fault) -> String {
+    format!("{}: {}", fault.code(), fault.message())
 }
 
 /// The response metadata of a value.

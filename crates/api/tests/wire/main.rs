@@ -13,6 +13,8 @@ mod chain;
 #[cfg(test)]
 mod delivery;
 #[cfg(test)]
+mod encryption;
+#[cfg(test)]
 mod grpc;
 #[cfg(test)]
 mod hostile;

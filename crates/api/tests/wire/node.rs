@@ -19,7 +19,7 @@ use outrigger_resources::{Configuration, TopicScopes};
 use outrigger_schemas::{Checker, Registry};
 use outrigger_secrets::{EnvSecrets, FileSecrets};
 use outrigger_sim::SimWorld;
-use outrigger_state::{KeyPrefix, Store};
+use outrigger_state::{Encryption, KeyPrefix, Store};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
@@ -166,6 +166,7 @@ fn components(app_id: &str, world: &Arc<dyn World>) -> Components {
         let component = StateComponent {
             name: name.into(),
             store: Store::new(space.clone(), name).into(),
+            encryption: Encryption::default(),
             prefix: KeyPrefix::AppId,
             ttl_default_seconds: None,
             outbox: None,

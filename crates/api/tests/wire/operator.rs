@@ -27,6 +27,7 @@ async fn breakers_of_apps_and_components_can_be_forced_open() {
     let store = StateComponent {
         name: Arc::clone(&store.name),
         store: store.store.clone(),
+        encryption: store.encryption.clone(),
         prefix: store.prefix.clone(),
         ttl_default_seconds: None,
         outbox: None,

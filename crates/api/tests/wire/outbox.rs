@@ -12,7 +12,8 @@ use outrigger_events::{
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_state::{
-    AnyStore, ApplyError, Change, ExternalStore, GetError, Item, Listing, Store,
+    AnyStore, ApplyError, Change, Encryption, EncryptionKey, ExternalStore, GetError, Item,
+    Listing, Store,
 };
 use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
@@ -69,7 +70,10 @@ enum External {
 }
 
 /// A node whose store publishes to `orders`, and the events that arrive there.
-async fn node(external: External) -> (Node, mpsc::Receiver<Value>, SubscriptionHandle) {
+async fn node(
+    external: External,
+    is_encrypted: bool,
+) -> (Node, mpsc::Receiver<Value>, SubscriptionHandle) {
     let node = Node::start(NodeOptions::default()).await;
     let mut components = Components::clone(&node.host.components.load_full());
     let store = components.state["statestore"].store.clone();
@@ -96,13 +100,18 @@ async fn node(external: External) -> (Node, mpsc::Receiver<Value>, SubscriptionH
         deduplication_window: Duration::from_secs(60),
     };
     let (mut store, mut publisher) = (AnyStore::Embedded(embedded.clone()), None);
+    let encryption = Encryption {
+        primary: EncryptionKey::from_hex("key", &"a".repeat(32)).filter(|_| is_encrypted),
+        is_external: external == External::State,
+        ..Encryption::default()
+    };
     if external == External::State {
         let outside: Arc<dyn ExternalStore> = Arc::new(FakeExternalStore(embedded));
         let to = (Arc::clone(&broker).into(), "orders".to_owned());
         let world = Arc::clone(&node.world);
         let prefix = outrigger_state::KeyPrefix::Namespace;
         publisher = Some(OutboxPublisher::start(
-            Arc::clone(&outside),
+            (Arc::clone(&outside), encryption.clone()),
             to,
             ("", "compat", "s"),
             &prefix,
@@ -114,6 +123,7 @@ async fn node(external: External) -> (Node, mpsc::Receiver<Value>, SubscriptionH
         name: "statestore".into(),
         prefix: components.state["statestore"].prefix.clone(),
         store,
+        encryption,
         ttl_default_seconds: None,
         outbox: Some(Outbox { pubsub: "pubsub".into(), topic: "orders".into(), relay, publisher }),
         outbound: ComponentPolicy::default(),
@@ -140,16 +150,22 @@ fn upsert(request: Value) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_committed_transactions_are_published() {
-    publishes(External::Nothing).await;
+    publishes(External::Nothing, false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_outbox_works_with_an_external_store() {
-    publishes(External::State).await;
+    publishes(External::State, false).await;
 }
 
-async fn publishes(external: External) {
-    let (node, mut events, _subscription) = node(external).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn subscribers_get_the_plain_values_of_an_encrypted_store() {
+    publishes(External::Nothing, true).await;
+    publishes(External::State, true).await;
+}
+
+async fn publishes(external: External, is_encrypted: bool) {
+    let (node, mut events, _subscription) = node(external, is_encrypted).await;
     let late = upsert(json!({ "key": "a", "value": 0, "etag": "77" }));
     assert_eq!(transact(&node, json!([upsert(json!({ "key": "b" })), late])).await.status, 409);
     let named = json!({ "key": "a", "value": { "n": 1 }, "metadata": { "cloudevent.type": "paid", "ttlInSeconds": "60" } });
@@ -188,7 +204,7 @@ async fn publishes(external: External) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_are_relayed_to_a_topic_in_another_store() {
-    let (node, mut events, _subscription) = node(External::Topic).await;
+    let (node, mut events, _subscription) = node(External::Topic, false).await;
     for n in 0..3 {
         let set = upsert(json!({ "key": "a", "value": n }));
         assert_eq!(transact(&node, json!([set])).await.status, 204);

@@ -23,7 +23,7 @@ mod reload;
 pub(crate) mod resolution;
 pub(crate) mod resources;
 mod sidecar;
-mod state_stores;
+pub(crate) mod state_stores;
 
 pub(crate) use components::ineffective::warnings as ineffective;
 pub(crate) use engines::{Engines, FolderRole, follow, share};

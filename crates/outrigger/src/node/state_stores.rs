@@ -1,23 +1,72 @@
 //! State stores by name, for commands that work on them without serving an app.
 
-use super::{Node, components, components::backend::Backend, sidecar};
+use super::{
+    Node,
+    components::{self, backend::Backend, encryption::is_key_setting},
+    resources::Loaded,
+    sidecar,
+};
 use crate::{
     failure::{Exit, Failure},
     settings::app::AppSettings,
 };
 use outrigger_resources::{Body, type_catalog::Block};
-use outrigger_state::{AnyStore, Store};
+use outrigger_state::{AnyStore, Encryption, Store};
+
+/// A state store that is open.
+pub(crate) struct OpenStateStore {
+    pub(crate) store: AnyStore,
+    pub(crate) encryption: Encryption,
+    /// Notices for the user.
+    pub(crate) notices: Vec<String>,
+}
 
 impl Node {
-    /// Opens the state store of the component `name`, ignoring its scopes, and returns it with notices for the user. Of
-    /// the other resources, only secret stores are built.
+    /// Opens the state store of the component `name`, ignoring its scopes. Of the other resources, only secret stores are
+    /// built.
     pub(crate) async fn state_store(
         &self,
         app: &AppSettings,
         name: &str,
-    ) -> Result<(AnyStore, Vec<String>), Failure> {
-        let (configuration, _) = sidecar::configuration(self, app)?;
+    ) -> Result<OpenStateStore, Failure> {
+        self.open_state(app, name, (*self.resources.read(&app.resources)).clone()).await
+    }
+
+    /// The entries of the component `name` in the embedded store, whatever type its file has, with its encryption keys.
+    pub(crate) async fn embedded_state(
+        &self,
+        app: &AppSettings,
+        name: &str,
+    ) -> Result<OpenStateStore, Failure> {
         let mut loaded = (*self.resources.read(&app.resources)).clone();
+        // A file that cannot be read may be the one with the keys.
+        loaded.check()?;
+        let mut has_keys = false;
+        for resource in &mut loaded.resources {
+            if let Body::Component(component) = &mut resource.body
+                && component.head.name == name
+                && Block::of(&component.type_name) == Some(Block::State)
+            {
+                "state.outrigger".clone_into(&mut component.type_name);
+                "v1".clone_into(&mut component.version);
+                component.metadata.retain(|entry| is_key_setting(&entry.name));
+                has_keys |= !component.metadata.is_empty();
+            }
+        }
+        if has_keys {
+            return self.open_state(app, name, loaded).await;
+        }
+        let store = Store::new(self.engines.space(Backend::Engine)?, name).into();
+        Ok(OpenStateStore { store, encryption: Encryption::default(), notices: Vec::new() })
+    }
+
+    async fn open_state(
+        &self,
+        app: &AppSettings,
+        name: &str,
+        mut loaded: Loaded,
+    ) -> Result<OpenStateStore, Failure> {
+        let (configuration, _) = sidecar::configuration(self, app)?;
         let mut known = Vec::new();
         loaded.resources.retain_mut(|resource| {
             let Body::Component(component) = &mut resource.body else { return false };
@@ -31,18 +80,14 @@ impl Node {
             block == Some(Block::SecretStores) || component.head.name == name
         });
         let built = Box::pin(components::build(self, app, &configuration, &loaded, None)).await?;
-        let found = built.components.state.get(name).map(|component| component.store.clone());
-        found.map(|store| (store, built.notices)).ok_or_else(|| {
+        let Some(found) = built.components.state.get(name) else {
             let what = format!("there is no state store called {name:?}");
-            Failure::new("OUTR-0022", Exit::NotFound, what).help(format!(
+            return Err(Failure::new("OUTR-0022", Exit::NotFound, what).help(format!(
                 "the resource files have: {}; name their folder with --resources-path",
                 known.join(", ")
-            ))
-        })
-    }
-
-    /// The entries of the component `name` in the embedded store, whatever type its file has.
-    pub(crate) fn embedded_state(&self, name: &str) -> Result<AnyStore, Failure> {
-        Ok(Store::new(self.engines.space(Backend::Engine)?, name).into())
+            )));
+        };
+        let (store, encryption) = (found.store.clone(), found.encryption.clone());
+        Ok(OpenStateStore { store, encryption, notices: built.notices })
     }
 }

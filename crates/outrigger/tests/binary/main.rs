@@ -10,6 +10,7 @@ mod commands;
 mod dapr_cli;
 mod drain;
 mod durability;
+mod encryption;
 mod harness;
 mod middleware;
 mod refusals;

@@ -2,6 +2,7 @@
 
 mod bounds;
 mod conditions;
+mod encryption;
 mod engine;
 mod expiry;
 mod fences;

@@ -25,7 +25,7 @@ mod tests;
 
 use outrigger_events::{AnyBroker, NewMessage};
 use outrigger_kernel::{Mono, Wall, World};
-use outrigger_state::{Change, ExternalStore, KeyPrefix};
+use outrigger_state::{Change, Encryption, ExternalStore, KeyPrefix};
 use record::Record;
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -49,6 +49,8 @@ pub struct OutboxPublisher(Arc<Shared>);
 /// What a publisher shares with its task.
 struct Shared {
     store: Arc<dyn ExternalStore>,
+    /// Applies to records, which hold values. The list of members stays readable for all, whatever keys they have.
+    encryption: Encryption,
     world: Arc<dyn World>,
     /// The start of the keys of the app's records.
     prefix: String,
@@ -95,7 +97,7 @@ impl OutboxPublisher {
     /// it knows as `component`. That includes events that ended publishers have left there.
     #[must_use]
     pub fn start(
-        store: Arc<dyn ExternalStore>,
+        (store, encryption): (Arc<dyn ExternalStore>, Encryption),
         (broker, topic): (AnyBroker, String),
         (namespace, app, component): (&str, &str, &str),
         key_prefix: &KeyPrefix,
@@ -105,6 +107,7 @@ impl OutboxPublisher {
         let namespace = if namespace.is_empty() { "default" } else { namespace };
         let shared = Arc::new(Shared {
             store,
+            encryption,
             // Keys of apps have at most one such separator, so they cannot collide with these.
             prefix: format!("outbox||{app}||"),
             scope: format!("||{namespace}||{component}"),
@@ -121,7 +124,7 @@ impl OutboxPublisher {
         Self(shared)
     }
 
-    /// Whether a key of an external store belongs to a publisher, and so is no state. The value of a record is a JSON array.
+    /// Whether a key of an external store belongs to a publisher, and so is no state. Only the value of the list of members is a JSON object.
     #[must_use]
     pub fn owns(key: &str) -> bool {
         key.strip_prefix("outbox||").is_some_and(|rest| rest.contains("||"))

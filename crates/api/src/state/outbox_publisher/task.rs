@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use outrigger_events::{AnyBroker, forward};
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_resilience::Backoff;
-use outrigger_state::{Change, Listed};
+use outrigger_state::{Change, Item, Listed};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -131,7 +131,7 @@ impl Task<'_> {
                 match shared.store.get_many(std::slice::from_ref(&key)).await {
                     Ok(mut found) => {
                         let item = found.pop().flatten();
-                        batch.extend(item.and_then(|item| Record::read(key, &item.data)));
+                        batch.extend(item.and_then(|item| self.read(key, item)));
                     }
                     Err(error) => break 'scan Err(error.to_string()),
                 }
@@ -160,6 +160,19 @@ impl Task<'_> {
         Ok(())
     }
 
+    /// Decrypts and parses a record. One that cannot be decrypted stays in the store.
+    fn read(&self, key: String, item: Item) -> Option<Record> {
+        match self.shared.encryption.decrypt(item) {
+            Ok(item) => Record::read(key, &item.data),
+            Err(error) => {
+                let topic = &self.topic;
+                tracing::error!(topic, key, %error, "the events of a transaction cannot be decrypted; they stay under this key of the state store");
+                self.shared.scan_within(SCAN_PAUSES.1);
+                None
+            }
+        }
+    }
+
     /// The first keys after `after` of own records up to the time `newest`, and of orphans if this publisher leads.
     /// Also returns the ordering keys of the other records that are older than this publisher.
     async fn find(
@@ -182,7 +195,10 @@ impl Task<'_> {
                 else {
                     continue;
                 };
-                let record = || Record::read(key.clone(), &item.data);
+                let record = || {
+                    let item = self.shared.encryption.decrypt(item.clone()).ok()?;
+                    Record::read(key.clone(), &item.data)
+                };
                 // It is left to the component with that topic. If none takes it, the topic was changed.
                 if !has_scope
                     && world.wall().since(started) < SCAN_PAUSES.2
@@ -282,13 +298,19 @@ impl Task<'_> {
 
     /// Tries until the changes of the records are stored, since an event that stays would be published again.
     async fn store(&self, changes: Vec<Change>) -> Result<(), GaveUp> {
-        let (Shared { store, world, .. }, mut failures) = (self.shared, 0);
+        let (Shared { store, encryption, world, .. }, mut failures) = (self.shared, 0);
+        let apply = |change: &Change| {
+            let mut changes = vec![change.clone()];
+            async move {
+                encryption.encrypt(&mut changes).map_err(|error| error.to_string())?;
+                store.apply(changes, self.deadline()).await.map_err(|error| error.to_string())
+            }
+        };
         loop {
-            let apply = |change: &Change| store.apply(vec![change.clone()], self.deadline());
             let stored = within(&**world, self.deadline(), join_all(changes.iter().map(apply)));
             let why = match stored.await.map(|all| all.into_iter().collect::<Result<(), _>>()) {
                 Ok(Ok(())) => return Ok(()),
-                Ok(Err(error)) => error.to_string(),
+                Ok(Err(why)) => why,
                 Err(elapsed) => elapsed.to_string(),
             };
             self.pause(&mut failures, &why).await?;

@@ -8,7 +8,8 @@ use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_keyspace::{Space, StoreFault, memory::Memory};
 use outrigger_sim::SimWorld;
 use outrigger_state::{
-    ApplyError, Change, ExternalStore, GetError, Item, KeyPrefix, Listing, Store,
+    ApplyError, Change, Encryption, EncryptionKey, ExternalStore, GetError, Item, KeyPrefix,
+    Listing, Store,
 };
 use std::{
     sync::{
@@ -26,6 +27,8 @@ struct Systems {
     /// The broker refuses an event with this text.
     refused: Mutex<&'static str>,
     published: Mutex<Vec<String>>,
+    /// That of the publishers that start next.
+    encryption: Mutex<Encryption>,
 }
 
 /// One instance's connections to the systems. While it is dead, nothing that it does has an effect.
@@ -117,6 +120,7 @@ impl Systems {
             latency: Duration::from_secs(latency_seconds),
             refused: Mutex::new("nothing"),
             published: Mutex::default(),
+            encryption: Mutex::new(Encryption { is_external: true, ..Encryption::default() }),
         })
     }
 
@@ -138,7 +142,7 @@ impl Systems {
         let to = (broker, name.to_owned());
         (
             OutboxPublisher::start(
-                Arc::clone(&link) as _,
+                (Arc::clone(&link) as _, self.encryption.lock().unwrap().clone()),
                 to,
                 (namespace, "app", name),
                 &KeyPrefix::Namespace,
@@ -154,7 +158,9 @@ impl Systems {
         let (change, record) =
             publisher.pack(vec![NewMessage { key, data, ..Default::default() }], "k");
         let due = Deadline::after(&*self.world, Duration::from_secs(1));
-        self.store.apply(vec![change], due).await.unwrap();
+        let mut changes = vec![change];
+        publisher.0.encryption.encrypt(&mut changes).unwrap();
+        self.store.apply(changes, due).await.unwrap();
         if is_answered {
             record.committed();
         }
@@ -309,4 +315,35 @@ async fn a_restart_keeps_the_order_of_a_key() {
         }
         assert_eq!(systems.after(12).await, ["other", "0", "1", "2"]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn encrypted_events_wait_for_a_publisher_that_has_their_key() {
+    let systems = Systems::new(0);
+    let key = |name: &str| EncryptionKey::from_hex(name, &name.repeat(32));
+    let start = |primary, secondary| {
+        let encryption = Encryption { primary, secondary, is_external: true, ignores_form: false };
+        *systems.encryption.lock().unwrap() = encryption;
+        systems.start(true).0
+    };
+    // One of two events is refused, so the record is written again.
+    let first = start(key("a"), None);
+    *systems.refused.lock().unwrap() = "late";
+    let event = |text: &'static str| NewMessage { data: text.into(), ..Default::default() };
+    let (change, record) = first.pack(vec![event("early"), event("late")], "k");
+    let due = Deadline::after(&*systems.world, Duration::from_secs(1));
+    systems.store.apply(vec![change], due).await.unwrap();
+    record.committed();
+    assert_eq!(systems.after(5).await, ["early"]);
+    first.close().await;
+    let waiting = systems.store.list("", None, 10).await.unwrap().entries;
+    assert!(waiting.iter().any(|entry| entry.item.data.ends_with(b"||a")), "{waiting:?}");
+    *systems.refused.lock().unwrap() = "nothing";
+
+    let second = start(key("b"), None);
+    systems.commit(&second, ("", "own"), false).await;
+    assert_eq!(systems.after(60).await, ["early", "own"]);
+    second.close().await;
+    let _third = start(key("b"), key("a"));
+    assert_eq!(systems.after(60).await, ["early", "own", "late"]);
 }

@@ -2,7 +2,7 @@
 //!
 //! Only differing entries are written, so an interrupted copy can be resumed, and a second copy transfers later
 //! changes. Each write is conditional on the etag read from the target: if an app changes the entry meanwhile, it is
-//! compared again.
+//! compared again. Values are decrypted with the keys of the source, and encrypted with those of the target.
 
 use crate::{
     cli::{
@@ -12,7 +12,7 @@ use crate::{
     },
     failure::{Exit, Failure},
     launch,
-    node::Node,
+    node::{Node, state_stores::OpenStateStore},
     settings::{
         flags::Flags,
         node::{ComponentsMode, NodeSettings},
@@ -21,7 +21,7 @@ use crate::{
 use outrigger_api::OutboxPublisher;
 use outrigger_kernel::{Deadline, TokioWorld, World};
 use outrigger_resources::json::Json;
-use outrigger_state::{AnyStore, ApplyError, Change, Concurrency, Item, Listed, Set, Ttl};
+use outrigger_state::{ApplyError, Change, Concurrency, Item, Listed, Set, Ttl};
 use serde_json::json;
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
@@ -74,13 +74,14 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
     let copied = async {
         let app = &launch.apps[0].settings;
         let find = async |name: &str| match name.strip_prefix(EMBEDDED) {
-            Some(name) => node.embedded_state(name),
-            None => node.state_store(app, name).await.map(|(store, notices)| {
-                notices.iter().for_each(|notice| output::note(notice));
-                store
-            }),
+            Some(name) => node.embedded_state(app, name).await,
+            None => node.state_store(app, name).await,
         };
         let (source, target) = (find(from).await?, find(to).await?);
+        source.notices.iter().chain(&target.notices).for_each(|notice| output::note(notice));
+        if source.encryption.primary.is_some() && target.encryption.primary.is_none() {
+            output::note(&format!("{from} is encrypted, and its copy in {to} is not."));
+        }
         let mut copy = Copy { args: &args, source, target, world, counts: Counts::default() };
         copy.all().await?;
         Ok::<_, Failure>(copy.counts)
@@ -124,8 +125,8 @@ struct Counts {
 
 struct Copy<'a> {
     args: &'a CopyArgs,
-    source: AnyStore,
-    target: AnyStore,
+    source: OpenStateStore,
+    target: OpenStateStore,
     world: Arc<TokioWorld>,
     counts: Counts,
 }
@@ -135,11 +136,15 @@ impl Copy<'_> {
         let mut after = None;
         let mut last_report = self.world.mono();
         loop {
-            let page = self.source.list("", after.as_deref(), PAGE).await;
+            let page = self.source.store.list("", after.as_deref(), PAGE).await;
             let mut page = page.map_err(|error| failed(&self.args.from, "read", &error))?;
             let of_outbox = page.entries.extract_if(.., |entry| OutboxPublisher::owns(&entry.key));
-            self.counts.waiting += of_outbox.filter(|it| it.item.data.starts_with(b"[")).count();
-            self.page(&page.entries).await?;
+            self.counts.waiting += of_outbox.filter(|it| !it.item.data.starts_with(b"{")).count();
+            let entries = page.entries.into_iter().map(|Listed { key, item }| {
+                let item = decrypt(&self.source, &self.args.from, &key, item)?;
+                Ok(Listed { key, item })
+            });
+            self.page(&entries.collect::<Result<Vec<_>, Failure>>()?).await?;
             let now = self.world.mono();
             if now.since(last_report) >= PROGRESS_EVERY {
                 last_report = now;
@@ -161,13 +166,17 @@ impl Copy<'_> {
             let found = if keys.is_empty() {
                 Vec::new()
             } else {
-                self.target.get_many(&keys).await.map_err(|error| failed(to, "read", &error))?
+                self.target
+                    .store
+                    .get_many(&keys)
+                    .await
+                    .map_err(|error| failed(to, "read", &error))?
             };
             let (mut counts, mut changes) = (self.counts, Vec::new());
             for (entry, found) in entries.iter().zip(&found) {
                 counts.read += 1;
                 match found {
-                    Some(found) if is_same(&entry.item, found) => counts.same += 1,
+                    Some(found) if self.is_copied(entry, found)? => counts.same += 1,
                     Some(_) if self.args.keep_existing => counts.kept += 1,
                     _ => {
                         if let Some(set) = self.set(entry, found.as_ref()) {
@@ -179,8 +188,10 @@ impl Copy<'_> {
                 }
             }
             if !changes.is_empty() && !self.args.dry_run {
+                let encrypted = self.target.encryption.encrypt(&mut changes);
+                encrypted.map_err(|error| failed(to, "written", &error))?;
                 let due = Deadline::after(&*self.world, WRITE_TIMEOUT);
-                match self.target.apply(changes, Vec::new(), due).await {
+                match self.target.store.apply(changes, Vec::new(), due).await {
                     Err(ApplyError::EtagMismatch { .. } | ApplyError::SomeEtagMismatch) => continue,
                     outcome => outcome.map_err(|error| failed(to, "written", &error))?,
                 }
@@ -191,6 +202,13 @@ impl Copy<'_> {
         let why = "apps change its entries faster than they can be compared";
         Err(failed(to, "written", &why)
             .help("run it again when there are fewer writes, or with --keep-existing"))
+    }
+
+    /// Whether `stored`, an item of the target, has the value of `entry` and needs no encrypting.
+    fn is_copied(&self, entry: &Listed, stored: &Item) -> Result<bool, Failure> {
+        let found = decrypt(&self.target, &self.args.to, &entry.key, stored.clone())?;
+        let lacks_encryption = self.target.encryption.primary.is_some() && found == *stored;
+        Ok(is_same(&entry.item, &found) && !lacks_encryption)
     }
 
     /// The write that replaces `found` with `entry`; `None` if the entry has expired meanwhile.
@@ -209,6 +227,15 @@ impl Copy<'_> {
             ttl: left.map_or(Ttl::Never, Ttl::After),
         })
     }
+}
+
+/// Decrypts the item at `key` of the store called `name`.
+fn decrypt(store: &OpenStateStore, name: &str, key: &str, item: Item) -> Result<Item, Failure> {
+    store.encryption.decrypt(item).map_err(|error| {
+        failed(name, "read", &format!("the value of {key:?}: {error}")).help(
+            "give the component that key as secondaryEncryptionKey, and run the command again",
+        )
+    })
 }
 
 /// Whether two items are equivalent. Some stores reformat JSON, and some have no content types.

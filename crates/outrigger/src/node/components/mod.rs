@@ -8,6 +8,7 @@ pub(super) mod backend;
 mod bindings;
 mod cron;
 mod crypto;
+pub(super) mod encryption;
 mod endpoints;
 pub(super) mod ineffective;
 mod outbox;
@@ -378,13 +379,7 @@ impl Builder<'_> {
             let what = format!("component {name} asks for {what}");
             Err(Failure::new("OUTR-0015", Exit::Usage, what).at(&component.origin).help(help))
         };
-        for setting in ["primaryEncryptionKey", "secondaryEncryptionKey"] {
-            if settings.text(setting).is_some() {
-                // Fail, because ignoring the key would store plain text on disk.
-                let what = format!("{setting}, which this build does not have");
-                return refused(what, "remove the entry");
-            }
-        }
+        let encryption = self.encryption(component, settings, backend)?;
         settings.switch("actorStateStore")?;
         let durability = match settings.text("durability").map(str::to_ascii_lowercase).as_deref() {
             Some(_) if backend == Backend::Memory => {
@@ -421,30 +416,31 @@ impl Builder<'_> {
                 AnyStore::Embedded(Store::new(space, name.clone()))
             }
         };
-        let external = match &store {
+        let mut capabilities = match &store {
             AnyStore::External(store) => {
-                self.start_outbox_publisher(outbox.as_mut(), name, &prefix, store);
-                Some(store.capabilities())
+                self.start_outbox_publisher(outbox.as_mut(), name, &prefix, (store, &encryption));
+                store.capabilities().to_vec()
             }
-            AnyStore::Embedded(_) => None,
+            AnyStore::Embedded(_) => {
+                // Make the weaker guarantee visible among the capabilities.
+                let relaxed = (durability == Durability::Relaxed).then_some("RELAXED_DURABILITY");
+                STATE_CAPABILITIES.iter().copied().chain(relaxed).collect()
+            }
         };
+        capabilities.extend(encryption.primary.is_some().then_some("ENCRYPTED"));
         let outbound =
             self.policies.component(name, ComponentBlock::Statestore, Direction::Outbound)?;
         let state = StateComponent {
             name: name.as_str().into(),
             store,
+            encryption,
             prefix,
             outbox,
             ttl_default_seconds: settings.integer("ttlInSeconds", -1..=i64::from(u32::MAX))?,
             outbound: ComponentPolicy::seeded(outbound, self.node.world.random()),
         };
         self.built.state.insert(name.clone(), Arc::new(state));
-        if let Some(capabilities) = external {
-            return Ok(capabilities.to_vec());
-        }
-        // Make the weaker guarantee visible among the capabilities.
-        let relaxed = (durability == Durability::Relaxed).then_some("RELAXED_DURABILITY");
-        Ok(STATE_CAPABILITIES.iter().copied().chain(relaxed).collect())
+        Ok(capabilities)
     }
 
     fn add_pubsub(

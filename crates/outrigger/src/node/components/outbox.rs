@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use outrigger_api::{Outbox, OutboxPublisher};
 use outrigger_events::{AnyBroker, Relay};
 use outrigger_resources::{Component, Settings};
-use outrigger_state::{ExternalStore, KeyPrefix};
+use outrigger_state::{Encryption, ExternalStore, KeyPrefix};
 use std::sync::Arc;
 
 impl Builder<'_> {
@@ -85,12 +85,13 @@ impl Builder<'_> {
         outbox: Option<&mut Outbox>,
         name: &str,
         prefix: &KeyPrefix,
-        store: &Arc<dyn ExternalStore>,
+        (store, encryption): (&Arc<dyn ExternalStore>, &Encryption),
     ) {
         let Some(outbox) = outbox else { return };
         let Some(broker) = self.built.pubsub.get(&outbox.pubsub) else { return };
         let to = (broker.broker.clone(), outbox.topic.clone());
-        let (store, world) = (Arc::clone(store), Arc::clone(&self.node.world));
+        let (store, world) =
+            ((Arc::clone(store), encryption.clone()), Arc::clone(&self.node.world));
         let scope = (&*self.app.namespace, &*self.app.id, name);
         outbox.publisher = Some(OutboxPublisher::start(store, to, scope, prefix, world));
     }

@@ -1,7 +1,7 @@
 //! Resolves what components depend on before any is built: secret references, which may name an external store, and
 //! connections to pluggable components.
 
-use super::Builder;
+use super::{Builder, encryption::is_key_setting};
 use crate::failure::Failure;
 use futures_util::future::join_all;
 use outrigger_connectors::pluggable::Link;
@@ -119,6 +119,8 @@ impl Builder<'_> {
     ) -> Result<Option<Arc<Link>>, String> {
         let Some(Ok(offer)) = self.offers.get(&component.type_name) else { return Ok(None) };
         let mut settings = settings.clone();
+        // The keys protect the values from the store.
+        settings.retain(|name, _| !is_key_setting(name));
         if Block::of(&component.type_name) == Some(Block::Pubsub) {
             // As in Dapr, the consumer group defaults to the app id.
             let group = settings.entry("consumerID".to_owned()).or_default();

@@ -1,0 +1,61 @@
+//! The encryption keys of a state store, from its component.
+
+use super::{Builder, backend::Backend};
+use crate::failure::Failure;
+use outrigger_resources::{Component, Settings, ValueSource};
+use outrigger_state::{Encryption, EncryptionKey};
+
+/// The settings with the keys: the primary one, and the secondary one.
+const KEY_SETTINGS: [&str; 2] = ["primaryEncryptionKey", "secondaryEncryptionKey"];
+
+/// Whether the setting `name` holds a key.
+pub(in crate::node) fn is_key_setting(name: &str) -> bool {
+    KEY_SETTINGS.iter().any(|setting| setting.eq_ignore_ascii_case(name))
+}
+
+impl Builder<'_> {
+    /// How the values of the state store `component` are encrypted.
+    pub(super) fn encryption(
+        &mut self,
+        component: &Component,
+        settings: &Settings<'_>,
+        backend: Backend,
+    ) -> Result<Encryption, Failure> {
+        let [primary, secondary] = KEY_SETTINGS.map(|name| self.key(component, settings, name));
+        let (primary, secondary) = (primary?, secondary?);
+        if primary.is_none() && secondary.is_some() {
+            self.notices.push(format!(
+                "{} has no primaryEncryptionKey: it reads encrypted values, and writes unencrypted ones",
+                component.head.name
+            ));
+        }
+        let ignores_form = settings.switch("detectEncryption")? == Some(false);
+        let is_external = backend == Backend::External;
+        Ok(Encryption { primary, secondary, is_external, ignores_form })
+    }
+
+    fn key(
+        &self,
+        component: &Component,
+        settings: &Settings<'_>,
+        setting: &'static str,
+    ) -> Result<Option<EncryptionKey>, Failure> {
+        let (text, entry) = (settings.text(setting), component.entry(setting));
+        let Some(entry) = entry else { return Ok(None) };
+        // Stored values name their key, as in Dapr by the name of its secret.
+        let name = match &entry.value {
+            ValueSource::Literal(_) if text.is_none() => return Ok(None),
+            ValueSource::Literal(_) => "inline",
+            ValueSource::Secret { name, .. } | ValueSource::Env(name) => name,
+        };
+        // For other settings a reference that leads nowhere is a warning. Here it would store plain text.
+        let Some(text) = text else {
+            let warning = self.issues.iter().find(|issue| issue.origin == entry.origin);
+            let why = warning.map_or("the secret or variable is empty", |issue| &issue.message);
+            return Err(settings.unusable(setting, why).into());
+        };
+        let why = "a key is 32, 48 or 64 hexadecimal digits, as `openssl rand -hex 32` prints them";
+        let key = EncryptionKey::from_hex(name, text.trim());
+        key.map(Some).ok_or_else(|| settings.unusable(setting, why).into())
+    }
+}

@@ -1,0 +1,71 @@
+//! Encrypted state: keys from a secret store, their rotation by a reload, and copies.
+
+use crate::harness::{Sandbox, get, http, set, stderr, stdout};
+use std::path::Path;
+
+const FLAGS: [&str; 4] = ["--resources-path", "resources", "--data-dir", "data"];
+const SECRETS: &str = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: keys}\n\
+    spec: {type: secretstores.local.file, version: v1, metadata: [{name: secretsFile, value: keys.json}]}\n";
+
+/// Declares the store `name`, whose primary and secondary key are the secrets `keys`.
+fn declare(sandbox: &Sandbox, name: &str, keys: &[&str]) {
+    let entry =
+        |(role, key)| format!("{{name: {role}EncryptionKey, secretKeyRef: {{name: {key}}}}}");
+    let entries: Vec<String> = ["primary", "secondary"].iter().zip(keys).map(entry).collect();
+    let text = format!(
+        "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: {name}}}\nauth: {{secretStore: keys}}\n\
+         spec: {{type: state.outrigger, version: v1, metadata: [{}]}}\n",
+        entries.join(", ")
+    );
+    let file = sandbox.path().join(format!("resources/{name}.yaml"));
+    std::fs::rename(sandbox.file("next.yaml", &text), file).unwrap();
+}
+
+fn holds(path: &Path, text: &str) -> bool {
+    match std::fs::read_dir(path) {
+        Ok(mut entries) => entries.any(|entry| holds(&entry.unwrap().path(), text)),
+        Err(_) => std::fs::read(path).is_ok_and(|all| String::from_utf8_lossy(&all).contains(text)),
+    }
+}
+
+#[test]
+fn keys_rotate_while_the_runtime_runs_and_a_copy_is_encrypted_anew() {
+    let sandbox = Sandbox::new();
+    let (old, new) = ("a1".repeat(16), "b2".repeat(32));
+    sandbox.file("keys.json", &format!(r#"{{"old": "{old}", "new": "{new}\n", "bad": "hush"}}"#));
+    sandbox.file("resources/keys.yaml", SECRETS);
+    declare(&sandbox, "statestore", &["old"]);
+    declare(&sandbox, "copy", &["new"]);
+    let (mut running, port) = sandbox.sidecar(&FLAGS);
+    assert!(http(port, "GET", "/v1.0/metadata", "").body.contains("ENCRYPTED"));
+    assert_eq!(set(port, "first", r#""card-1""#), 204);
+
+    // A key that cannot be had never switches encryption off.
+    for (key, why) in [("absent", "needs the secret absent"), ("bad", "hexadecimal digits")] {
+        declare(&sandbox, "statestore", &[key]);
+        running.until(why);
+    }
+    assert_eq!(get(port, "first"), r#""card-1""#);
+    declare(&sandbox, "statestore", &["new", "old"]);
+    running.until("component statestore changed");
+    assert_eq!(set(port, "second", r#""card-2""#), 204);
+    assert_eq!(get(port, "first"), r#""card-1""#);
+
+    let copy = |from, to| sandbox.output(&[&["state", "copy", from, to], &FLAGS[..]].concat());
+    for (to, expected) in [("embedded:copy", "2 of 2"), ("copy", "0 of 2")] {
+        let copied = copy("statestore", to);
+        assert!(stdout(&copied).contains(expected), "{}{}", stdout(&copied), stderr(&copied));
+    }
+    assert_eq!(http(port, "GET", "/v1.0/state/copy/first", "").body, r#""card-1""#);
+
+    declare(&sandbox, "statestore", &["new"]);
+    running.until("component statestore changed");
+    assert_eq!(get(port, "second"), r#""card-2""#);
+    assert!(get(port, "first").contains("ERR_STATE_DECRYPT"));
+    assert!(stderr(&copy("statestore", "copy")).contains(r#"the key "old""#));
+
+    let (_, log) = running.stop();
+    assert!(![&*old, &*new, "hush"].iter().any(|key| log.contains(key)), "{log}");
+    let data = sandbox.path().join("data");
+    assert!(holds(&data, "||old") && !holds(&data, "card-"));
+}
