@@ -68,7 +68,7 @@ struct Tasks {
     needs_compaction: bool,
     /// Whether the last attempt failed because the disk was full.
     lacks_room: bool,
-    /// Whether the last layer was sealed because the store was idle, not because it was full.
+    /// Whether the last layer was sealed because the store was idle or nearly so, not because it was full.
     is_store_idle: bool,
     /// Whether obsolete files wait for their last reader before they can be removed.
     has_obsolete_files: bool,
@@ -102,8 +102,8 @@ impl Checkpointer {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Submits a layer whose frames end at `position` and are on disk. `is_store_idle` says that nothing was written
-    /// for a while.
+    /// Submits a layer whose frames end at `position` and are on disk. `is_store_idle` says that little or nothing
+    /// was written for a while.
     pub(crate) fn submit(&self, sealed: Sealed, position: Position, is_store_idle: bool) {
         let mut tasks = self.tasks();
         (tasks.job, tasks.is_store_idle) = (Some((sealed, position)), is_store_idle);

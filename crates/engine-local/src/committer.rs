@@ -31,6 +31,9 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 const UNWRITTEN_STEPS_MAX: u64 = 1_024;
 /// A layer counts as full when its log is this many times the layer's size limit.
 const LOG_BYTES_PER_LAYER_BYTE: usize = 2;
+/// A layer that is not full after this long is sealed as that of an idle store. Deletes free space only once they are in
+/// the index, and a store that gets heartbeats is never idle.
+const LAYER_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The log bytes of a plan beyond its transaction's size, including the frame header.
 const PLAN_BYTES: usize = 128;
@@ -58,6 +61,8 @@ pub(crate) struct Committer {
     unwritten_steps: u64,
     /// Bytes that went into the log since the active layer was begun.
     logged_bytes: usize,
+    /// When the active layer got its first change.
+    layer_begun: Mono,
     /// Commits that depend on expired keys; they are sequenced once time has caught up.
     pending: VecDeque<(usize, Queued)>,
     /// Whether time has not yet reached its target.
@@ -94,6 +99,7 @@ impl Committer {
             frame: Frame::default(),
             unwritten_steps: 0,
             logged_bytes: 0,
+            layer_begun: world.mono(),
             pending: VecDeque::new(),
             is_behind: false,
             expiry_lookup: ExpiryLookup::default(),
@@ -164,6 +170,10 @@ impl Committer {
             None => {}
         }
         let (wall, mono) = (self.shared.time.wall(&*self.world), self.world.mono());
+        if self.stack.active.is_empty() {
+            self.layer_begun = mono;
+        }
+        batch.seals |= mono.since(self.layer_begun) >= LAYER_AGE_MAX;
         let now = self.shared.time.decide(wall, |now| {
             let each = input.commits.iter().map(|(_, queued)| &queued.transaction);
             each.filter_map(|transaction| self.sequencer.valid_until(transaction, now)).min()

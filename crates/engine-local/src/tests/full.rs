@@ -314,3 +314,27 @@ async fn a_time_step_without_space_rejects_only_dependent_commits() {
     assert!(get(&engine, "stays").is_some());
     assert_eq!((get(&engine, "goes"), get(&engine, &long(63))), (None, None));
 }
+
+#[tokio::test]
+async fn deleted_rows_free_their_space_while_small_commits_go_on() {
+    let (disk, clock) = (SimDisk::new(1), clock());
+    // The rows are fewer than a busy store lets lie.
+    let options = Options { layer_bytes_max: 1 << 20, log_bytes_kept: 0, ..options() };
+    let (engine, mut driver) =
+        Local::open_with_driver(Arc::new(disk.clone()), clock.clone(), options).unwrap();
+    for number in 0..300 {
+        let row = put(&format!("row/{number}"), &"v".repeat(4_000));
+        commit(&engine, &mut driver, vec![row]).unwrap();
+        checkpoint(&mut driver);
+    }
+    assert!(disk.used_bytes() > 1_200_000);
+    let clear = Write::DeleteRange { range: KeyRange::prefix("row/") };
+    commit(&engine, &mut driver, vec![clear]).unwrap();
+    for _ in 0..35 {
+        clock.advance_ms(1_000);
+        commit(&engine, &mut driver, vec![put("heartbeat", "v")]).unwrap();
+        // Readers switch to the new index first, so that the old files can go.
+        while driver.turn() || driver.checkpoint() || driver.tidy() {}
+    }
+    assert!(disk.used_bytes() < 200_000, "{} bytes", disk.used_bytes());
+}
