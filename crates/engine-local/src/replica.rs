@@ -10,7 +10,7 @@ use crate::{
     headroom::Headroom,
     index::{self, Checkpoint, Index, IndexError},
     layer::Layer,
-    log::{self, History, Log, Position, Preparation},
+    log::{self, History, Log, Position, Preparation, SpaceBudget},
     shared::Hints,
     stack::Stack,
     store::{self, Location, Store},
@@ -85,6 +85,7 @@ fn open_at(
         store::open(location, store::REPLICA_FORMAT, world, options, preparation)?;
     let last = Committed { revision: sequencer.revision(), time: sequencer.time() };
     let (disk, history) = (Arc::clone(location.disk), log.history());
+    let space_budget = log.space_budget();
     let headroom = Headroom::new(
         disk.clone(),
         location.path.to_owned(),
@@ -103,6 +104,7 @@ fn open_at(
             index,
             history,
             headroom: Mutex::new(headroom),
+            space_budget,
             hints: Arc::default(),
             layer_bytes_max: options.layer_bytes_max,
             disk,
@@ -137,6 +139,7 @@ struct Map {
     index: Index,
     history: Arc<History>,
     headroom: Mutex<Headroom>,
+    space_budget: Arc<SpaceBudget>,
     hints: Arc<Hints>,
     layer_bytes_max: usize,
     disk: Arc<dyn Disk>,
@@ -241,7 +244,15 @@ impl ReplicaMap for Map {
     }
 
     fn disk_bytes(&self) -> (u64, u64) {
-        (store::bytes(&*self.disk, |_| true), self.disk.room().map_or(0, |room| room.free_bytes))
+        (store::bytes(&*self.disk, |_| true), self.free_bytes())
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.disk.room().map_or(0, |room| room.free_bytes)
+    }
+
+    fn lacks_log_room(&self, bytes: usize, may_use_reserve: bool) -> bool {
+        self.space_budget.lacks_space(bytes, may_use_reserve)
     }
 }
 

@@ -2,14 +2,14 @@
 
 use crate::{
     commits::Queued,
+    health::Observations,
     leadership::Route,
-    log::{Contents, Log},
     machine::Machine,
     messages::{Member, NodeStatus, Verdict},
     network::{Network, Transport},
     records::{Batch, Entry, Types},
     runtime::in_world,
-    snapshot::{Receiver, SnapshotHead, StateMachine},
+    snapshot::{Receiver, StateMachine},
 };
 use futures_util::FutureExt;
 use openraft::{Config, Raft, SnapshotPolicy};
@@ -22,7 +22,10 @@ use std::{
     fmt, io,
     panic::AssertUnwindSafe,
     path::Path,
-    sync::{Arc, OnceLock, atomic::AtomicU32},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU32, AtomicU64},
+    },
     time::Duration,
 };
 use tokio::{
@@ -124,6 +127,14 @@ pub struct Cluster {
     pub(crate) network: Arc<Network>,
     pub(crate) route: watch::Sender<Route>,
     pub(crate) silent_ticks: AtomicU32,
+    /// Whether this node has been in contact with a majority since its start.
+    pub(crate) had_contact: AtomicBool,
+    pub(crate) observations: std::sync::Mutex<Observations>,
+    /// The highest index that a leader has called committed, and for how many ticks this node has been behind it.
+    pub(crate) leader_commit: AtomicU64,
+    pub(crate) lagging_ticks: AtomicU32,
+    /// Whether the last entries or rows from the leader were refused for lack of room.
+    pub(crate) lacks_room: AtomicBool,
     /// The queues of commits that this node sequences, and of commits that it forwards to the leader.
     pub(crate) proposed: mpsc::Sender<Queued>,
     pub(crate) forwarded: mpsc::Sender<Queued>,
@@ -150,24 +161,18 @@ impl Cluster {
         blocking: Blocking,
         world: Arc<dyn World>,
     ) -> io::Result<Arc<Self>> {
-        let Replica { id, records, ids, log, map } = replica;
-        let (contents, applied) = Contents::replay(records)?;
+        let id = replica.id;
+        let state = StateMachine::open(replica, &options, blocking, world.clone()).await?;
+        let (machine, log) = (state.machine.clone(), state.machine.log.clone());
+        let cluster = log.state().contents.cluster;
         let network = Arc::new(Network {
-            cluster: contents.cluster,
+            cluster,
             transport,
             addresses: std::sync::Mutex::default(),
             waiting: std::sync::Mutex::default(),
             election_timeout: options.election_timeout,
             world: world.clone(),
         });
-        let log = Log::new(contents, log, blocking.clone(), world.clone());
-        let head = SnapshotHead { applied, last: map.view().last(), ids };
-        let clock = options.clock.clone().unwrap_or_else(|| world.clone());
-        let machine = Arc::new(Machine::new(map, log.clone(), head, blocking, clock));
-        machine.look_up_expiries().await?;
-        let recent_bytes_max = 2 * options.checkpoint_bytes;
-        let state =
-            StateMachine { machine: machine.clone(), recent_bytes_max, world: world.clone() };
         let raft = Raft::new(id, Arc::new(options.raft()?), network.clone(), log, state);
         let raft = in_world(world.clone(), raft).await.map_err(io::Error::other)?;
         // The Raft metrics are empty until its task has started.
@@ -183,6 +188,11 @@ impl Cluster {
             network,
             route: watch::Sender::new(Route::Election),
             silent_ticks: AtomicU32::new(0),
+            had_contact: AtomicBool::new(false),
+            observations: std::sync::Mutex::default(),
+            leader_commit: AtomicU64::new(0),
+            lagging_ticks: AtomicU32::new(0),
+            lacks_room: AtomicBool::new(false),
             proposed,
             forwarded,
             reads,
@@ -200,7 +210,7 @@ impl Cluster {
         node.spawn("cluster members", node.clone().maintain_members().boxed());
         node.spawn("cluster disk", node.clone().maintain_disk().boxed());
         node.spawn("cluster log", node.clone().maintain_log().boxed());
-        node.spawn("cluster room", node.clone().watch_disk_space().boxed());
+        node.spawn("cluster health", node.clone().watch_health().boxed());
         Ok(node)
     }
 
@@ -258,10 +268,11 @@ impl Cluster {
             revision: self.machine.last().revision,
             time: self.world.wall(),
             sync_us: u64::try_from(sync_time.as_micros()).unwrap_or(u64::MAX),
-            free_bytes: self.machine.map.disk_bytes().1,
-            is_full: self.machine.map.lacks_room(0, false, self.world.mono()).is_some(),
+            free_bytes: self.machine.map.free_bytes(),
+            is_full: self.is_full(),
             members: self.members(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            health: self.health(),
         }
     }
 
@@ -279,7 +290,7 @@ impl Cluster {
         let closing = async {
             if matches!(self.route(), Route::Here { .. })
                 && !self.stop.is_cancelled()
-                && let Err(error) = self.hand_over().await
+                && let Err(error) = self.hand_over(None).await
             {
                 tracing::info!(%error, "leadership was not handed over");
             }

@@ -94,7 +94,7 @@ impl Cluster {
     ) -> io::Result<()> {
         while let Some((proposals, senders)) = next_batch(&mut queue).await {
             let route = self.route();
-            let Route::To { node, .. } = route else {
+            let Route::To { node, term } = route else {
                 send_verdicts(senders, Err(route.refusal()));
                 continue;
             };
@@ -104,6 +104,7 @@ impl Cluster {
                     self.network.peer(node).call(Request::Commit { from: self.id, proposals }),
                 )
                 .await;
+            reply.iter().for_each(|reply| self.note_forwarded(term, reply.is_ok()));
             send_verdicts(
                 senders,
                 match reply {
@@ -140,7 +141,13 @@ impl Cluster {
                 }
                 self.machine.lead()?;
             }
-            let (batch, verdicts) = self.machine.decide(term, proposals)?;
+            let (batch, mut verdicts) = self.machine.decide(term, proposals)?;
+            let lacks_room = |verdict: &Verdict| {
+                matches!(verdict, Verdict::Refused { error: CommitError::Full(_) })
+            };
+            if verdicts.iter().any(lacks_room) && self.will_give_way_for_room() {
+                verdicts.iter_mut().filter(|it| lacks_room(it)).for_each(|it| *it = Verdict::Retry);
+            }
             let outcome = match batch {
                 Some(batch) => self
                     .on_route(route, self.replicate(term, batch))
@@ -166,7 +173,10 @@ impl Cluster {
         match applied.await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(ClientWriteError::ForwardToLeader(refusal)))
-                if refusal.reason == ForwardReason::LeaseExpired =>
+                if matches!(
+                    refusal.reason,
+                    ForwardReason::LeaseExpired | ForwardReason::LeadershipTransfer
+                ) =>
             {
                 Err(Verdict::Retry)
             }

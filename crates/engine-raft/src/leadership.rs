@@ -13,6 +13,8 @@ use std::{
 /// After this many ticks without contact to a majority, requests fail instead of waiting for an election. Counted in
 /// ticks, not time, so that a process that was paused has not missed any.
 const SILENT_TICKS_MAX: u32 = 30;
+/// A node with a full or stalled disk starts an election only after this many silent ticks, so that another wins if one can.
+const RELUCTANT_TICKS: u32 = 15;
 /// The pause before a request is sent to the same leader again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -40,11 +42,15 @@ pub(crate) fn no_majority() -> String {
 }
 
 impl Cluster {
-    /// Whether writes and linearizable reads through this node are expected to work: within the last 3 s or so it was in
-    /// contact with a leader that has a majority. An election does not count as a failure. Does not wait.
+    /// Whether writes and linearizable reads through this node are expected to work: within about eight election timeouts
+    /// it has both heard from and reached a leader that has a majority, and applied what was committed by then. An election
+    /// does not count as a failure.
     #[must_use]
     pub fn can_serve(&self) -> bool {
-        self.route() != Route::NoMajority && !self.stop.is_cancelled()
+        self.had_contact.load(Ordering::Relaxed)
+            && self.lagging_ticks.load(Ordering::Relaxed) <= SILENT_TICKS_MAX
+            && self.route() != Route::NoMajority
+            && !self.stop.is_cancelled()
     }
 
     pub(crate) fn route(&self) -> Route {
@@ -62,6 +68,7 @@ impl Cluster {
 
     pub(crate) fn note_contact(&self) {
         self.silent_ticks.store(0, Ordering::Relaxed);
+        self.had_contact.store(true, Ordering::Relaxed);
     }
 
     /// Runs `work`, and cancels it when the route changes from `route`.
@@ -95,6 +102,7 @@ impl Cluster {
     /// Keeps the route and the members' addresses up to date.
     pub(crate) async fn follow_leadership(self: Arc<Self>) -> io::Result<()> {
         let (mut changes, mut tick) = (self.raft.server_metrics(), self.world.sleep(self.tick()));
+        let mut awaited_index = 0;
         loop {
             let server = changes.borrow_and_update().clone();
             let members = &server.membership_config;
@@ -102,16 +110,18 @@ impl Cluster {
                 .addresses()
                 .extend(members.nodes().map(|(id, address)| (*id, address.clone())));
             let acknowledged = self.metrics().last_quorum_acked;
-            if members.voter_ids().eq([self.id])
+            let is_alone = members.voter_ids().eq([self.id]);
+            if is_alone
                 || acknowledged.is_some_and(|at| at.elapsed() < self.options.election_timeout)
             {
                 self.note_contact();
             }
             let term = server.vote.leader_id.term;
+            let silent_ticks = self.silent_ticks.load(Ordering::Relaxed);
+            let is_reluctant = self.observations().has_bad_disk && silent_ticks < RELUCTANT_TICKS;
+            self.raft.runtime_config().elect(is_alone || !is_reluctant);
             self.set_route(match server.current_leader {
-                _ if self.silent_ticks.load(Ordering::Relaxed) > SILENT_TICKS_MAX => {
-                    Route::NoMajority
-                }
+                _ if silent_ticks > SILENT_TICKS_MAX || self.is_cut_off(term) => Route::NoMajority,
                 Some(node) if node != self.id => Route::To { term, node },
                 Some(_) if server.state.is_leader() => Route::Here { term },
                 _ => Route::Election,
@@ -123,6 +133,11 @@ impl Cluster {
                 },
                 () = &mut tick => {
                     self.silent_ticks.fetch_add(1, Ordering::Relaxed);
+                    self.lagging_ticks.fetch_add(1, Ordering::Relaxed);
+                    if self.machine.applied().id.is_some_and(|id| id.index >= awaited_index) {
+                        self.lagging_ticks.store(0, Ordering::Relaxed);
+                        awaited_index = self.leader_commit.load(Ordering::Relaxed);
+                    }
                     tick = self.world.sleep(self.tick());
                 }
             }
@@ -144,16 +159,19 @@ impl Cluster {
         }
     }
 
-    /// Finishes the batch in flight and passes leadership to the voter that is furthest ahead.
-    pub(crate) async fn hand_over(&self) -> io::Result<()> {
+    /// Passes leadership to the voter `to`, or to the fittest and among equals the one that is furthest ahead. Waits for
+    /// the batch in flight, unless that is stuck.
+    pub(crate) async fn hand_over(&self, to: Option<u64>) -> io::Result<()> {
         let transfer = async {
-            let _no_batches = self.proposing.lock().await;
-            let metrics = self.metrics();
-            let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
+            let soon = Deadline::after(&*self.world, self.options.election_timeout * 2);
+            let _no_batches = within(&*self.world, soon, self.proposing.lock()).await;
+            let (metrics, (_, fitness)) = (self.metrics(), self.fitness());
+            let mut voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
+            voters.retain(|node| to.is_none_or(|to| to == *node));
             let others =
                 self.responsive(&metrics, 1).into_iter().filter(|(node, _)| voters.contains(node));
             let (node, _) = others
-                .max_by_key(|(_, matched)| *matched)
+                .max_by_key(|(node, matched)| (fitness.get(node), *matched))
                 .ok_or_else(|| io::Error::other("no other voter answers"))?;
             self.raft.trigger().transfer_leader(node).await.map_err(io::Error::other)?;
             drop(self.route.subscribe().wait_for(|route| matches!(route, Route::To { .. })).await);

@@ -22,6 +22,7 @@
 //! | `cluster` | a node as its users see it, and its start |
 //! | `commits`, `reads` | the way of a commit, and of a linearizable read |
 //! | `leadership`, `members` | who leads; joining, promotion and removal |
+//! | `health` | which nodes reach each other and have sound disks; a leader that cannot serve gives way |
 //! | `machine`, `log` | the applied state with the sequencer; the Raft log |
 //! | `maintenance`, `snapshot` | checkpoints and expiry; the whole state for a node that is far behind |
 //! | `founding` | a new cluster from one node's data |
@@ -33,6 +34,7 @@
 mod cluster;
 mod commits;
 mod founding;
+mod health;
 mod leadership;
 mod log;
 mod machine;
@@ -53,6 +55,6 @@ mod tests;
 
 pub use cluster::{Blocking, Cluster, Options};
 pub use founding::{found, join, recover};
-pub use messages::{Command, Member, NodeStatus};
+pub use messages::{Command, Health, Member, NodeStatus};
 pub use network::{Transport, command, status};
 pub use server::answer_without_cluster;

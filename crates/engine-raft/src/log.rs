@@ -13,7 +13,7 @@ use openraft::{
     storage::{IOFlushed, RaftLogStorage},
     type_config::alias::{EntryOf, LogIdOf, VoteOf},
 };
-use outrigger_kernel::World;
+use outrigger_kernel::{Mono, World};
 use outrigger_keyspace::replica::{LogPosition, ReplicaLog};
 use std::{
     collections::VecDeque,
@@ -69,12 +69,13 @@ impl Contents {
     }
 
     fn next_index(&self) -> u64 {
-        after(self.purged) + self.entries.len() as u64
+        after(self.last())
     }
 
     /// The position in `entries` of the entry with `index`.
     fn offset(&self, index: u64) -> usize {
-        let offset = usize::try_from(index.saturating_sub(after(self.purged)));
+        let first = self.entries.front().map_or(0, |entry| entry.id.index);
+        let offset = usize::try_from(index.saturating_sub(first));
         offset.unwrap_or(usize::MAX).min(self.entries.len())
     }
 
@@ -95,6 +96,9 @@ pub(crate) struct State {
     pub(crate) contents: Contents,
     /// A moving average of the time of a sync.
     pub(crate) sync_time: Duration,
+    /// Since when the disk has been at the records that it is writing, and how long the last synced ones took.
+    writing_since: Option<Mono>,
+    last_wait: Duration,
     /// Bytes of entries since the last checkpoint.
     pub(crate) recent_bytes: usize,
     queue: Vec<(Vec<Record>, Option<SyncCallback>)>,
@@ -120,6 +124,8 @@ impl Log {
         let state = State {
             contents,
             sync_time: Duration::ZERO,
+            writing_since: None,
+            last_wait: Duration::ZERO,
             recent_bytes,
             queue: Vec::new(),
             disk: Some(disk),
@@ -129,6 +135,13 @@ impl Log {
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How long the current write has waited for the disk, and how long the last synced one did.
+    pub(crate) fn waits(&self) -> (Duration, Duration) {
+        let state = self.state();
+        let wait = state.writing_since.map(|since| self.world.mono().since(since));
+        (wait.unwrap_or_default(), state.last_wait)
     }
 
     /// Queues the records that a checkpoint at `applied` needs; the future returns their position once they are synced.
@@ -186,6 +199,7 @@ impl Log {
     ) {
         state.queue.push((records, synced));
         let Some(disk) = state.disk.take() else { return };
+        state.writing_since = Some(self.world.mono());
         drop(state);
         let log = self.clone();
         self.blocking.spawn(move || log.drain(disk));
@@ -214,8 +228,12 @@ impl Log {
             }
             state = self.state();
             state.sync_time = took.map_or(state.sync_time, |took| (state.sync_time * 7 + took) / 8);
+            let now = self.world.mono();
+            if let Some(since) = state.writing_since.replace(now).filter(|_| took.is_some()) {
+                state.last_wait = now.since(since);
+            }
         }
-        state.disk = Some(disk);
+        (state.disk, state.writing_since) = (Some(disk), None);
     }
 }
 

@@ -1,20 +1,12 @@
-//! Periodic work of a node: checkpoints and compaction, bounding the log in memory, expiry while nothing is written, and
-//! watching the room on the disks.
+//! Periodic work of a node: checkpoints and compaction, bounding the log in memory, and expiry while nothing is written.
 
-use crate::{
-    Cluster,
-    leadership::Route,
-    messages::{Reply, Request},
-};
-use futures_util::future::join_all;
-use std::{
-    io,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use crate::{Cluster, leadership::Route};
+use std::{io, sync::Arc, time::Duration};
 
 /// After this many ticks without an applied change, the changes in memory are checkpointed.
 const IDLE_TICKS: u32 = 100;
+/// So they are when the first of them is this many ticks old. Deletes free space only then, and heartbeats never pause.
+const AGE_TICKS_MAX: u32 = 300;
 /// For a node that is catching up, the leader keeps this multiple of the usual log size.
 const CATCH_UP_LOG_FACTOR: usize = 16;
 /// A node does not respond while it installs a snapshot, and counts as catching up for this many election timeouts.
@@ -25,18 +17,20 @@ const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 impl Cluster {
     pub(crate) async fn maintain_disk(self: Arc<Self>) -> io::Result<()> {
         let machine = &self.machine;
-        let (mut needs_compaction, mut idle_ticks, mut seen) = (true, 0, 0);
+        let (mut needs_compaction, mut idle_ticks, mut age_ticks, mut seen) = (true, 0, 0, 0);
         loop {
             self.world.sleep(self.tick()).await;
             let _guard = machine.disk_work.lock().await;
             machine.look_up_expiries().await?;
             let bytes = machine.map.recent_bytes();
             idle_ticks = if bytes == seen && bytes > 0 { idle_ticks + 1 } else { 0 };
+            age_ticks = if bytes > 0 { age_ticks + 1 } else { 0 };
             seen = bytes;
+            let is_quiet = idle_ticks >= IDLE_TICKS || age_ticks >= AGE_TICKS_MAX;
             let logged = machine.log.state().recent_bytes;
-            if bytes.max(logged) >= self.options.checkpoint_bytes || idle_ticks >= IDLE_TICKS {
-                self.write_checkpoint(idle_ticks >= IDLE_TICKS).await?;
-                needs_compaction = true;
+            if bytes.max(logged) >= self.options.checkpoint_bytes || is_quiet {
+                self.write_checkpoint(is_quiet).await?;
+                (needs_compaction, age_ticks) = (true, 0);
             } else if needs_compaction {
                 let map = Arc::clone(&machine.map);
                 needs_compaction = machine.blocking.run(move || map.compact()).await?;
@@ -80,24 +74,6 @@ impl Cluster {
             }
         }
         Ok(())
-    }
-
-    /// A follower cannot refuse an entry, so the leader refuses commits before a majority runs out of room.
-    pub(crate) async fn watch_disk_space(self: Arc<Self>) -> io::Result<()> {
-        loop {
-            self.world.sleep(self.tick() * 10).await;
-            let mut others: Vec<u64> = self.metrics().membership_config.voter_ids().collect();
-            others.retain(|node| *node != self.id && matches!(self.route(), Route::Here { .. }));
-            let is_full =
-                async |node: u64| match self.network.peer(node).call(Request::Status).await {
-                    Ok(Reply::Status { status }) => status.map(|status| status.is_full),
-                    _ => None,
-                };
-            let responses = join_all(others.into_iter().map(is_full)).await;
-            let with_room = responses.iter().filter(|response| **response == Some(false)).count();
-            let are_full = responses.contains(&Some(true)) && with_room * 2 < responses.len();
-            self.machine.are_others_full.store(are_full, Ordering::Relaxed);
-        }
     }
 
     /// Drops old entries from memory; returns `true` if there were none to drop. A node that needs them gets a

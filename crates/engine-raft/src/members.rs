@@ -101,6 +101,12 @@ impl Cluster {
         }
     }
 
+    /// On the leader: the other voters that respond and have caught up.
+    pub(crate) fn ready_voters(&self) -> Vec<u64> {
+        let Membership { ready, voters, .. } = self.membership();
+        ready.intersection(&voters).copied().filter(|node| *node != self.id).collect()
+    }
+
     /// Whether this node leads, and the node at `address` responds to it and has caught up.
     pub async fn leads(&self, address: &str) -> bool {
         let Membership { ready, addresses, .. } =
@@ -150,7 +156,7 @@ impl Cluster {
             _ => return Err(refused("the cluster is electing a leader; try again")),
         }
         match command {
-            Command::HandOver => self.hand_over().await,
+            Command::HandOver => self.hand_over(None).await,
             Command::Promote => {
                 let lacking = || {
                     refused("five voters need three voters and two learners that have caught up")

@@ -157,6 +157,29 @@ pub struct NodeStatus {
     pub members: Vec<Member>,
     /// Its release version.
     pub version: String,
+    /// Its links and its disk. The last part of a reply: releases that do not know it neither send nor read it.
+    pub health: Health,
+}
+
+/// What a node has found out about its links to the other members, and about its disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Health {
+    /// Whether it has watched its links for long enough to tell.
+    pub knows_links: bool,
+    /// The members that it does not reach, each with the number of attempts in a row that failed.
+    pub missed: Vec<(u64, u64)>,
+    /// The members that it reaches, that reach it, and whose disks do not stall.
+    pub linked: Vec<u64>,
+    /// If its disk stalls: how long the current or the last write of its log has taken, in milliseconds.
+    pub stall_ms: Option<u64>,
+}
+
+impl Health {
+    /// Whether its requests to `node` keep failing.
+    #[must_use]
+    pub fn cannot_reach(&self, node: u64) -> bool {
+        self.missed.iter().any(|(other, attempts)| *other == node && *attempts > 2)
+    }
 }
 
 /// A node in the list of members.
@@ -199,4 +222,25 @@ layout! { Command, "a command of a newer release":
 layout! { Proposal { transaction, after } }
 layout! { SnapshotHead { applied, last, ids } }
 layout! { Member { node, address, is_voter } }
-layout! { NodeStatus { cluster, node, leader, term, last_entry, revision, time, sync_us, free_bytes, is_full, members, version } }
+layout! { NodeStatus { cluster, node, leader, term, last_entry, revision, time, sync_us, free_bytes, is_full, members, version, health } }
+
+impl Wire for Health {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.knows_links.put(out);
+        self.missed.put(out);
+        self.linked.put(out);
+        self.stall_ms.put(out);
+    }
+
+    fn take(frame: &mut Reader<'_>) -> Result<Self, Malformed> {
+        if frame.0.is_empty() {
+            return Ok(Self::default());
+        }
+        Ok(Self {
+            knows_links: frame.take()?,
+            missed: frame.take()?,
+            linked: frame.take()?,
+            stall_ms: frame.take()?,
+        })
+    }
+}

@@ -3,7 +3,7 @@
 use crate::{
     Cluster,
     messages::{ANY, Envelope, Reply, Request},
-    records::{decode, encode},
+    records::{Entry, decode, encode},
     runtime::in_world,
     snapshot::SnapshotData,
 };
@@ -11,7 +11,10 @@ use openraft::{
     Snapshot,
     raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest},
 };
-use std::io;
+use std::{io, sync::atomic::Ordering};
+
+/// Once a write of the log has waited for this many election timeouts, the requests that wait with it have been given up.
+const HUNG_TIMEOUTS: u32 = 5;
 
 /// The response to `request` from a node that has neither founded nor joined a cluster yet.
 #[must_use]
@@ -34,12 +37,49 @@ impl Cluster {
             Ok(Envelope { node, .. }) if ![ANY, self.id].contains(&node) => {
                 Err(io::Error::other("another node has that address"))
             }
-            Ok(Envelope { node, request, .. }) => {
-                in_world(self.world.clone(), self.reply(request, node == ANY)).await
-            }
+            Ok(Envelope { node, request, .. }) => match self.check_disk(&request).await {
+                Ok(()) => in_world(self.world.clone(), self.reply(request, node == ANY)).await,
+                Err(error) => Err(error),
+            },
             Err(error) => Err(error),
         };
         encode(&reply.unwrap_or_else(|error| Reply::Refused { reason: error.to_string() }))
+    }
+
+    /// Refuses a request that would wait for a hung disk, or meet a full one and so end this node. For the leader the node
+    /// is then as good as down, and is caught up when it has recovered.
+    async fn check_disk(&self, request: &Request) -> io::Result<()> {
+        match request {
+            Request::Append { .. } | Request::Vote { .. }
+                if self.machine.log.waits().0 > self.options.election_timeout * HUNG_TIMEOUTS =>
+            {
+                Err(io::Error::other("the disk of that node hangs"))
+            }
+            // Heartbeats are refused with the data: a majority that answers them must be able to commit.
+            Request::Append { entries, .. } if entries.is_empty() => {
+                self.refuse_if(self.lacks_room.load(Ordering::Relaxed) && self.is_full())
+            }
+            Request::Append { entries, .. } => self.refuse_if(self.lacks_log_room(entries).await?),
+            Request::Rows { .. } | Request::Install { .. } => self.refuse_if(self.is_full()),
+            _ => Ok(()),
+        }
+    }
+
+    async fn lacks_log_room(&self, entries: &[Entry]) -> io::Result<bool> {
+        let (map, bytes) = (self.machine.map.clone(), entries.iter().map(Entry::bytes).sum());
+        if map.lacks_room(bytes, true, self.world.mono()).is_none() {
+            return Ok(false);
+        }
+        // The reserve is for elections and changes of the members.
+        let may_use_reserve = entries.iter().all(|entry| entry.batch().is_none());
+        self.machine.blocking.run(move || Ok(map.lacks_log_room(bytes, may_use_reserve))).await
+    }
+
+    fn refuse_if(&self, lacks_room: bool) -> io::Result<()> {
+        if !self.lacks_room.swap(lacks_room, Ordering::Relaxed) && lacks_room {
+            tracing::warn!("the disk is full, so this node falls behind; free some space");
+        }
+        if lacks_room { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     async fn reply(&self, request: Request, may_forward: bool) -> io::Result<Reply> {
@@ -54,6 +94,8 @@ impl Cluster {
                 match self.raft.append_entries(request).await.map_err(io::Error::other)? {
                     AppendEntriesResponse::Success => {
                         self.note_contact();
+                        let index = committed.map_or(0, |id| id.index);
+                        self.leader_commit.fetch_max(index, Ordering::Relaxed);
                         Reply::Done
                     }
                     AppendEntriesResponse::Conflict => Reply::Conflict,

@@ -4,6 +4,8 @@
 //! with one checkpoint.
 
 use crate::{
+    Blocking, Options,
+    log::{Contents, Log},
     machine::Machine,
     messages::{Reply, Request},
     network::Peer,
@@ -19,7 +21,7 @@ use openraft::{
 use outrigger_kernel::World;
 use outrigger_keyspace::{
     Committed, Direction, Entry, KeyRange,
-    replica::{CommitIds, Replacement, ReplicaView},
+    replica::{CommitIds, Replacement, Replica, ReplicaView},
 };
 use std::{io, sync::Arc, time::Duration};
 
@@ -100,8 +102,26 @@ impl Receiver {
 pub(crate) struct StateMachine {
     pub(crate) machine: Arc<Machine>,
     /// With more than this in memory, entries wait for the checkpoint that is under way.
-    pub(crate) recent_bytes_max: usize,
-    pub(crate) world: Arc<dyn World>,
+    recent_bytes_max: usize,
+    world: Arc<dyn World>,
+}
+
+impl StateMachine {
+    /// The state of the last checkpoint in `replica`, with the log that follows it.
+    pub(crate) async fn open(
+        Replica { records, ids, log, map, .. }: Replica,
+        options: &Options,
+        blocking: Blocking,
+        world: Arc<dyn World>,
+    ) -> io::Result<Self> {
+        let (contents, applied) = Contents::replay(records)?;
+        let log = Log::new(contents, log, blocking.clone(), world.clone());
+        let head = SnapshotHead { applied, last: map.view().last(), ids };
+        let clock = options.clock.clone().unwrap_or_else(|| world.clone());
+        let machine = Arc::new(Machine::new(map, log, head, blocking, clock));
+        machine.look_up_expiries().await?;
+        Ok(Self { machine, recent_bytes_max: 2 * options.checkpoint_bytes, world })
+    }
 }
 
 impl RaftStateMachine<Types> for StateMachine {

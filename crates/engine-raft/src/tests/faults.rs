@@ -116,6 +116,8 @@ impl Run {
         for at in 0..self.count {
             self.hosts.host(at).machine.resume();
             self.hosts.all()[at].disk_time = FAST_DISK;
+            self.hosts.all()[at].disk_hangs = false;
+            self.hosts.all()[at].closed_to.clear();
             if self.has_disk_fault[at] {
                 self.crash(at);
             }
@@ -179,7 +181,7 @@ impl Run {
         let (host, network) = (self.hosts.host(at), self.hosts.simulation.network());
         let others = (0..self.count).filter(|other| *other != at);
         let others: Vec<_> = others.map(|other| self.hosts.host(other).machine).collect();
-        match self.random.below(40) {
+        match self.random.below(46) {
             0..4 => self.crash(at),
             4..7 => (0..self.count).for_each(|at| self.crash(at)),
             7..10 => others.iter().for_each(|other| {
@@ -223,6 +225,17 @@ impl Run {
             }
             30 => self.lose_synced_writes(),
             31 => self.crash_voter(at),
+            // These last until a leader has given way.
+            32..35 => {
+                let closed_to =
+                    (0..self.count).filter(|other| *other != at && self.random.chance(700));
+                self.hosts.all()[at].closed_to = closed_to.collect();
+                self.advance(2_500);
+            }
+            35..37 if host.node.is_some() => {
+                self.hosts.all()[at].disk_hangs = true;
+                self.advance(2_500);
+            }
             _ => self.heal(),
         }
     }
@@ -302,11 +315,11 @@ fn a_seed_replays_exactly() {
 fn planted_bugs_are_found() {
     // Each search begins at a seed that found the bug.
     for (bug, first) in [
-        (Bug::AcknowledgeBeforeSync, 4),
-        (Bug::VoteWithoutSync, 11),
+        (Bug::AcknowledgeBeforeSync, 5),
+        (Bug::VoteWithoutSync, 12),
         (Bug::LoseEntriesAtCheckpoint, 7),
-        (Bug::PromoteEmptyLearner, 5),
-        (Bug::ResendUnderNewId, 3),
+        (Bug::PromoteEmptyLearner, 9),
+        (Bug::ResendUnderNewId, 7),
     ] {
         PLANTED.set(Some(bug));
         let found = (first..first + 100).find(|seed| catch_unwind(|| run(*seed)).is_err());

@@ -20,6 +20,10 @@ pub(super) struct Host {
     pub(super) disk: SimDisk,
     /// The longest time that a disk job takes.
     pub(super) disk_time: Duration,
+    /// While this is set, no disk job ends.
+    pub(super) disk_hangs: bool,
+    /// The hosts whose requests are dropped, as by a firewall. Their replies arrive.
+    pub(super) closed_to: Vec<usize>,
     pub(super) node: Option<Arc<Cluster>>,
 }
 
@@ -38,7 +42,14 @@ impl Hosts {
         let host = |at: usize| {
             let machine = simulation.node(&at.to_string());
             machine.kill();
-            Host { machine, disk: SimDisk::new(seed), disk_time: FAST_DISK, node: None }
+            Host {
+                machine,
+                disk: SimDisk::new(seed),
+                disk_time: FAST_DISK,
+                disk_hangs: false,
+                closed_to: Vec::new(),
+                node: None,
+            }
         };
         let all = Arc::new(Mutex::new((0..count).map(host).collect()));
         Self { simulation, all, cluster: None }
@@ -87,10 +98,14 @@ impl Hosts {
         let blocking = Blocking(Arc::new(move |job| {
             let longest = hosts.upgrade().unwrap().lock().unwrap()[at].disk_time;
             let wait = world.sleep(longest / 100 * (world.random() % 100) as u32);
+            let (hosts, clock) = (hosts.clone(), world.clone());
             drop(world.spawn(
                 "disk",
-                Box::pin(async {
+                Box::pin(async move {
                     wait.await;
+                    while hosts.upgrade().unwrap().lock().unwrap()[at].disk_hangs {
+                        clock.sleep(Duration::from_millis(50)).await;
+                    }
                     job()
                 }),
             ));
@@ -107,7 +122,7 @@ impl Hosts {
         let image = disk.crash(survivors);
         machine.kill();
         let host = &mut self.all()[at];
-        (host.disk, host.node) = (image, None);
+        (host.disk, host.node, host.disk_hangs) = (image, None, false);
     }
 
     /// Runs `work` on a host while the simulation advances.
@@ -174,7 +189,10 @@ impl Transport for Wire {
         // A lost message causes no error: the reply just never arrives.
         let open = sender.clone();
         self.from.send(&host().machine, "request", move || {
-            let Host { machine, node: Some(node), .. } = host() else { return };
+            let Host { machine, node: Some(node), closed_to, .. } = host() else { return };
+            if closed_to.contains(&from.name().parse().unwrap()) {
+                return;
+            }
             let (request, sender, from, process) =
                 (request.clone(), sender.clone(), from.clone(), machine.process());
             let answering = async move {

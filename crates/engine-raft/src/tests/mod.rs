@@ -2,9 +2,11 @@
 
 mod conformance;
 mod faults;
+mod giving_way;
 mod hosts;
 mod load;
 mod operations;
+mod storage_suite;
 
 use outrigger_kernel::{World, disk::Disk};
 use outrigger_keyspace::replica::Replica;

@@ -16,7 +16,7 @@ use outrigger_sim::disk::Survivors;
 use std::{io, panic::catch_unwind, sync::Arc, time::Duration};
 
 /// Three voters, of which the first leads, and two more hosts.
-fn three_voters() -> Hosts {
+pub(super) fn three_voters() -> Hosts {
     let mut hosts = Hosts::new(1, 5);
     (0..3).for_each(|at| drop(hosts.start(at)));
     hosts.wait("three voters", || hosts.is_formed(3));
@@ -24,7 +24,7 @@ fn three_voters() -> Hosts {
 }
 
 impl Hosts {
-    fn write(&self, at: usize, writes: Vec<Write>) -> Result<Committed, CommitError> {
+    pub(super) fn write(&self, at: usize, writes: Vec<Write>) -> Result<Committed, CommitError> {
         let node = self.node(at);
         self.run(
             at,
@@ -32,22 +32,22 @@ impl Hosts {
         )
     }
 
-    fn put(&self, at: usize, key: &str) -> Result<Committed, CommitError> {
+    pub(super) fn put(&self, at: usize, key: &str) -> Result<Committed, CommitError> {
         self.write(at, vec![put(key, 1, None)])
     }
 
-    fn command(&self, at: usize, what: Command) -> io::Result<()> {
+    pub(super) fn command(&self, at: usize, what: Command) -> io::Result<()> {
         let transport = self.node(at).network.transport.clone();
         self.run(at, async move { command(&*transport, &at.to_string(), what).await })
     }
 
-    fn timed<T>(&self, work: impl FnOnce() -> T) -> (T, u128) {
+    pub(super) fn timed<T>(&self, work: impl FnOnce() -> T) -> (T, u128) {
         let began = self.simulation.elapsed();
         (work(), (self.simulation.elapsed() - began).as_millis())
     }
 }
 
-fn put(key: &str, bytes: usize, expires_at: Option<Wall>) -> Write {
+pub(super) fn put(key: &str, bytes: usize, expires_at: Option<Wall>) -> Write {
     Write::Put { key: key.to_owned().into(), value: vec![7; bytes].into(), expires_at }
 }
 
@@ -230,6 +230,26 @@ fn commits_are_refused_before_a_majority_runs_out_of_room() {
         assert_eq!(matches!(hosts.put(0, "a"), Err(CommitError::Full(_))), is_full);
         hosts.write(0, vec![Write::Delete { key: "a".into() }]).unwrap();
     }
+}
+
+#[test]
+fn deleted_rows_free_their_space_while_small_commits_go_on() {
+    let mut hosts = Hosts::new(1, 1);
+    hosts.start(0);
+    let disk = hosts.host(0).disk;
+    hosts.write(0, (0..500).map(|n| put(&format!("row {n}"), 2_000, None)).collect()).unwrap();
+    // Let the log pass the large segment of that commit.
+    for _ in 0..8 {
+        hosts.write(0, vec![put("row", 20_000, None)]).unwrap();
+        hosts.simulation.run_for(Duration::from_millis(500));
+    }
+    let before = disk.used_bytes();
+    hosts.write(0, vec![Write::DeleteRange { range: KeyRange::prefix("row") }]).unwrap();
+    for _ in 0..8 {
+        hosts.put(0, "heartbeat").unwrap();
+        hosts.simulation.run_for(Duration::from_secs(5));
+    }
+    assert!(disk.used_bytes() + 900_000 < before, "{} of {before} bytes", disk.used_bytes());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use crate::{
     settings::cluster::address,
 };
 use futures_util::future::join_all;
-use outrigger_engine_raft::{Member, NodeStatus};
+use outrigger_engine_raft::{Health, Member, NodeStatus};
 use outrigger_kernel::World;
 use serde_json::{Value, json};
 use std::io;
@@ -23,6 +23,8 @@ pub(in crate::cli) struct SurveyedNode {
     pub(in crate::cli) member: Member,
     /// The node's status, and a lower bound of its clock skew against this machine in milliseconds.
     response: Result<(NodeStatus, u64), String>,
+    /// The addresses of the nodes whose requests to this one fail.
+    unreachable_from: Vec<String>,
 }
 
 impl Survey {
@@ -59,10 +61,25 @@ impl Survey {
             if response.as_ref().is_ok_and(|(status, _)| status.node != member.node) {
                 response = Err("another node has its address".to_owned());
             }
-            nodes.push(SurveyedNode { member, response });
+            nodes.push(SurveyedNode { member, response, unreachable_from: Vec::new() });
         }
         nodes.sort_by(|one, other| one.member.address.cmp(&other.member.address));
-        Ok(Self(nodes))
+        Ok(Self::with_links(nodes))
+    }
+
+    fn with_links(mut nodes: Vec<SurveyedNode>) -> Self {
+        let report = |node: &SurveyedNode| {
+            Some((node.member.address.clone(), node.status()?.health.clone()))
+        };
+        let reports: Vec<_> = nodes.iter().filter_map(report).collect();
+        for node in &mut nodes {
+            // The others have yet to notice a node that has just started.
+            if node.status().is_some_and(|status| status.health.knows_links) {
+                let failing = reports.iter().filter(|(_, it)| it.cannot_reach(node.member.node));
+                node.unreachable_from = failing.map(|(address, _)| address.clone()).collect();
+            }
+        }
+        Self(nodes)
     }
 
     /// The address of the leader.
@@ -112,13 +129,26 @@ impl SurveyedNode {
 
     /// The node's most serious problem, if it has one.
     pub(in crate::cli) fn problem(&self) -> Option<String> {
+        let fault = self.fault();
+        if self.status().is_some_and(|status| status.leader.is_none()) {
+            let cause = fault.map(|fault| format!(", and {fault}")).unwrap_or_default();
+            return Some(format!("it is in contact with no leader{cause}"));
+        }
+        fault
+    }
+
+    fn fault(&self) -> Option<String> {
         Some(match &self.response {
             Err(why) => why.clone(),
-            Ok((status, _)) if status.leader.is_none() => {
-                "it is in contact with no leader".to_owned()
+            Ok((NodeStatus { health: Health { stall_ms: Some(millis), .. }, .. }, _)) => {
+                format!("its disk stalls: a write has taken {millis} ms; check the disk")
             }
             Ok((status, _)) if status.is_full => {
                 format!("its disk has {} MiB left; free some space", status.free_bytes >> 20)
+            }
+            Ok(_) if !self.unreachable_from.is_empty() => {
+                let others = self.unreachable_from.join(", ");
+                format!("{others} cannot reach it; open its port, or repair the network")
             }
             Ok((_, millis)) if *millis > CLOCK_DIFFERENCE_MAX_MS => {
                 format!(
@@ -133,5 +163,54 @@ impl SurveyedNode {
             }
             Ok(_) => return None,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use outrigger_kernel::Wall;
+
+    /// The problems of three nodes, of which the second leads, after `change` to their statuses.
+    fn problems(change: impl Fn(&mut NodeStatus)) -> Vec<String> {
+        let node = |node: u64| {
+            let mut status = NodeStatus {
+                cluster: 1,
+                node,
+                leader: Some(2),
+                term: 1,
+                last_entry: (1, 1),
+                revision: 1,
+                time: Wall(0),
+                sync_us: 0,
+                free_bytes: 3 << 20,
+                is_full: false,
+                members: Vec::new(),
+                version: String::new(),
+                health: Health { knows_links: true, ..Health::default() },
+            };
+            change(&mut status);
+            let member = Member { node, address: format!("n{node}"), is_voter: true };
+            SurveyedNode { member, response: Ok((status, 0)), unreachable_from: Vec::new() }
+        };
+        let survey = Survey::with_links((1..=3).map(node).collect());
+        survey.0.iter().map(|node| node.problem().unwrap_or_default()).collect()
+    }
+
+    #[test]
+    fn the_node_that_cannot_serve_is_named_with_the_cause() {
+        let closed = problems(|status| match status.node {
+            1 => status.leader = None,
+            _ => status.health.missed = vec![(1, 9)],
+        });
+        let expected = "it is in contact with no leader, and n2, n3 cannot reach it; open its port, or repair the network";
+        assert_eq!(closed, [expected, "", ""]);
+        assert_eq!(problems(|status| status.health.missed = vec![(1, 1)]), ["", "", ""]);
+        let disks = problems(|status| {
+            status.is_full = status.node == 1;
+            status.health.stall_ms = (status.node == 3).then_some(4_000);
+        });
+        let stalls = "its disk stalls: a write has taken 4000 ms; check the disk";
+        assert_eq!(disks, ["its disk has 3 MiB left; free some space", "", stalls]);
     }
 }
