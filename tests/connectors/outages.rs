@@ -4,8 +4,8 @@ use crate::postgres_node::component;
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
 use outrigger_tests::{
-    Folder, Node, Start, eventually,
-    servers::{Nats, Redis},
+    Folder, Node, Start, eventually, ports,
+    servers::{Kafka, Nats, Postgres, Redis, kafka::Listener},
 };
 use serde_json::{Value, json};
 
@@ -39,7 +39,7 @@ fn logs_once(node: &Node, what: &str) -> Result<()> {
 fn servers_that_stop_and_return_are_noticed_without_traffic() -> Result<()> {
     let (mut redis, mut nats) = (Redis::start(&[])?, Nats::start(&[])?);
     let v1 = |name, kind, entry| component(name, kind, &[entry]).replace("\"v2\"", "\"v1\"");
-    let (redis_at, nats_at) = (redis.address(), format!("nats://{}", nats.address()));
+    let (redis_at, nats_at) = (redis.address(), nats.address());
     let node = Start::sidecar("shop")
         .resource("a.yaml", &v1("carts", "state.redis", ("redisHost", &redis_at)))
         .resource("b.yaml", &v1("events", "pubsub.jetstream", ("natsURL", &nats_at)))
@@ -81,4 +81,26 @@ fn a_runtime_goes_on_while_the_holder_of_its_store_is_frozen() -> Result<()> {
     holder.signal(Signal::SIGCONT)?;
     until_away(&node, &[]);
     logs_once(&node, "the store")
+}
+
+#[test]
+fn kafka_and_bindings_are_pinged() -> Result<()> {
+    let brokers = Kafka::shared()?.addresses(Listener::Open);
+    let (url, nobody) = (Postgres::shared()?.database()?.1, format!("127.0.0.1:{}", ports::free()));
+    let mut start = Start::sidecar("shop").flag("--components", "real");
+    for (name, kind, entries) in [
+        ("kafka", "pubsub.kafka", &[("brokers", &*brokers), ("authType", "none")][..]),
+        ("kafka-gone", "pubsub.kafka", &[("brokers", &*nobody), ("authType", "none")]),
+        ("sql", "bindings.postgresql", &[("connectionString", &*url)]),
+        ("web-gone", "bindings.http", &[("url", &*format!("http://{nobody}"))]),
+    ] {
+        let text = component(name, kind, entries).replace("\"v2\"", "\"v1\"");
+        start = start.resource(&format!("{name}.yaml"), &text);
+    }
+    let node = start.ready()?;
+    eventually("both are logged", || {
+        (node.log().matches("-gone is away: ").count() == 2).then_some(())
+    });
+    until_away(&node, &["kafka-gone", "web-gone"]);
+    Ok(())
 }
