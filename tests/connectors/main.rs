@@ -3,6 +3,7 @@
 
 mod component;
 mod configuration;
+mod encryption;
 mod engine_postgres;
 mod engine_postgres_node;
 mod kafka;

@@ -75,6 +75,21 @@ fn state() -> Result<()> {
 }
 
 #[test]
+fn an_encrypted_store_gets_neither_keys_nor_plain_values() -> Result<()> {
+    let sockets = Folder::new("plugged")?;
+    let program = Program::start(&sockets.join("mine.sock"))?;
+    let (plain, key) = (component("state.mine", "plain", ""), "ab".repeat(16));
+    let sealed = component("state.mine", "sealed", "");
+    let sealed = format!("{sealed}  - name: primaryEncryptionKey\n    value: {key}\n");
+    let node = start(&sockets).resource("a.yaml", &sealed).resource("b.yaml", &plain).ready()?;
+    node.post("/v1.0/state/sealed", &json!([{ "key": "a", "value": { "b": 1 } }]))?;
+    assert_eq!(value(&node, "/v1.0/state/sealed/a")?, json!({ "b": 1 }));
+    assert_eq!(node.get("/v1.0/state/plain/a")?.code(), "ERR_STATE_DECRYPT");
+    ensure!(!format!("{:?}", program.calls()).contains(&key), "{:?}", program.calls());
+    Ok(())
+}
+
+#[test]
 fn secrets_are_served_and_resolve_other_components_settings() -> Result<()> {
     let sockets = Folder::new("plugged")?;
     let program = Program::start(&sockets.join("mine.sock"))?;
