@@ -6,7 +6,7 @@ use outrigger_kernel::logical::HybridStamp;
 const HEX: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 const JSON: Option<&str> = Some("application/json");
 
-/// Made with Go's `crypto/cipher` and `encoding/base64`, as Dapr uses them: how many digits of [`HEX`] the key has, the
+/// Made with Go's `crypto/cipher` and `encoding/base64`: how many digits of [`HEX`] the key has, the
 /// stored value, and the plain one.
 const VECTORS: [(usize, &str, &[u8]); 4] = [
     (32, "8+bKc0aFjgBlC/jiffdAt4DbQ4UWVLplDr7QwePfKVGclii4Oe+zPas=||key-1", b"{\"paid\":true}"),
@@ -43,7 +43,7 @@ fn external(primary: Option<EncryptionKey>, secondary: Option<EncryptionKey>) ->
 }
 
 #[test]
-fn the_format_is_that_of_dapr() {
+fn the_format_is_the_shared_one() {
     for (digits, theirs, plain) in VECTORS {
         let (encryption, plain) = (external(key("key-1", digits), None), item(plain, None));
         assert_eq!(encryption.decrypt(item(theirs, None)).as_ref(), Ok(&plain));
