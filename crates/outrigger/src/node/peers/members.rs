@@ -182,6 +182,11 @@ impl Members {
         let mut refused_sockets = self.refused_sockets.take();
         // Drop the channels to sockets that refused; a reopened socket gets a new channel.
         self.channels.retain(|key, _| !refused_sockets.contains(&key.process));
+        if self.probe_all && self.published.is_empty() && self.sockets.remote().is_some() {
+            // Probes of other hosts can take seconds, and a runtime that has just started must be able to call meanwhile.
+            self.heartbeats.follow(own, &processes);
+            self.publish(processes.clone());
+        }
         if self.probe_all {
             refused_sockets.extend(processes.iter().map(|process| process.instance.id.clone()));
             refused_sockets.extend(self.sockets.all());
