@@ -88,6 +88,8 @@ spec:
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - name: OUTRIGGER_CLUSTER_SECRET
               valueFrom: {secretKeyRef: {name: "outrigger", key: cluster-secret}}
+            - name: OUTRIGGER_CLUSTER_PREVIOUS_SECRET
+              valueFrom: {secretKeyRef: {name: "outrigger", key: cluster-previous-secret, optional: true}}
             - name: OUTRIGGER_ADMIN_TOKEN
               valueFrom: {secretKeyRef: {name: "outrigger", key: admin-token, optional: true}}
             - {name: OUTRIGGER_DATA_DIR, value: /var/lib/outrigger/data}

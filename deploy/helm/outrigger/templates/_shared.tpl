@@ -19,6 +19,8 @@
 - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
 - name: OUTRIGGER_CLUSTER_SECRET
   valueFrom: {secretKeyRef: {name: {{ .Values.existingSecret | default .Release.Name | quote }}, key: cluster-secret}}
+- name: OUTRIGGER_CLUSTER_PREVIOUS_SECRET
+  valueFrom: {secretKeyRef: {name: {{ .Values.existingSecret | default .Release.Name | quote }}, key: cluster-previous-secret, optional: true}}
 - name: OUTRIGGER_ADMIN_TOKEN
   valueFrom: {secretKeyRef: {name: {{ .Values.existingSecret | default .Release.Name | quote }}, key: admin-token, optional: true}}
 {{- end }}

@@ -156,15 +156,19 @@ fn environment(annotations: &mut Annotations, args: &InjectArgs) -> Result<Vec<V
     let field =
         |name, path| json!({ "name": name, "valueFrom": { "fieldRef": { "fieldPath": path } } });
     let secret = |name: &str, secret: &str, key: &str| json!({ "name": name, "valueFrom": { "secretKeyRef": { "name": secret, "key": key } } });
-    let mut admin_token = secret("OUTRIGGER_ADMIN_TOKEN", &args.secret, "admin-token");
-    // A pod starts also if the Secret lacks this key.
-    admin_token["valueFrom"]["secretKeyRef"]["optional"] = true.into();
+    // A pod starts also if the Secret lacks such a key.
+    let optional = |name, key| {
+        let mut variable = secret(name, &args.secret, key);
+        variable["valueFrom"]["secretKeyRef"]["optional"] = true.into();
+        variable
+    };
     let mut env = vec![
         field("NAMESPACE", "metadata.namespace"),
         field("POD_NAME", "metadata.name"),
         field("POD_IP", "status.podIP"),
         secret("OUTRIGGER_CLUSTER_SECRET", &args.secret, "cluster-secret"),
-        admin_token,
+        optional("OUTRIGGER_CLUSTER_PREVIOUS_SECRET", "cluster-previous-secret"),
+        optional("OUTRIGGER_ADMIN_TOKEN", "admin-token"),
         json!({ "name": "OUTRIGGER_STORE", "value": args.store }),
         json!({ "name": "OUTRIGGER_DATA_DIR", "value": "/tmp/outrigger" }),
         // Kubernetes sets it to a URL in a namespace that has a Service named `app`.
