@@ -24,8 +24,8 @@ use hyper::body::Incoming;
 use hyper_util::server::graceful::GracefulConnection;
 use outrigger_calls::{Body, Caller, PeerIdentity, Relay, body};
 use outrigger_identity::{
-    Authority, AuthorityError, ENROL_PATH, EnrolAnswer, EnrolRequest, Identity, MESSAGE_BYTES_MAX,
-    Refused, Revocations, STORE, Workload, peer,
+    Authority, AuthorityError, ENROL_PATH, EnrolAnswer, EnrolRequest, HostCredential, Identity,
+    MESSAGE_BYTES_MAX, Refused, Revocations, STORE, Workload, peer,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use prost::Message;
@@ -297,6 +297,10 @@ impl HostServer {
                 }
             }
             SniTarget::App { namespace, app_id, skew, workload, .. } => {
+                // It could be revoked, which a host that only takes calls cannot know.
+                if chain.first().is_some_and(|leaf| HostCredential::of(leaf).is_some()) {
+                    return Err("its certificate is only valid for access to a store".to_owned());
+                }
                 refused = workload.distrusted(chain).boxed();
                 let peer_identity = peer_identity.as_ref().ok_or("no certificate was shown")?;
                 let caller = Caller {

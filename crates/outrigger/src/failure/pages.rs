@@ -221,7 +221,7 @@ const OURS: &[Code] = &[
     page(
         "OUTR-0036",
         "the store named with --store cannot be used",
-        "For a store on another host: no runtime answers at the address, it does not serve other hosts, the join token was used or has expired, or this host's certificate has expired. For PostgreSQL: the server does not answer or refuses, or a runtime of another host holds the database.",
+        "For a store on another host: no runtime answers at the address, it does not serve other hosts, the join token was used or has expired, this host's certificate has expired, or its token is revoked or has expired (`outrigger host list` there). For PostgreSQL: the server does not answer or refuses, or a runtime of another host holds the database.",
         "On the host that has the data, start a runtime with --enable-mtls and --peer-listen-address; `outrigger ca token --store` there makes a token for --join-token here. A database that another host holds is used by way of that host, with --store outrigger://HOST:50002.",
     ),
     page(

@@ -72,7 +72,7 @@ const MEMORY_BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// Delay after a failed attempt to claim the database.
 const CLAIM_PAUSE: Duration = Duration::from_millis(500);
 
-const OTHER_HOST: &str = "the runtime that has the data needs --enable-mtls and --peer-listen-address to serve other hosts; `outrigger ca token --store` there makes a token; a cluster needs its --cluster-secret instead";
+const OTHER_HOST: &str = "the runtime that has the data needs --enable-mtls and --peer-listen-address to serve other hosts; `outrigger ca token --store` there makes a token; a cluster needs --cluster-secret instead, with its secret or a token of `outrigger cluster token --host NAME`";
 const DATABASE: &str = "check the URL and the server";
 const ELSEWHERE: &str = "use another folder with --data-dir, or keep nothing with --ephemeral";
 
