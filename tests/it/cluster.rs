@@ -1,15 +1,15 @@
 //! Three real nodes: from one node to a cluster, as one system, without a majority, and with a disk that is lost.
 
+mod credentials;
 mod faults;
 mod relay;
 
-use crate::remote_store::{COMPONENTS, app, invoked, set};
+use crate::remote_store::{COMPONENTS, app, invoked, refusal, set};
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
     Node, Start,
     cluster::{Member, SECRET, addresses, formed, listed},
     eventually, http, tools,
-    wait::SOON,
 };
 use serde_json::json;
 use std::{process::Command, thread};
@@ -36,13 +36,6 @@ fn form(members: &[Member], start: impl Fn(usize) -> Start) -> Result<Vec<Node>>
 
 fn value(node: &Node, key: &str) -> Result<String> {
     Ok(node.get(&format!("{STATE}/{key}"))?.text())
-}
-
-/// The output of a start that fails.
-fn refusal(start: Start) -> Result<String> {
-    let mut node = start.launch()?;
-    ensure!(!node.wait(SOON)?.success());
-    Ok(node.log())
 }
 
 #[test]
@@ -193,11 +186,12 @@ fn the_first_node_of_a_list_that_lost_its_disk_replaces_itself() -> Result<()> {
 fn wrong_settings_are_named() -> Result<()> {
     for (flags, message) in [
         (&["--cluster=0.0.0.0:7"][..], "is not an address"),
+        (&["--cluster-previous-secret=0123456789abcdef0123456789abcdef"], "without the new one"),
+        (&["--store=outrigger://127.0.0.1:7", "--cluster-secret=outrigger-host_AA"], "or damaged"),
         (&["--cluster=127.0.0.1:7", "--ephemeral"], "in its own folder"),
         (&["--cluster-secret=short"], "at least 32 characters"),
         (&["--join=127.0.0.1:7"], "together with --cluster-secret"),
         (&["--join=outrigger-cluster_WyIx"], "incomplete or damaged"),
-        (&["--store=outrigger://127.0.0.1:7,127.0.0.1:8"], "with its secret"),
     ] {
         let log = refusal(flags.iter().fold(sidecar("shop"), |start, flag| start.switch(flag)))?;
         ensure!(log.contains("OUTR-0001") && log.contains(message), "{flags:?}: {log}");

@@ -30,16 +30,25 @@ impl Host {
 
     /// `outrigger ca ...` on this host.
     fn ca(&self, arguments: &[&str]) -> Result<Output> {
+        self.run("ca", arguments)
+    }
+
+    fn run(&self, name: &str, arguments: &[&str]) -> Result<Output> {
         let mut command = Command::new(tools::binary()?);
-        command.arg("ca").args(arguments).arg("--data-dir").arg(self.data.path());
+        command.arg(name).args(arguments).arg("--data-dir").arg(self.data.path());
         Ok(command.env_remove("OUTRIGGER_JOIN_TOKEN").output()?)
     }
 
     pub(super) fn ca_output(&self, arguments: &[&str]) -> Result<String> {
-        let output = self.ca(arguments)?;
+        self.output("ca", arguments)
+    }
+
+    /// What `outrigger NAME ...` prints on this host.
+    pub(super) fn output(&self, name: &str, arguments: &[&str]) -> Result<String> {
+        let output = self.run(name, arguments)?;
         let printed = String::from_utf8_lossy(&output.stdout).trim().to_owned();
         let error = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "ca {arguments:?}: {error}");
+        ensure!(output.status.success(), "{name} {arguments:?}: {error}");
         Ok(printed)
     }
 
@@ -329,11 +338,13 @@ fn a_root_is_retired_and_hosts_come_back() -> Result<()> {
     drop(a);
     let a = start(None)?;
     gets_through(&a);
-    // Offline while the only root that it knows is retired.
-    drop(a);
+    // It does not renew before the only root that it knows is retired, and its open connection is cut.
+    renewed(&a);
     let stolen = signing()?;
     north.ca_output(&["rotate"])?;
     north.ca_output(&["retire", &stolen])?;
+    eventually("the cut", || b.log().contains("from another host is closed").then_some(()));
+    drop(a);
     let locked_out = start(None)?;
     eventually("a call that is refused for its root", || {
         let refused = call(&locked_out, "/v1.0/invoke/b/method/x").ok()?;

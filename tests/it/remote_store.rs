@@ -3,7 +3,12 @@
 use crate::hosts::Host;
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
-use outrigger_tests::{App, Node, Reply, Start, app::subscriptions, eventually, wait::within};
+use outrigger_tests::{
+    App, Node, Reply, Start,
+    app::subscriptions,
+    eventually,
+    wait::{SOON, within},
+};
 use serde_json::{Value, json};
 use std::{fs, path::Path, time::Duration};
 
@@ -66,6 +71,52 @@ pub(super) fn set(node: &Node, key: &str, value: &Value) -> Result<()> {
 pub(super) fn invoked(by: &Node, app: &str) -> Option<String> {
     let answer = by.send("GET", &format!("/v1.0/invoke/{app}/method/x"), &[], b"").ok()?;
     (answer.status == 200).then(|| answer.text())
+}
+
+/// The output of a start that fails.
+pub(super) fn refusal(start: Start) -> Result<String> {
+    let mut node = start.launch()?;
+    ensure!(!node.wait(SOON)?.success());
+    Ok(node.log())
+}
+
+/// Waits until `node` says that it has lost its store, with `code`.
+pub(super) fn is_evicted(node: &Node, code: &str) {
+    let says = |line: &str| line.contains("cannot use its store") && line.contains(code);
+    eventually(code, || node.log().lines().any(says).then_some(()));
+}
+
+#[test]
+fn a_host_is_evicted_when_it_is_revoked_or_its_root_is_retired() -> Result<()> {
+    let (north, south, east) =
+        (Host::new("evict-n")?, Host::new("evict-s")?, Host::new("evict-e")?);
+    let (north_app, south_app) = (app("north")?, app("south")?);
+    let lends = lender(&north, &north_app)?;
+    let token = || north.ca_output(&["token", "--store", "--host", "south", "-o", "name"]);
+    let start = |host: &Host, token: &str| {
+        user(host.data.path(), &north, &south_app).flag("--join-token", token)
+    };
+    let first = token()?;
+    let uses = start(&south, &first).ready()?;
+    eventually("a call", || invoked(&lends, "south"));
+    north.output("host", &["revoke", "south"])?;
+    is_evicted(&uses, "ERR_IDENTITY_HOST_REVOKED");
+    eventually("no call", || invoked(&lends, "south").is_none().then_some(()));
+    drop(uses);
+    ensure!(refusal(start(&south, &first))?.contains("ERR_IDENTITY_HOST_REVOKED"));
+
+    // A new token replaces the stored certificate, and a restart gets one of the new root.
+    let (second, stolen) = (token()?, north.ca_output(&["show", "-o", "name"])?);
+    set(&start(&south, &second).ready()?, "k", &json!(1))?;
+    let thief = start(&east, &north.ca_output(&["token", "--store", "-o", "name"])?).ready()?;
+    north.ca_output(&["rotate"])?;
+    let uses = start(&south, &second).ready()?;
+    eventually("a renewal", || uses.log().contains("has a new certificate").then_some(()));
+    north.ca_output(&["retire", &stolen])?;
+    eventually("the cut", || thief.log().contains("connecting again").then_some(()));
+    set(&uses, "k", &json!(2))?;
+    ensure!(!thief.log().contains("answers again"), "{}", thief.log());
+    Ok(())
 }
 
 #[test]
