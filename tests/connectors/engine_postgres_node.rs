@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
-use outrigger_tests::{Folder, Node, Start, eventually, http, servers::Postgres, tools, wait};
+use outrigger_tests::{ports, Folder, Node, Start, eventually, http, servers::Postgres, tools, wait};
 use serde_json::json;
 use std::{
     process::{Command, Output},
@@ -104,6 +104,39 @@ fn a_paused_holder_is_replaced_and_writes_nothing_more() -> Result<()> {
     ensure!(count() <= found, "{} acknowledged, {found} found", count());
     assert_eq!(get(&new, &found.to_string())?.status, 204);
     set(&new, "later")
+}
+
+#[test]
+fn a_standby_takes_over_and_the_runtimes_of_other_hosts_follow() -> Result<()> {
+    let (_, url) = Postgres::shared()?.database()?;
+    let (folders, peer_ports) = ([Folder::new("holder")?, Folder::new("standby")?], [ports::free(), ports::free()]);
+    let host = |at: usize| {
+        let start = Start::sidecar("app").flag("--store", &url).data(folders[at].path());
+        start.switch("--enable-mtls").flag("--peer-port", &peer_ports[at].to_string())
+    };
+    let mut holder = host(0).ready()?;
+    let mut standby = host(1).launch()?;
+    eventually("a standby", || standby.log().contains("waits as a standby").then_some(()));
+    ensure!(standby.log().contains("copy it from the holder"), "{}", standby.log());
+    assert_eq!(standby.get("/v1.0/healthz/outbound")?.status, 204);
+    assert_ne!(standby.get("/v1.0/healthz")?.status, 204);
+    let name = std::fs::read_dir(folders[0].join("stores"))?.next().unwrap()?.file_name();
+    let seal = |at: usize| folders[at].join("stores").join(&name).join("identity.seal");
+    std::fs::copy(seal(0), seal(1))?;
+    let data = folders[0].path().to_string_lossy();
+    let token = outrigger(&url, &["ca", "token", "--store", "--data-dir", &data])?.stdout;
+    // The holder is not the first that it knows.
+    let both = format!("outrigger://127.0.0.1:{},127.0.0.1:{}", peer_ports[1], peer_ports[0]);
+    let user = Start::sidecar("app").flag("--store", &both);
+    let user = user.flag("--join-token", String::from_utf8(token)?.trim()).ready()?;
+    set(&user, "before")?;
+    holder.kill()?;
+    set(&user, "after")?;
+    standby.wait_ready()?;
+    for key in ["before", "after"] {
+        assert_eq!(get(&standby, key)?.status, 200);
+    }
+    Ok(())
 }
 
 #[test]

@@ -71,6 +71,15 @@ impl Connection {
         Ok(Self { stream: BufReader::new(stream) })
     }
 
+    /// Gives up on a response after `timeout`.
+    ///
+    /// # Errors
+    /// When the timeout is zero.
+    pub fn with_timeout(self, timeout: Duration) -> Result<Self> {
+        self.stream.get_ref().set_read_timeout(Some(timeout))?;
+        Ok(self)
+    }
+
     /// Sends a request with a whole body and reads the whole response.
     ///
     /// # Errors

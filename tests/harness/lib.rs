@@ -21,6 +21,7 @@ pub mod components;
 pub mod folder;
 pub mod http;
 pub mod mutate;
+pub mod network;
 pub mod node;
 pub mod ports;
 pub mod scenario;

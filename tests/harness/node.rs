@@ -18,6 +18,7 @@ use std::{
 /// The options for starting a node. By default it gets free ports and a temporary folder.
 #[derive(Debug)]
 pub struct Start {
+    binary: Option<PathBuf>,
     verb: &'static str,
     flags: Vec<OsString>,
     resources: Vec<(String, String)>,
@@ -46,6 +47,7 @@ impl Start {
         let ports = Ports { http: ports::free(), grpc: ports::free(), metrics: ports::free() };
         let flags = vec!["--app-id".into(), app_id.into()];
         Self {
+            binary: None,
             verb: "sidecar",
             flags,
             resources: Vec::new(),
@@ -118,6 +120,13 @@ impl Start {
         self
     }
 
+    /// Runs another binary than the one under test.
+    #[must_use]
+    pub fn binary(mut self, binary: &Path) -> Self {
+        self.binary = Some(binary.to_path_buf());
+        self
+    }
+
     /// Runs in this folder.
     #[must_use]
     pub fn within(mut self, folder: &Path) -> Self {
@@ -148,7 +157,7 @@ impl Start {
     /// When the binary is missing or cannot be run.
     pub fn launch(self) -> Result<Node> {
         let home = Folder::new(self.verb)?;
-        let mut command = Command::new(tools::binary()?);
+        let mut command = Command::new(self.binary.clone().map_or_else(tools::binary, Ok)?);
         command.arg(self.verb).args(&self.flags);
         let several = self.flags.first().is_some_and(|flag| flag == "-f");
         if !several {

@@ -219,3 +219,25 @@ fn a_node_of_layout_3_opens() -> Result<()> {
     ensure!(formed(std::slice::from_ref(&member)) == 0, "it is listed at its new address");
     Ok(())
 }
+
+#[test]
+fn a_sidecar_starts_without_its_store_and_joins_it_later() -> Result<()> {
+    let (member, own) = (Member::new()?, app("shop")?);
+    let start = sidecar("shop").flag("--store", &format!("outrigger://{}", member.address));
+    let shop = start.app_port(own.port).environment("OUTRIGGER_CLUSTER_SECRET", SECRET).ready()?;
+    ensure!(shop.log().contains("starting without the store"), "{}", shop.log());
+    assert_eq!(invoked(&shop, "shop").as_deref(), Some("\"shop\""));
+    let unknown = shop.get("/v1.0/invoke/pay/method/x")?.text();
+    ensure!(unknown.contains("has not reached its store"), "{unknown}");
+    let node = member.place(sidecar("pay")).environment("OUTRIGGER_CLUSTER_SECRET", SECRET);
+    let expiring = json!([{ "key": "k", "value": 1, "metadata": { "ttlInSeconds": "600" } }]);
+    let (saved, node) = thread::scope(|scope| {
+        let saving = scope.spawn(|| shop.post(STATE, &expiring));
+        let node = node.ready();
+        (saving.join().unwrap(), node)
+    });
+    let node = node?;
+    assert_eq!((saved?.status, &*value(&node, "k")?), (204, "1"));
+    eventually("a call", || invoked(&node, "shop"));
+    Ok(())
+}

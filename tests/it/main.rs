@@ -22,6 +22,7 @@ mod locks;
 mod nodes;
 mod noisy;
 mod once;
+mod outages;
 mod payloads;
 mod policies;
 mod process;

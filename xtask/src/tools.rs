@@ -58,6 +58,7 @@ fn system_packages() -> Result<()> {
     let programs = [
         ("curl", "curl"),
         ("mkfs.xfs", "xfsprogs"),
+        ("ip", "iproute2"),
         ("redis-server", "redis-server"),
         ("java", "default-jre-headless"),
         ("mvn", "maven"),

@@ -1,0 +1,327 @@
+//! Three nodes and two apps with two instances each, all on machines of their own, under faults of machines and networks.
+//! Nothing acknowledged is lost, and every block works again within 15 seconds.
+//!
+//! `OUTRIGGER_OUTAGE_SECONDS` selects the long form, with all faults, and says how long each lasts.
+
+mod workload;
+
+use anyhow::{Result, ensure};
+use nix::sys::signal::Signal;
+use outrigger_tests::{
+    App, Node, Start,
+    cluster::{SECRET, listed},
+    http,
+    network::{Machine, Network},
+    tools,
+    wait::eventually,
+};
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, atomic::Ordering},
+    thread,
+    time::Duration,
+};
+use workload::{APP_PORT, APPS, Instance, Ledger, PATIENCE, PORTS};
+
+const RECOVERED_WITHIN: Duration = Duration::from_secs(15);
+const NODES: &str = "node0:50002,node1:50002,node2:50002";
+/// The apps share their state and their lock.
+const COMPONENTS: &str = "\
+{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {name: statestore}, spec: {type: state.outrigger, version: v1, metadata: [{name: keyPrefix, value: none}]}}
+---
+{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {name: lockstore}, spec: {type: lock.outrigger, version: v1, metadata: [{name: keyPrefix, value: none}]}}
+---
+{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {name: pubsub}, spec: {type: pubsub.outrigger, version: v1}}
+";
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Role {
+    Leader,
+    Follower,
+    App,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    /// No connection is closed.
+    PowerLoss,
+    Paused,
+    CutOff,
+    /// It receives nothing, and what it sends arrives.
+    Deaf,
+    /// Connections to it hang, and its own work.
+    Unreachable,
+    CutFromNodes,
+    CutFromOneNode,
+    CutFromApps,
+    FullDisk,
+    NewAddress,
+}
+
+const FAULTS: [Fault; 10] = {
+    use Fault::*;
+    [PowerLoss, Paused, CutOff, Deaf, Unreachable, CutFromNodes, CutFromOneNode, CutFromApps, FullDisk, NewAddress]
+};
+
+/// A machine with its runtime, and with an app unless it is a node.
+struct Host {
+    machine: Machine,
+    runtime: Option<Node>,
+    app: Option<(Arc<Instance>, App)>,
+}
+
+impl Host {
+    fn launch(&mut self, binary: &Path) -> Result<()> {
+        let start = match &self.app {
+            None => listed(Start::sidecar("outrigger").flag("--cluster", &self.machine.name), NODES),
+            Some((instance, _)) => Start::sidecar(instance.app)
+                .app_port(APP_PORT)
+                .environment("OUTRIGGER_DIRECT_PORT", "50002")
+                .resource("components.yaml", COMPONENTS)
+                .flag("--store", &format!("outrigger://{NODES}"))
+                .environment("OUTRIGGER_CLUSTER_SECRET", SECRET),
+        };
+        let start = start.ports(PORTS).data(&self.machine.disk.join("data")).binary(binary);
+        self.runtime = Some(self.machine.run(|| start.launch())?);
+        Ok(())
+    }
+
+    /// Waits until the runtime is ready, and lets the app use it.
+    fn wait_ready(&mut self) -> Result<()> {
+        let runtime = self.runtime.as_mut().unwrap();
+        self.machine.run(|| runtime.wait_ready())?;
+        self.set_active(true);
+        Ok(())
+    }
+
+    fn set_active(&self, is_active: bool) {
+        self.app.iter().for_each(|(it, _)| it.is_active.store(is_active, Ordering::Relaxed));
+    }
+
+    fn has_metric(&self, line: &str) -> bool {
+        let metrics = self.machine.run(|| http::send(PORTS.metrics, "GET", "/metrics", &[], b""));
+        metrics.is_ok_and(|all| all.text().lines().any(|found| found == line))
+    }
+
+    fn lose_power(&mut self) -> Result<()> {
+        self.machine.set_connected(false)?;
+        self.runtime = None;
+        Ok(())
+    }
+
+    /// Ends all faults, and starts the runtime if it has ended.
+    fn repair(&mut self) -> Result<()> {
+        self.machine.set_connected(true)?;
+        self.machine.accept_all()?;
+        self.machine.set_full(false)?;
+        self.runtime.take_if(|runtime| runtime.wait(Duration::ZERO).is_ok());
+        match &self.runtime {
+            Some(runtime) => runtime.signal(Signal::SIGCONT),
+            None => self.launch(&tools::binary()?),
+        }
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        self.app.iter().for_each(|(it, _)| it.is_over.store(true, Ordering::Relaxed));
+    }
+}
+
+/// The nodes, and then the hosts of the apps.
+struct System<'a> {
+    network: &'a Network,
+    hosts: Vec<Host>,
+    ledger: Arc<Ledger>,
+    /// The last part of the newest address.
+    number: u8,
+}
+
+impl<'a> System<'a> {
+    fn start(network: &'a Network, binary: &Path) -> Result<Self> {
+        let (ledger, mut hosts) = (Ledger::new(), Vec::new());
+        for number in 0..7 {
+            let app = (number >= 3).then(|| APPS[usize::from(number % 2)]);
+            let machine = network.add(&format!("{}{number}", app.unwrap_or("node")), number + 1)?;
+            let instance = app.map(|app| Instance::new(&machine.name, app, &ledger));
+            let app = instance.map(|it| machine.run(|| Ok((Arc::clone(&it), it.start()?))));
+            hosts.push(Host { app: app.transpose()?, machine, runtime: None });
+        }
+        let mut system = Self { network, hosts, ledger, number: 7 };
+        system.hosts[..3].iter_mut().try_for_each(|node| node.launch(binary))?;
+        system.wait_for_cluster();
+        system.hosts[3..].iter_mut().try_for_each(|host| host.launch(binary))?;
+        for host in &mut system.hosts[3..] {
+            host.wait_ready()?;
+            host.machine.run(|| host.app.as_ref().unwrap().0.schedule_job())?;
+        }
+        system.wait_until_all_works("the start", None, Duration::ZERO)?;
+        Ok(system)
+    }
+
+    fn wait_for_cluster(&self) {
+        let lines = ["outrigger_cluster_voters 3", "outrigger_cluster_has_leader 1"];
+        let is_member = |node: &Host| lines.iter().all(|line| node.has_metric(line));
+        eventually("three voters", || self.hosts[..3].iter().all(is_member).then_some(()));
+    }
+
+    fn find(&self, role: Role) -> usize {
+        let leads = |node: &Host| node.has_metric("outrigger_cluster_is_leader 1");
+        let leader = eventually("a leader", || self.hosts[..3].iter().position(leads));
+        match role {
+            Role::Leader => leader,
+            Role::Follower => (leader + 1) % 3,
+            // In turn, since one instance of each app dispatches its events.
+            Role::App => 3 + self.ledger.now().as_secs() as usize % 4,
+        }
+    }
+
+    /// Injects `fault`. Returns whether the host can still reach a majority.
+    fn inject(&mut self, fault: Fault, at: usize) -> Result<bool> {
+        let (network, host) = (self.network, &self.hosts[at]);
+        let cut = |mut others: std::ops::Range<usize>| {
+            others.try_for_each(|other| {
+                network.drop_from(&host.machine, &self.hosts[other].machine)?;
+                network.drop_from(&self.hosts[other].machine, &host.machine)
+            })
+        };
+        match fault {
+            Fault::PowerLoss => self.hosts[at].lose_power()?,
+            Fault::Paused => host.runtime.as_ref().unwrap().signal(Signal::SIGSTOP)?,
+            Fault::CutOff => host.machine.set_connected(false)?,
+            Fault::Deaf => host.machine.drop_packets("from all")?,
+            Fault::Unreachable => host.machine.drop_packets("ipproto tcp dport 50002")?,
+            Fault::CutFromNodes => cut(0..3)?,
+            Fault::CutFromOneNode => cut((at + 2) % 3..(at + 2) % 3 + 1)?,
+            Fault::CutFromApps => cut(3..7)?,
+            Fault::FullDisk => host.machine.set_full(true)?,
+            Fault::NewAddress => {
+                self.number += 1;
+                network.set_address(&host.machine, self.number)?;
+            }
+        }
+        use Fault::{CutFromNodes, CutOff, Deaf, Paused, PowerLoss};
+        Ok(!matches!(fault, PowerLoss | Paused | CutOff | Deaf | CutFromNodes))
+    }
+
+    /// Waits for `time`, and until everything works at all hosts but the `lost` one. That must be so from
+    /// [`RECOVERED_WITHIN`] on.
+    fn wait_until_all_works(&self, after: &str, lost: Option<usize>, time: Duration) -> Result<()> {
+        let hosts = self.hosts.iter().enumerate().skip(3).filter(|(at, _)| Some(*at) != lost);
+        let names: Vec<&str> = hosts.map(|(_, host)| &*host.machine.name).collect();
+        let (begun, mut last) = (self.ledger.now(), (Duration::ZERO, Default::default()));
+        thread::sleep(PATIENCE);
+        loop {
+            thread::sleep(Duration::from_millis(250));
+            let since = self.ledger.now() - PATIENCE;
+            let (troubles, waited) = (self.ledger.troubles(&names, since), since - begun);
+            let violations = self.ledger.records().violations.clone();
+            ensure!(violations.is_empty(), "after {after}: {violations:#?}");
+            if !troubles.is_empty() {
+                ensure!(waited < RECOVERED_WITHIN, "after {after}: {troubles:#?}\n{}", self.logs());
+                last = (waited, troubles);
+            } else if waited + PATIENCE >= time {
+                eprintln!("{:4.1} s after {after}; last: {:?}", last.0.as_secs_f64(), last.1.first());
+                return Ok(());
+            }
+        }
+    }
+
+    fn repair(&mut self) -> Result<()> {
+        self.hosts.iter_mut().try_for_each(Host::repair)?;
+        self.hosts.iter_mut().try_for_each(Host::wait_ready)?;
+        self.wait_for_cluster();
+        self.wait_until_all_works("its repair", None, Duration::ZERO)
+    }
+
+    /// Fails if a request to one of the `blocks` that began `since` has failed.
+    fn ensure_no_failure(&self, blocks: impl Fn(&str) -> bool, since: Duration) -> Result<()> {
+        let mut failures = self.ledger.records().failures.clone();
+        failures.retain(|(at, _, block, _)| *at >= since && blocks(block));
+        ensure!(failures.is_empty(), "{failures:#?}\n{}", self.logs());
+        Ok(())
+    }
+
+    /// The last lines of each runtime's log.
+    fn logs(&self) -> String {
+        let tail = |host: &Host| {
+            let log = host.runtime.as_ref().map(Node::log).unwrap_or_default();
+            let lines: Vec<_> = log.lines().collect();
+            format!("--- {}\n{}\n", host.machine.name, lines[lines.len().saturating_sub(12)..].join("\n"))
+        };
+        self.hosts.iter().map(tail).collect()
+    }
+}
+
+fn long_form() -> Result<Option<Duration>> {
+    let seconds = std::env::var("OUTRIGGER_OUTAGE_SECONDS").ok().map(|text| text.parse());
+    Ok(seconds.transpose()?.map(Duration::from_secs))
+}
+
+fn survives(role: Role, short: &[Fault]) -> Result<()> {
+    let time = long_form()?;
+    Network::run(|network| {
+        let mut system = System::start(network, &tools::binary()?)?;
+        let executions = system.ledger.records().executions.clone();
+        ensure!(executions.values().all(|count| *count == 1), "without a fault: {executions:?}");
+        for fault in if time.is_some() { &FAULTS } else { short } {
+            let at = system.find(role);
+            let lost = (!system.inject(*fault, at)?).then_some(at);
+            let what = format!("{fault:?} of {role:?} {}", system.hosts[at].machine.name);
+            system.wait_until_all_works(&what, lost, time.unwrap_or_default())?;
+            system.repair()?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn every_block_outlasts_faults_of_the_leader() -> Result<()> {
+    survives(Role::Leader, &[Fault::PowerLoss, Fault::Unreachable])
+}
+
+#[test]
+fn every_block_outlasts_faults_of_a_follower() -> Result<()> {
+    survives(Role::Follower, &[Fault::CutFromNodes])
+}
+
+#[test]
+fn every_block_outlasts_faults_of_the_host_of_an_app() -> Result<()> {
+    survives(Role::App, &[Fault::PowerLoss, Fault::CutFromApps])
+}
+
+#[test]
+fn no_call_fails_while_the_store_is_away_or_returns() -> Result<()> {
+    let time = long_form()?.unwrap_or(Duration::from_secs(12));
+    Network::run(|network| {
+        let mut system = System::start(network, &tools::binary()?)?;
+        let begun = system.ledger.now();
+        system.hosts[..3].iter_mut().try_for_each(Host::lose_power)?;
+        thread::sleep(time);
+        system.repair()?;
+        system.ensure_no_failure(|block| block == "calls", begun)
+    })
+}
+
+/// With `OUTRIGGER_OLD_BIN` this is an upgrade from that binary.
+#[test]
+fn no_request_fails_while_one_runtime_after_the_other_is_replaced() -> Result<()> {
+    let new = tools::binary()?;
+    let old = std::env::var_os("OUTRIGGER_OLD_BIN").map_or_else(|| new.clone(), PathBuf::from);
+    Network::run(|network| {
+        let mut system = System::start(network, &old)?;
+        let (begun, leader) = (system.ledger.now(), system.find(Role::Leader));
+        for at in (1..=3).map(|step| (leader + step) % 3).chain(3..7) {
+            let host = &mut system.hosts[at];
+            // A deploy stops the app before its sidecar.
+            host.set_active(false);
+            thread::sleep(Duration::from_secs(1));
+            ensure!(host.runtime.as_mut().unwrap().stop()?.success());
+            host.launch(&new)?;
+            host.wait_ready()?;
+            system.wait_for_cluster();
+        }
+        system.wait_until_all_works("the last restart", None, Duration::ZERO)?;
+        system.ensure_no_failure(|_| true, begun)
+    })
+}
