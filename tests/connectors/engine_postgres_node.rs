@@ -2,7 +2,9 @@
 
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
-use outrigger_tests::{ports, Folder, Node, Start, eventually, http, servers::Postgres, tools, wait};
+use outrigger_tests::{
+    Folder, Node, Start, eventually, http, ports, servers::Postgres, tools, wait,
+};
 use serde_json::json;
 use std::{
     process::{Command, Output},
@@ -109,7 +111,8 @@ fn a_paused_holder_is_replaced_and_writes_nothing_more() -> Result<()> {
 #[test]
 fn a_standby_takes_over_and_the_runtimes_of_other_hosts_follow() -> Result<()> {
     let (_, url) = Postgres::shared()?.database()?;
-    let (folders, peer_ports) = ([Folder::new("holder")?, Folder::new("standby")?], [ports::free(), ports::free()]);
+    let (folders, peer_ports) =
+        ([Folder::new("holder")?, Folder::new("standby")?], [ports::free(), ports::free()]);
     let host = |at: usize| {
         let start = Start::sidecar("app").flag("--store", &url).data(folders[at].path());
         start.switch("--enable-mtls").flag("--peer-port", &peer_ports[at].to_string())

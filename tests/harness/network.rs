@@ -122,7 +122,8 @@ impl Network {
     /// # Errors
     /// When `ip` fails.
     pub fn drop_from(&self, machine: &Machine, other: &Machine) -> Result<()> {
-        let address = self.addresses.lock().unwrap_or_else(PoisonError::into_inner)[&other.name].clone();
+        let address =
+            self.addresses.lock().unwrap_or_else(PoisonError::into_inner)[&other.name].clone();
         machine.drop_packets(&format!("from {address}"))
     }
 }

@@ -5,7 +5,7 @@
 
 mod workload;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use outrigger_tests::{
     App, Node, Start,
@@ -60,7 +60,18 @@ enum Fault {
 
 const FAULTS: [Fault; 10] = {
     use Fault::*;
-    [PowerLoss, Paused, CutOff, Deaf, Unreachable, CutFromNodes, CutFromOneNode, CutFromApps, FullDisk, NewAddress]
+    [
+        PowerLoss,
+        Paused,
+        CutOff,
+        Deaf,
+        Unreachable,
+        CutFromNodes,
+        CutFromOneNode,
+        CutFromApps,
+        FullDisk,
+        NewAddress,
+    ]
 };
 
 /// A machine with its runtime, and with an app unless it is a node.
@@ -73,7 +84,9 @@ struct Host {
 impl Host {
     fn launch(&mut self, binary: &Path) -> Result<()> {
         let start = match &self.app {
-            None => listed(Start::sidecar("outrigger").flag("--cluster", &self.machine.name), NODES),
+            None => {
+                listed(Start::sidecar("outrigger").flag("--cluster", &self.machine.name), NODES)
+            }
             Some((instance, _)) => Start::sidecar(instance.app)
                 .app_port(APP_PORT)
                 .environment("OUTRIGGER_DIRECT_PORT", "50002")
@@ -81,14 +94,18 @@ impl Host {
                 .flag("--store", &format!("outrigger://{NODES}"))
                 .environment("OUTRIGGER_CLUSTER_SECRET", SECRET),
         };
-        let start = start.ports(PORTS).data(&self.machine.disk.join("data")).binary(binary);
+        let start = start
+            .flag("--log-format", "text")
+            .ports(PORTS)
+            .data(&self.machine.disk.join("data"))
+            .binary(binary);
         self.runtime = Some(self.machine.run(|| start.launch())?);
         Ok(())
     }
 
     /// Waits until the runtime is ready, and lets the app use it.
     fn wait_ready(&mut self) -> Result<()> {
-        let runtime = self.runtime.as_mut().unwrap();
+        let runtime = self.runtime.as_mut().context("no runtime")?;
         self.machine.run(|| runtime.wait_ready())?;
         self.set_active(true);
         Ok(())
@@ -98,9 +115,12 @@ impl Host {
         self.app.iter().for_each(|(it, _)| it.is_active.store(is_active, Ordering::Relaxed));
     }
 
-    fn has_metric(&self, line: &str) -> bool {
+    fn has_metric(&self, name: &str, value: f64) -> bool {
         let metrics = self.machine.run(|| http::send(PORTS.metrics, "GET", "/metrics", &[], b""));
-        metrics.is_ok_and(|all| all.text().lines().any(|found| found == line))
+        let is_it = |line: &str| {
+            line.strip_prefix(name).is_some_and(|rest| rest.trim().parse() == Ok(value))
+        };
+        metrics.is_ok_and(|all| all.text().lines().any(is_it))
     }
 
     fn lose_power(&mut self) -> Result<()> {
@@ -153,20 +173,22 @@ impl<'a> System<'a> {
         system.hosts[3..].iter_mut().try_for_each(|host| host.launch(binary))?;
         for host in &mut system.hosts[3..] {
             host.wait_ready()?;
-            host.machine.run(|| host.app.as_ref().unwrap().0.schedule_job())?;
+            host.app.iter().try_for_each(|(app, _)| host.machine.run(|| app.schedule_job()))?;
         }
         system.wait_until_all_works("the start", None, Duration::ZERO)?;
         Ok(system)
     }
 
     fn wait_for_cluster(&self) {
-        let lines = ["outrigger_cluster_voters 3", "outrigger_cluster_has_leader 1"];
-        let is_member = |node: &Host| lines.iter().all(|line| node.has_metric(line));
+        let is_member = |node: &Host| {
+            node.has_metric("outrigger_cluster_voters", 3.0)
+                && node.has_metric("outrigger_cluster_has_leader", 1.0)
+        };
         eventually("three voters", || self.hosts[..3].iter().all(is_member).then_some(()));
     }
 
     fn find(&self, role: Role) -> usize {
-        let leads = |node: &Host| node.has_metric("outrigger_cluster_is_leader 1");
+        let leads = |node: &Host| node.has_metric("outrigger_cluster_is_leader", 1.0);
         let leader = eventually("a leader", || self.hosts[..3].iter().position(leads));
         match role {
             Role::Leader => leader,
@@ -187,7 +209,7 @@ impl<'a> System<'a> {
         };
         match fault {
             Fault::PowerLoss => self.hosts[at].lose_power()?,
-            Fault::Paused => host.runtime.as_ref().unwrap().signal(Signal::SIGSTOP)?,
+            Fault::Paused => host.runtime.iter().try_for_each(|it| it.signal(Signal::SIGSTOP))?,
             Fault::CutOff => host.machine.set_connected(false)?,
             Fault::Deaf => host.machine.drop_packets("from all")?,
             Fault::Unreachable => host.machine.drop_packets("ipproto tcp dport 50002")?,
@@ -221,7 +243,11 @@ impl<'a> System<'a> {
                 ensure!(waited < RECOVERED_WITHIN, "after {after}: {troubles:#?}\n{}", self.logs());
                 last = (waited, troubles);
             } else if waited + PATIENCE >= time {
-                eprintln!("{:4.1} s after {after}; last: {:?}", last.0.as_secs_f64(), last.1.first());
+                eprintln!(
+                    "{:4.1} s after {after}; last: {:?}",
+                    last.0.as_secs_f64(),
+                    last.1.first()
+                );
                 return Ok(());
             }
         }
@@ -247,7 +273,11 @@ impl<'a> System<'a> {
         let tail = |host: &Host| {
             let log = host.runtime.as_ref().map(Node::log).unwrap_or_default();
             let lines: Vec<_> = log.lines().collect();
-            format!("--- {}\n{}\n", host.machine.name, lines[lines.len().saturating_sub(12)..].join("\n"))
+            format!(
+                "--- {}\n{}\n",
+                host.machine.name,
+                lines[lines.len().saturating_sub(12)..].join("\n")
+            )
         };
         self.hosts.iter().map(tail).collect()
     }

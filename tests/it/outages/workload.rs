@@ -3,12 +3,19 @@
 use anyhow::{Context, Result, ensure};
 use dapr_durabletask::{task::OrchestrationContext, worker::TaskHubGrpcWorker};
 use outrigger_tests::{
-    App, Reply, app::subscriptions, http::{Connection, Response}, node::Ports, wait::Stopwatch,
+    App, Reply,
+    app::subscriptions,
+    http::{Connection, Response},
+    node::Ports,
+    wait::Stopwatch,
 };
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, atomic::{AtomicBool, Ordering}},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
     time::Duration,
 };
@@ -65,7 +72,7 @@ impl Ledger {
     }
 
     pub(super) fn records(&self) -> MutexGuard<'_, Records> {
-        self.records.lock().unwrap()
+        self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What has not worked for these instances at some time `since`.
@@ -76,14 +83,20 @@ impl Ledger {
                 troubles.insert(format!("{block} at {instance}: {why}"));
             }
         }
-        for (instance, (block, _)) in instances.iter().flat_map(|it| BLOCKS.map(|block| (it, block))) {
+        for (instance, (block, _)) in
+            instances.iter().flat_map(|it| BLOCKS.map(|block| (it, block)))
+        {
             let last = records.successes.get(&((*instance).to_owned(), block));
             if last.is_none_or(|at| *at < since + PATIENCE / 2) {
                 troubles.insert(format!("{block} at {instance}: no answer"));
             }
         }
-        let is_late = |(what, at): &(&String, &Duration)| **at < since && !records.executions.contains_key(*what);
-        troubles.extend(records.promised.iter().find(is_late).map(|(what, _)| format!("{what} is late")));
+        let is_late = |(what, at): &(&String, &Duration)| {
+            **at < since && !records.executions.contains_key(*what)
+        };
+        troubles.extend(
+            records.promised.iter().find(is_late).map(|(what, _)| format!("{what} is late")),
+        );
         for what in ["job of shop", "job of pay", "fenced write"] {
             if records.latest.get(what).is_none_or(|at| *at < since) {
                 troubles.insert(format!("no {what}"));
@@ -122,7 +135,12 @@ pub(super) struct Instance {
 fn send(method: &str, path: &str, headers: &[(&str, &str)], body: &Value) -> Result<Response> {
     let headers = [headers, &[("content-type", "application/json")]].concat();
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    Connection::open(PORTS.http)?.with_timeout(PATIENCE)?.request(method, path, &headers, body.as_bytes())
+    Connection::open(PORTS.http)?.with_timeout(PATIENCE)?.request(
+        method,
+        path,
+        &headers,
+        body.as_bytes(),
+    )
 }
 
 /// The response, if it has one of these statuses.
@@ -144,7 +162,8 @@ impl Instance {
             let instance = Arc::clone(self);
             thread::Builder::new().spawn(move || instance.keep_using(block, request))?;
         }
-        let (instance, runtime) = (Arc::clone(self), tokio::runtime::Builder::new_current_thread().enable_all().build()?);
+        let (instance, runtime) =
+            (Arc::clone(self), tokio::runtime::Builder::new_current_thread().enable_all().build()?);
         thread::Builder::new().spawn(move || {
             while !instance.is_over.load(Ordering::Relaxed) {
                 drop(runtime.block_on(instance.worker().start(Default::default())));
@@ -173,8 +192,15 @@ impl Instance {
         while !self.is_over.load(Ordering::Relaxed) {
             let begun = self.ledger.now();
             match self.is_active.load(Ordering::Relaxed).then(|| request(self, &mut count)) {
-                Some(Ok(())) => drop(self.ledger.records().successes.insert((self.name.clone(), block), begun)),
-                Some(Err(error)) => self.ledger.records().failures.push((begun, self.name.clone(), block, format!("{error:#}"))),
+                Some(Ok(())) => {
+                    self.ledger.records().successes.insert((self.name.clone(), block), begun);
+                }
+                Some(Err(error)) => self.ledger.records().failures.push((
+                    begun,
+                    self.name.clone(),
+                    block,
+                    format!("{error:#}"),
+                )),
                 None => {}
             }
             thread::sleep(PAUSE);
@@ -187,7 +213,8 @@ impl Instance {
         let key_of_app = format!("/v1.0/state/statestore/{key}");
         let read = expect(send("GET", &key_of_app, &[], &Value::Null), &[200, 204])?;
         let value = read.json().as_u64();
-        self.ledger.check(value >= known, || format!("{key} was read as {value:?} after {known:?}"));
+        self.ledger
+            .check(value >= known, || format!("{key} was read as {value:?} after {known:?}"));
         let next = value.unwrap_or(0) + 1;
         let mut item = json!({ "key": key, "value": next });
         if fence.is_none() {
@@ -195,8 +222,12 @@ impl Instance {
             item["etag"] = json!(read.header("etag"));
         }
         let headers: Vec<_> = fence.map(|fence| ("if-fence", fence)).into_iter().collect();
-        let saved = expect(send("POST", "/v1.0/state/statestore", &headers, &json!([item])), &[204, 409, 412])?;
-        let is_new = saved.status != 204 || self.ledger.records().counters.entry(key).or_default().insert(next);
+        let saved = expect(
+            send("POST", "/v1.0/state/statestore", &headers, &json!([item])),
+            &[204, 409, 412],
+        )?;
+        let is_new = saved.status != 204
+            || self.ledger.records().counters.entry(key).or_default().insert(next);
         self.ledger.check(is_new, || format!("{key} was set to {next} twice"));
         Ok(saved.status == 204)
     }
@@ -207,7 +238,8 @@ impl Instance {
 
     fn write_fenced(&self, count: &mut u64) -> Result<()> {
         *count += 1;
-        let (known, owner) = (self.ledger.records().fencing_token, format!("{}-{count}", self.name));
+        let (known, owner) =
+            (self.ledger.records().fencing_token, format!("{}-{count}", self.name));
         let lock = json!({ "resourceId": "till", "lockOwner": owner, "expiryInSeconds": 2 });
         let granted = expect(send("POST", "/v1.0-alpha1/lock/lockstore", &[], &lock), &[200])?;
         let Some(token) = granted.json()["fencingToken"].as_u64() else { return Ok(()) };
@@ -225,7 +257,9 @@ impl Instance {
     /// Publishes the next event of this instance's key, or repeats one that was not acknowledged.
     fn publish(&self, count: &mut u64) -> Result<()> {
         let key = &self.name;
-        let path = format!("/v1.0/publish/pubsub/orders?metadata.partitionKey={key}&metadata.messageId={key}-{count}");
+        let path = format!(
+            "/v1.0/publish/pubsub/orders?metadata.partitionKey={key}&metadata.messageId={key}-{count}"
+        );
         expect(send("POST", &path, &[], &json!([key, count])), &[204])?;
         APPS.iter().for_each(|app| self.ledger.promise(format!("event {key} {count} for {app}")));
         *count += 1;
@@ -233,9 +267,11 @@ impl Instance {
     }
 
     fn receive(&self, event: &Value) {
-        let (key, number) = (event[0].as_str().unwrap(), event[1].as_u64().unwrap());
+        let (key, number) =
+            (event[0].as_str().unwrap_or_default(), event[1].as_u64().unwrap_or_default());
         let name = |number| format!("event {key} {number} for {}", self.app);
-        let is_in_order = number == 0 || self.ledger.records().executions.contains_key(&name(number - 1));
+        let is_in_order =
+            number == 0 || self.ledger.records().executions.contains_key(&name(number - 1));
         self.ledger.check(is_in_order, || format!("{} has overtaken another", name(number)));
         self.ledger.executed(name(number));
     }
@@ -259,7 +295,7 @@ impl Instance {
         worker.registry_mut().add_named_orchestrator("order", order);
         let ledger = Arc::clone(&self.ledger);
         worker.registry_mut().add_named_activity("step", move |_, input| {
-            ledger.executed(serde_json::from_str(&input.unwrap()).unwrap());
+            ledger.executed(input.unwrap_or_default().replace('"', ""));
             async { Ok(None) }
         });
         worker
@@ -267,6 +303,7 @@ impl Instance {
 
     fn call(&self, _: &mut u64) -> Result<()> {
         let other = APPS.iter().find(|app| **app != self.app).context("no other app")?;
-        expect(send("POST", &format!("/v1.0/invoke/{other}/method/total"), &[], &json!(1)), &[200]).map(drop)
+        expect(send("POST", &format!("/v1.0/invoke/{other}/method/total"), &[], &json!(1)), &[200])
+            .map(drop)
     }
 }
