@@ -125,8 +125,7 @@ impl Host {
 
     fn lose_power(&mut self) -> Result<()> {
         self.machine.set_connected(false)?;
-        self.runtime = None;
-        Ok(())
+        self.runtime.take().iter_mut().try_for_each(Node::kill)
     }
 
     /// Ends all faults, and starts the runtime if it has ended.
@@ -145,6 +144,8 @@ impl Host {
 impl Drop for Host {
     fn drop(&mut self) {
         self.app.iter().for_each(|(it, _)| it.is_over.store(true, Ordering::Relaxed));
+        // Without the others a graceful stop takes long.
+        drop(self.runtime.as_mut().map(Node::kill));
     }
 }
 
@@ -201,8 +202,8 @@ impl<'a> System<'a> {
     /// Injects `fault`. Returns whether the host can still reach a majority.
     fn inject(&mut self, fault: Fault, at: usize) -> Result<bool> {
         let (network, host) = (self.network, &self.hosts[at]);
-        let cut = |mut others: std::ops::Range<usize>| {
-            others.try_for_each(|other| {
+        let cut = |others: std::ops::Range<usize>| {
+            others.filter(|other| *other != at).try_for_each(|other| {
                 network.drop_from(&host.machine, &self.hosts[other].machine)?;
                 network.drop_from(&self.hosts[other].machine, &host.machine)
             })
