@@ -90,6 +90,20 @@ impl ClusterFile {
         fs::File::open(folder)?.sync_all()
     }
 
+    /// Like `write`, but a full disk is no error if only the list of nodes has changed: the node can start without that.
+    pub(super) fn write_settings(&self, folder: &Path) -> io::Result<()> {
+        let has_settings = |saved: Self| Self { nodes: self.nodes.clone(), ..saved } == *self;
+        match self.write(folder) {
+            Err(error)
+                if error.kind() == io::ErrorKind::StorageFull
+                    && Self::read(folder)?.is_some_and(has_settings) =>
+            {
+                Ok(())
+            }
+            written => written,
+        }
+    }
+
     /// The addresses of the other nodes.
     pub(crate) fn others(&self) -> Vec<String> {
         self.nodes.iter().filter(|node| **node != self.address).cloned().collect()

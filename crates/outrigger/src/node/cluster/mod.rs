@@ -63,7 +63,7 @@ pub(super) async fn open(
             None => raft::found(&mut replica, &file.address, &**world).map(drop)?,
         }
     }
-    file.write(folder)?;
+    file.write_settings(folder)?;
     let mut options = Options { seeds: file.others(), ..Options::at(file.address.clone()) };
     options.election_timeout =
         file.election_timeout_ms.map_or(options.election_timeout, Duration::from_millis);
