@@ -14,7 +14,7 @@ use outrigger_calls::{
 };
 use outrigger_identity::{
     AUTHORITY_NAME, Authority, AuthoritySettings, ENROL_PATH, EnrolAnswer, EnrolRequest, Identity,
-    KeyRequest, SealKey, Workload, joining,
+    KeyRequest, STORE, SealKey, Workload, joining,
 };
 use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_keyspace::{Space, memory::Memory};
@@ -381,4 +381,28 @@ async fn the_authority_enrols_only_callers_with_a_token() {
     let (status, response) = send(enrolment.encode_to_vec(), ENROL_PATH).await;
     assert_eq!(status, 200, "{response:?}");
     assert_eq!(key.answered(response, "", "a").unwrap().identity().app_id(), "a");
+}
+
+#[tokio::test]
+async fn the_certificate_of_a_named_host_is_not_for_calls() {
+    let world = SimWorld::new(7);
+    let app = App::http(&(world.clone() as Arc<dyn World>), "[]").await;
+    let hosts = Hosts::new(&world, &app).await;
+    let (token, _) = hosts.authority.host_token("south", Duration::from_secs(600)).await.unwrap();
+    let (key, (namespace, app_id)) = (KeyRequest::new().unwrap(), STORE);
+    let request = EnrolRequest {
+        secret: token.secret().to_vec(),
+        key_request: key.request().to_vec(),
+        namespace: namespace.to_owned(),
+        app_id: app_id.to_owned(),
+    };
+    let answer = hosts.authority.enrol(&request, None).await.unwrap();
+    let named = Workload::new(key.answered(answer, namespace, app_id).unwrap(), world.clone());
+    for (caller, is_served) in [(hosts.workload("a").await, true), (named.unwrap(), false)] {
+        let name = Identity::server_name("", "other");
+        let tls = ClientTls::mutual(caller.calling("", "other").unwrap(), &name).unwrap();
+        let channel = AppChannel::secured(hosts.address(), tls, world.clone());
+        let sent = channel.send(Request::new(body::empty()), Deadline::after(&*world, TIMEOUT));
+        assert_eq!(sent.await.is_ok(), is_served);
+    }
 }
