@@ -30,8 +30,7 @@ fn encrypted_values_are_shared_with_dapr() -> Result<()> {
         let node = Start::sidecar("sealed")
             .environment("STATE_KEY", KEY)
             .resource("a.yaml", &component("a", "{name: primaryEncryptionKey, envRef: STATE_KEY}"))
-            .resource("b.yaml", &component("keyless", ""))
-            .resource("c.yaml", &component("raw", "{name: detectEncryption, value: 'false'}"))
+            .resource("b.yaml", &component("raw", ""))
             .ready()?;
         let theirs = |words: &[&str]| dapr(&host, words).map_err(|why| anyhow!(why));
         node.post("/v1.0/state/a", &json!([{ "key": "ours", "value": { "card": 1 } }]))?;
@@ -41,7 +40,6 @@ fn encrypted_values_are_shared_with_dapr() -> Result<()> {
         assert_eq!(theirs(&["get", "sealed||ours"])?.lines().nth(1), Some(&*raw), "{kind}");
         theirs(&["set", "sealed||theirs", THEIRS])?;
         assert_eq!(node.get("/v1.0/state/a/theirs")?.json(), json!({ "paid": true }), "{kind}");
-        assert_eq!(node.get("/v1.0/state/keyless/theirs")?.code(), "ERR_STATE_DECRYPT", "{kind}");
     }
     Ok(())
 }

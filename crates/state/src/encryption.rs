@@ -5,8 +5,8 @@
 //! ```
 //!
 //! The format is shared with other runtimes, so it has no room for a mark of ours: in an external store, a value is
-//! known to be encrypted by its form alone. In the key space its content type says so too. There, a store without keys
-//! can hold any bytes, and still never returns ciphertext as a value.
+//! known to be encrypted by its form alone, and only by a component that has a key. In the key space its content type says
+//! so too. There, a store without keys can hold any bytes, and still never returns ciphertext as a value.
 
 use crate::{Change, Item, Set};
 use aws_lc_rs::aead::{
@@ -38,8 +38,6 @@ pub struct Encryption {
     pub secondary: Option<EncryptionKey>,
     /// Whether the store is another system's.
     pub is_external: bool,
-    /// Whether an external store without keys passes values of the encrypted form as they are, instead of refusing them.
-    pub ignores_form: bool,
 }
 
 /// Why a value could not be encrypted or decrypted.
@@ -167,11 +165,9 @@ impl Encryption {
     }
 
     fn is_encrypted(&self, data: &[u8], content_type: Option<&str>) -> bool {
-        let does_form_count =
-            self.keys().next().is_some() || self.is_external && !self.ignores_form;
         content_type.is_some_and(|it| it.starts_with(MARK))
             || self.keys().any(|key| key.is_named_by(data))
-            || does_form_count && split(data).is_some()
+            || self.keys().next().is_some() && split(data).is_some()
     }
 }
 

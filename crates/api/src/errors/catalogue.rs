@@ -180,9 +180,9 @@ catalogue! {
     STATE_FENCED = "ERR_STATE_FENCED", "", 412, FailedPrecondition,
         "Take the lock (or wait for the slot) again, and read what it protects again before writing.";
     STATE_DECRYPT = "ERR_STATE_DECRYPT", "", 500, FailedPrecondition,
-        "Give the component that key as primaryEncryptionKey or secondaryEncryptionKey; if the store was never encrypted, set its detectEncryption to false.";
+        "Give the component that key as primaryEncryptionKey or secondaryEncryptionKey.";
     STATE_ENCRYPT = "ERR_STATE_ENCRYPT", "", 400, InvalidArgument,
-        "Give the component a primaryEncryptionKey; if the store was never encrypted, set its detectEncryption to false.";
+        "Give the component a primaryEncryptionKey.";
     STORE_NO_MAJORITY = "ERR_STORE_NO_MAJORITY", "", 503, Unavailable,
         "Nothing was changed. Start the nodes that are down; state can still be read with consistency=eventual.";
     LOCK_NOT_CONFIGURED = "ERR_LOCK_STORE_NOT_CONFIGURED", "", 500, FailedPrecondition,

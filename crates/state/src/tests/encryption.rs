@@ -39,7 +39,7 @@ fn stored(encryption: &Encryption, plain: &Item) -> Result<Item, EncryptionError
 }
 
 fn external(primary: Option<EncryptionKey>, secondary: Option<EncryptionKey>) -> Encryption {
-    Encryption { primary, secondary, is_external: true, ignores_form: false }
+    Encryption { primary, secondary, is_external: true }
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn a_value_is_read_with_either_key_and_without_its_key_is_an_error() {
             (None, key("renamed", 32), Ok(plain.clone())),
             (key("old", 64), None, Err(EncryptionError::WrongKey("old".to_owned()))),
             (key("new", 64), None, missing.clone()),
-            (None, None, missing),
+            (None, None, if is_external { Ok(old.clone()) } else { missing }),
         ] {
             assert_eq!(with(primary, secondary).decrypt(old.clone()), expected);
         }
@@ -112,8 +112,8 @@ fn unencrypted_values_pass_unless_they_could_be_ciphertext() {
         }
     }
     let alike = item(VECTORS[0].1, None);
-    assert_eq!(stored(&external(None, None), &alike), Err(EncryptionError::Ambiguous));
-    for raw in [Encryption::default(), Encryption { ignores_form: true, ..external(None, None) }] {
+    assert_eq!(stored(&external(None, key("key-1", 32)), &alike), Err(EncryptionError::Ambiguous));
+    for raw in [Encryption::default(), external(None, None)] {
         assert_eq!(raw.decrypt(stored(&raw, &alike).unwrap()).as_ref(), Ok(&alike));
     }
 }

@@ -322,7 +322,7 @@ async fn encrypted_events_wait_for_a_publisher_that_has_their_key() {
     let systems = Systems::new(0);
     let key = |name: &str| EncryptionKey::from_hex(name, &name.repeat(32));
     let start = |primary, secondary| {
-        let encryption = Encryption { primary, secondary, is_external: true, ignores_form: false };
+        let encryption = Encryption { primary, secondary, is_external: true };
         *systems.encryption.lock().unwrap() = encryption;
         systems.start(true).0
     };

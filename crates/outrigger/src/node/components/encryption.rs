@@ -29,9 +29,7 @@ impl Builder<'_> {
                 component.head.name
             ));
         }
-        let ignores_form = settings.switch("detectEncryption")? == Some(false);
-        let is_external = backend == Backend::External;
-        Ok(Encryption { primary, secondary, is_external, ignores_form })
+        Ok(Encryption { primary, secondary, is_external: backend == Backend::External })
     }
 
     fn key(
