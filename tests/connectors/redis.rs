@@ -136,6 +136,11 @@ async fn errors_name_cause_and_remedy() {
     cli(&["CONFIG", "SET", "maxmemory", "1"]);
     let full = failure(&store).await;
     assert!(full.contains("no memory left"), "{full}");
+    // As the heartbeat of an outbox does.
+    let replace = Set { etag: Some("1".to_owned()), ..Set::new("b", "2") };
+    let replace = vec![Change::Delete(Delete::new("b")), Change::Set(replace)];
+    store.apply(replace.clone(), Vec::new(), due()).await.unwrap();
+    store.apply(replace, Vec::new(), due()).await.unwrap_err();
     store.apply(vec![Change::Delete(Delete::new("b"))], Vec::new(), due()).await.unwrap();
     cli(&["CONFIG", "SET", "maxmemory", "0"]);
     let closed = ports::free().to_string();

@@ -7,6 +7,7 @@
 
 use super::{Shared, TIMEOUT};
 use outrigger_kernel::Deadline;
+use outrigger_keyspace::StoreFault;
 use outrigger_state::{ApplyError, Change, Delete, Set};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, time::Duration};
@@ -69,7 +70,7 @@ impl Shared {
             self.world.sleep(HEARTBEAT).await;
         }
         let (mut missed, mut departures) = (BTreeMap::<Member, u32>::new(), None);
-        let id = self.id();
+        let (id, mut is_failing) = (self.id(), false);
         loop {
             let (sent_at, has_joined) = (self.world.mono(), self.backlog().member_until.is_some());
             let beat = |all: &mut Members| {
@@ -81,7 +82,9 @@ impl Shared {
                     None => all.members.push(Member { id, heartbeats: 0 }),
                 }
             };
-            match self.change_members(beat).await {
+            let changed = self.change_members(beat).await;
+            let was_failing = std::mem::replace(&mut is_failing, changed.is_err());
+            match changed {
                 Ok(all) if !all.has(id) => return,
                 Ok(all) => {
                     self.backlog().member_until = Some(sent_at.plus(LEASE));
@@ -93,7 +96,11 @@ impl Shared {
                         self.scan_within(Duration::ZERO);
                     }
                 }
-                Err(why) => tracing::debug!(why, "the outbox could not store its heartbeat"),
+                Err(_) if was_failing => {}
+                Err(why) => tracing::warn!(
+                    why,
+                    "committed events wait: the outbox cannot store its heartbeat"
+                ),
             }
             self.world.sleep(HEARTBEAT).await;
         }
@@ -119,7 +126,14 @@ impl Shared {
                     Change::Set(Set { etag, content_type, ..set.first_write() })
                 }
             };
-            match self.store.apply(vec![write], Deadline::after(&*self.world, TIMEOUT)).await {
+            let due = Deadline::after(&*self.world, TIMEOUT);
+            let mut applied = self.store.apply(vec![write.clone()], due).await;
+            if matches!(applied, Err(ApplyError::Store(StoreFault::Full(_)))) {
+                // Only publishing makes room. Redis takes a transaction that begins by deleting, and checks its etags first.
+                let delete = Change::Delete(Delete::new(self.members_key()));
+                applied = self.store.apply(vec![delete, write], due).await;
+            }
+            match applied {
                 Ok(()) => return Ok(all),
                 Err(ApplyError::EtagMismatch { .. }) => {}
                 Err(error) => return Err(error.to_string()),
