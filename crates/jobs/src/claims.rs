@@ -14,6 +14,9 @@ use outrigger_keyspace::{Level, StoreFault, TransactError, Tx};
 use outrigger_work::{Row, Scan, planted::Bug};
 use prost::Message;
 
+/// By how many milliseconds the clocks of two hosts may differ and both be right.
+const CLOCKS_APART_MS: u64 = 60_000;
+
 /// The size of the jobs after which a commit claims no more.
 const COMMIT_BYTES: usize = 1 << 20;
 /// How long a claim counts as standing without another look at the store.
@@ -103,7 +106,8 @@ impl Jobs {
         if is_late { Err(CallFailure::Withdrawn) } else { Ok(now) }
     }
 
-    /// Stores `job` under `name`, unless the job there has its schedule or the slot is lost.
+    /// Stores `job` under `name`, unless the job there has its schedule or the slot is lost. One that last ran in the
+    /// future is replaced too: its next time comes from a wrong clock.
     pub(crate) async fn ensure(
         &self,
         name: &str,
@@ -112,7 +116,11 @@ impl Jobs {
     ) -> Result<(), StoreFault> {
         let body = async |tx: Tx| {
             let known = self.read(&tx, name).await?;
-            let is_there = known.as_ref().is_some_and(|known| known.schedule == job.schedule);
+            let latest_ms = self.space.world().wall().0 + CLOCKS_APART_MS;
+            let is_there = known.as_ref().is_some_and(|known| {
+                known.schedule == job.schedule
+                    && known.last.as_ref().is_none_or(|last| last.ended_ms <= latest_ms)
+            });
             if !is_there && fence.holds(&tx).await? {
                 known.inspect(|known| self.remove(&tx, name, known));
                 self.put(&tx, name, job);

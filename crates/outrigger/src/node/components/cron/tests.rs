@@ -250,3 +250,18 @@ async fn a_missed_tick_is_made_up_for_after_a_restart_but_not_by_a_binding_that_
         assert_eq!(app.calls_until(35).await, expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_binding_that_ran_under_a_clock_that_was_ahead_begins_anew_at_the_next_start() {
+    let world = SimWorld::new(1);
+    let space = Space::new(Memory::new(Arc::clone(&world) as _), Arc::clone(&world) as _);
+    let app = App::on(space, world.mono());
+    world.jump_wall(86_400_000);
+    let wrong = app.start("@every 10s");
+    assert!(!app.calls_until(30).await.is_empty());
+    wrong.abort();
+    app.until(40).await;
+    world.jump_wall(-86_400_000);
+    let _right = app.start("@every 10s");
+    assert!(app.calls_until(80).await.len() >= 3);
+}
