@@ -241,3 +241,26 @@ fn a_sidecar_starts_without_its_store_and_joins_it_later() -> Result<()> {
     eventually("a call", || invoked(&node, "shop"));
     Ok(())
 }
+
+#[test]
+fn calls_avoid_an_instance_that_dies_together_with_the_store() -> Result<()> {
+    let (member, apps) = (Member::new()?, [app("one")?, app("two")?]);
+    let start = |app_id| sidecar(app_id).environment("OUTRIGGER_CLUSTER_SECRET", SECRET);
+    let mut node = member.place(start("node")).ready()?;
+    let user = |app_id| start(app_id).flag("--store", &format!("outrigger://{}", member.address));
+    let _one = user("pay").app_port(apps[0].port).ready()?;
+    let mut two = user("pay").app_port(apps[1].port).ready()?;
+    let shop = user("shop").ready()?;
+    for name in ["one", "two", "one", "two"] {
+        eventually("a call", || invoked(&shop, "pay").filter(|answer| answer.contains(name)));
+    }
+    node.kill()?;
+    two.kill()?;
+    eventually("a closed route", || {
+        shop.log().contains("cannot be reached directly").then_some(())
+    });
+    for _ in 0..10 {
+        assert_eq!(invoked(&shop, "pay").as_deref(), Some("\"one\""));
+    }
+    Ok(())
+}

@@ -585,7 +585,7 @@ impl AppChannel {
     /// preferred.
     pub(crate) fn is_away(&self) -> bool {
         match &self.remote {
-            _ if self.peer.as_ref().is_some_and(PeerApp::is_suspected) => true,
+            _ if self.peer.as_ref().is_some_and(PeerApp::is_away) => true,
             Some(remote) => remote.is_away(),
             None => self.route.load().pool.is_away(),
         }

@@ -9,14 +9,18 @@ use crate::{
 };
 use arc_swap::ArcSwap;
 use http::{Request, StatusCode, Uri};
-use outrigger_kernel::{Deadline, World};
+use outrigger_kernel::{Deadline, Mono, World};
 use std::{
     fmt,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Duration,
 };
+
+/// How long other instances are preferred after a route has closed: until missing heartbeats would have been noticed.
+const AWAY_FOR: Duration = Duration::from_secs(15);
 
 /// The connections to one runtime, which all of its apps share.
 pub struct DirectRoute {
@@ -24,7 +28,8 @@ pub struct DirectRoute {
     tls: Arc<ClientTls>,
     pool: ArcSwap<Opaque<Arc<Pool>>>,
     is_open: AtomicBool,
-    has_been_open: AtomicBool,
+    /// When a probe last succeeded, in nanoseconds of the monotonic clock; 0 if none has.
+    answered_at: AtomicU64,
     world: Arc<dyn World>,
 }
 
@@ -44,8 +49,8 @@ impl DirectRoute {
     #[must_use]
     pub fn new(address: PeerAddress, tls: Arc<ClientTls>, world: Arc<dyn World>) -> Arc<Self> {
         let pool = ArcSwap::from_pointee(new_pool(&address, &tls, &world));
-        let (is_open, has_been_open) = (AtomicBool::new(false), AtomicBool::new(false));
-        Arc::new(Self { address, tls, pool, is_open, has_been_open, world })
+        let (is_open, answered_at) = (AtomicBool::new(false), AtomicU64::new(0));
+        Arc::new(Self { address, tls, pool, is_open, answered_at, world })
     }
 
     /// Opens the route if the process `name` answers there by `deadline`, and closes it otherwise.
@@ -65,8 +70,9 @@ impl DirectRoute {
         if probed.is_err() {
             // The connections may be dead without being closed. Calls in flight keep theirs.
             self.pool.store(Arc::new(new_pool(&self.address, &self.tls, &self.world)));
+        } else {
+            self.answered_at.store(self.world.mono().0.max(1), Ordering::Relaxed);
         }
-        self.has_been_open.fetch_or(probed.is_ok(), Ordering::Relaxed);
         self.is_open.store(probed.is_ok(), Ordering::Relaxed);
         probed
     }
@@ -79,7 +85,13 @@ impl DirectRoute {
 
     /// Whether calls take this route. While the relay carries no heartbeats either, one that has worked is the better try.
     pub(crate) fn is_preferred(&self, is_suspected: bool) -> bool {
-        self.is_open() || is_suspected && self.has_been_open.load(Ordering::Relaxed)
+        self.is_open() || is_suspected && self.answered_at.load(Ordering::Relaxed) > 0
+    }
+
+    /// Whether the route has just closed. Most likely the runtime is gone, which the relay cannot tell before a request is sent.
+    pub(crate) fn is_away(&self) -> bool {
+        let at = self.answered_at.load(Ordering::Relaxed);
+        !self.is_open() && at > 0 && self.world.mono().since(Mono(at)) < AWAY_FOR
     }
 
     pub(crate) fn pool(&self) -> Arc<Pool> {

@@ -100,7 +100,12 @@ impl PeerApp {
         self.direct.as_deref().filter(|direct| direct.is_preferred(self.is_suspected()))
     }
 
-    pub(crate) fn is_suspected(&self) -> bool {
+    /// Whether its process is suspected, or has just stopped answering directly.
+    pub(crate) fn is_away(&self) -> bool {
+        self.is_suspected() || self.direct.as_ref().is_some_and(|direct| direct.is_away())
+    }
+
+    fn is_suspected(&self) -> bool {
         self.suspected.load(Ordering::Relaxed)
     }
 
