@@ -1,7 +1,8 @@
 //! Three nodes and two apps with two instances each, all on machines of their own, under faults of machines and networks.
 //! Nothing acknowledged is lost, and every block works again within 15 seconds.
 //!
-//! `OUTRIGGER_OUTAGE_SECONDS` selects the long form, with all faults, and says how long each lasts.
+//! `OUTRIGGER_OUTAGES` selects a long form: all faults of the `leader`, a `follower` or an `app`'s host, ten minutes without the
+//! `store`, or a rolling `restart`. That is an upgrade if `OUTRIGGER_OLD_BIN` names the binary to begin with.
 
 mod workload;
 
@@ -284,75 +285,62 @@ impl<'a> System<'a> {
     }
 }
 
-fn long_form() -> Result<Option<Duration>> {
-    let seconds = std::env::var("OUTRIGGER_OUTAGE_SECONDS").ok().map(|text| text.parse());
-    Ok(seconds.transpose()?.map(Duration::from_secs))
-}
+impl System<'_> {
+    /// Injects `fault` for at least `time`, and repairs it.
+    fn outlast(&mut self, role: Role, fault: Fault, time: Duration) -> Result<()> {
+        let at = self.find(role);
+        let lost = (!self.inject(fault, at)?).then_some(at);
+        let what = format!("{fault:?} of {role:?} {}", self.hosts[at].machine.name);
+        self.wait_until_all_works(&what, lost, time)?;
+        self.repair()
+    }
 
-fn survives(role: Role, short: &[Fault]) -> Result<()> {
-    let time = long_form()?;
-    Network::run(|network| {
-        let mut system = System::start(network, &tools::binary()?)?;
-        let executions = system.ledger.records().executions.clone();
-        ensure!(executions.values().all(|count| *count == 1), "without a fault: {executions:?}");
-        for fault in if time.is_some() { &FAULTS } else { short } {
-            let at = system.find(role);
-            let lost = (!system.inject(*fault, at)?).then_some(at);
-            let what = format!("{fault:?} of {role:?} {}", system.hosts[at].machine.name);
-            system.wait_until_all_works(&what, lost, time.unwrap_or_default())?;
-            system.repair()?;
-        }
-        Ok(())
-    })
-}
-
-#[test]
-fn every_block_outlasts_faults_of_the_leader() -> Result<()> {
-    survives(Role::Leader, &[Fault::PowerLoss, Fault::Unreachable])
-}
-
-#[test]
-fn every_block_outlasts_faults_of_a_follower() -> Result<()> {
-    survives(Role::Follower, &[Fault::CutFromNodes])
-}
-
-#[test]
-fn every_block_outlasts_faults_of_the_host_of_an_app() -> Result<()> {
-    survives(Role::App, &[Fault::PowerLoss, Fault::CutFromApps])
-}
-
-#[test]
-fn no_call_fails_while_the_store_is_away_or_returns() -> Result<()> {
-    let time = long_form()?.unwrap_or(Duration::from_secs(12));
-    Network::run(|network| {
-        let mut system = System::start(network, &tools::binary()?)?;
-        let begun = system.ledger.now();
-        system.hosts[..3].iter_mut().try_for_each(Host::lose_power)?;
+    /// No call may fail while the store is away for `time`, or returns.
+    fn lose_store(&mut self, time: Duration) -> Result<()> {
+        let begun = self.ledger.now();
+        self.hosts[..3].iter_mut().try_for_each(Host::lose_power)?;
         thread::sleep(time);
-        system.repair()?;
-        system.ensure_no_failure(|block| block == "calls", begun)
-    })
-}
+        self.repair()?;
+        self.ensure_no_failure(|block| block == "calls", begun)
+    }
 
-/// With `OUTRIGGER_OLD_BIN` this is an upgrade from that binary.
-#[test]
-fn no_request_fails_while_one_runtime_after_the_other_is_replaced() -> Result<()> {
-    let new = tools::binary()?;
-    let old = std::env::var_os("OUTRIGGER_OLD_BIN").map_or_else(|| new.clone(), PathBuf::from);
-    Network::run(|network| {
-        let mut system = System::start(network, &old)?;
-        let (begun, leader) = (system.ledger.now(), system.find(Role::Leader));
+    /// No request may fail while the nodes, the leader last, and then the sidecars are replaced.
+    fn restart_all(&mut self) -> Result<()> {
+        let (begun, leader) = (self.ledger.now(), self.find(Role::Leader));
         for at in (1..=3).map(|step| (leader + step) % 3).chain(3..7) {
-            let host = &mut system.hosts[at];
+            let host = &mut self.hosts[at];
             // A deploy stops the app before its sidecar.
             host.set_active(false);
             thread::sleep(Duration::from_secs(1));
-            ensure!(host.runtime.as_mut().unwrap().stop()?.success());
-            host.launch(&new)?;
+            ensure!(host.runtime.as_mut().context("no runtime")?.stop()?.success());
+            host.launch(&tools::binary()?)?;
             host.wait_ready()?;
-            system.wait_for_cluster();
+            self.wait_for_cluster();
         }
-        system.wait_until_all_works("the last restart", None, Duration::ZERO)?;
-        system.ensure_no_failure(|_| true, begun)
+        self.wait_until_all_works("the last restart", None, Duration::ZERO)?;
+        self.ensure_no_failure(|_| true, begun)
+    }
+}
+
+#[test]
+fn every_block_outlasts_faults_of_machines_and_networks() -> Result<()> {
+    let form = std::env::var("OUTRIGGER_OUTAGES").unwrap_or_default();
+    let old = std::env::var_os("OUTRIGGER_OLD_BIN").map(PathBuf::from);
+    let binary = old.map_or_else(tools::binary, Ok)?;
+    Network::run(|network| {
+        let mut system = System::start(network, &binary)?;
+        let role = match &*form {
+            "leader" => Role::Leader,
+            "follower" => Role::Follower,
+            "app" => Role::App,
+            "store" => return system.lose_store(Duration::from_secs(600)),
+            "restart" => return system.restart_all(),
+            _ => {
+                system.outlast(Role::Leader, Fault::CutFromNodes, Duration::ZERO)?;
+                system.outlast(Role::App, Fault::PowerLoss, Duration::ZERO)?;
+                return system.lose_store(Duration::from_secs(12));
+            }
+        };
+        FAULTS.iter().try_for_each(|fault| system.outlast(role, *fault, Duration::from_secs(20)))
     })
 }

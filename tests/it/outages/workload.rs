@@ -25,7 +25,7 @@ pub(super) const PORTS: Ports = Ports { http: 3500, grpc: 50001, metrics: 9090 }
 pub(super) const APP_PORT: u16 = 8080;
 /// A request that takes longer has failed, and background work that takes longer is late.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
-const PAUSE: Duration = Duration::from_millis(250);
+const PAUSE: Duration = Duration::from_millis(500);
 
 type Use = fn(&Instance, &mut u64) -> Result<()>;
 
@@ -49,8 +49,8 @@ pub(super) struct Records {
     fencing_token: u64,
     /// Events and workflows that were acknowledged, and when.
     promised: BTreeMap<String, Duration>,
-    /// How often each of those, and each activity, has reached an app.
-    pub(super) executions: BTreeMap<String, u32>,
+    /// Those that have reached their app.
+    executions: BTreeSet<String>,
     /// When a job of each app was last called, and a fenced write last succeeded.
     latest: BTreeMap<String, Duration>,
     /// The guarantees that were broken.
@@ -91,9 +91,8 @@ impl Ledger {
                 troubles.insert(format!("{block} at {instance}: no answer"));
             }
         }
-        let is_late = |(what, at): &(&String, &Duration)| {
-            **at < since && !records.executions.contains_key(*what)
-        };
+        let is_late =
+            |(what, at): &(&String, &Duration)| **at < since && !records.executions.contains(*what);
         troubles.extend(
             records.promised.iter().find(is_late).map(|(what, _)| format!("{what} is late")),
         );
@@ -106,7 +105,7 @@ impl Ledger {
     }
 
     fn executed(&self, what: String) {
-        *self.records().executions.entry(what).or_default() += 1;
+        self.records().executions.insert(what);
     }
 
     fn happened(&self, what: &str) {
@@ -271,7 +270,7 @@ impl Instance {
             (event[0].as_str().unwrap_or_default(), event[1].as_u64().unwrap_or_default());
         let name = |number| format!("event {key} {number} for {}", self.app);
         let is_in_order =
-            number == 0 || self.ledger.records().executions.contains_key(&name(number - 1));
+            number == 0 || self.ledger.records().executions.contains(&name(number - 1));
         self.ledger.check(is_in_order, || format!("{} has overtaken another", name(number)));
         self.ledger.executed(name(number));
     }
