@@ -123,6 +123,7 @@ fn a_standby_takes_over_and_the_runtimes_of_other_hosts_follow() -> Result<()> {
     ensure!(standby.log().contains("copy it from the holder"), "{}", standby.log());
     assert_eq!(standby.get("/v1.0/healthz/outbound")?.status, 204);
     assert_ne!(standby.get("/v1.0/healthz")?.status, 204);
+    ensure!(!standby.get("/v1.0/healthz?components=true")?.text().contains("is away"));
     let name = std::fs::read_dir(folders[0].join("stores"))?.next().unwrap()?.file_name();
     let seal = |at: usize| folders[at].join("stores").join(&name).join("identity.seal");
     std::fs::copy(seal(0), seal(1))?;

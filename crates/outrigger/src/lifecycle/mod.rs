@@ -135,6 +135,7 @@ pub(crate) async fn start(
         sidecars.push(node.add_app(app.settings.clone(), options.when_taken).await?);
     }
     node.stand_by().await;
+    node.watch_store();
     node.start_identities(options.when_taken).await?;
     node.join_registry().await;
     if options.banner {

@@ -38,6 +38,7 @@ use crate::{
     settings::{
         Environment,
         app::AppSettings,
+        catalogue::ADMIN_TOKEN_VARIABLES,
         node::{DataLocation, NodeSettings},
     },
     telemetry::{self, Exporter},
@@ -248,6 +249,12 @@ impl Node {
         settings: AppSettings,
         when_taken: WhenTaken,
     ) -> Result<Arc<Sidecar>, Failure> {
+        let blank = ADMIN_TOKEN_VARIABLES.iter().find(|name| self.environment.is_blank(name));
+        if let Some(name) = blank.filter(|_| settings.api.admin_token.is_none()) {
+            self.notice([Notice::plain(format!(
+                "{name} is empty: operators' routes are open to all"
+            ))]);
+        }
         let sidecar = Sidecar::start(self, settings, when_taken).await?;
         self.sidecars().push(Arc::clone(&sidecar));
         self.merge_endpoints();
@@ -547,21 +554,20 @@ impl Node {
                 let known = node.engines.peers().map(|peers| peers.heartbeats().report());
                 Some(NodesReport { hosts: node.hosts(), ..known.unwrap_or_default() })
             });
-            self.watch_store(&metrics);
             metrics
         };
         Arc::clone(self.metrics.get_or_init(made))
     }
 
-    /// Reports the outages of the durable store, where there is one.
-    fn watch_store(&self, metrics: &Metrics) {
+    /// Reports the outages of the durable store, where there is one. Call it after adding apps.
+    pub(crate) fn watch_store(&self) {
         let place = match &self.settings.data {
             DataLocation::Folder(folder) => format!("the data folder {}", folder.display()),
             DataLocation::Host(host) => host.to_string(),
             DataLocation::Database(_) => "in PostgreSQL".to_owned(),
             DataLocation::Memory => return,
         };
-        if let Ok(Some(space)) = self.engines.durable() {
+        if let (Ok(Some(space)), Some(metrics)) = (self.engines.durable(), self.metrics.get()) {
             let watching = Box::pin(watch_store(metrics, space, place));
             let watching = self.closing.clone().run_until_cancelled_owned(watching);
             drop(

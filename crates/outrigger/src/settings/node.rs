@@ -225,10 +225,15 @@ impl StoreHost {
         };
         let addresses =
             text.strip_prefix("outrigger://").and_then(cluster::addresses).ok_or_else(unusable)?;
-        let at = cluster::host_and_port(&addresses[0]);
         let stores = data_dir::choose(layers.text("data.dir"), environment)?.join("stores");
+        let folder_of = |address: &String| {
+            let (host, port) = cluster::host_and_port(address);
+            stores.join(format!("{}_{port}", host.replace(':', "-")))
+        };
+        // The certificate is found again if the list has changed.
+        let known = addresses.iter().map(folder_of).find(|folder| folder.exists());
         Ok(Self {
-            folder: stores.join(format!("{}_{}", at.0.replace(':', "-"), at.1)),
+            folder: known.unwrap_or_else(|| folder_of(&addresses[0])),
             addresses,
             secret,
             token: layers.owned("identity.join-token"),

@@ -37,6 +37,11 @@ impl Environment {
         let found = self.0.iter().find(|(key, _)| key == name);
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
+
+    /// Whether the variable `name` is set to nothing but white space.
+    pub(crate) fn is_blank(&self, name: &str) -> bool {
+        self.0.iter().any(|(key, value)| key == name && value.trim().is_empty())
+    }
 }
 
 impl FromIterator<(String, String)> for Environment {

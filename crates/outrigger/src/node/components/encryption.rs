@@ -23,6 +23,12 @@ impl Builder<'_> {
     ) -> Result<Encryption, Failure> {
         let [primary, secondary] = KEY_SETTINGS.map(|name| self.key(component, settings, name));
         let (primary, secondary) = (primary?, secondary?);
+        if primary.is_none() && secondary.is_none() && component.entry(KEY_SETTINGS[0]).is_some() {
+            self.notices.push(format!(
+                "the primaryEncryptionKey of {} is empty: its values are stored unencrypted",
+                component.head.name
+            ));
+        }
         if primary.is_none() && secondary.is_some() {
             self.notices.push(format!(
                 "{} has no primaryEncryptionKey: it reads encrypted values, and writes unencrypted ones",

@@ -129,7 +129,12 @@ impl StoreHosts {
                 )
             }));
         let response = channel.send_with(request, timeouts).await.map_err(|error| match error {
-            CallError::Tls { .. } => io::Error::new(io::ErrorKind::PermissionDenied, error),
+            // A connection that is merely reset during the handshake says nothing about trust.
+            CallError::Tls { ref reason, .. }
+                if reason.contains("certificate") || reason.contains("alert") =>
+            {
+                io::Error::new(io::ErrorKind::PermissionDenied, error)
+            }
             CallError::Timeout { .. } => {
                 self.reconnect(host);
                 io::Error::other(error)
