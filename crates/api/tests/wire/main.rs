@@ -46,7 +46,11 @@ mod topics;
 mod workflows;
 
 #[cfg(test)]
-#[expect(unreachable_pub, reason = "shared with the end-to-end tests, a crate of their own")]
+#[expect(
+    unreachable_pub,
+    dead_code,
+    reason = "shared with the end-to-end tests, a crate of their own"
+)]
 #[path = "../../../../tests/harness/http.rs"]
 mod http;
 #[cfg(test)]
