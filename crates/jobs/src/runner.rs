@@ -8,7 +8,7 @@ use crate::{
     claims::Claiming,
     operations::{Jobs, NewJob},
     progress::CallFailure,
-    tables::{Claim, DUE, Due, Job},
+    tables::{Claim, DUE, Due, Job, Missed},
 };
 use futures_util::future::join_all;
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
@@ -236,10 +236,20 @@ impl Runner {
     /// Claims jobs as they become due, and starts their calls. Returns when the slot drains or the session is lost.
     async fn dispatch(self: &Arc<Self>, owner: &Arc<Owner>) {
         let (world, mut timers, mut is_first) = (self.world(), self.timers(), true);
+        // A job that makes up all missed times stays due earlier than any other. After a call, it lets the others pass.
+        let mut had_a_turn = BTreeSet::new();
         loop {
             let due = async {
-                let rows = self.room().await.min(CLAIMS_MAX);
-                timers.due(Limit { rows, ..Limit::NONE }, |_| false).await
+                let limit = Limit { rows: self.room().await.min(CLAIMS_MAX), ..Limit::NONE };
+                if !had_a_turn.is_empty() {
+                    let others =
+                        timers.due_now(limit, |(.., name)| had_a_turn.contains(name)).await;
+                    if !others.is_empty() {
+                        return others;
+                    }
+                    had_a_turn.clear();
+                }
+                timers.due(limit, |_| false).await
             };
             let due = unless(&owner.slot.draining, unless(&owner.leave, due)).await;
             let Some(due) = due.flatten() else { return };
@@ -250,7 +260,13 @@ impl Runner {
             let mut is_repeat = false;
             let commit = || self.jobs.claim(claiming, std::mem::replace(&mut is_repeat, true));
             let Some(claimed) = until_done(world, STORE, commit).await else { return };
+            if !claimed.iter().any(|(_, job)| job.missed() == Missed::All) {
+                had_a_turn.clear();
+            }
             for (name, job) in claimed {
+                if job.missed() == Missed::All {
+                    had_a_turn.insert(name.clone());
+                }
                 self.in_flight.send_modify(|in_flight| {
                     in_flight.claims.insert((claim.id, name.clone()));
                     in_flight.bytes += job.data.len();

@@ -8,7 +8,7 @@ use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_sim::SimWorld;
 use std::{
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -26,15 +26,16 @@ struct App {
     takes: AtomicU64,
     /// How many seconds the next call waits for its turn.
     waits: AtomicU64,
+    calls_max: OnceLock<usize>,
     is_away: AtomicBool,
     is_healthy: watch::Sender<bool>,
 }
 
 impl App {
     fn new(world: &Arc<SimWorld>) -> Arc<Self> {
-        let (calls, fails, takes, waits, is_away) = Default::default();
+        let (calls, fails, takes, waits, calls_max, is_away) = Default::default();
         let (world, is_healthy) = (Arc::clone(world), watch::Sender::new(true));
-        Arc::new(Self { world, calls, fails, takes, waits, is_away, is_healthy })
+        Arc::new(Self { world, calls, fails, takes, waits, calls_max, is_away, is_healthy })
     }
 
     async fn until_healthy(&self, wanted: bool) {
@@ -76,6 +77,10 @@ impl Handler for App {
 
     fn until_unready(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.until_healthy(false))
+    }
+
+    fn calls_max(&self) -> Option<usize> {
+        self.calls_max.get().copied()
     }
 }
 

@@ -63,6 +63,12 @@ impl<K: KeyTuple, V: Record> Timers<K, V> {
         self.wait(limit, is_busy).await
     }
 
+    /// Like [`Timers::due`], but returns at once if no timer is due.
+    pub async fn due_now(&mut self, limit: Limit, is_busy: impl Fn(&K) -> bool) -> Vec<Row<K, V>> {
+        self.cursor = None;
+        until_done(&**self.space.world(), "timers", || self.look(limit, &is_busy)).await.due
+    }
+
     /// Like [`Timers::due`], but goes on after the timers that it has returned, so that a backlog of due timers costs
     /// little. It starts over after a minute, for timers that were set in the past or whose clock was set back.
     pub async fn newly_due(&mut self, limit: Limit) -> Vec<Row<K, V>> {

@@ -18,6 +18,25 @@ async fn an_interval_does_not_drift_and_calls_do_not_overlap() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn jobs_that_catch_up_take_turns_with_the_others() {
+    let setup = Setup::new();
+    setup.app.takes.store(1, Relaxed);
+    setup.app.calls_max.set(1).unwrap();
+    for name in ["a", "b"] {
+        setup.add(name, NewJob { missed: Some(Missed::All), ..every("@every 1s") }).await;
+    }
+    setup.pass(900).await;
+    for name in ["x", "y"] {
+        setup.add(name, setup.at(900)).await;
+    }
+    let _process = setup.process();
+    setup.pass(10).await;
+    let calls = setup.app.calls.lock().unwrap();
+    let names: String = calls.iter().map(|(name, _)| name.as_str()).take(8).collect();
+    assert_eq!(names, "abxabyab");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_job_ends_with_its_repeats_or_its_lifetime() {
     let setup = Setup::new();
     let _process = setup.process();
