@@ -141,9 +141,24 @@ impl Jobs {
     /// # Errors
     /// See [`JobError`].
     pub async fn add(&self, name: &str, new: NewJob, overwrite: bool) -> Result<(), JobError> {
+        self.add_as_of(self.space.world().wall(), name, new, overwrite).await
+    }
+
+    /// Like [`Jobs::add`], with a schedule that counts from `now`. A caller that has computed the job's end from the
+    /// clock passes that reading, so that a run at the very end is not a millisecond too late.
+    ///
+    /// # Errors
+    /// See [`JobError`].
+    pub async fn add_as_of(
+        &self,
+        now: Wall,
+        name: &str,
+        new: NewJob,
+        overwrite: bool,
+    ) -> Result<(), JobError> {
         check(name.trim())?;
         check(name)?;
-        let job = self.planned(new)?;
+        let job = Self::planned(new, now)?;
         let body = async |tx: Tx| {
             if let Some((known, _)) = tx.get(&JOBS, &self.key(name)).await? {
                 if !overwrite {
@@ -158,8 +173,7 @@ impl Jobs {
         Ok(())
     }
 
-    pub(crate) fn planned(&self, new: NewJob) -> Result<Job, JobError> {
-        let now = self.space.world().wall();
+    pub(crate) fn planned(new: NewJob, now: Wall) -> Result<Job, JobError> {
         let first = match &new.schedule {
             None => None,
             Some(text) if text.len() > SCHEDULE_BYTES_MAX => {

@@ -34,15 +34,17 @@ async fn add(x: Call, request: Request<pb::ScheduleJobRequest>) -> Answer<pb::Sc
     let pb::ScheduleJobRequest { job, overwrite } = request.into_inner();
     let job = job.ok_or_else(|| Fault::new(&catalogue::JOB_TIME, "the request has no job"))?;
     let data = job.data.unwrap_or_default();
+    let now = x.host.world.wall();
     let new = NewJob {
         schedule: job.schedule.filter(|text| !text.is_empty()),
         repeats: job.repeats,
         data_type: data.type_url,
         data: data.value,
         failure_policy: job.failure_policy.map(|policy| failure_policy(&policy)),
-        ..timed(x.host.world.wall(), WrittenTimes { due: job.due_time, ends: job.ttl })?
+        ..timed(now, WrittenTimes { due: job.due_time, ends: job.ttl })?
     };
-    find(&x.host)?.add(&job.name, new, overwrite).await.map_err(|error| fault(&error))?;
+    let added = find(&x.host)?.add_as_of(now, &job.name, new, overwrite).await;
+    added.map_err(|error| fault(&error))?;
     Ok(Response::new(pb::ScheduleJobResponse {}))
 }
 

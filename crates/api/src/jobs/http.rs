@@ -77,6 +77,7 @@ async fn add(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     };
     let data = data::stored(parsed.content)
         .map_err(|error| malformed(&format!("could not read the job's data: {error}")))?;
+    let now = x.host.world.wall();
     let new = NewJob {
         schedule: parsed.schedule.filter(|text| !text.is_empty()),
         repeats: count("repeats", parsed.repeats)?,
@@ -84,9 +85,10 @@ async fn add(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         is_json: true,
         failure_policy: parsed.failure_policy.map(failure_policy).transpose()?,
         missed,
-        ..timed(x.host.world.wall(), WrittenTimes { due: parsed.due, ends: parsed.ends })?
+        ..timed(now, WrittenTimes { due: parsed.due, ends: parsed.ends })?
     };
-    let added = find(x.host)?.add(&name, new, parsed.overwrite.unwrap_or_default()).await;
+    let added =
+        find(x.host)?.add_as_of(now, &name, new, parsed.overwrite.unwrap_or_default()).await;
     added.map_err(|error| fault(&error))?;
     Ok(empty())
 }

@@ -63,6 +63,17 @@ async fn a_job_ends_with_its_repeats_or_its_lifetime() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_schedule_counts_from_the_same_moment_as_the_lifetime() {
+    let setup = Setup::new();
+    let _process = setup.process();
+    let new = NewJob { ends: setup.time(4), ..every("@every 2s") };
+    setup.pass(1).await;
+    setup.jobs.add_as_of(setup.time(0).unwrap(), "a", new, false).await.unwrap();
+    setup.pass(9).await;
+    assert_eq!(setup.calls(), [2, 4]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_job_waits_for_an_app_that_is_away_or_unhealthy() {
     let setup = Setup::new();
     let _process = setup.process();
