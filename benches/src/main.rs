@@ -46,13 +46,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 32] = [
+const MEASURES: [(&str, Measure); 33] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("idle", measure::idle::run),
     ("reads", measure::reads::run),
     ("writes", measure::writes::run),
     ("invoke", measure::invoke::run),
+    ("hosts", measure::invoke::between_runtimes),
     ("bodies", measure::bodies::run),
     ("delivery", measure::delivery::run),
     ("drain", measure::drain::run),

@@ -6,7 +6,7 @@ use crate::{
     field::nginx,
     load::{LoadTarget, Sample},
     measure::http::{Side, over_http_for},
-    process::{Folder, Server, bare, binary, outrigger_from},
+    process::{Folder, Server, bare, binary, outrigger_from, port},
     report::{Figure, median, time},
     swarm::Script,
     wire::{Protocol, request},
@@ -60,6 +60,49 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         Figure::new(&format!("invocation, {FULL_LOAD} connections"), full.summary())
             .beside(format!("nginx {}; ratio {share:.2}", plain_full.summary()))
             .goal("0.7 of nginx or more", share >= 0.7),
+    ])
+}
+
+/// What does a call between runtimes of two hosts cost, beside one between two processes that share a data folder?
+pub(crate) fn between_runtimes() -> Result<Vec<Figure>> {
+    let (home, binary) = (Folder::new()?, binary()?);
+    let (app, address) = (bare(&home, "constant")?, format!("127.0.0.1:{}", port()?));
+    let (app_port, store) = (app.port.to_string(), format!("outrigger://{address}"));
+    let start = |folder: &str, flags: &[&[&str]]| {
+        outrigger_from(&binary, &home.path().join(folder), &flags.concat())
+            .map(|(server, _)| server)
+    };
+    let (callee, caller) =
+        (["--app-id", "callee", "--app-port", &app_port], ["--app-id", "caller"]);
+    let secret = ["--cluster-secret", "a secret that is long enough for a benchmark"];
+    let _node = start("node", &[&["--app-id", "node", "--cluster", &address], &secret])?;
+    let remote = |folder, app| start(folder, &[app, &["--store", &store], &secret]);
+    let _callees = (start("one", &[&callee])?, remote("north", &callee)?);
+    let callers = [start("one", &[&caller])?, remote("south", &caller)?];
+    let (mut steadily, mut fully) =
+        ([(); 3].map(|()| Vec::new()), [(); 2].map(|()| Side::default()));
+    for _ in 0..ROUNDS {
+        for (at, caller) in callers.iter().enumerate() {
+            steadily[at].push(steady(caller, THROUGH)?.quantile(0.5));
+            fully[at].0.push(over_http_for(
+                ROUND / 3,
+                caller,
+                &script(THROUGH, FULL_LOAD),
+                &[200],
+            )?);
+        }
+        steadily[2].push(steady(&app, "/work")?.quantile(0.5));
+    }
+    let [processes, hosts, direct] = steadily.map(median);
+    let (processes, hosts) = (processes - direct, hosts - direct);
+    Ok(vec![
+        Figure::new("between hosts, at 1,000/s: added p50", time(hosts)).beside(format!(
+            "between processes {}; {:.2}x",
+            time(processes),
+            hosts / processes
+        )),
+        Figure::new(&format!("between hosts, {FULL_LOAD} connections"), fully[1].summary())
+            .beside(format!("between processes {}", fully[0].summary())),
     ])
 }
 
