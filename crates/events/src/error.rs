@@ -78,6 +78,7 @@ impl From<CommitError> for PublishError {
         match error {
             CommitError::Full(why) => Self::Full(why),
             CommitError::Unknown(why) => Self::Unknown(why),
+            CommitError::Unavailable(why) => Self::Unavailable(why),
             other => Self::Unavailable(other.to_string()),
         }
     }
@@ -174,5 +175,17 @@ impl From<TransactError<Self>> for StoreError {
             TransactError::Commit(error) => Self::Commit(error),
             TransactError::Contended | TransactError::Elapsed => Self::Elapsed,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CommitError, PublishError, StoreFault};
+
+    #[test]
+    fn a_failed_commit_keeps_the_cause_by_which_a_lost_majority_is_known() {
+        let failed = CommitError::Unavailable(StoreFault::NO_MAJORITY.to_owned());
+        let error = PublishError::from(failed);
+        assert!(matches!(error, PublishError::Unavailable(why) if why == StoreFault::NO_MAJORITY));
     }
 }

@@ -313,6 +313,9 @@ impl Locks {
             Err(LockError::Store(StoreFault::Damaged(what))) => {
                 Err(ReadError::Damaged(what).into())
             }
+            Err(LockError::Store(StoreFault::Unavailable(why))) => {
+                Err(ReadError::Unavailable(why).into())
+            }
             Err(other) => Err(ReadError::Unavailable(other.to_string()).into()),
         }
     }

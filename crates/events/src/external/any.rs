@@ -105,7 +105,7 @@ impl AnyBroker {
         Ok(())
     }
 
-    /// Publishes messages that were stored, each batch within `timeout`, and returns the result of each as [`forward`] does.
+    /// Publishes messages that were stored, each batch within `timeout`, and returns the result of each as [`forward()`] does.
     /// One that an external broker refuses counts as published once it waits in the queue of its key, as do the later ones
     /// of that key. So any number of them hold back no other key.
     pub(crate) async fn forward(
