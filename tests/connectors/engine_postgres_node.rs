@@ -127,12 +127,14 @@ fn a_standby_takes_over_and_the_runtimes_of_other_hosts_follow() -> Result<()> {
     let name = std::fs::read_dir(folders[0].join("stores"))?.next().unwrap()?.file_name();
     let seal = |at: usize| folders[at].join("stores").join(&name).join("identity.seal");
     std::fs::copy(seal(0), seal(1))?;
-    let data = folders[0].path().to_string_lossy();
-    let token = outrigger(&url, &["ca", "token", "--store", "--data-dir", &data])?.stdout;
+    let mut token = Command::new(tools::binary()?);
+    token.env_clear().env("OUTRIGGER_STORE", &url).env("OUTRIGGER_DATA_DIR", folders[0].path());
+    let token = token.args(["ca", "token", "--store"]).output()?;
+    ensure!(token.status.success(), "{token:?}");
     // The holder is not the first that it knows.
     let both = format!("outrigger://127.0.0.1:{},127.0.0.1:{}", peer_ports[1], peer_ports[0]);
     let user = Start::sidecar("app").flag("--store", &both);
-    let user = user.flag("--join-token", String::from_utf8(token)?.trim()).ready()?;
+    let user = user.flag("--join-token", String::from_utf8(token.stdout)?.trim()).ready()?;
     set(&user, "before")?;
     holder.kill()?;
     set(&user, "after")?;

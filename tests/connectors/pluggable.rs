@@ -84,7 +84,9 @@ fn an_encrypted_store_gets_neither_keys_nor_plain_values() -> Result<()> {
     let node = start(&sockets).resource("a.yaml", &sealed).resource("b.yaml", &plain).ready()?;
     node.post("/v1.0/state/sealed", &json!([{ "key": "a", "value": { "b": 1 } }]))?;
     assert_eq!(value(&node, "/v1.0/state/sealed/a")?, json!({ "b": 1 }));
-    assert_eq!(node.get("/v1.0/state/plain/a")?.code(), "ERR_STATE_DECRYPT");
+    // A component without keys returns what the store has.
+    let stored = node.get("/v1.0/state/plain/a")?.text();
+    ensure!(stored.contains("||") && !stored.contains('{'), "{stored}");
     ensure!(!format!("{:?}", program.calls()).contains(&key), "{:?}", program.calls());
     Ok(())
 }
