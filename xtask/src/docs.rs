@@ -1,4 +1,4 @@
-//! The generated reference pages: command line, settings, error codes and metrics, as the release binary prints them.
+//! The generated reference pages: command line, settings, metadata keys, error codes and metrics, as the release binary prints them.
 //!
 //! `docs` writes the pages; `docs --check` compares them.
 
@@ -19,7 +19,7 @@ const HOME: &str = "docs/reference";
 type Render = fn() -> Result<String>;
 
 /// File name, title, introduction and generator of each page.
-const PAGES: [(&str, &str, &str, Render); 5] = [
+const PAGES: [(&str, &str, &str, Render); 6] = [
     (
         "cli.md",
         "Command line",
@@ -45,6 +45,15 @@ const PAGES: [(&str, &str, &str, Render); 5] = [
         "Error codes of the API",
         "What requests over HTTP (`errorCode`) and gRPC (`reason`) fail with. A few codes have other statuses, by cause.",
         api_errors,
+    ),
+    (
+        "metadata.md",
+        "Metadata of components",
+        "The keys that Dapr documents for each type, and ours, as `outrigger explain state.redis` shows them for one type. \
+         Case does not matter. At the start, a key without effect or an unknown key is named in a warning, and a refused key \
+         is an error, unless its value is empty or `false`. Where the embedded store serves a component in place of its \
+         system, that system's keys are not read.",
+        || ask(&["explain", "metadata"]),
     ),
     ("metrics.md", "Metrics", "What the metrics port serves at `/metrics`.", metrics),
 ];

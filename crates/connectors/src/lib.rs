@@ -18,6 +18,7 @@ pub mod kafka;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;
 pub mod locks;
+pub mod metadata;
 #[cfg(feature = "nats")]
 mod nats;
 pub mod pluggable;

@@ -49,6 +49,7 @@ pub mod json;
 mod leaves;
 mod load;
 mod manifest;
+mod metadata_keys;
 mod render;
 mod report;
 mod resiliency;
@@ -76,6 +77,7 @@ pub use issue::{Issue, Origin, Severity};
 pub use leaves::{Leaf, leaves};
 pub use load::{Body, Other, Resource, check_together, load, load_configuration, parse};
 pub use manifest::{Manifest, manifests};
+pub use metadata_keys::{MetadataKey, MetadataKeys, Support};
 pub use render::{excerpt, render};
 pub use resiliency::{
     ActorTarget, AppTarget, BUILT_IN_POLICIES, BreakerPolicy, BreakerScope, BulkheadPolicy,

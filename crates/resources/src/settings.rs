@@ -3,8 +3,8 @@
 use crate::{
     codes::{self, Code},
     component::Component,
-    issue::{Issue, Severity},
-    spellings::{self, nearest},
+    issue::Issue,
+    spellings,
     topic_scopes::{TopicScopes, parse_scopes, parse_topics},
     value::ValueSource,
 };
@@ -15,22 +15,13 @@ use std::{
 };
 
 /// A component's resolved settings. Names are compared ignoring case, as in Dapr. The names that were read are
-/// remembered, so that [`Settings::unknown_keys`] can report the others.
+/// remembered, so that tests can compare them with the [keys](crate::MetadataKeys) of the type.
 #[derive(Debug)]
 pub struct Settings<'a> {
     component: &'a Component,
     values: &'a BTreeMap<String, String>,
     asked: RefCell<BTreeSet<&'static str>>,
 }
-
-/// Settings that restrict access or encrypt data: ignoring a misspelt one would weaken that protection.
-const PROTECTIONS: [&str; 5] = [
-    "allowedTopics",
-    "primaryEncryptionKey",
-    "protectedTopics",
-    "publishingScopes",
-    "subscriptionScopes",
-];
 
 impl<'a> Settings<'a> {
     /// The settings `values` of `component`, as [`crate::resolve()`] gave them.
@@ -46,35 +37,24 @@ impl<'a> Settings<'a> {
         format!("{type_name} {version} {:?}", self.values)
     }
 
-    /// An issue for each entry that no reader asked for, if the type is `ours`. For external systems, whose drivers
-    /// have settings of their own, only for entries that resemble a known one.
+    /// The names that readers have asked for.
     #[must_use]
-    pub fn unknown_keys(&self, ours: bool) -> Vec<Issue> {
-        let asked = self.asked.borrow();
-        let known = |name: &str| asked.iter().any(|asked| asked.eq_ignore_ascii_case(name));
-        let mut issues = Vec::new();
-        for entry in self.component.metadata.iter().filter(|entry| !known(&entry.name)) {
-            let near = nearest(&entry.name, asked.iter().copied());
-            let (severity, code) = match near {
-                Some(near) if PROTECTIONS.contains(&near) => {
-                    (Severity::Error, codes::PROTECTION_LOST)
-                }
-                None if !ours => continue,
-                _ => (Severity::Warning, codes::UNKNOWN_FIELD),
-            };
-            let (name, component_name) = (&entry.name, &self.component.head.name);
-            let message =
-                format!("{name} of the component {component_name} is not known and has no effect");
-            issues
-                .push(Issue::new(severity, code, entry.origin.clone(), message).did_you_mean(near));
-        }
-        issues
+    pub fn asked(&self) -> Vec<&'static str> {
+        self.asked.borrow().iter().copied().collect()
+    }
+
+    pub(crate) fn component(&self) -> &'a Component {
+        self.component
     }
 
     /// The text of a setting; `None` when absent or empty.
     #[must_use]
     pub fn text(&self, name: &'static str) -> Option<&'a str> {
         self.asked.borrow_mut().insert(name);
+        self.value(name)
+    }
+
+    pub(crate) fn value(&self, name: &str) -> Option<&'a str> {
         let found = self.values.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
@@ -172,7 +152,7 @@ impl<'a> Settings<'a> {
 #[cfg(test)]
 mod tests {
     use super::Settings;
-    use crate::{Body, Component, Issue, Severity, load::parse, resolve};
+    use crate::{Body, Component, Issue, load::parse, resolve};
     use std::path::Path;
 
     fn component(entries: &[(&str, &str)]) -> Component {
@@ -218,28 +198,6 @@ mod tests {
                 "10:5 bad of the component c needs a whole number between 0 and 1, not \"x\""
             );
         });
-    }
-
-    #[test]
-    fn unknown_keys_get_a_suggestion() {
-        let entries = [("keyprefx", "a"), ("KEYPREFIX", "b"), ("redisHost", "c")];
-        let found = |ours| {
-            with(&entries, |settings| {
-                assert_eq!(settings.text("keyPrefix"), Some("b"));
-                settings
-                    .unknown_keys(ours)
-                    .iter()
-                    .map(|issue| issue.remedy.clone())
-                    .collect::<Vec<_>>()
-            })
-        };
-        assert_eq!(found(false), ["Did you mean keyPrefix?"]);
-        assert_eq!(found(true).len(), 2);
-        let issues = with(&[("publishingScope", "a=t")], |settings| {
-            assert!(settings.topic_scopes().is_ok());
-            settings.unknown_keys(false)
-        });
-        assert_eq!((issues[0].severity, issues[0].code), (Severity::Error, "OUTR-0146"));
     }
 
     #[test]

@@ -87,12 +87,6 @@ impl JetStream {
             backoff: backoff?,
             ..pull::Config::default()
         };
-        // Accepted and ignored: they concern push consumers.
-        let _ = (
-            settings.text("queueGroupName"),
-            settings.switch("flowControl")?,
-            settings.text("heartbeat"),
-        );
         let group = settings.text("consumerID").unwrap_or(&context.app_id);
         Ok(Self {
             server,

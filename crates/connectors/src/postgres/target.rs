@@ -98,12 +98,6 @@ impl PostgresTarget {
         if params.is_empty() {
             settings.required("connectionString")?;
         }
-        for other in ["useAzureAD", "useAWSIAM"] {
-            if settings.switch(other)? == Some(true) {
-                let wanted = "to be left out: this build signs in with a user and a password";
-                return Err(settings.malformed(other, wanted));
-            }
-        }
         let mode =
             settings.text("queryExecMode").or(params.get("default_query_exec_mode").map(|s| &**s));
         let prepares = match mode {

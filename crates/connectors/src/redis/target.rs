@@ -67,10 +67,6 @@ impl RedisTarget {
             _ if cluster => Kind::Cluster,
             _ => Kind::Single,
         };
-        if settings.switch("useEntraID")?.or(settings.switch("useAzureAD")?) == Some(true) {
-            let wanted = "to be left out: this build signs in with redisUsername and redisPassword";
-            return Err(settings.malformed("useEntraID", wanted));
-        }
         crate::install_crypto_provider();
         let tls = match (settings.switch("enableTLS")?, settings.switch("insecureSkipTLSVerify")?) {
             (Some(true), Some(true)) => Some(TlsMode::Insecure),

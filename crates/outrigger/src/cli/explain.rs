@@ -1,15 +1,18 @@
-//! `outrigger explain CODE`: the page of an error code, of the program or of its API, offline.
+//! `outrigger explain CODE`: the page of an error code, of the program or of its API, offline. With a component type,
+//! the metadata keys of that type.
 
 use super::{Outcome, output};
 use crate::failure::{Exit, Failure, pages};
 use outrigger_api::errors::catalogue;
+use outrigger_connectors::metadata;
 use outrigger_identity::Refused;
 use std::process::ExitCode;
 
-/// Explain an error code.
+/// Explain an error code, or the metadata of a component type.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ExplainArgs {
-    /// The code, such as OUTR-0004 or ERR_DIRECT_INVOKE; all codes of the program when left out.
+    /// The code, such as OUTR-0004 or ERR_DIRECT_INVOKE; a type, such as state.redis; or `metadata` for all types.
+    /// All codes of the program when left out.
     code: Option<String>,
 }
 
@@ -20,6 +23,10 @@ pub(super) fn run(args: &ExplainArgs) -> Outcome {
         }
         return Ok(ExitCode::SUCCESS);
     };
+    if let Some(page) = metadata::page((requested != "metadata").then_some(requested)) {
+        output::line(page.trim_end());
+        return Ok(ExitCode::SUCCESS);
+    }
     let code = requested.to_ascii_uppercase();
     if let Some(page) = api_page(&code).or_else(|| identity_page(&code)) {
         output::line(&page);

@@ -38,6 +38,7 @@ use outrigger_configuration::{
 };
 use outrigger_connectors::{
     ConnectorContext, Ping, claim_check, configuration, locks,
+    metadata::{self, ServedBy},
     pluggable::{Link, Offer},
     pubsub, secrets, state,
 };
@@ -47,7 +48,7 @@ use outrigger_keyspace::Durability;
 use outrigger_resources::{
     Body, Component, ComponentBlock, Configuration, Direction, Issue, NamedValue, Settings,
     Severity, Subscription, Templates, ValueSource, spellings,
-    type_catalog::{self, Block, HostPort, Provision},
+    type_catalog::{self, Block, HostPort},
 };
 use outrigger_secrets::{EnvSecrets, FileSecrets, SecretStore};
 use outrigger_state::{AnyStore, KeyPrefix, Store};
@@ -241,14 +242,14 @@ impl Builder<'_> {
             _ => None,
         };
         let settings = Settings::new(component, &values);
+        let served = match backend {
+            Backend::External if self.plugged.is_some() => ServedBy::Pluggable,
+            Backend::External | Backend::Local => ServedBy::Connector,
+            Backend::Engine | Backend::Memory => ServedBy::Embedded,
+        };
+        self.check_keys(component, &settings, served)?;
         settings.switch(backend::EMBEDDED)?;
         let is_state = Block::of(&component.type_name) == Some(Block::State);
-        if is_state && settings.text("outboxTable").is_some() {
-            let why = "a state store relays no table";
-            let remedy = "Give it to a component of type bindings.postgresql.".to_owned();
-            let issue = settings.unusable("outboxTable", why);
-            self.issues.push(Issue { severity: Severity::Warning, remedy, ..issue });
-        }
         let outbox = is_state.then(|| self.outbox_topic(component, &settings));
         let outbox = match outbox.transpose()?.flatten() {
             Some(topic) => Some(self.outbox(component, backend, topic)?),
@@ -264,15 +265,6 @@ impl Builder<'_> {
             Some(Block::Crypto) => self.add_crypto(component, &settings)?,
             _ => return Ok(()),
         };
-        // Types of external systems have driver settings that are unknown here.
-        let known = type_catalog::find(&component.type_name);
-        let ours = known
-            .is_some_and(|known| !known.is_external() && known.provision != Provision::SingleFile);
-        let unknown_keys = settings.unknown_keys(ours);
-        if let Some(error) = unknown_keys.iter().find(|issue| issue.severity == Severity::Error) {
-            return Err(error.into());
-        }
-        self.issues.extend(unknown_keys);
         let addresses = (backend == Backend::External).then(|| {
             let setting = |name: &str| {
                 let found = values.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
@@ -281,6 +273,22 @@ impl Builder<'_> {
             type_catalog::addresses_in(&component.type_name, &setting)
         });
         self.register(component, &capabilities, addresses);
+        Ok(())
+    }
+
+    /// Reports the entries of `component` that are not used, and fails for those that must not be ignored.
+    fn check_keys(
+        &mut self,
+        component: &Component,
+        settings: &Settings<'_>,
+        served: ServedBy,
+    ) -> Result<(), Failure> {
+        let issues =
+            metadata::keys(&component.type_name, &component.version, served).check(settings);
+        if let Some(error) = issues.iter().find(|issue| issue.severity == Severity::Error) {
+            return Err(error.into());
+        }
+        self.issues.extend(issues);
         Ok(())
     }
 
@@ -380,7 +388,11 @@ impl Builder<'_> {
             Err(Failure::new("OUTR-0015", Exit::Usage, what).at(&component.origin).help(help))
         };
         let encryption = self.encryption(component, settings, backend)?;
-        settings.switch("actorStateStore")?;
+        if settings.switch("actorStateStore")? == Some(true) {
+            tracing::info!(
+                "actorStateStore of {name} has no effect: workflows are kept in the embedded store"
+            );
+        }
         let durability = match settings.text("durability").map(str::to_ascii_lowercase).as_deref() {
             Some(_) if backend == Backend::Memory => {
                 let kind = &component.type_name;

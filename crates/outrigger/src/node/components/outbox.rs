@@ -23,8 +23,6 @@ impl Builder<'_> {
     ) -> Result<Option<(String, String)>, Failure> {
         const SETTINGS: [&str; 2] = ["outboxPublishPubsub", "outboxPublishTopic"];
         let name = &component.head.name;
-        // Accepted and ignored: Dapr needs these to coordinate two systems, a single commit does not.
-        let _dapr_only = settings.text("outboxPubsub");
         settings.switch("outboxDiscardWhenMissingState")?;
         let (pubsub, topic) = match SETTINGS.map(|setting| settings.text(setting)) {
             [Some(pubsub), Some(topic)] => (pubsub.to_owned(), topic.to_owned()),

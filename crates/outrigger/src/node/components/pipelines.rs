@@ -3,7 +3,8 @@
 use super::Builder;
 use crate::failure::{Exit, Failure};
 use outrigger_api::middleware::{self, MiddlewareContext, Pipeline, Spec, TYPES};
-use outrigger_resources::{Component, Handler};
+use outrigger_connectors::metadata::ServedBy;
+use outrigger_resources::{Component, Handler, Settings};
 use std::sync::Arc;
 
 impl Builder<'_> {
@@ -60,6 +61,7 @@ impl Builder<'_> {
                 ));
             }
             let settings = self.resolve(component)?;
+            self.check_keys(component, &Settings::new(component, &settings), ServedBy::Connector)?;
             specs.push(Spec { name: name.clone(), type_name: type_name.clone(), settings });
         }
         let outbound = Arc::clone(self.node.invoker.outbound());

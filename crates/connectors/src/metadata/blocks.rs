@@ -1,0 +1,80 @@
+//! The keys that the runtime reads for every type of a block.
+
+use super::{Table, no_effect, used};
+use outrigger_resources::{MetadataKey, Support};
+
+pub(super) const TABLES: &[Table] = &[
+    Table {
+        title: "Every store and broker",
+        types: "state.* pubsub.* lock.* configuration.*",
+        keys: &[used(
+            "embedded",
+            "`true` serves the component from the embedded store, whatever its type",
+        )],
+    },
+    Table { title: "Every state store", types: "state.*", keys: STATE },
+    Table { title: "Every broker", types: "pubsub.*", keys: PUBSUB },
+    Table { title: "Every lock store", types: "lock.*", keys: &[KEY_PREFIX] },
+    Table {
+        title: "Every binding",
+        types: "bindings.*",
+        keys: &[
+            used("direction", "`input`, `output` or both"),
+            used("route", "the app's path for input; the component's name by default"),
+        ],
+    },
+];
+
+const KEY_PREFIX: MetadataKey = used(
+    "keyPrefix",
+    "what stands before each key: `appid` (the default), `name`, `none` or a text",
+);
+
+const STATE: &[MetadataKey] = &[
+    KEY_PREFIX,
+    used("ttlInSeconds", "the lifetime of values that are saved without one"),
+    used(
+        "primaryEncryptionKey secondaryEncryptionKey",
+        "the key that encrypts values, and one that only decrypts",
+    ),
+    used("outboxPublishPubsub outboxPublishTopic", "where transactions publish their events"),
+    embedded("durability", "`flush` (the default) or `relaxed`"),
+    MetadataKey::new(
+        "actorStateStore",
+        Support::Needless,
+        "workflows are kept in the embedded store",
+    ),
+    no_effect(
+        "outboxPubsub outboxDiscardWhenMissingState",
+        "an event is stored by the same commit as its state",
+    ),
+    no_effect(
+        "outboxTable",
+        "a state store relays no table; give it to a component of type bindings.postgresql",
+    ),
+];
+
+const PUBSUB: &[MetadataKey] = &[
+    used("consumerID", "the consumer group; the app id by default"),
+    used("publishingScopes subscriptionScopes", "which app may use which topics"),
+    used("allowedTopics protectedTopics", "the only topics there are, and those that need a scope"),
+    used("maxInFlight", "how many events of a subscription the app handles at a time"),
+    used("deduplicationWindow", "how long message ids are remembered"),
+    embedded(
+        "keepHandled keepHandledCount keepHandledSize",
+        "how much a topic keeps of what every group has handled",
+    ),
+    embedded("keepNewest", "topics that keep the newest event of each key"),
+    embedded(
+        "claimCheckStore claimCheckThreshold",
+        "where large payloads are kept, and from which size",
+    ),
+    embedded(
+        "claimCheckAccessKey claimCheckSecretKey claimCheckSessionToken claimCheckRegion",
+        "the login for a claim check in S3",
+    ),
+];
+
+const fn embedded(names: &'static str, meaning: &'static str) -> MetadataKey {
+    MetadataKey::new(names, Support::Embedded, meaning)
+}

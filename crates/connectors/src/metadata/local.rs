@@ -1,0 +1,99 @@
+//! The keys of the types that need no other system.
+
+use super::{Table, no_effect, used};
+
+pub(super) const TABLES: &[Table] = &[
+    Table {
+        title: "The embedded store",
+        types: "state.outrigger state.in-memory pubsub.outrigger pubsub.in-memory lock.outrigger lock.in-memory \
+                configuration.outrigger",
+        keys: &[],
+    },
+    Table {
+        title: "SQLite",
+        types: "state.sqlite state.sqlite3",
+        keys: &[no_effect(
+            "connectionString url timeout timeoutInSeconds busyTimeout disableWAL tableName metadataTableName \
+             cleanupInterval cleanupIntervalInSeconds",
+            "the state is kept in the embedded store, not in a file of SQLite",
+        )],
+    },
+    Table {
+        title: "Cron",
+        types: "bindings.cron",
+        keys: &[used("schedule", "when the app is called")],
+    },
+    Table {
+        title: "Local files",
+        types: "bindings.localstorage",
+        keys: &[
+            used("rootPath", "the folder"),
+            no_effect("fileName", "each request names its file"),
+        ],
+    },
+    Table {
+        title: "Secrets in the environment",
+        types: "secretstores.local.env",
+        keys: &[used("prefix", "what the names of the variables begin with")],
+    },
+    Table {
+        title: "Secrets in a file",
+        types: "secretstores.local.file",
+        keys: &[
+            used("secretsFile", "a JSON file"),
+            used("nestedSeparator multiValued", "how nested objects become names and values"),
+        ],
+    },
+    Table {
+        title: "A JSON Web Key Set",
+        types: "crypto.dapr.jwks",
+        keys: &[
+            used("jwks", "the set, its file or its URL"),
+            used("requestTimeout minRefreshInterval", "how a URL is fetched"),
+        ],
+    },
+    Table {
+        title: "Keys in a folder",
+        types: "crypto.dapr.localstorage",
+        keys: &[used("path", "the folder")],
+    },
+    Table {
+        title: "Bearer tokens",
+        types: "middleware.http.bearer",
+        keys: &[
+            used("issuer issuerURL", "who issues the tokens"),
+            used("audience clientID", "whom they must be for"),
+            used("jwksURL", "the issuer's keys, if it does not announce them"),
+        ],
+    },
+    Table {
+        title: "OAuth 2 client credentials",
+        types: "middleware.http.oauth2clientcredentials",
+        keys: &[
+            used("clientID clientSecret authStyle", "the login, and how it is sent"),
+            used("tokenURL scopes endpointParamsQuery", "the request for a token"),
+            used(
+                "headerName pathFilter",
+                "the header that carries the token, and the paths that get it",
+            ),
+        ],
+    },
+    Table {
+        title: "Rate limit",
+        types: "middleware.http.ratelimit",
+        keys: &[used("maxRequestsPerSecond", "the limit")],
+    },
+    Table {
+        title: "Aliases of routes",
+        types: "middleware.http.routeralias",
+        keys: &[
+            used("routes", "a mapping of paths to paths"),
+            used("/*", "one route, if there is no `routes`"),
+        ],
+    },
+    Table {
+        title: "Rules for requests",
+        types: "middleware.http.routerchecker middleware.http.cel",
+        keys: &[used("rule", "a regular expression for the path, or a CEL condition")],
+    },
+];
