@@ -160,6 +160,14 @@ impl Encryption {
         Ok(Item { data, content_type, ..item })
     }
 
+    /// Whether `item` is stored as a write would store it: encrypted with the primary key, or without one unencrypted.
+    #[must_use]
+    pub fn is_current(&self, item: &Item) -> bool {
+        let is_encrypted = self.is_encrypted(&item.data, item.content_type.as_deref());
+        let Some(key) = &self.primary else { return !is_encrypted };
+        is_encrypted && parse(&item.data).is_some_and(|(sealed, _)| key.decrypt(&sealed).is_some())
+    }
+
     fn keys(&self) -> impl Iterator<Item = &EncryptionKey> {
         self.primary.iter().chain(&self.secondary)
     }

@@ -1,6 +1,9 @@
-//! `outrigger state get|set|delete STORE KEY`: state, as the app beside the runtime sees it. `state copy` needs no runtime.
+//! `outrigger state get|set|delete STORE KEY`: state, as the app beside the runtime sees it. `state copy` and
+//! `state reencrypt` need no runtime.
 
+mod bulk;
 mod copy;
+mod reencrypt;
 
 use super::{
     Context, Outcome,
@@ -16,7 +19,7 @@ use outrigger_resources::json::Json;
 use serde_json::json;
 use std::{process::ExitCode, time::Duration};
 
-/// Read, write, delete or copy state.
+/// Read, write, delete, copy or re-encrypt state.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct StateArgs {
     #[command(subcommand)]
@@ -28,6 +31,7 @@ enum StateCommand {
     #[command(flatten)]
     Key(KeyCommand),
     Copy(Box<copy::CopyArgs>),
+    Reencrypt(Box<reencrypt::ReencryptArgs>),
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -75,6 +79,7 @@ struct KeyArgs {
 pub(super) async fn run(args: StateArgs, context: Context) -> Outcome {
     let subcommand = match args.subcommand {
         StateCommand::Copy(args) => return copy::run(*args, context).await,
+        StateCommand::Reencrypt(args) => return reencrypt::run(*args, context).await,
         StateCommand::Key(subcommand) => subcommand,
     };
     let (KeyCommand::Get { at, .. } | KeyCommand::Set { at, .. } | KeyCommand::Delete { at, .. }) =

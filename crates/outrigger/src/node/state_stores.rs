@@ -11,12 +11,14 @@ use crate::{
     settings::app::AppSettings,
 };
 use outrigger_resources::{Body, type_catalog::Block};
-use outrigger_state::{AnyStore, Encryption, Store};
+use outrigger_state::{AnyStore, Encryption, KeyPrefix, Store};
 
 /// A state store that is open.
 pub(crate) struct OpenStateStore {
     pub(crate) store: AnyStore,
     pub(crate) encryption: Encryption,
+    /// How the keys of the app begin.
+    pub(crate) prefix: String,
     /// Notices for the user.
     pub(crate) notices: Vec<String>,
 }
@@ -57,7 +59,8 @@ impl Node {
             return self.open_state(app, name, loaded).await;
         }
         let store = Store::new(self.engines.space(Backend::Engine)?, name).into();
-        Ok(OpenStateStore { store, encryption: Encryption::default(), notices: Vec::new() })
+        let prefix = KeyPrefix::default().start(&app.id, &app.namespace, name);
+        Ok(OpenStateStore { store, encryption: Encryption::default(), prefix, notices: Vec::new() })
     }
 
     async fn open_state(
@@ -88,6 +91,7 @@ impl Node {
             )));
         };
         let (store, encryption) = (found.store.clone(), found.encryption.clone());
-        Ok(OpenStateStore { store, encryption, notices: built.notices })
+        let prefix = found.prefix.start(&app.id, &app.namespace, name);
+        Ok(OpenStateStore { store, encryption, prefix, notices: built.notices })
     }
 }

@@ -64,6 +64,19 @@ fn keys_rotate_while_the_runtime_runs_and_a_copy_is_encrypted_anew() {
     assert!(get(port, "first").contains("ERR_STATE_DECRYPT"));
     assert!(stderr(&copy("statestore", "copy")).contains(r#"the key "old""#));
 
+    declare(&sandbox, "statestore", &["new", "old"]);
+    let reencrypt = |app| {
+        let done = sandbox
+            .output(&[&["state", "reencrypt", "statestore", "--app-id", app], &FLAGS[..]].concat());
+        format!("{}{}", stdout(&done), stderr(&done))
+    };
+    for (app, expected) in [("other", "has no keys"), ("app", "1 of 2"), ("app", "0 of 2")] {
+        let said = reencrypt(app);
+        assert!(said.contains(expected), "{said}");
+    }
+    declare(&sandbox, "statestore", &["new"]);
+    assert!(stdout(&copy("statestore", "copy")).contains("2 were there already"));
+
     let (_, log) = running.stop();
     assert!(![&*old, &*new, "hush"].iter().any(|key| log.contains(key)), "{log}");
     let data = sandbox.path().join("data");

@@ -4,35 +4,23 @@
 //! changes. Each write is conditional on the etag read from the target: if an app changes the entry meanwhile, it is
 //! compared again. Values are decrypted with the keys of the source, and encrypted with those of the target.
 
+use super::bulk::{ATTEMPTS_MAX, PAGE, PROGRESS_EVERY, decrypt, failed, rewrite, with_node, write};
 use crate::{
     cli::{
         Context, Outcome,
-        backup::GRACE,
         output::{self, OutputArgs},
     },
     failure::{Exit, Failure},
-    launch,
-    node::{Node, state_stores::OpenStateStore},
-    settings::{
-        flags::Flags,
-        node::{ComponentsMode, NodeSettings},
-    },
+    node::state_stores::OpenStateStore,
+    settings::flags::Flags,
 };
 use outrigger_api::OutboxPublisher;
-use outrigger_kernel::{Deadline, TokioWorld, World};
+use outrigger_kernel::{TokioWorld, World};
 use outrigger_resources::json::Json;
-use outrigger_state::{ApplyError, Change, Concurrency, Item, Listed, Set, Ttl};
+use outrigger_state::{Item, Listed};
 use serde_json::json;
-use std::{process::ExitCode, sync::Arc, time::Duration};
+use std::{process::ExitCode, sync::Arc};
 
-/// Number of entries that are compared and written together.
-const PAGE: usize = 200;
-/// Maximum attempts for a page whose entries apps keep changing in the target.
-const ATTEMPTS_MAX: u32 = 20;
-/// Timeout for writing a page.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often progress is reported.
-const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// Prefix of a component name that selects the component's entries in the embedded store.
 const EMBEDDED: &str = "embedded:";
 
@@ -63,16 +51,8 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         let what = format!("{from} cannot be copied to itself");
         return Err(Failure::new("OUTR-0001", Exit::Usage, what));
     }
-    let (layers, _) = context.layers(&args.flags)?;
-    let launch = launch::one_app(&layers, &context.environment, &[])?;
-    // An unreachable external system must not be replaced by the embedded store.
-    let settings = NodeSettings::read(&layers, &context.environment, ComponentsMode::Real)?;
     let world = Arc::clone(&context.world);
-    let node =
-        Node::open(settings, context.environment, Arc::clone(&world) as _, Arc::new(|_, _| {}));
-    node.open_store().await?;
-    let copied = async {
-        let app = &launch.apps[0].settings;
+    let copied = with_node(&args.flags, context, async |node, app| {
         let find = async |name: &str| match name.strip_prefix(EMBEDDED) {
             Some(name) => node.embedded_state(app, name).await,
             None => node.state_store(app, name).await,
@@ -84,11 +64,9 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         }
         let mut copy = Copy { args: &args, source, target, world, counts: Counts::default() };
         copy.all().await?;
-        Ok::<_, Failure>(copy.counts)
-    };
-    let copied = copied.await;
-    node.close_store(GRACE).await;
-    let Counts { read, written, same, kept, bytes, waiting } = copied?;
+        Ok(copy.counts)
+    });
+    let Counts { read, written, same, kept, bytes, waiting } = copied.await?;
     if waiting > 0 {
         output::note(&format!(
             "The events of {waiting} transactions wait in {from}, and are not copied. Keep it in use until they are published."
@@ -179,25 +157,18 @@ impl Copy<'_> {
                     Some(found) if self.is_copied(entry, found)? => counts.same += 1,
                     Some(_) if self.args.keep_existing => counts.kept += 1,
                     _ => {
-                        if let Some(set) = self.set(entry, found.as_ref()) {
+                        if let Some(change) = rewrite(entry, found.as_ref(), &*self.world) {
                             counts.written += 1;
                             counts.bytes += entry.item.data.len() as u64;
-                            changes.push(Change::Set(set));
+                            changes.push(change);
                         }
                     }
                 }
             }
-            if !changes.is_empty() && !self.args.dry_run {
-                let encrypted = self.target.encryption.encrypt(&mut changes);
-                encrypted.map_err(|error| failed(to, "written", &error))?;
-                let due = Deadline::after(&*self.world, WRITE_TIMEOUT);
-                match self.target.store.apply(changes, Vec::new(), due).await {
-                    Err(ApplyError::EtagMismatch { .. } | ApplyError::SomeEtagMismatch) => continue,
-                    outcome => outcome.map_err(|error| failed(to, "written", &error))?,
-                }
+            if self.args.dry_run || write(&self.target, to, changes, &*self.world).await? {
+                self.counts = counts;
+                return Ok(());
             }
-            self.counts = counts;
-            return Ok(());
         }
         let why = "apps change its entries faster than they can be compared";
         Err(failed(to, "written", &why)
@@ -210,32 +181,6 @@ impl Copy<'_> {
         let lacks_encryption = self.target.encryption.primary.is_some() && found == *stored;
         Ok(is_same(&entry.item, &found) && !lacks_encryption)
     }
-
-    /// The write that replaces `found` with `entry`; `None` if the entry has expired meanwhile.
-    fn set(&self, entry: &Listed, found: Option<&Item>) -> Option<Set> {
-        let Item { data, content_type, expires_at, .. } = &entry.item;
-        let left = expires_at.map(|at| at.since(self.world.wall()));
-        if left.is_some_and(|left| left.is_zero()) {
-            return None;
-        }
-        Some(Set {
-            key: entry.key.clone(),
-            data: data.clone(),
-            content_type: content_type.clone(),
-            etag: found.map(|found| found.etag.clone()),
-            concurrency: Concurrency::FirstWrite,
-            ttl: left.map_or(Ttl::Never, Ttl::After),
-        })
-    }
-}
-
-/// Decrypts the item at `key` of the store called `name`.
-fn decrypt(store: &OpenStateStore, name: &str, key: &str, item: Item) -> Result<Item, Failure> {
-    store.encryption.decrypt(item).map_err(|error| {
-        failed(name, "read", &format!("the value of {key:?}: {error}")).help(
-            "give the component that key as secondaryEncryptionKey, and run the command again",
-        )
-    })
 }
 
 /// Whether two items are equivalent. Some stores reformat JSON, and some have no content types.
@@ -247,12 +192,6 @@ fn is_same(one: &Item, other: &Item) -> bool {
     };
     let json = |item: &Item| serde_json::from_slice::<Json>(&item.data).ok();
     close && (one.data == other.data || json(one).is_some_and(|value| Some(value) == json(other)))
-}
-
-fn failed(store: &str, what: &str, why: &dyn std::fmt::Display) -> Failure {
-    Failure::new("OUTR-0030", Exit::Failed, format!("{store} cannot be {what}"))
-        .why(why)
-        .help("what was copied stays; run the same command again to go on")
 }
 
 #[cfg(test)]

@@ -1,0 +1,97 @@
+//! What the commands share that write many entries of a store while apps use it.
+
+use crate::{
+    cli::{Context, backup::GRACE},
+    failure::{Exit, Failure},
+    launch,
+    node::{Node, state_stores::OpenStateStore},
+    settings::{
+        app::AppSettings,
+        flags::Flags,
+        node::{ComponentsMode, NodeSettings},
+    },
+};
+use outrigger_kernel::{Deadline, World};
+use outrigger_state::{ApplyError, Change, Concurrency, Item, Listed, Set, Ttl};
+use std::{sync::Arc, time::Duration};
+
+/// Number of entries that are compared and written together.
+pub(super) const PAGE: usize = 200;
+/// Maximum attempts for a page whose entries apps keep changing.
+pub(super) const ATTEMPTS_MAX: u32 = 20;
+/// How often progress is reported.
+pub(super) const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+/// Timeout for writing a page.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Runs `work` with a node that serves no app, and the settings of the app that `flags` describe.
+pub(super) async fn with_node<T>(
+    flags: &Flags,
+    context: Context,
+    work: impl AsyncFnOnce(&Node, &AppSettings) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let (layers, _) = context.layers(flags)?;
+    let launch = launch::one_app(&layers, &context.environment, &[])?;
+    // An unreachable external system must not be replaced by the embedded store.
+    let settings = NodeSettings::read(&layers, &context.environment, ComponentsMode::Real)?;
+    let node = Node::open(settings, context.environment, context.world, Arc::new(|_, _| {}));
+    node.open_store().await?;
+    let done = work(&node, &launch.apps[0].settings).await;
+    node.close_store(GRACE).await;
+    done
+}
+
+/// The write that replaces `found` with `entry`, unless an app has changed it; `None` if the entry has expired meanwhile.
+pub(super) fn rewrite(entry: &Listed, found: Option<&Item>, world: &dyn World) -> Option<Change> {
+    let Item { data, content_type, expires_at, .. } = &entry.item;
+    let left = expires_at.map(|at| at.since(world.wall()));
+    if left.is_some_and(|left| left.is_zero()) {
+        return None;
+    }
+    Some(Change::Set(Set {
+        key: entry.key.clone(),
+        data: data.clone(),
+        content_type: content_type.clone(),
+        etag: found.map(|found| found.etag.clone()),
+        concurrency: Concurrency::FirstWrite,
+        ttl: left.map_or(Ttl::Never, Ttl::After),
+    }))
+}
+
+/// Encrypts `changes` and applies them to the store called `name`. Returns `false` if an app has changed one of the entries.
+pub(super) async fn write(
+    store: &OpenStateStore,
+    name: &str,
+    mut changes: Vec<Change>,
+    world: &dyn World,
+) -> Result<bool, Failure> {
+    if changes.is_empty() {
+        return Ok(true);
+    }
+    store.encryption.encrypt(&mut changes).map_err(|error| failed(name, "written", &error))?;
+    match store.store.apply(changes, Vec::new(), Deadline::after(world, WRITE_TIMEOUT)).await {
+        Ok(()) => Ok(true),
+        Err(ApplyError::EtagMismatch { .. } | ApplyError::SomeEtagMismatch) => Ok(false),
+        Err(error) => Err(failed(name, "written", &error)),
+    }
+}
+
+/// Decrypts the item at `key` of the store called `name`.
+pub(super) fn decrypt(
+    store: &OpenStateStore,
+    name: &str,
+    key: &str,
+    item: Item,
+) -> Result<Item, Failure> {
+    store.encryption.decrypt(item).map_err(|error| {
+        failed(name, "read", &format!("the value of {key:?}: {error}")).help(
+            "give the component that key as secondaryEncryptionKey, and run the command again",
+        )
+    })
+}
+
+pub(super) fn failed(store: &str, what: &str, why: &dyn std::fmt::Display) -> Failure {
+    Failure::new("OUTR-0030", Exit::Failed, format!("{store} cannot be {what}"))
+        .why(why)
+        .help("what was written stays; run the same command again to go on")
+}

@@ -1,0 +1,110 @@
+//! `outrigger state reencrypt STORE`: writes an app's values again with the store's primary key, while runtimes use it.
+//!
+//! Each write is conditional on the etag that was read with the value, so no change or deletion of an app is undone.
+
+use super::bulk::{ATTEMPTS_MAX, PAGE, PROGRESS_EVERY, decrypt, failed, rewrite, with_node, write};
+use crate::{
+    cli::{
+        Context, Outcome,
+        output::{self, OutputArgs},
+    },
+    failure::{Exit, Failure},
+    node::state_stores::OpenStateStore,
+    settings::flags::Flags,
+};
+use outrigger_api::OutboxPublisher;
+use outrigger_kernel::World;
+use outrigger_state::{Encryption, Listed};
+use serde_json::json;
+use std::{process::ExitCode, sync::Arc};
+
+/// Encrypt an app's values with the store's primary key, so that the secondary one can be removed.
+///
+/// Without a primary key, values are decrypted. Apps may go on using the store; the etags of rewritten values change.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct ReencryptArgs {
+    /// The store.
+    name: String,
+    /// Only count the values that need it.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    output: OutputArgs,
+    #[command(flatten)]
+    flags: Flags,
+}
+
+pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
+    let (name, world) = (&args.name, Arc::clone(&context.world));
+    let counted = with_node(&args.flags, context, async |node, app| {
+        let store = node.state_store(app, name).await?;
+        store.notices.iter().for_each(|notice| output::note(notice));
+        if let Encryption { primary: None, secondary: None, .. } = store.encryption {
+            let what = format!("{name} has no encryption key");
+            return Err(Failure::new("OUTR-0001", Exit::Usage, what)
+                .help("give its component a primaryEncryptionKey"));
+        }
+        let (mut after, mut all, mut last_report) = (None, Counts::default(), world.mono());
+        loop {
+            let (counts, next) = page(&args, &store, after.as_deref(), &*world).await?;
+            all = Counts { read: all.read + counts.read, written: all.written + counts.written };
+            if world.mono().since(last_report) >= PROGRESS_EVERY {
+                last_report = world.mono();
+                output::note(&format!("{} entries read ...", all.read));
+            }
+            after = next;
+            if after.is_none() {
+                return Ok((all, store.prefix));
+            }
+        }
+    });
+    let (Counts { read, written }, prefix) = counted.await?;
+    if read == 0 && !prefix.is_empty() {
+        let what = format!("{name} has no keys that begin with {prefix:?}");
+        return Err(Failure::new("OUTR-0022", Exit::NotFound, what)
+            .help("name the app whose values these are with --app-id"));
+    }
+    let verb = if args.dry_run { "would be written again" } else { "written again" };
+    output::done(
+        args.output.format(),
+        &format!("{written} of {read} entries {verb} in {name}, under the prefix {prefix:?}"),
+        "written",
+        &json!({ "store": name, "prefix": prefix, "read": read, "written": written }),
+    );
+    Ok(ExitCode::SUCCESS)
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Counts {
+    read: usize,
+    written: usize,
+}
+
+/// Writes the entries of the page that follows `after` again. Returns where the next page begins, if there is one.
+async fn page(
+    args: &ReencryptArgs,
+    store: &OpenStateStore,
+    after: Option<&str>,
+    world: &dyn World,
+) -> Result<(Counts, Option<String>), Failure> {
+    let name = &args.name;
+    for _ in 0..ATTEMPTS_MAX {
+        let page = store.store.list(&store.prefix, after, PAGE).await;
+        let mut page = page.map_err(|error| failed(name, "read", &error))?;
+        page.entries.retain(|entry| !OutboxPublisher::owns(&entry.key));
+        let mut changes = Vec::new();
+        for Listed { key, item } in &page.entries {
+            if !store.encryption.is_current(item) {
+                let plain =
+                    Listed { key: key.clone(), item: decrypt(store, name, key, item.clone())? };
+                changes.extend(rewrite(&plain, Some(item), world));
+            }
+        }
+        let counts = Counts { read: page.entries.len(), written: changes.len() };
+        if args.dry_run || write(store, name, changes, world).await? {
+            return Ok((counts, page.next));
+        }
+    }
+    Err(failed(name, "written", &"apps keep writing its entries with another key")
+        .help("give all runtimes the same primaryEncryptionKey first"))
+}
