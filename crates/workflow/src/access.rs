@@ -77,6 +77,11 @@ impl Action {
         if self == Self::Activity { "activity" } else { "workflow" }
     }
 
+    /// Whether it takes an instance out of the hands of its app.
+    fn is_of_owner(self) -> bool {
+        matches!(self, Self::Terminate | Self::Pause | Self::Resume | Self::Purge | Self::Rerun)
+    }
+
     /// What sending this event asks for. Results of activities and child workflows ask for nothing.
     pub(crate) fn of(event: &EventType) -> Option<Self> {
         Some(match event {
@@ -138,6 +143,8 @@ pub(crate) struct Access {
     own: watch::Sender<Option<Own>>,
     /// Keeps the writes of this process in order, and holds whether the last one has been made.
     is_retired: Mutex<bool>,
+    /// Whether the actions of an owner are denied if the app has no policy.
+    pub(crate) needs_grant: bool,
 }
 
 #[derive(Clone)]
@@ -260,13 +267,21 @@ impl Hub {
         subject: Subject<'_>,
     ) -> Result<(), WorkflowError> {
         let caller = &self.client;
-        if caller == app || self.decide((caller, app), action, subject).await? != Some(false) {
+        if caller == app {
             return Ok(());
         }
+        let lacks = match self.decide((caller, app), action, subject).await? {
+            Some(false) => "",
+            None if self.access.needs_grant && action.is_of_owner() => {
+                " without the admin token or a WorkflowAccessPolicy that grants it"
+            }
+            Some(true) | None => return Ok(()),
+        };
         let (caller, app, operation) = (id_of(caller), id_of(app), action.operation());
         // The workflow's name is left out: the caller may not be allowed to know it.
         let what = if matches!(subject, Subject::All) { "all workflows" } else { "this workflow" };
-        Err(WorkflowError::Denied(format!("{app} does not allow {caller} to {operation} {what}")))
+        let denied = format!("{app} does not allow {caller} to {operation} {what}{lacks}");
+        Err(WorkflowError::Denied(denied))
     }
 
     /// Checks a request against this app's policy.

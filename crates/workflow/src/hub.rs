@@ -155,6 +155,20 @@ impl Workflows {
         Ok(self.stored_as(&namespace::resolve(&self.0.app, id)?))
     }
 
+    /// Like [`Workflows::for_app`], but another app's instances can be terminated, paused, resumed, purged and rerun
+    /// only if it has a policy that grants it.
+    ///
+    /// # Errors
+    /// As [`Workflows::for_app`].
+    pub fn for_app_as_granted(&self, id: Option<&str>) -> Result<Self, WorkflowError> {
+        let mut theirs = self.for_app(id)?;
+        // The app's own workflows are shared with `self`, and stay as they are.
+        if let Some(hub) = Arc::get_mut(&mut theirs.0) {
+            hub.access.needs_grant = true;
+        }
+        Ok(theirs)
+    }
+
     /// The workflows that are stored under the name `app`.
     pub(crate) fn stored_as(&self, app: &str) -> Self {
         if app == self.0.app {

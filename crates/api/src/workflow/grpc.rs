@@ -1,6 +1,6 @@
 //! gRPC methods of the workflow management API: start, get, pause, resume, terminate, purge, raise an event.
 
-use super::operation::{counted, fault, find, properties, start_instance, status, unknown};
+use super::operation::{counted, fault, find_for, properties, start_instance, status, unknown};
 use crate::{
     errors::{Entry, Fault, catalogue, malformed},
     server::grpc::{Answer, Call, Rpc, rpc},
@@ -74,14 +74,14 @@ async fn start(
         at: at.transpose()?,
         ..Start::default()
     };
-    let workflows = find(&x.host, request.app_id.as_deref())?;
+    let workflows = find_for(&x, request.app_id.as_deref())?;
     let instance_id = start_instance(&x.host, &x.trace, &workflows, start).await?;
     Ok(Response::new(pb::StartWorkflowResponse { instance_id }))
 }
 
 async fn get(x: Call, request: Request<pb::GetWorkflowRequest>) -> Answer<pb::GetWorkflowResponse> {
     let request = request.into_inner();
-    let workflows = find(&x.host, request.app_id.as_deref())?;
+    let workflows = find_for(&x, request.app_id.as_deref())?;
     let found = workflows.get(&request.instance_id, Until::Now, true).await;
     let found = found.map_err(|error| fault(&catalogue::WORKFLOW_GET, &error))?;
     let found = found.ok_or_else(|| unknown(&request.instance_id))?;
@@ -102,7 +102,7 @@ async fn run_operation<F: Future<Output = Result<(), WorkflowError>>>(
     entry: &'static Entry,
     act: impl FnOnce(Workflows) -> F,
 ) -> Answer<()> {
-    counted(&x.host, entry, act(find(&x.host, app)?)).await?;
+    counted(&x.host, entry, act(find_for(x, app)?)).await?;
     Ok(Response::new(()))
 }
 

@@ -4,6 +4,7 @@ use super::observer::{Span, Step, Telemetry, below, start_trace};
 use crate::{
     errors::{Entry, Fault, catalogue},
     host::Host,
+    server::grpc::Call,
     trace::Trace,
 };
 use http::StatusCode;
@@ -19,6 +20,15 @@ pub(super) fn find(host: &Host, app: Option<&str>) -> Result<Workflows, Fault> {
         Fault::new(&catalogue::WORKFLOW_ENGINE, "the workflow engine has no store")
     })?;
     own.for_app(app).map_err(|error| fault(&catalogue::WORKFLOW_GET, &error))
+}
+
+/// Like [`find`], for a gRPC call, which can change another app's instances only as an operator's or by that app's policy.
+pub(super) fn find_for(x: &Call, app: Option<&str>) -> Result<Workflows, Fault> {
+    if x.is_of_operator {
+        return find(&x.host, app);
+    }
+    let found = find(&x.host, None)?.for_app_as_granted(app);
+    found.map_err(|error| fault(&catalogue::WORKFLOW_GET, &error))
 }
 
 /// Starts an instance for a request with this trace. `start.trace` is the parent context that the client sent, if any.

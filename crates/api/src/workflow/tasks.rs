@@ -1,6 +1,6 @@
 //! The durabletask gRPC service (`TaskHubSidecarService`), which the workflow SDKs use as workers and as clients.
 
-use super::operation::{counted, fault, find, start_instance};
+use super::operation::{counted, fault, find, find_for, start_instance};
 use crate::{
     errors::{Fault, catalogue},
     server::grpc::{Answer, Call, Rpc, rpc},
@@ -69,7 +69,7 @@ async fn start(
     request: Request<pb::CreateInstanceRequest>,
 ) -> Answer<pb::CreateInstanceResponse> {
     let request = request.into_inner();
-    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
+    let workflows = find_for(&x, target(request.router.as_ref()).as_deref())?;
     let start = Start {
         id: request.instance_id,
         name: request.name,
@@ -107,7 +107,7 @@ async fn find_instance(
     request: pb::GetInstanceRequest,
     until: Until,
 ) -> Answer<pb::GetInstanceResponse> {
-    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
+    let workflows = find_for(x, target(request.router.as_ref()).as_deref())?;
     let with_payloads = request.get_inputs_and_outputs;
     let finding = workflows.get(&request.instance_id, until, with_payloads);
     let found = match x.named_deadline {
@@ -154,7 +154,7 @@ fn state(instance_id: String, found: Found, with_payloads: bool) -> pb::Workflow
 
 async fn raise(x: Call, request: Request<pb::RaiseEventRequest>) -> Answer<pb::RaiseEventResponse> {
     let request = request.into_inner();
-    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
+    let workflows = find_for(&x, target(request.router.as_ref()).as_deref())?;
     let raised = workflows.raise(&request.instance_id, &request.name, request.input);
     counted(&x.host, &catalogue::WORKFLOW_RAISE, raised).await?;
     Ok(Response::new(pb::RaiseEventResponse {}))
@@ -165,7 +165,7 @@ async fn terminate(
     request: Request<pb::TerminateRequest>,
 ) -> Answer<pb::TerminateResponse> {
     let request = request.into_inner();
-    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
+    let workflows = find_for(&x, target(request.router.as_ref()).as_deref())?;
     let ended = workflows.terminate(&request.instance_id, request.output, request.recursive);
     counted(&x.host, &catalogue::WORKFLOW_TERMINATE, ended).await?;
     Ok(Response::new(pb::TerminateResponse {}))
@@ -173,7 +173,7 @@ async fn terminate(
 
 async fn suspend(x: Call, request: Request<pb::SuspendRequest>) -> Answer<pb::SuspendResponse> {
     let request = request.into_inner();
-    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
+    let workflows = find_for(&x, target(request.router.as_ref()).as_deref())?;
     let suspended = workflows.suspend(&request.instance_id, request.reason);
     counted(&x.host, &catalogue::WORKFLOW_PAUSE, suspended).await?;
     Ok(Response::new(pb::SuspendResponse {}))
@@ -181,7 +181,7 @@ async fn suspend(x: Call, request: Request<pb::SuspendRequest>) -> Answer<pb::Su
 
 async fn resume(x: Call, request: Request<pb::ResumeRequest>) -> Answer<pb::ResumeResponse> {
     let request = request.into_inner();
-    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
+    let workflows = find_for(&x, target(request.router.as_ref()).as_deref())?;
     let resumed = workflows.resume(&request.instance_id, request.reason);
     counted(&x.host, &catalogue::WORKFLOW_RESUME, resumed).await?;
     Ok(Response::new(pb::ResumeResponse {}))
@@ -192,7 +192,7 @@ async fn purge(
     request: Request<pb::PurgeInstancesRequest>,
 ) -> Answer<pb::PurgeInstancesResponse> {
     let request = request.into_inner();
-    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
+    let workflows = find_for(&x, target(request.router.as_ref()).as_deref())?;
     let force = request.force.unwrap_or_default();
     let purging = async {
         match request.request {
@@ -295,7 +295,7 @@ async fn rerun(
     request: Request<pb::RerunWorkflowFromEventRequest>,
 ) -> Answer<pb::RerunWorkflowFromEventResponse> {
     let request = request.into_inner();
-    let workflows = find(&x.host, target(request.router.as_ref()).as_deref())?;
+    let workflows = find_for(&x, target(request.router.as_ref()).as_deref())?;
     let rerun = Rerun {
         of: request.source_instance_id,
         event: request.event_id,

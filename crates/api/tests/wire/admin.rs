@@ -2,10 +2,17 @@
 
 use crate::{
     app::App,
+    grpc::channel,
     http::{Response, send},
     node::{Node, NodeOptions, world},
 };
 use outrigger_api::{AdminToken, Settings, names};
+use outrigger_keyspace::{Space, memory::Memory};
+use outrigger_proto::workflows::{self as pb, task_hub_sidecar_service_client as tasks};
+use outrigger_resources::{Head, WorkflowAccessPolicy, WorkflowAccessRule};
+use outrigger_workflow::{Start, Workflows};
+use std::sync::Arc;
+use tonic::Code;
 
 const CODE: &str = "ERR_ADMIN_TOKEN_REQUIRED";
 
@@ -91,4 +98,41 @@ async fn the_token_does_not_reach_an_app() {
     let token = AdminToken::new("hush").unwrap();
     let sent_to = |path| token.header_for(&::http::Method::POST, path).is_some();
     assert!(sent_to("/v1.0-alpha1/flags/f?by=me") && !sent_to("/v1.0/invoke/a/method/m"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn over_grpc_another_apps_instance_is_changed_only_with_the_token_or_by_its_policy() {
+    let node = node("right", NodeOptions::default()).await;
+    let space = Space::new(Memory::new(Arc::clone(&node.world)), Arc::clone(&node.world));
+    let own = node.host.workflows.get_or_init(|| Workflows::new(space.clone(), "compat"));
+    let other = Workflows::new(space, "other");
+    for workflows in [own, &other] {
+        let start = Start { id: "a".to_owned(), name: "order".to_owned(), ..Start::default() };
+        workflows.start(start).await.unwrap();
+    }
+    let client = tasks::TaskHubSidecarServiceClient::new(channel(&node).await);
+    let router = |app: &str| {
+        Some(pb::TaskRouter { target_app_id: Some(app.to_owned()), ..pb::TaskRouter::default() })
+    };
+    let pause = async |app: &str, token: &str| {
+        let pause =
+            pb::SuspendRequest { instance_id: "a".to_owned(), reason: None, router: router(app) };
+        let mut request = tonic::Request::new(pause);
+        request.metadata_mut().insert(names::ADMIN_TOKEN, token.parse().unwrap());
+        client.clone().suspend_instance(request).await.err().map(|status| status.code())
+    };
+    assert_eq!(pause("other", "wrong").await, Some(Code::PermissionDenied));
+    assert_eq!((pause("compat", "").await, pause("other", "right").await), (None, None));
+    let (instance_id, name) = ("a".to_owned(), "go".to_owned());
+    let event = pb::RaiseEventRequest { instance_id, name, input: None, router: router("other") };
+    client.clone().raise_event(event).await.unwrap();
+
+    let rule = WorkflowAccessRule {
+        callers: vec!["compat".to_owned()],
+        workflows: vec![("order".to_owned(), vec!["pause"])],
+        activities: Vec::new(),
+    };
+    let policy = WorkflowAccessPolicy { head: Head::default(), rules: vec![rule] };
+    other.set_access_policies(&[policy]).await;
+    assert_eq!(pause("other", "").await, None);
 }

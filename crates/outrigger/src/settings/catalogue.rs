@@ -159,6 +159,15 @@ impl Setting {
     }
 }
 
+/// The variables that an app is not given: those of every secret except the tokens between it and its runtime.
+pub(crate) fn withheld_variables() -> Vec<String> {
+    let is_withheld =
+        |it: &&Setting| it.secret && !["api.token", "app.api-token"].contains(&it.key);
+    let names =
+        |it: &'static Setting| it.env.iter().map(ToString::to_string).chain([it.variable()]);
+    CATALOGUE.iter().filter(is_withheld).flat_map(names).collect()
+}
+
 /// The row of `key`.
 pub(crate) fn find(key: &str) -> Option<&'static Setting> {
     CATALOGUE.iter().find(|setting| setting.key == key)

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     failure::{Exit, Failure},
-    settings::catalogue::ADMIN_TOKEN_VARIABLES,
+    settings::catalogue::withheld_variables,
 };
 use nix::{
     sys::signal::{Signal, killpg},
@@ -84,7 +84,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts `command` as an app: without the admin token, its output going to `log`.
+    /// Starts `command` as an app: without the tokens of operators and hosts, its output going to `log`.
     ///
     /// # Errors
     /// When the folder or the program does not exist or may not be run.
@@ -94,7 +94,7 @@ impl Process {
         world: Arc<dyn World>,
     ) -> Result<Self, Failure> {
         let streams = [Stdio::null(), Stdio::piped(), Stdio::piped()];
-        Self::begin(command, &ADMIN_TOKEN_VARIABLES, log, world, streams)
+        Self::begin(command, &withheld_variables(), log, world, streams)
     }
 
     /// Starts `command` with this process's output, and with its input unless that is a terminal, which only the
@@ -111,7 +111,7 @@ impl Process {
 
     fn begin(
         command: &Command,
-        withheld_variables: &[&str],
+        withheld: &[String],
         log: Arc<LogForwarder>,
         world: Arc<dyn World>,
         [input, output, errors]: [Stdio; 3],
@@ -138,7 +138,7 @@ impl Process {
             .stdout(output)
             .stderr(errors)
             .process_group(0);
-        for name in withheld_variables {
+        for name in withheld {
             start.env_remove(name);
         }
         let mut child = tokio::process::Command::from(start).spawn().map_err(|error| {

@@ -15,7 +15,7 @@ fn an_operator_changes_flags_and_an_app_does_not() {
         let app = "env; echo that is all; exec sleep 60";
         let flags = ["--ephemeral", "--log-level=debug", "--", "sh", "-c", app];
         let mut run = sandbox.command(&quiet(&port_text, &flags));
-        run.env(variable, TOKEN);
+        run.env(variable, TOKEN).env("OUTRIGGER_JOIN_TOKEN", TOKEN);
         let mut running = start(run);
         running.until("APP_ID=app");
         running.until("| that is all");

@@ -127,6 +127,8 @@ pub(crate) struct Call {
     pub(crate) stop: CancellationToken,
     /// Alive while the call's connection is open.
     pub(crate) connection: Weak<()>,
+    /// Whether the call has the admin token, or the runtime has none.
+    pub(crate) is_of_operator: bool,
     method: Option<(&'static str, &'static Rpc)>,
 }
 
@@ -144,6 +146,7 @@ impl Call {
             started: Started::now(world),
             stop: router.stop.clone(),
             connection: Weak::clone(&router.connection),
+            is_of_operator: host.settings.admin_token.as_ref().is_none_or(|it| it.is_in(headers)),
             method: None,
             host,
         }

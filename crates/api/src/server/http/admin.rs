@@ -9,7 +9,7 @@ use crate::{
     host::constant_time_eq,
     names,
 };
-use http::Method;
+use http::{HeaderMap, Method};
 use std::fmt;
 
 /// The token that operators' routes need. Its `Debug` form does not show it.
@@ -21,6 +21,12 @@ impl AdminToken {
     #[must_use]
     pub fn new(text: &str) -> Option<Self> {
         (!text.is_empty()).then(|| Self(text.trim().to_owned()))
+    }
+
+    /// Whether `headers` have this token.
+    pub(crate) fn is_in(&self, headers: &HeaderMap) -> bool {
+        let given = headers.get(names::ADMIN_TOKEN).filter(|given| !given.is_empty());
+        given.is_some_and(|given| constant_time_eq(given.as_bytes(), self.0.as_bytes()))
     }
 
     /// The header with the token, if a request for `target` (path and query) is one of an operator. Other requests go
@@ -41,7 +47,7 @@ impl fmt::Debug for AdminToken {
 
 /// Refuses a request that needs the admin token and does not carry it.
 pub(super) fn authorize(x: &Exchange<'_>) -> Result<(), Fault> {
-    let Some(AdminToken(expected)) = &x.host.settings.admin_token else { return Ok(()) };
+    let Some(token) = &x.host.settings.admin_token else { return Ok(()) };
     let is_other = |app: &str| !app.is_empty() && app != &*x.host.app_id;
     let scope = match x.matched.route.access {
         Access::Admin => "",
@@ -51,7 +57,7 @@ pub(super) fn authorize(x: &Exchange<'_>) -> Result<(), Fault> {
         Access::App | Access::Owner => return Ok(()),
     };
     let found = match x.parts.headers.get(names::ADMIN_TOKEN).filter(|given| !given.is_empty()) {
-        Some(given) if constant_time_eq(given.as_bytes(), expected.as_bytes()) => return Ok(()),
+        Some(_) if token.is_in(&x.parts.headers) => return Ok(()),
         Some(_) => "another one",
         None => "none",
     };
