@@ -49,6 +49,30 @@ impl DataArgs {
             self.data_dir.is_none().then(|| StoreDatabase::of(&layers, &context.environment));
         settled.flatten().transpose()
     }
+
+    /// Like [`DataArgs::database`], for a command that creates nothing. If the folder of `--data-dir` has no data, it is
+    /// that of the runtime that holds the database.
+    pub(super) fn held_database(
+        &self,
+        context: &Context,
+    ) -> Result<Option<StoreDatabase>, Failure> {
+        let (layers, _) = context.layers(&Flags::default())?;
+        let folder = self.folder(context)?;
+        if self.data_dir.is_some() && folder.join("FORMAT").exists() {
+            return Ok(None);
+        }
+        let database = StoreDatabase::of(&layers, &context.environment).transpose()?;
+        Ok(database.map(|database| database.beside(&folder)))
+    }
+}
+
+/// The store that a command works on, and the form of its output.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct CommonArgs {
+    #[command(flatten)]
+    pub(super) data: DataArgs,
+    #[command(flatten)]
+    pub(super) output: OutputArgs,
 }
 
 /// Back up all data while runtimes keep running.

@@ -184,14 +184,16 @@ pub(super) async fn run(args: CaArgs, context: Context) -> Outcome {
         CaCommand::Export(args) => &args.data,
     };
     let world = Arc::clone(&context.world);
-    let (folder, shared) = match data.database(&context)? {
+    let creates_folder = matches!(args.subcommand, CaCommand::Init(_) | CaCommand::Join(_));
+    let database =
+        if creates_folder { data.database(&context)? } else { data.held_database(&context)? };
+    let (folder, shared) = match database {
         Some(StoreDatabase { folder, .. }) => {
             let shared = node::follow(&folder, Arc::clone(&world) as _).await?;
             (folder, shared)
         }
         None => {
             let folder = data.folder(&context)?;
-            let creates_folder = matches!(args.subcommand, CaCommand::Init(_) | CaCommand::Join(_));
             if !creates_folder && !folder.join("FORMAT").exists() {
                 let what = format!("there is no data in {}, and so no authority", folder.display());
                 return Err(Failure::new("OUTR-0034", Exit::NotFound, what).help(

@@ -6,9 +6,9 @@ pub(super) use survey::Survey;
 
 use super::{
     Context, Outcome,
-    backup::DataArgs,
+    backup::CommonArgs,
     host::{self, NamedHostArgs},
-    output::{self, Column, OutputArgs, OutputFormat},
+    output::{self, Column, OutputFormat},
 };
 use crate::{
     failure::{Exit, Failure},
@@ -29,14 +29,6 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct ClusterArgs {
     #[command(subcommand)]
     subcommand: ClusterCommand,
-}
-
-#[derive(Clone, Debug, clap::Args)]
-struct CommonArgs {
-    #[command(flatten)]
-    data: DataArgs,
-    #[command(flatten)]
-    output: OutputArgs,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]

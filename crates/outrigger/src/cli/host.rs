@@ -2,8 +2,8 @@
 
 use super::{
     Context, Outcome,
-    backup::{DataArgs, GRACE},
-    output::{self, Column, OutputArgs},
+    backup::{CommonArgs, DataArgs, GRACE},
+    output::{self, Column},
 };
 use crate::{
     failure::{Exit, Failure},
@@ -21,14 +21,6 @@ use std::{process::ExitCode, sync::Arc, time::Duration};
 pub(super) struct HostArgs {
     #[command(subcommand)]
     subcommand: HostCommand,
-}
-
-#[derive(Clone, Debug, clap::Args)]
-struct CommonArgs {
-    #[command(flatten)]
-    data: DataArgs,
-    #[command(flatten)]
-    output: OutputArgs,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -96,7 +88,7 @@ pub(super) async fn with_list<T>(
     work: impl AsyncFnOnce(HostList) -> Result<T, AuthorityError>,
 ) -> Result<T, Failure> {
     let world: Arc<dyn World> = context.world.clone();
-    let shared = match data.database(context)? {
+    let shared = match data.held_database(context)? {
         Some(database) => node::follow(&database.folder, Arc::clone(&world)).await?,
         None => {
             let folder = data.folder(context)?;

@@ -179,6 +179,12 @@ impl StoreDatabase {
         let stores = data_dir::choose(layers.text("data.dir"), environment)?.join("stores");
         Ok(Self { url: url.to_owned(), folder: stores.join(format!("postgres_{name}")) })
     }
+
+    /// The same database, for a runtime with the data folder `data`.
+    pub(crate) fn beside(self, data: &std::path::Path) -> Self {
+        let folder = data.join("stores").join(self.folder.file_name().unwrap_or_default());
+        Self { folder, ..self }
+    }
 }
 
 impl fmt::Debug for StoreDatabase {
