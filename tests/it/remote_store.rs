@@ -84,6 +84,10 @@ pub(super) fn refusal(start: Start) -> Result<String> {
 pub(super) fn is_evicted(node: &Node, code: &str) {
     let says = |line: &str| line.contains("cannot use its store") && line.contains(code);
     eventually(code, || node.log().lines().any(says).then_some(()));
+    for path in ["state/statestore/k", "invoke/elsewhere/method/x", "healthz?components=true"] {
+        let answer = || node.get(&format!("/v1.0/{path}")).ok();
+        eventually(path, || answer().filter(|it| it.status >= 500 && it.text().contains(code)));
+    }
 }
 
 #[test]

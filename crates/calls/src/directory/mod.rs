@@ -49,6 +49,8 @@ pub struct Directory {
     lookup: ArcSwapOption<Lookup>,
     /// Whether other processes are expected, and their instances have not been set yet.
     lacks_peers: AtomicBool,
+    /// Why other processes refuse this one, while they do.
+    shut_out: ArcSwapOption<String>,
 }
 
 #[derive(Default)]
@@ -158,6 +160,11 @@ impl Directory {
     /// Says that an unknown app may be one of another process, until [`Directory::set_peer_instances`] is called.
     pub fn expect_peer_instances(&self) {
         self.lacks_peers.store(true, Ordering::Relaxed);
+    }
+
+    /// With a `reason`, calls to the apps of other processes fail with it, since those processes refuse this one.
+    pub fn set_shut_out(&self, reason: Option<String>) {
+        self.shut_out.store(reason.map(Arc::new));
     }
 
     /// Replaces the instances of apps of other processes.

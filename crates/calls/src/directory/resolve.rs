@@ -50,6 +50,7 @@ impl Directory {
         deadline: Deadline,
     ) -> Result<Target, CallError> {
         let found = self.resolve_with_lookup(address, namespace, deadline).await;
+        self.check_admitted(&found)?;
         let is_unknown = matches!(
             found,
             Err(CallError::NotFound { .. }
@@ -66,6 +67,18 @@ impl Directory {
             }
             (_, found) => found,
         }
+    }
+
+    /// Fails if this process is [shut out](Directory::set_shut_out), and only other processes can have the app.
+    fn check_admitted(&self, found: &Result<Target, CallError>) -> Result<(), CallError> {
+        let Some(reason) = &*self.shut_out.load() else { return Ok(()) };
+        let (app, namespace) = match found {
+            Ok(Target::App(app)) if app.is_only_of_peers() => (app.app_id(), app.namespace()),
+            Err(CallError::NotFound { app, namespace }) => (&**app, &**namespace),
+            _ => return Ok(()),
+        };
+        let (app, namespace) = (app.to_owned(), named(namespace).to_owned());
+        Err(CallError::Unresolved { app, namespace, reason: String::clone(reason) })
     }
 
     async fn resolve_with_lookup(

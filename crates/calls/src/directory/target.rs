@@ -271,6 +271,13 @@ impl Instances {
         self.channels.iter().chain(last).any(|channel| !channel.is_remote())
     }
 
+    /// Whether all its instances are, or the last one was, of other processes that share the store.
+    pub(super) fn is_only_of_peers(&self) -> bool {
+        let last = self.left.iter().map(|(last, _)| last);
+        let mut all = self.channels.iter().chain(last).peekable();
+        all.peek().is_some() && all.all(|channel| channel.is_peer() && !channel.is_remote())
+    }
+
     /// Whether any instance is on another host or in another zone.
     pub(crate) fn is_spread(&self) -> bool {
         self.members.iter().any(|member| !member.here)

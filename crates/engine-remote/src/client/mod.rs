@@ -53,6 +53,8 @@ pub(crate) enum Engine {
     /// No process has the engine; with the reason, if known.
     Missing(Option<Arc<str>>),
     At(Route),
+    /// Its host does not admit this process, so waiting for it is pointless.
+    Denied(Arc<str>),
     /// This process has closed the folder, or given it up.
     Closed(Arc<str>),
 }
@@ -86,7 +88,7 @@ impl Follower {
         match &*self.engine.borrow() {
             Engine::At(Route::Own(_)) => Some(std::process::id()),
             Engine::At(Route::Remote(connection)) => connection.holder(),
-            Engine::Missing(_) | Engine::Closed(_) => None,
+            Engine::Missing(_) | Engine::Denied(_) | Engine::Closed(_) => None,
         }
     }
 
@@ -111,6 +113,11 @@ impl Follower {
 
     pub(crate) fn set_missing(&self, why: Option<&str>) {
         self.engine.send_replace(Engine::Missing(why.map(Arc::from)));
+    }
+
+    /// Calls fail at once, until a holder is found.
+    pub(crate) fn set_denied(&self, why: &str) {
+        self.engine.send_replace(Engine::Denied(Arc::from(why)));
     }
 
     /// Calls are refused from now on. An engine in this process reports its own errors.
@@ -189,7 +196,7 @@ impl Engine {
             Self::At(Route::Remote(connection)) if !connection.is_open() => None,
             Self::At(route) => Some(Ok(route.clone())),
             Self::Missing(_) => None,
-            Self::Closed(why) => Some(Err(why.as_ref().to_owned())),
+            Self::Denied(why) | Self::Closed(why) => Some(Err(why.as_ref().to_owned())),
         }
     }
 }

@@ -11,6 +11,9 @@ pub enum Refused {
     /// Another process has the engine open.
     #[error(transparent)]
     InUse(BoxError),
+    /// The engine is on another host, which does not admit this one.
+    #[error(transparent)]
+    Denied(BoxError),
     /// Any other error; an immediate retry does not help.
     #[error(transparent)]
     Failed(BoxError),
@@ -22,6 +25,9 @@ pub enum ShareError {
     /// A process holds the folder and does not respond: it is paused, or does not share the folder.
     #[error("{0}; it does not answer")]
     InUse(BoxError),
+    /// The engine is on another host, which does not admit this one.
+    #[error(transparent)]
+    Denied(BoxError),
     /// The engine could not be opened.
     #[error(transparent)]
     Failed(BoxError),

@@ -136,6 +136,7 @@ impl Task {
         match tokio::task::spawn_blocking(move || opener()).await {
             Ok(Ok(opened)) => Ok(Found::Engine(opened)),
             Ok(Err(Refused::InUse(error))) => Err(ShareError::InUse(error)),
+            Ok(Err(Refused::Denied(error))) => Err(ShareError::Denied(error)),
             Ok(Err(Refused::Failed(error))) => Err(ShareError::Failed(error)),
             Err(error) => Err(ShareError::Failed(Box::new(error))),
         }
@@ -196,7 +197,10 @@ impl Task {
             } else {
                 failing = None;
             }
-            self.follower.set_missing(Some(&error.to_string()));
+            match error {
+                ShareError::Denied(why) => self.follower.set_denied(&why.to_string()),
+                error => self.follower.set_missing(Some(&error.to_string())),
+            }
         }
     }
 

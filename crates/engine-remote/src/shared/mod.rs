@@ -71,14 +71,18 @@ impl Shared {
     }
 
     /// Like [`Shared::follow`], for the folder of another host: a proxy connects the socket in `folder` to its holder.
-    /// While that holder does not respond, also at first, calls wait as they do between two holders.
+    /// While that holder does not respond, also at first, calls wait as they do between two holders; they fail at once
+    /// if `why` says [`Refused::Denied`].
     ///
     /// # Errors
     /// If the holder is incompatible or refuses the connection.
-    pub async fn elsewhere(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Self>, ShareError> {
-        let unreachable = || Err(Refused::InUse("the store is on another host".into()));
+    pub async fn elsewhere(
+        folder: &Path,
+        world: Arc<dyn World>,
+        why: impl Fn() -> Refused + Send + Sync + 'static,
+    ) -> Result<Arc<Self>, ShareError> {
         let (follower, failover) =
-            Failover::start(folder, world, Some(Arc::new(unreachable)), true).await?;
+            Failover::start(folder, world, Some(Arc::new(move || Err(why()))), true).await?;
         Ok(Arc::new(Self { follower, failover, is_elsewhere: true }))
     }
 
@@ -87,6 +91,7 @@ impl Shared {
     pub fn missing(&self) -> Option<String> {
         match &*self.follower.engine().borrow() {
             Engine::Missing(why) => Some(why.as_deref().unwrap_or_default().to_owned()),
+            Engine::Denied(why) => Some(why.as_ref().to_owned()),
             Engine::At(_) | Engine::Closed(_) => None,
         }
     }

@@ -104,5 +104,8 @@ impl<'a> Expansion<'a> {
 }
 
 pub(super) fn unreadable(error: ReadError) -> CommitError {
-    CommitError::Unavailable(error.to_string())
+    CommitError::Unavailable(match error {
+        ReadError::Unavailable(why) => why,
+        damaged => damaged.to_string(),
+    })
 }

@@ -137,7 +137,7 @@ impl Engines {
         peers.open_sockets();
         let local = EngineSlot::default();
         let shared = match &self.location {
-            DataLocation::Host(host) => self.join_host(host, folder, peers).await,
+            DataLocation::Host(host) => join_host(host, peers).await,
             DataLocation::Database(database) => self.open_database(&database.url, folder).await,
             DataLocation::Folder(_) | DataLocation::Memory => {
                 let (path, world) = (folder.clone(), Arc::clone(&self.world));
@@ -159,21 +159,6 @@ impl Engines {
         });
         // A node is opened once; a second attempt would keep the first result.
         drop(self.durable.set(durable));
-    }
-
-    /// Joins the data folder of another host.
-    async fn join_host(
-        &self,
-        host: &StoreHost,
-        folder: &Path,
-        peers: &PeerProcesses,
-    ) -> Result<Arc<Shared>, ShareError> {
-        remove_stale_folders(&host.folder);
-        let joined = peers.join_host(host).await;
-        joined.map_err(|error| ShareError::Failed(error.into()))?;
-        let shared = Shared::elsewhere(folder, Arc::clone(&self.world)).await?;
-        tracing::info!("using the store at {host}");
-        Ok(shared)
     }
 
     /// Claims the database, or joins the process on this machine that has claimed it, or else stands by.
@@ -373,6 +358,14 @@ impl std::fmt::Debug for Engines {
     }
 }
 
+/// Joins the data folder of another host.
+async fn join_host(host: &StoreHost, peers: &PeerProcesses) -> Result<Arc<Shared>, ShareError> {
+    remove_stale_folders(&host.folder);
+    let shared = peers.join_host(host).await?;
+    tracing::info!("using the store at {host}");
+    Ok(shared)
+}
+
 /// Claims the database for this process. Once the runtime `has_started`, it outlasts a server that is away.
 async fn open_postgres(
     server: &postgres::Server,
@@ -480,7 +473,7 @@ fn remove_stale_folders(stores: &Path) {
 pub(crate) async fn follow(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Shared>, Failure> {
     let followed = Shared::follow(folder, world).await;
     followed.map_err(|error| {
-        not_joined("in PostgreSQL", &error).help("start a runtime with it on this machine first")
+        not_joined("in PostgreSQL", &error).help("run this on the machine whose runtime holds the database, not on a standby; start one if none runs")
     })
 }
 

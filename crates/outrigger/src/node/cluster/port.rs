@@ -167,3 +167,34 @@ async fn bind(address: &str, listen: Option<IpAddr>) -> io::Result<TcpListener> 
         Err(_) => TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{ClusterFile, ClusterPort, tls};
+    use crate::settings::cluster::Secret;
+    use outrigger_kernel::{TokioWorld, Wall, World};
+    use std::{net::TcpListener, sync::Arc};
+
+    #[tokio::test]
+    async fn raft_is_spoken_with_the_secret_and_not_with_the_token_of_a_host() {
+        let (secret, world) = ("s".repeat(32), TokioWorld::new());
+        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let file = ClusterFile {
+            address: address.clone(),
+            secret: Secret(secret.clone()),
+            previous_secret: None,
+            nodes: Vec::new(),
+            election_timeout_ms: None,
+        };
+        let _port = ClusterPort::open(&file, None, Arc::clone(&world) as _).await.unwrap();
+        let key = tls::HostKey::issue(&secret, "south", Wall(world.wall().0 + 60_000)).unwrap();
+        for (credentials, is_node) in
+            [(file.credentials(), true), (tls::Credentials::Host(key), false)]
+        {
+            let (mut config, _) = credentials.for_nodes().unwrap();
+            config.alpn_protocols = vec![tls::PROTOCOL.to_vec()];
+            let client = tls::Client::new(config, Arc::clone(&world) as _);
+            assert_eq!(outrigger_engine_raft::status(&client, &address).await.is_ok(), is_node);
+        }
+    }
+}

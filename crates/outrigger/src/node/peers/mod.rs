@@ -32,13 +32,13 @@ use members::Members;
 use outrigger_api::{Listener, StoreRequests, Upgrades, serve_peers};
 use outrigger_calls::Relay;
 use outrigger_coordination::{App, Instance, Registry, nodes::HeartbeatSettings};
+use outrigger_engine_remote::{ShareError, Shared};
 use outrigger_events::Peers;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::Space;
 use remote::RemoteStore;
 use sockets::{EVENTS, Open, PeerSockets};
 use std::{
-    io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError, Weak},
     time::Duration,
@@ -111,14 +111,15 @@ impl PeerProcesses {
     }
 
     /// Joins the data folder of another host. The sockets must be open.
-    pub(super) async fn join_host(&self, host: &StoreHost) -> io::Result<()> {
+    pub(super) async fn join_host(&self, host: &StoreHost) -> Result<Arc<Shared>, ShareError> {
         let (refused_sockets, world) =
             (Arc::clone(self.heartbeats.refused_sockets()), Arc::clone(&self.world));
         let store =
             Box::pin(RemoteStore::open(host, &self.data, &self.sockets, refused_sockets, world))
-                .await?;
-        self.sockets.route_through(store);
-        Ok(())
+                .await;
+        let store = store.map_err(|error| ShareError::Failed(error.into()))?;
+        self.sockets.route_through(Arc::clone(&store));
+        Shared::elsewhere(&self.data, Arc::clone(&self.world), move || store.why_absent()).await
     }
 
     /// Starts routing to the processes of the other nodes, if the data folder is a cluster node or has become one.
@@ -195,6 +196,12 @@ impl PeerProcesses {
         let Some(open) = open else { return };
         self.heartbeats.set_node(node);
         node.directory.expect_peer_instances();
+        if let Some(store) = self.sockets.remote().cloned() {
+            let (directory, stop) = (Arc::clone(&node.directory), self.stop.clone());
+            self.spawn("refusals of the store", async move {
+                stop.run_until_cancelled(store.report_refusals(&directory)).await;
+            });
+        }
         let first = self.serve(node, open);
         self.spawn("peer sockets", Arc::clone(self).keep_open(Arc::downgrade(node), first));
         let direct = direct::DirectCalls::new(self, space.clone());

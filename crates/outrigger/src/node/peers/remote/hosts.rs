@@ -11,7 +11,7 @@ use outrigger_engine_raft::tls;
 use outrigger_kernel::{Deadline, World, within};
 use serde::{Deserialize, Serialize};
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     io,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -42,7 +42,6 @@ pub(super) struct StoreHosts {
     /// balancer.
     given: Vec<String>,
     known: Mutex<HostCache>,
-    pub(super) refusal: Refusal,
     world: Arc<dyn World>,
 }
 
@@ -58,14 +57,7 @@ struct HostCache {
 
 impl StoreHosts {
     pub(super) fn one(given: Vec<String>, tls: Arc<ClientTls>, world: Arc<dyn World>) -> Self {
-        Self {
-            is_cluster: false,
-            tls,
-            given,
-            known: Mutex::default(),
-            refusal: Refusal::default(),
-            world,
-        }
+        Self { is_cluster: false, tls, given, known: Mutex::default(), world }
     }
 
     pub(super) fn cluster(
@@ -141,7 +133,7 @@ impl StoreHosts {
             }
             _ => io::Error::other(error),
         })?;
-        self.refusal.note(&response);
+        Refusal::check(&response)?;
         match response.status() {
             status if status.is_success() => Ok(response),
             StatusCode::NOT_FOUND => Err(io::ErrorKind::NotFound.into()),
@@ -187,25 +179,27 @@ impl StoreHosts {
 
     /// The first of `hosts` that can serve, or else one that answers; and whether it can.
     async fn best_of(&self, hosts: Vec<String>) -> io::Result<(String, bool)> {
-        let mut found = Err(io::Error::other(
-            "its nodes belong to another cluster now; restart this runtime to use that",
-        ));
+        let (mut found, mut errors) = (None, Vec::new());
         let mut responses = self.get_from(hosts, "nodes");
         while let Some((host, response)) = responses.next().await {
             match response.and_then(|bytes| Ok(serde_json::from_slice::<Nodes>(&bytes)?)) {
-                Ok(nodes) if self.known().cluster.is_some_and(|own| own != nodes.cluster) => {}
-                Ok(nodes) => found = Ok((host, nodes)),
+                Ok(nodes) if self.known().cluster.is_some_and(|own| own != nodes.cluster) => {
+                    errors.push(io::Error::other(format!(
+                        "{host} belongs to another cluster now; restart this runtime to use that"
+                    )));
+                }
+                Ok(nodes) => found = Some((host, nodes)),
                 // Not every release describes a store that is no cluster.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    found = Ok((host, Nodes { can_serve: true, ..Nodes::default() }));
+                    found = Some((host, Nodes { can_serve: true, ..Nodes::default() }));
                 }
-                Err(error) => found = found.or(Err(error)),
+                Err(error) => errors.push(error),
             }
-            if found.as_ref().is_ok_and(|(_, nodes)| nodes.can_serve) {
+            if found.as_ref().is_some_and(|(_, nodes)| nodes.can_serve) {
                 break;
             }
         }
-        let ((host, nodes), mut known) = (found?, self.known());
+        let ((host, nodes), mut known) = (found.ok_or_else(|| joined(errors))?, self.known());
         (known.cluster, known.members) = (Some(nodes.cluster), nodes.addresses);
         Ok((host, nodes.can_serve))
     }
@@ -282,4 +276,16 @@ impl StoreHosts {
     pub(super) fn forget(&self, process: &str) {
         self.known().process_hosts.remove(process);
     }
+}
+
+/// One error for all hosts. A refused token is refused everywhere, but a single untrusted certificate may be that of a
+/// stranger at an old address.
+fn joined(mut errors: Vec<io::Error>) -> io::Error {
+    if let Some(at) = errors.iter().position(Refusal::is_cause_of) {
+        return errors.swap_remove(at);
+    }
+    let is_denied = errors.iter().all(|error| error.kind() == io::ErrorKind::PermissionDenied);
+    let kind = if is_denied { io::ErrorKind::PermissionDenied } else { io::ErrorKind::Other };
+    let causes: BTreeSet<_> = errors.iter().map(ToString::to_string).collect();
+    io::Error::new(kind, Vec::from_iter(causes).join("; "))
 }

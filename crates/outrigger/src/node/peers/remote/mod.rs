@@ -18,6 +18,7 @@
 //! attaches to one node, and to another when that one fails or cannot serve. Every runtime, including a node's, reaches a process
 //! through that process's node. Calls take this way only if there is no [direct](super::direct) one.
 
+mod absence;
 mod certificate;
 mod hosts;
 mod server;
@@ -36,6 +37,7 @@ use crate::{
     node::cluster::{ClusterFile, own_ip},
     settings::{cluster::host_and_port, node::StoreHost},
 };
+use absence::Absence;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, stream};
@@ -57,9 +59,10 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
+use token::Refusal;
 use tokio::{
     net::{UnixListener, UnixStream},
-    sync::{mpsc, oneshot},
+    sync::{mpsc, oneshot, watch},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -87,6 +90,8 @@ pub(crate) struct RemoteStore {
     /// The folder with the proxy sockets.
     folder: PathBuf,
     attachment: ArcSwapOption<Attachment>,
+    /// Why the last attempt to attach has failed; `None` if it has not.
+    absence: watch::Sender<Option<Absence>>,
     /// By remote process: the token that stops its proxy sockets.
     processes: Mutex<HashMap<String, CancellationToken>>,
     refused_sockets: Arc<RefusedSockets>,
@@ -139,6 +144,7 @@ impl RemoteStore {
             node,
             folder,
             attachment,
+            absence: watch::Sender::default(),
             processes,
             refused_sockets,
             world,
@@ -213,9 +219,9 @@ impl RemoteStore {
         loop {
             let error = match self.attach(own).await {
                 Ok(attached) => return Ok(Some(attached)),
+                Err(error) if Refusal::is_cause_of(&error) => return Err(error),
                 Err(error) => error,
             };
-            self.hosts.refusal.check()?;
             let waited = self.world.mono().since(begun);
             if error.kind() != io::ErrorKind::PermissionDenied && waited >= START_DELAY {
                 tracing::warn!(
@@ -223,11 +229,12 @@ impl RemoteStore {
                 );
                 return Ok(None);
             }
+            let absence = Absence::of(&error);
             if waited >= CONNECT_TIMEOUT {
-                return Err(error);
+                return Err(io::Error::other(absence.to_string()));
             }
             if !std::mem::replace(&mut reported, true) {
-                tracing::warn!("waiting for the store {host}: {error}");
+                tracing::warn!("waiting for the store {host}: {absence}");
             }
             self.world.sleep(PAUSE).await;
         }
@@ -315,18 +322,12 @@ impl RemoteStore {
     }
 
     async fn attach_again(self: &Arc<Self>, own: &Arc<PeerSockets>) -> (Body, Arc<Attachment>) {
-        let mut reported = false;
         loop {
-            match self.attach(own).await {
-                Ok(attached) => {
-                    tracing::info!(host = attached.1.host, "the host of the store answers again");
-                    return attached;
-                }
-                Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !reported => {
-                    reported = true;
-                    tracing::warn!(%error, "this host and its store do not trust each other; it may need a new token");
-                }
-                Err(error) => tracing::debug!(%error, "the host of the store does not answer"),
+            let attached = self.attach(own).await;
+            self.set_absence(attached.as_ref().err().map(Absence::of));
+            if let Ok(attached) = attached {
+                tracing::info!(host = attached.1.host, "the host of the store answers again");
+                return attached;
             }
             self.world.sleep(PAUSE).await;
         }

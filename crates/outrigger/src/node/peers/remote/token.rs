@@ -7,11 +7,7 @@ use outrigger_calls::Body;
 use outrigger_engine_raft::tls::Credentials;
 use outrigger_identity::HostCredential;
 use outrigger_kernel::World;
-use std::{
-    io,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long before the expiry the daily warnings begin.
@@ -51,22 +47,20 @@ pub(super) async fn warn_of_expiry(credential: Option<HostCredential>, world: Ar
     }
 }
 
-/// Why the store refuses this host, once it has.
-#[derive(Default)]
-pub(super) struct Refusal(OnceLock<String>);
+/// The answer of a store that no longer admits this host's token.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Refusal(String);
 
 impl Refusal {
-    /// Records and logs the first response that refuses this host.
-    pub(super) fn note(&self, response: &Response<Body>) {
-        let Some(reason) = response.headers().get(REFUSAL_HEADER) else { return };
-        let reason = reason.to_str().unwrap_or_default();
-        if self.0.set(reason.to_owned()).is_ok() {
-            tracing::error!("this runtime cannot use its store: {reason}");
-        }
+    /// Fails if `response` is such an answer.
+    pub(super) fn check(response: &Response<Body>) -> io::Result<()> {
+        let Some(reason) = response.headers().get(REFUSAL_HEADER) else { return Ok(()) };
+        let refusal = Self(reason.to_str().unwrap_or_default().to_owned());
+        Err(io::Error::new(io::ErrorKind::PermissionDenied, refusal))
     }
 
-    /// Fails if this host was refused, which no retry changes.
-    pub(super) fn check(&self) -> io::Result<()> {
-        self.0.get().cloned().map_or(Ok(()), |reason| Err(io::Error::other(reason)))
+    pub(super) fn is_cause_of(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|cause| cause.is::<Self>())
     }
 }
