@@ -176,6 +176,12 @@ impl Broker {
         *self.shared.lock_kept_handled() = Arc::new(kept);
     }
 
+    /// Whether `topic` keeps the newest message of each key.
+    #[must_use]
+    pub fn is_compacted(&self, topic: &str) -> bool {
+        self.shared.lock_kept_handled().newest_of.contains(topic)
+    }
+
     /// Sets the blob store for large payloads. With `None` no more are uploaded, and earlier ones stay readable.
     pub fn set_claim_check(&self, settings: Option<ClaimCheck>) {
         let mut current = self.shared.claim_check();

@@ -1,9 +1,10 @@
 //! Validates and upcasts payloads against a cache of parsed schemas. A topic without a schema costs one map lookup.
 
 use crate::{
+    error::SchemaError,
     formats::Parsed,
     last_known::LastKnown,
-    registry::{Registry, SchemaError, current, lineage},
+    registry::{Registry, current, lineage},
     tables::{LEVELS, VERSIONS, Version},
     upcast::Step,
 };
@@ -48,9 +49,9 @@ struct SubjectCache {
 #[derive(Debug)]
 pub struct Subject {
     name: String,
-    /// The newest version, and its schema.
+    /// The newest version, and its schema or why that cannot be read.
     version: u32,
-    schema: Parsed,
+    schema: Result<Parsed, String>,
     /// The ids of the schemas of all its versions.
     ids: Vec<u32>,
     /// The newest version and those that lead to it, newest first, each with its upcast step.
@@ -111,8 +112,10 @@ impl Subject {
     }
 
     fn validate(&self, payload: &[u8]) -> Result<(), String> {
+        let schema =
+            self.schema.as_ref().map_err(|why| format!("it cannot be checked, since {why}"))?;
         let value = serde_json::from_slice(payload);
-        self.schema.check(&value.map_err(|error| format!("it is not JSON: {error}"))?)
+        schema.check(&value.map_err(|error| format!("it is not JSON: {error}"))?)
     }
 
     fn mismatch(&self, why: String) -> Mismatch {
@@ -238,7 +241,13 @@ impl Subjects {
         let read = async {
             let all = self.registry.all(&name).await?;
             let (version, newest) = current(&all).last().ok_or(SchemaError::NoVersion)?;
-            let schema = self.registry.parse(&self.registry.schema(newest.id).await?).await?;
+            let parsed =
+                async { self.registry.parse(&self.registry.schema(newest.id).await?).await };
+            let schema = match parsed.await {
+                Err(fault @ SchemaError::Store(_)) => return Err(fault),
+                // Another release may have accepted it. The topic has a schema all the same.
+                parsed => parsed.map_err(|error| error.to_string()),
+            };
             let mut steps = Vec::new();
             for (number, Version { upcast, .. }) in lineage(&all) {
                 let step = (!upcast.is_empty()).then(|| Step::compile(upcast)).transpose();
@@ -251,9 +260,9 @@ impl Subjects {
         };
         match read.await {
             Ok(subject) => Ok(Some(Arc::new(subject))),
+            Err(SchemaError::NoSubject(_)) => Ok(None),
             Err(SchemaError::Store(fault)) => Err(Mismatch::Store(fault)),
-            // The subject does not exist, or was deleted meanwhile.
-            Err(_) => Ok(None),
+            Err(other) => Err(Mismatch::Store(StoreFault::Unavailable(other.to_string()))),
         }
     }
 

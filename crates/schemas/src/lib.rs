@@ -10,8 +10,9 @@
 //! |---|---|
 //! | `tables.rs` | the layout |
 //! | `registry.rs` | [`Registry`]: subjects, their versions and how these may differ |
+//! | `references.rs` | schemas that refer to others |
 //! | `compatibility.rs` | [`Compatibility`]: which earlier versions a new one is compared with, and in which direction |
-//! | `formats/` | Avro, JSON Schema and Protobuf, each on its library: parsing, comparing, checking payloads |
+//! | `formats/` | Avro, JSON Schema and Protobuf: parsing, comparing, checking payloads |
 //! | `checker.rs` | [`Checker`]: validates payloads against cached schemas |
 //! | `last_known.rs` | a copy of the tables, for checks while the store is away |
 //! | `upcast.rs` | steps that convert a payload from one version to the next |
@@ -21,8 +22,10 @@
 
 mod checker;
 mod compatibility;
+mod error;
 mod formats;
 mod last_known;
+mod references;
 mod registry;
 mod tables;
 #[cfg(test)]
@@ -31,5 +34,6 @@ mod upcast;
 
 pub use checker::{Checker, Mismatch, Subject};
 pub use compatibility::Compatibility;
-pub use registry::{NewSchema, Registered, Registry, SchemaError};
+pub use error::SchemaError;
+pub use registry::{NewSchema, Registered, Registry};
 pub use tables::{Kind, Reference, Schema};

@@ -2,25 +2,20 @@
 
 use crate::{
     compatibility::Compatibility,
-    formats::{Parsed, comparable},
-    tables::{DIGESTS, Id, Kind, LEVELS, Level, Reference, SCHEMAS, Schema, VERSIONS, Version},
+    error::SchemaError,
+    formats::{Parsed, comparable, is_descriptor},
+    tables::{DIGESTS, Id, Kind, Reference, SCHEMAS, Schema, VERSIONS, Version},
     upcast::{STEPS_MAX, Step},
 };
 use bytes::Bytes;
 use outrigger_kernel::Deadline;
-use outrigger_keyspace::{
-    Direction, KeyRange, Level as Read, Page, Space, StoreFault, TransactError, Tx,
-};
+use outrigger_keyspace::{Direction, KeyRange, Level as Read, Space, TransactError, Tx};
 use outrigger_work::{Row, Scan};
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{collections::BTreeSet, fmt, time::Duration};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// The longest schema, in bytes.
-const TEXT_BYTES_MAX: usize = 1024 * 1024;
 /// The longest name of a subject.
-const SUBJECT_BYTES_MAX: usize = 1024;
-/// Most schemas that a schema may refer to, directly or indirectly.
-const REFERENCES_MAX: usize = 100;
+pub(crate) const SUBJECT_BYTES_MAX: usize = 1024;
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 
 /// The schemas of a store. Cheap to clone.
@@ -58,45 +53,6 @@ pub struct Registered {
     pub upcast: String,
 }
 
-/// The error of an operation on a schema.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SchemaError {
-    /// The text is not a valid schema.
-    #[error("the schema is not valid: {0}")]
-    Invalid(String),
-    /// The subject's name is empty or too long.
-    #[error("the name of a subject has 1 to {SUBJECT_BYTES_MAX} bytes, not {0}")]
-    Subject(usize),
-    /// Data would become unreadable.
-    #[error("the schema is not compatible with the versions of {subject}, which are {level}: {}", .why.join("; "))]
-    Incompatible {
-        /// The subject.
-        subject: String,
-        /// Its compatibility level.
-        level: Compatibility,
-        /// The incompatibilities.
-        why: Vec<String>,
-    },
-    /// There is no such subject.
-    #[error("there is no subject called {0:?}")]
-    NoSubject(String),
-    /// The subject has no such version.
-    #[error("the subject has no such version")]
-    NoVersion,
-    /// There is no such schema.
-    #[error("there is no such schema")]
-    NoSchema,
-    /// The store failed.
-    #[error(transparent)]
-    Store(StoreFault),
-}
-
-impl<T: Into<StoreFault>> From<T> for SchemaError {
-    fn from(fault: T) -> Self {
-        Self::Store(fault.into())
-    }
-}
-
 impl Registry {
     /// The schemas in `space`.
     #[must_use]
@@ -113,7 +69,7 @@ impl Registry {
         if !(1..=SUBJECT_BYTES_MAX).contains(&subject.len()) {
             return Err(SchemaError::Subject(subject.len()));
         }
-        let parsed = self.parse(&new.stored()).await?;
+        let (new, parsed) = self.admit(new).await?;
         let upcast = new.upcast.as_deref().unwrap_or_default().trim();
         if !upcast.is_empty() {
             Step::compile(upcast)?;
@@ -122,8 +78,8 @@ impl Registry {
         let refused = TransactError::Refused;
         let body = async |tx: Tx| {
             let known = tx.get(&DIGESTS, &digest).await?.map(|(Id { id }, _)| id);
-            let all = versions(&tx.scan(&of(subject), usize::MAX, Direction::Forward).await?)?;
-            let same = current(&all).find(|(_, version)| Some(version.id) == known);
+            let all = read(&tx, of(subject)).await?;
+            let same = self.same(&all, known, &new, &parsed).await.map_err(refused)?;
             let steps = lineage(&all).filter(|one| !one.1.upcast.is_empty() && Some(*one) != same);
             if steps.count() >= STEPS_MAX && !upcast.is_empty() {
                 let why = format!("a subject has at most {STEPS_MAX} upcast steps");
@@ -136,6 +92,13 @@ impl Registry {
                     tx.put(&VERSIONS, &key, &Version { upcast, ..*version }, None);
                 }
                 return Ok(version.id);
+            }
+            for reference in &new.references {
+                // Read in the transaction, so that it cannot be deleted meanwhile.
+                if tx.get(&VERSIONS, &reference.key()).await?.is_none_or(|(one, _)| one.is_deleted)
+                {
+                    return Err(refused(reference.missing()));
+                }
             }
             let previous = current(&all).last().map_or(0, |(number, _)| *number);
             let current: Vec<u32> = current(&all).map(|(_, version)| version.id).collect();
@@ -162,6 +125,56 @@ impl Registry {
         Ok(done.map_err(TransactError::into_error)?.0)
     }
 
+    /// Parses a schema that a client has sent, and gives it the form in which it is stored: without a byte order mark,
+    /// and Protobuf as source, unless that cannot express it.
+    async fn admit(&self, new: &NewSchema) -> Result<(NewSchema, Parsed), SchemaError> {
+        let mut text = new.text.trim_start_matches('\u{feff}').to_owned();
+        if new.kind == Kind::Protobuf && !text.contains('\n') {
+            // A comment would last to the end of a file whose lines end in carriage returns.
+            text = text.replace('\r', "\n");
+        }
+        if text.trim().is_empty() {
+            return Err(SchemaError::Invalid("it is empty".to_owned()));
+        }
+        let new = NewSchema { text, ..new.clone() };
+        let parsed = self.parse(&new.stored()).await?;
+        let source = is_descriptor(&new.text).then(|| parsed.source()).flatten();
+        let Some(text) = source else { return Ok((new, parsed)) };
+        let source = NewSchema { text, ..new.clone() };
+        match self.parse(&source.stored()).await {
+            Err(SchemaError::Invalid(_)) => Ok((new, parsed)),
+            parsed => Ok((source, parsed?)),
+        }
+    }
+
+    /// The one of `all` that has the schema `new`: the one with its id, which is `known`, or for Protobuf one that differs
+    /// only in comments and layout. A serializer has a descriptor of the file that was registered as source.
+    async fn same<'a>(
+        &self,
+        all: &'a [(u32, Version)],
+        known: Option<u32>,
+        new: &NewSchema,
+        parsed: &Parsed,
+    ) -> Result<Option<&'a (u32, Version)>, SchemaError> {
+        let found = current(all).find(|(_, version)| Some(version.id) == known);
+        let Some(source) = found.is_none().then(|| parsed.source()).flatten() else {
+            return Ok(found);
+        };
+        let references: BTreeSet<_> = new.references.iter().collect();
+        for one in all.iter().rev().filter(|(_, version)| !version.is_deleted) {
+            let other = self.schema(one.1.id).await?;
+            if other.kind() != new.kind || references != other.references.iter().collect() {
+                continue;
+            }
+            match self.parse(&other).await {
+                Ok(other) if other.source().as_ref() == Some(&source) => return Ok(Some(one)),
+                Ok(_) | Err(SchemaError::Invalid(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
     /// The incompatibilities of `new` as the next version of `subject`, compared only with `version` if one is named; empty
     /// if there are none.
     ///
@@ -173,7 +186,7 @@ impl Registry {
         version: Option<&str>,
         new: &NewSchema,
     ) -> Result<Vec<String>, SchemaError> {
-        let parsed = self.parse(&new.stored()).await?;
+        let (_, parsed) = self.admit(new).await?;
         let ids = match version {
             Some(version) => vec![self.version(subject, version).await?.id],
             None => self.ids(subject).await?,
@@ -194,39 +207,14 @@ impl Registry {
         };
         let mut why = Vec::new();
         for id in earlier.iter().rev().take(count) {
-            let old = self.parse(&self.schema(*id).await?).await?;
-            why.extend(level.incompatibilities(new, &old));
+            match self.parse(&self.schema(*id).await?).await {
+                Err(SchemaError::Invalid(cause)) => {
+                    why.push(format!("the old schema, with the id {id}, cannot be read: {cause}"));
+                }
+                old => why.extend(level.incompatibilities(new, &old?)),
+            }
         }
         Ok(why)
-    }
-
-    /// Parses a schema together with the schemas that it refers to.
-    pub(crate) async fn parse(&self, schema: &Schema) -> Result<Parsed, SchemaError> {
-        if schema.text.len() > TEXT_BYTES_MAX {
-            let message =
-                format!("it has {} bytes, and {TEXT_BYTES_MAX} are allowed", schema.text.len());
-            return Err(SchemaError::Invalid(message));
-        }
-        let mut open = schema.references.clone();
-        let mut found = BTreeMap::new();
-        while let Some(Reference { name, subject, version }) = open.pop() {
-            if found.contains_key(&name) {
-                continue;
-            }
-            let missing = |error| match error {
-                SchemaError::Store(_) => error,
-                _ => SchemaError::Invalid(format!("{subject} has no version {version}")),
-            };
-            let other = self.version(&subject, &version.to_string()).await.map_err(missing)?;
-            open.extend(other.schema.references);
-            found.insert(name, other.schema.text);
-            if found.len() > REFERENCES_MAX {
-                let message = format!("it refers to more than {REFERENCES_MAX} others");
-                return Err(SchemaError::Invalid(message));
-            }
-        }
-        let found: Vec<_> = found.into_iter().collect();
-        Parsed::parse(schema.kind(), &schema.text, &found).map_err(SchemaError::Invalid)
     }
 
     /// The schema with `id`.
@@ -245,10 +233,11 @@ impl Registry {
     /// See [`SchemaError`].
     pub async fn find(&self, subject: &str, wanted: &NewSchema) -> Result<Registered, SchemaError> {
         let all = self.all(subject).await?;
+        let (wanted, parsed) = self.admit(wanted).await?;
         let snapshot = self.space.snapshot(Read::Linearizable).await?;
-        let id = snapshot.get(&DIGESTS.key(&(wanted.digest(),))).await?;
-        let Id { id } = DIGESTS.decode(id.ok_or(SchemaError::NoSchema)?.bytes)?;
-        let found = current(&all).find(|(_, version)| version.id == id);
+        let known = snapshot.get(&DIGESTS.key(&(wanted.digest(),))).await?;
+        let known = known.map(|row| DIGESTS.decode(row.bytes)).transpose()?.map(|Id { id }| id);
+        let found = self.same(&all, known, &wanted, &parsed).await?;
         let (number, _) = found.ok_or(SchemaError::NoSchema)?;
         self.version(subject, &number.to_string()).await
     }
@@ -258,13 +247,40 @@ impl Registry {
     /// # Errors
     /// See [`SchemaError`].
     pub async fn version(&self, subject: &str, wanted: &str) -> Result<Registered, SchemaError> {
-        let all = self.all(subject).await?;
+        self.version_among(subject, wanted, &self.all(subject).await?).await
+    }
+
+    /// As [`Registry::version`], but a number may be that of a deleted version.
+    ///
+    /// # Errors
+    /// See [`SchemaError`].
+    pub async fn version_even_deleted(
+        &self,
+        subject: &str,
+        wanted: &str,
+    ) -> Result<Registered, SchemaError> {
+        let mut all = self.history(subject).await?;
+        for (number, version) in &mut all {
+            version.is_deleted &= wanted.parse() != Ok(*number);
+        }
+        if all.is_empty() {
+            return Err(SchemaError::NoSubject(subject.to_owned()));
+        }
+        self.version_among(subject, wanted, &all).await
+    }
+
+    async fn version_among(
+        &self,
+        subject: &str,
+        wanted: &str,
+        all: &[(u32, Version)],
+    ) -> Result<Registered, SchemaError> {
         let number = wanted.parse::<u32>().ok();
         let is_wanted = |(one, _): &&(u32, Version)| match number {
             Some(number) => *one == number,
             None => wanted == "latest" || wanted == "-1",
         };
-        let found = current(&all).filter(is_wanted).last();
+        let found = current(all).filter(is_wanted).last();
         let (version, Version { id, upcast, .. }) = found.ok_or(SchemaError::NoVersion)?.clone();
         Ok(Registered {
             subject: subject.to_owned(),
@@ -290,10 +306,18 @@ impl Registry {
 
     /// All versions of `subject`, including deleted ones. Fails if it has no live version.
     pub(crate) async fn all(&self, subject: &str) -> Result<Vec<(u32, Version)>, SchemaError> {
-        let snapshot = self.space.snapshot(Read::Linearizable).await?;
-        let all = versions(&snapshot.scan(&of(subject), usize::MAX, Direction::Forward).await?)?;
+        let all = self.history(subject).await?;
         let exists = current(&all).next().is_some();
         exists.then_some(all).ok_or_else(|| SchemaError::NoSubject(subject.to_owned()))
+    }
+
+    async fn history(&self, subject: &str) -> Result<Vec<(u32, Version)>, SchemaError> {
+        let snapshot = self.space.snapshot(Read::Linearizable).await?;
+        let (mut scan, mut all) = (Scan::new(&*snapshot, &VERSIONS, of(subject)), Vec::new());
+        while let Some(Row { key: (_, number), value, .. }) = scan.next().await? {
+            all.push((number, value));
+        }
+        Ok(all)
     }
 
     /// Subject, version and schema id of every version that is not deleted.
@@ -312,7 +336,8 @@ impl Registry {
         Ok(found)
     }
 
-    /// Deletes one version of `subject`, or all; returns their numbers. Their schemas stay readable by id.
+    /// Deletes one version of `subject`, or all; returns their numbers. Their schemas stay readable by id. A version
+    /// that another one refers to is not deleted.
     ///
     /// # Errors
     /// See [`SchemaError`].
@@ -326,7 +351,7 @@ impl Registry {
             None => None,
         };
         let body = async |tx: Tx| {
-            let all = versions(&tx.scan(&of(subject), usize::MAX, Direction::Forward).await?)?;
+            let all = read(&tx, of(subject)).await?;
             let gone = current(&all).filter(|(number, _)| only.is_none_or(|only| only == *number));
             let mut numbers = Vec::new();
             for (number, version) in gone {
@@ -337,59 +362,22 @@ impl Registry {
             if numbers.is_empty() {
                 return Err(TransactError::Refused(SchemaError::NoSubject(subject.to_owned())));
             }
+            // The commit fails if a version is registered meanwhile, since it may refer to these.
+            read(&tx, VERSIONS.range(&())).await?;
+            let referrers =
+                self.referrers(subject, &numbers).await.map_err(TransactError::Refused)?;
+            let stays =
+                |(of, number, _): &(String, u32, u32)| of != subject || !numbers.contains(number);
+            if let Some((subject, version, _)) = referrers.into_iter().find(stays) {
+                return Err(TransactError::Refused(SchemaError::Referenced { subject, version }));
+            }
             Ok(numbers)
         };
         let done = self.space.transact(self.commit_deadline(), body).await;
         Ok(done.map_err(TransactError::into_error)?.0)
     }
 
-    /// The compatibility level of `subject`: its own, else the global one.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub async fn level(&self, subject: &str) -> Result<Compatibility, SchemaError> {
-        let own = self.own_level(subject).await?;
-        let all = if own.is_none() { self.own_level("").await? } else { None };
-        Ok(own.or(all).unwrap_or_default())
-    }
-
-    /// The level set for `subject` itself; the empty subject has the global one.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub async fn own_level(&self, subject: &str) -> Result<Option<Compatibility>, SchemaError> {
-        let snapshot = self.space.snapshot(Read::Linearizable).await?;
-        let Some(found) = snapshot.get(&LEVELS.key(&(subject.to_owned(),))).await? else {
-            return Ok(None);
-        };
-        Ok(LEVELS.decode(found.bytes)?.name.parse().ok())
-    }
-
-    /// Sets the compatibility level of `subject`, or resets it to the global one. The empty subject has the global one.
-    ///
-    /// # Errors
-    /// When the store cannot be written.
-    pub async fn set_level(
-        &self,
-        subject: &str,
-        level: Option<Compatibility>,
-    ) -> Result<(), SchemaError> {
-        let key = (subject.to_owned(),);
-        let body = async |tx: Tx| {
-            match level {
-                Some(level) => tx.put(&LEVELS, &key, &Level { name: level.to_string() }, None),
-                None => tx.delete(&LEVELS, &key),
-            }
-            Ok::<_, TransactError<SchemaError>>(())
-        };
-        self.space
-            .transact(self.commit_deadline(), body)
-            .await
-            .map_err(TransactError::into_error)?;
-        Ok(())
-    }
-
-    fn commit_deadline(&self) -> Deadline {
+    pub(crate) fn commit_deadline(&self) -> Deadline {
         Deadline::after(&**self.space.world(), COMMIT_WITHIN)
     }
 }
@@ -420,12 +408,23 @@ fn of(subject: &str) -> KeyRange {
     VERSIONS.range(&(subject.to_owned(),))
 }
 
-fn versions(page: &Page) -> Result<Vec<(u32, Version)>, outrigger_keyspace::Corrupt> {
-    let one = |entry: &outrigger_keyspace::Entry| {
-        let (_, number) = VERSIONS.decode_key(&entry.key)?;
-        Ok((number, VERSIONS.decode(entry.value.bytes.clone())?))
-    };
-    page.entries.iter().map(one).collect()
+/// The versions in `range`, with their numbers. The commit fails if any of them changes.
+async fn read(
+    tx: &Tx,
+    mut range: KeyRange,
+) -> Result<Vec<(u32, Version)>, TransactError<SchemaError>> {
+    let mut all = Vec::new();
+    loop {
+        let page = tx.scan(&range, usize::MAX, Direction::Forward).await?;
+        for entry in &page.entries {
+            let (_, number) = VERSIONS.decode_key(&entry.key)?;
+            all.push((number, VERSIONS.decode(entry.value.bytes.clone())?));
+        }
+        match page.entries.last().filter(|_| page.more) {
+            Some(last) => range = range.after(&last.key),
+            None => return Ok(all),
+        }
+    }
 }
 
 /// The versions that are not deleted.

@@ -43,7 +43,7 @@ pub struct Schema {
 }
 
 /// A reference to another schema.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Message)]
 pub struct Reference {
     /// Its name in the referring schema: a type in Avro, a URI in JSON Schema, a file in Protobuf.
     #[prost(string, tag = "1")]

@@ -210,7 +210,9 @@ impl<'a> Topic<'a> {
             Some(checker) => checker.subject(&self.name).await,
             None => Ok(None),
         };
-        if let Some(subject) = subject.map_err(mismatch)? {
+        if let Some(subject) = subject.map_err(mismatch)?
+            && !self.is_tombstone(&event)
+        {
             let declared = find_entry(&event.metadata, names::SCHEMA_VERSION);
             version = schemas::check(&subject, &event, declared).map_err(mismatch)?;
         }
@@ -221,6 +223,23 @@ impl<'a> Topic<'a> {
             schemas::record_version(&mut message, version);
         }
         Ok(message)
+    }
+
+    /// Whether `event` removes its key from a compacted topic, and so has no payload to validate. Whether another system
+    /// compacts the topic is not known.
+    fn is_tombstone(&self, event: &NewMessage) -> bool {
+        let NewMessage { data, content_type, metadata, .. } = event;
+        let AnyBroker::Embedded(broker) = &self.component.broker else {
+            return matches!(data.trim_ascii(), b"" | b"null")
+                && is_raw(metadata) == Ok(true)
+                && !key(metadata, None).is_empty();
+        };
+        if !broker.is_compacted(&self.name) {
+            return false;
+        }
+        let is_event = envelope::is_content_type(content_type, envelope::CONTENT_TYPE);
+        let event = is_event.then(|| Envelope::parse(data).ok()).flatten();
+        is_empty(data, event.as_ref()) && !key(metadata, event.as_ref()).is_empty()
     }
 
     /// Builds the messages of several events, each with its own span.

@@ -1,6 +1,6 @@
 //! HTTP routes of the schema registry, with the paths, responses and error codes of Confluent's.
 
-use super::asyncapi;
+use super::{asyncapi, request};
 use crate::{
     errors::{Fault, catalogue},
     host::Host,
@@ -16,6 +16,7 @@ use outrigger_schemas::{
     Compatibility, Kind, NewSchema, Reference, Registered, Registry, Schema, SchemaError,
 };
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 pub(crate) static ROUTES: &[Route] = &[
     app_route(GET, ALPHA1, "asyncapi", "GetAsyncApi", |x, _| Box::pin(asyncapi::get(x))),
@@ -62,6 +63,13 @@ pub(crate) static ROUTES: &[Route] = &[
         "schema-registry/subjects/{subject}/versions/{version}/schema",
         "GetSchemaText",
         |x, _| Box::pin(version_text(x)),
+    ),
+    app_route(
+        GET,
+        ALPHA1,
+        "schema-registry/subjects/{subject}/versions/{version}/referencedby",
+        "ListSchemaReferrers",
+        |x, _| Box::pin(referrers(x)),
     ),
     admin_route(
         DELETE,
@@ -113,16 +121,6 @@ pub(crate) static ROUTES: &[Route] = &[
 ];
 
 any_case! {
-    /// A schema, as clients send it.
-    SchemaBody<'a> {
-        text: String = "schema",
-        kind: String = "schemaType",
-        references: Value = "references",
-        upcast: String = "upcast",
-    }
-}
-
-any_case! {
     /// `PUT config`.
     ConfigBody<'a> {
         level: String = "compatibility",
@@ -149,6 +147,7 @@ pub(super) fn answer(outcome: Result<Value, SchemaError>) -> Result<Reply, Fault
         SchemaError::NoSubject(_) => (StatusCode::NOT_FOUND, 40401),
         SchemaError::NoVersion => (StatusCode::NOT_FOUND, 40402),
         SchemaError::NoSchema => (StatusCode::NOT_FOUND, 40403),
+        SchemaError::Referenced { .. } => (StatusCode::UNPROCESSABLE_ENTITY, 42206),
         _ => (StatusCode::UNPROCESSABLE_ENTITY, 42201),
     };
     refuse(status, code, &error.to_string())
@@ -159,45 +158,33 @@ fn refuse(status: StatusCode, code: u32, message: &str) -> Result<Reply, Fault> 
 }
 
 async fn asked(x: &Exchange<'_>, body: Body) -> Result<Result<NewSchema, SchemaError>, Fault> {
-    let body = x.read(body).await?;
-    let asked: SchemaBody<'_> = parse(&body)?;
-    let kind = match asked.kind.as_deref().unwrap_or("AVRO").to_ascii_uppercase().as_str() {
-        "AVRO" => Kind::Avro,
-        "JSON" => Kind::Json,
-        "PROTOBUF" => Kind::Protobuf,
-        other => {
-            let message =
-                format!("{other:?} is not a schema type: use one of AVRO, JSON and PROTOBUF");
-            return Ok(Err(SchemaError::Invalid(message)));
-        }
-    };
-    let references = asked.references.unwrap_or_default();
-    let reference = |one: &Value| {
-        let text = |name: &str| Some(one[name].as_str()?.to_owned());
-        let version = one["version"].as_u64().and_then(|number| u32::try_from(number).ok())?;
-        Some(Reference { name: text("name")?, subject: text("subject")?, version })
-    };
-    let references = references.as_array().into_iter().flatten().map(reference).collect();
-    let text = asked.text.unwrap_or_default();
-    Ok(match references {
-        Some(references) => Ok(NewSchema { kind, text, references, upcast: asked.upcast }),
-        None => Err(SchemaError::Invalid("a reference has name, subject and version".to_owned())),
-    })
+    request::new_schema(&x.read(body).await?)
 }
 
-fn kind(schema: &Schema) -> &'static str {
-    match schema.kind() {
-        Kind::Avro => "AVRO",
-        Kind::Json => "JSON",
-        Kind::Protobuf => "PROTOBUF",
+/// `schema` in the form that the query asks for with `format`.
+async fn formatted(
+    x: &Exchange<'_>,
+    registry: &Registry,
+    schema: Schema,
+) -> Result<Schema, SchemaError> {
+    match x.query.get("format") {
+        Some(format) if format.eq_ignore_ascii_case("serialized") => {
+            registry.serialized(schema).await
+        }
+        _ => Ok(schema),
     }
+}
+
+/// Whether the query sets `name`. Python's client writes `True`.
+fn is_set(x: &Exchange<'_>, name: &str) -> bool {
+    x.query.get(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
 /// The wire form of a schema. The type is omitted for Avro, as the oldest clients expect.
 fn to_json(schema: &Schema) -> Value {
     let mut out = json!({ "schema": schema.text });
     if schema.kind() != Kind::Avro {
-        out["schemaType"] = kind(schema).into();
+        out["schemaType"] = schema.kind().name().into();
     }
     if !schema.references.is_empty() {
         let reference = |one: &Reference| json!({ "name": one.name, "subject": one.subject, "version": one.version });
@@ -231,11 +218,12 @@ async fn subjects(x: &Exchange<'_>) -> Result<Reply, Fault> {
 async fn find(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [subject, _] = x.names()?;
     let registry = find_registry(x.host)?;
-    let found = match asked(x, body).await? {
-        Ok(wanted) => registry.find(&subject, &wanted).await,
-        Err(error) => Err(error),
+    let wanted = asked(x, body).await?;
+    let found = async {
+        let found = registry.find(&subject, &wanted?).await?;
+        Ok(Registered { schema: formatted(x, registry, found.schema).await?, ..found })
     };
-    answer(found.map(|found| registered(&found)))
+    answer(found.await.map(|found| registered(&found)))
 }
 
 async fn register(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
@@ -253,16 +241,38 @@ async fn versions(x: &Exchange<'_>) -> Result<Reply, Fault> {
     answer(find_registry(x.host)?.versions(&subject).await.map(Value::from))
 }
 
-async fn version(x: &Exchange<'_>) -> Result<Reply, Fault> {
+/// The version that the path names.
+async fn named_version(x: &Exchange<'_>) -> Result<Result<Registered, SchemaError>, Fault> {
     let [subject, version] = x.names()?;
-    let found = find_registry(x.host)?.version(&subject, &version).await;
-    answer(found.map(|found| registered(&found)))
+    let registry = find_registry(x.host)?;
+    let found = async {
+        let found = if is_set(x, "deleted") {
+            registry.version_even_deleted(&subject, &version).await?
+        } else {
+            registry.version(&subject, &version).await?
+        };
+        Ok(Registered { schema: formatted(x, registry, found.schema).await?, ..found })
+    };
+    Ok(found.await)
+}
+
+async fn version(x: &Exchange<'_>) -> Result<Reply, Fault> {
+    answer(named_version(x).await?.map(|found| registered(&found)))
 }
 
 async fn version_text(x: &Exchange<'_>) -> Result<Reply, Fault> {
-    let [subject, version] = x.names()?;
-    let found = find_registry(x.host)?.version(&subject, &version).await;
-    answer(found.map(|found| text(&found.schema)))
+    answer(named_version(x).await?.map(|found| text(&found.schema)))
+}
+
+/// The ids of the schemas that refer to a version.
+async fn referrers(x: &Exchange<'_>) -> Result<Reply, Fault> {
+    let (registry, found) = (find_registry(x.host)?, named_version(x).await?);
+    let ids = async {
+        let Registered { subject, version, .. } = found?;
+        let all = registry.referrers(&subject, &[version]).await?;
+        Ok(all.into_iter().map(|(.., id)| id).collect::<BTreeSet<_>>().into_iter().collect())
+    };
+    answer(ids.await)
 }
 
 /// The text of a schema as a response body: embedded as JSON if it is JSON.
@@ -294,8 +304,8 @@ async fn by_id(x: &Exchange<'_>) -> Result<Reply, Fault> {
         Ok(all.into_iter().filter(|(.., one)| *one == id).collect::<Vec<_>>())
     };
     answer(match &*part {
-        "" => Ok(to_json(&schema)),
-        "schema" => Ok(text(&schema)),
+        "" => formatted(x, registry, schema).await.map(|schema| to_json(&schema)),
+        "schema" => formatted(x, registry, schema).await.map(|schema| text(&schema)),
         "subjects" => users().await.map(|users| users.into_iter().map(|user| user.0).collect()),
         "versions" => users().await.map(|users| {
             let user = |(subject, version, _)| json!({ "subject": subject, "version": version });
@@ -308,7 +318,7 @@ async fn by_id(x: &Exchange<'_>) -> Result<Reply, Fault> {
 async fn level(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [subject, _] = x.names()?;
     let registry = find_registry(x.host)?;
-    let or_global = x.query.get("defaultToGlobal").is_some_and(|value| value == "true");
+    let or_global = is_set(x, "defaultToGlobal");
     let level = if subject.is_empty() || or_global {
         registry.level(&subject).await.map(Some)
     } else {

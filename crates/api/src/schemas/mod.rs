@@ -5,6 +5,7 @@
 mod asyncapi;
 mod check;
 mod http;
+mod request;
 mod upcast;
 
 pub(crate) use check::{check, record_version};

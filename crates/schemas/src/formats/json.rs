@@ -1,6 +1,6 @@
 //! JSON Schema: parsing, compatibility and validation, with the `jsonschema` crate.
 
-use super::Referenced;
+use super::{Referenced, json_of};
 use jsonschema::{
     Retrieve, Uri, Validator,
     canonical::{self, CanonicalSchema, Containment},
@@ -16,8 +16,7 @@ pub(crate) struct Json {
 
 impl Json {
     pub(super) fn parse(text: &str, referenced: &Referenced) -> Result<Self, String> {
-        let schema: Value =
-            serde_json::from_str(text).map_err(|error| format!("it is not JSON: {error}"))?;
+        let schema = json_of(text)?;
         let others = referenced.iter().map(|(name, text)| {
             let schema = serde_json::from_str(text).map_err(|error| error.to_string())?;
             Ok((name.clone(), schema))

@@ -21,11 +21,28 @@ pub(crate) enum Parsed {
 impl Parsed {
     /// Parses a schema; the error says why it is invalid.
     pub(crate) fn parse(kind: Kind, text: &str, referenced: &Referenced) -> Result<Self, String> {
-        Ok(match kind {
-            Kind::Avro => Self::Avro(avro::Avro::parse(text, referenced)?),
-            Kind::Json => Self::Json(json::Json::parse(text, referenced)?),
-            Kind::Protobuf => Self::Protobuf(protobuf::Protobuf::parse(text, referenced)?),
+        let parsed = match kind {
+            Kind::Avro => avro::Avro::parse(text, referenced).map(Self::Avro),
+            Kind::Json => json::Json::parse(text, referenced).map(Self::Json),
+            Kind::Protobuf => protobuf::Protobuf::parse(text, referenced).map(Self::Protobuf),
+        };
+        parsed.map_err(|why| match Kind::of(text).filter(|apparent| *apparent != kind) {
+            Some(apparent) => {
+                let (kind, apparent) = (kind.name(), apparent.name());
+                format!("it was read as {kind}, but looks like the schemaType {apparent} ({why})")
+            }
+            None => why,
         })
+    }
+
+    /// For Protobuf, the source in a fixed layout.
+    pub(crate) fn source(&self) -> Option<String> {
+        if let Self::Protobuf(this) = self { Some(this.source()) } else { None }
+    }
+
+    /// For Protobuf, the descriptor in Base64.
+    pub(crate) fn serialized(&self) -> Option<String> {
+        if let Self::Protobuf(this) = self { Some(this.serialized()) } else { None }
     }
 
     /// Whether a reader with this schema can read all data written with `written`, or why not.
@@ -46,6 +63,67 @@ impl Parsed {
             Self::Protobuf(this) => this.check(value),
         }
     }
+}
+
+impl Kind {
+    /// Its name as a `schemaType`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Avro => "AVRO",
+            Self::Json => "JSON",
+            Self::Protobuf => "PROTOBUF",
+        }
+    }
+
+    /// The language with this name, in any case.
+    ///
+    /// # Errors
+    /// Lists the names.
+    pub fn named(name: &str) -> Result<Self, String> {
+        let mut all = [Self::Avro, Self::Json, Self::Protobuf].into_iter();
+        all.find(|kind| kind.name().eq_ignore_ascii_case(name)).ok_or_else(|| {
+            format!("{name:?} is not a schema type: use one of AVRO, JSON and PROTOBUF")
+        })
+    }
+
+    /// The language that `text` appears to be in; `None` if it could be in several, as `{"type": "string"}`, or in none.
+    #[must_use]
+    pub fn of(text: &str) -> Option<Self> {
+        const OF_JSON: [&str; 9] = [
+            "$schema",
+            "$id",
+            "$ref",
+            "$defs",
+            "properties",
+            "required",
+            "allOf",
+            "anyOf",
+            "oneOf",
+        ];
+        let Ok(schema) = json_of(text) else {
+            let declares = |line: &str| {
+                ["syntax", "message ", "enum "].iter().any(|word| line.trim().starts_with(word))
+            };
+            let is_protobuf = text.lines().any(declares) || is_descriptor(text);
+            return is_protobuf.then_some(Self::Protobuf);
+        };
+        match schema["type"].as_str() {
+            Some("record" | "enum" | "fixed" | "map") => Some(Self::Avro),
+            Some("object" | "integer" | "number") => Some(Self::Json),
+            _ if schema.is_array() || schema.is_string() => Some(Self::Avro),
+            _ => OF_JSON.iter().any(|word| schema.get(word).is_some()).then_some(Self::Json),
+        }
+    }
+}
+
+/// Whether `text` is a compiled Protobuf file in Base64.
+pub(crate) fn is_descriptor(text: &str) -> bool {
+    protobuf::descriptor(text).is_some()
+}
+
+fn json_of(text: &str) -> Result<Value, String> {
+    serde_json::from_str(text).map_err(|error| format!("it is not JSON: {error}"))
 }
 
 /// The normalized text by which equal schemas are recognised: JSON without whitespace, other text trimmed.

@@ -1,5 +1,9 @@
 //! Registering, comparing and checking, on an engine in memory.
 
+mod avro;
+mod protobuf;
+mod references;
+
 use crate::{Checker, Compatibility, Kind, Mismatch, NewSchema, Reference, Registry, SchemaError};
 use outrigger_kernel::World;
 use outrigger_keyspace::{
@@ -187,6 +191,7 @@ async fn invalid_schemas_are_refused() {
         (Kind::Json, r#"{"$ref": "http://127.0.0.1:1/other.json"}"#),
         (Kind::Json, deep.as_str()),
         (Kind::Protobuf, "message {"),
+        (Kind::Protobuf, " "),
         (Kind::Protobuf, nested.as_str()),
     ] {
         let refused = registry().register("s", &schema(kind, text)).await;

@@ -1,0 +1,59 @@
+//! Reads the body of a request that carries a schema.
+
+use crate::{
+    errors::Fault,
+    server::http::json::{any_case, parse},
+};
+use outrigger_resources::spellings;
+use outrigger_schemas::{Kind, NewSchema, Reference, SchemaError};
+use serde_json::Value;
+
+any_case! {
+    /// A schema, as clients send it.
+    SchemaBody<'a> {
+        text: Value = "schema",
+        kind: String = "schemaType",
+        references: Value = "references",
+        upcast: String = "upcast",
+    }
+}
+
+/// The schema in `body`. The outer error is for a body that cannot be read, the inner one for what it says.
+pub(super) fn new_schema(body: &[u8]) -> Result<Result<NewSchema, SchemaError>, Fault> {
+    let asked = parse::<SchemaBody<'_>>(body);
+    if !asked.as_ref().is_ok_and(|asked| asked.text.is_some())
+        && let Some(kind) = spellings::text(body).ok().and_then(|text| Kind::of(&text))
+    {
+        return Ok(Err(SchemaError::Invalid(format!(
+            "the request is a schema file as it is: send {{\"schemaType\": \"{}\", \"schema\": ...}} \
+             with the file as a string, or use `outrigger schema add FILE`",
+            kind.name()
+        ))));
+    }
+    Ok(read(asked?).map_err(SchemaError::Invalid))
+}
+
+fn read(asked: SchemaBody<'_>) -> Result<NewSchema, String> {
+    let text = match asked.text {
+        Some(Value::String(text)) => text,
+        Some(_) => {
+            return Err("\"schema\" must be a string that holds the schema's text".to_owned());
+        }
+        None => {
+            return Err("the request has no member \"schema\" with the schema's text".to_owned());
+        }
+    };
+    let kind = asked.kind.as_deref().map_or(Ok(Kind::Avro), Kind::named)?;
+    let reference = |one: &Value| {
+        let text = |name: &str| Some(one[name].as_str()?.to_owned());
+        let version = one["version"].as_u64().and_then(|number| u32::try_from(number).ok())?;
+        Some(Reference { name: text("name")?, subject: text("subject")?, version })
+    };
+    let references = match &asked.references {
+        Some(list) => list.as_array().and_then(|list| list.iter().map(reference).collect()),
+        None => Some(Vec::new()),
+    };
+    let references =
+        references.ok_or("\"references\" is a list of objects with name, subject and version")?;
+    Ok(NewSchema { kind, text, references, upcast: asked.upcast })
+}

@@ -1,0 +1,115 @@
+//! Avro schemas, by the specification (1.12): their types, and which values these allow.
+//!
+//! A named type is kept once, in a list, wherever it is defined: in place, elsewhere in the schema, or in a referenced
+//! one. So neither comparisons nor validation depend on where a definition stands or how its name is spelled.
+
+mod parse;
+mod resolve;
+mod validate;
+
+use super::Referenced;
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+#[derive(Debug)]
+pub(crate) struct Avro {
+    root: Type,
+    named: Vec<Named>,
+}
+
+#[derive(Debug, PartialEq)]
+enum Type {
+    Null,
+    Boolean,
+    Int,
+    Long,
+    Float,
+    Double,
+    Bytes(Option<Decimal>),
+    String {
+        is_uuid: bool,
+    },
+    Array(Box<Type>),
+    Map(Box<Type>),
+    Union(Vec<Type>),
+    /// An index of [`Avro::named`].
+    Named(usize),
+}
+
+/// The logical type `decimal`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Decimal {
+    precision: u64,
+    scale: u64,
+}
+
+#[derive(Debug, PartialEq)]
+struct Named {
+    /// With its namespace, as are the aliases.
+    name: String,
+    aliases: BTreeSet<String>,
+    shape: Shape,
+}
+
+#[derive(Debug, PartialEq)]
+enum Shape {
+    Record(Vec<Field>),
+    Enum { symbols: BTreeSet<String>, has_default: bool },
+    Fixed { size: u64, decimal: Option<Decimal> },
+}
+
+#[derive(Debug, PartialEq)]
+struct Field {
+    name: String,
+    aliases: BTreeSet<String>,
+    kind: Type,
+    default: Option<Value>,
+}
+
+impl Avro {
+    pub(super) fn parse(text: &str, referenced: &Referenced) -> Result<Self, String> {
+        let schema = parse::schema(text, referenced)?;
+        validate::defaults(&schema)?;
+        Ok(schema)
+    }
+
+    pub(super) fn reads(&self, written: &Self) -> Result<(), String> {
+        resolve::reads(self, written)
+    }
+
+    pub(super) fn check(&self, value: &Value) -> Result<(), String> {
+        validate::payload(self, value)
+    }
+}
+
+impl Type {
+    /// Its name in a schema; `named` are that schema's named types.
+    fn name<'a>(&self, named: &'a [Named]) -> &'a str {
+        match self {
+            Self::Null => "null",
+            Self::Boolean => "boolean",
+            Self::Int => "int",
+            Self::Long => "long",
+            Self::Float => "float",
+            Self::Double => "double",
+            Self::Bytes(_) => "bytes",
+            Self::String { .. } => "string",
+            Self::Array(_) => "array",
+            Self::Map(_) => "map",
+            Self::Union(_) => "union",
+            Self::Named(index) => &named[*index].name,
+        }
+    }
+
+    /// Its name for messages, which for a union lists the branches.
+    fn describe(&self, named: &[Named]) -> String {
+        let Self::Union(branches) = self else { return self.name(named).to_owned() };
+        let names: Vec<&str> = branches.iter().map(|branch| branch.name(named)).collect();
+        format!("[{}]", names.join(", "))
+    }
+}
+
+/// The namespace and the simple name of a full name.
+fn split(name: &str) -> (&str, &str) {
+    name.rsplit_once('.').unwrap_or(("", name))
+}

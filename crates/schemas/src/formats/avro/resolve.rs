@@ -1,0 +1,156 @@
+//! Avro's schema resolution: whether a reader's schema can read everything that a writer's allows.
+//!
+//! The verdicts are those of `SchemaCompatibility` in Apache's Java library, on which Confluent's registry relies. One
+//! differs: that class ignores decimals, though another scale turns every amount into a different one.
+
+use super::{Avro, Decimal, Field, Named, Shape, Type, split};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Deepest chain of types, which names can make much longer than the nesting of the text.
+const DEPTH_MAX: usize = 256;
+/// Most comparisons of types, fields and symbols.
+const STEPS_MAX: usize = 2_000_000;
+
+pub(super) fn reads(reader: &Avro, writer: &Avro) -> Result<(), String> {
+    let mut resolution =
+        Resolution { readers: &reader.named, writers: &writer.named, ..Resolution::default() };
+    let verdict = resolution.kind(&reader.root, &writer.root, 0);
+    if verdict.is_err() && resolution.steps > STEPS_MAX {
+        return Err("the schemas are too complex to check for compatibility".to_owned());
+    }
+    verdict
+}
+
+/// A named type of the reader, and one of the writer.
+type Pair = (usize, usize);
+
+#[derive(Default)]
+struct Resolution<'a> {
+    readers: &'a [Named],
+    writers: &'a [Named],
+    /// A pair counts as compatible from the start of its comparison, which ends recursion.
+    verdicts: BTreeMap<Pair, Result<(), String>>,
+    /// The pairs that count as compatible, in order. When one fails, those after it may have relied on it.
+    assumed: Vec<Pair>,
+    steps: usize,
+}
+
+impl Resolution<'_> {
+    fn kind(&mut self, reader: &Type, writer: &Type, depth: usize) -> Result<(), String> {
+        use Type::{Array, Boolean, Bytes, Double, Float, Int, Long, Map, Null, Union};
+        self.steps += if depth > DEPTH_MAX { STEPS_MAX } else { 1 };
+        if self.steps > STEPS_MAX {
+            return Err(String::new());
+        }
+        let (readers, writers, depth) = (self.readers, self.writers, depth + 1);
+        let mismatch =
+            || format!("{} cannot be read as {}", writer.name(writers), reader.describe(readers));
+        match (reader, writer) {
+            (_, Union(branches)) => {
+                branches.iter().try_for_each(|branch| self.kind(reader, branch, depth))
+            }
+            (Union(branches), _) => {
+                let mut closest = None;
+                for branch in branches {
+                    let Err(why) = self.kind(branch, writer, depth) else { return Ok(()) };
+                    if split(branch.name(readers)).1 == split(writer.name(writers)).1 {
+                        closest = Some(why);
+                    }
+                }
+                Err(closest.unwrap_or_else(mismatch))
+            }
+            (Array(reader), Array(writer)) | (Map(reader), Map(writer)) => {
+                self.kind(reader, writer, depth)
+            }
+            (Type::Named(reader), Type::Named(writer)) => {
+                let (new, old) = (&readers[*reader], &writers[*writer]);
+                if split(&new.name).1 != split(&old.name).1 && !new.aliases.contains(&old.name) {
+                    return Err(format!("{}, which has no such alias", mismatch()));
+                }
+                self.pair((*reader, *writer), depth)
+            }
+            (Bytes(reader), Bytes(writer)) => decimals(*reader, *writer),
+            (Null, Null)
+            | (Boolean, Boolean)
+            | (Int, Int)
+            | (Long, Int | Long)
+            | (Float, Int | Long | Float)
+            | (Double, Int | Long | Float | Double)
+            | (Bytes(_) | Type::String { .. }, Bytes(_) | Type::String { .. }) => Ok(()),
+            _ => Err(mismatch()),
+        }
+    }
+
+    fn pair(&mut self, pair: Pair, depth: usize) -> Result<(), String> {
+        if let Some(known) = self.verdicts.get(&pair) {
+            return known.clone();
+        }
+        let before = self.assumed.len();
+        self.assumed.push(pair);
+        self.verdicts.insert(pair, Ok(()));
+        let verdict = self.named(&self.readers[pair.0], &self.writers[pair.1], depth);
+        if verdict.is_err() {
+            for later in self.assumed.drain(before..) {
+                self.verdicts.remove(&later);
+            }
+            self.verdicts.insert(pair, verdict.clone());
+        }
+        verdict
+    }
+
+    fn named(&mut self, reader: &Named, writer: &Named, depth: usize) -> Result<(), String> {
+        let name = &reader.name;
+        match (&reader.shape, &writer.shape) {
+            (Shape::Record(fields), Shape::Record(written)) => {
+                self.steps += fields.len() + written.len();
+                let written = written.iter().map(|field| (field.name.as_str(), field)).collect();
+                fields.iter().try_for_each(|field| {
+                    let verdict = self.field(field, &written, depth);
+                    verdict.map_err(|why| format!("{}.{}: {why}", split(name).1, field.name))
+                })
+            }
+            (Shape::Enum { symbols, has_default }, Shape::Enum { symbols: written, .. }) => {
+                self.steps += written.len();
+                match written.difference(symbols).next().filter(|_| !has_default) {
+                    Some(symbol) => Err(format!("{name} lacks the symbol {symbol} and a default")),
+                    None => Ok(()),
+                }
+            }
+            (Shape::Fixed { size, decimal }, Shape::Fixed { size: written, decimal: was }) => {
+                if size != written {
+                    return Err(format!("{name} has {size} bytes, and was written with {written}"));
+                }
+                decimals(*decimal, *was)
+            }
+            _ => Err(format!("{name} is another kind of type than was written")),
+        }
+    }
+
+    fn field(
+        &mut self,
+        field: &Field,
+        written: &BTreeMap<&str, &Field>,
+        depth: usize,
+    ) -> Result<(), String> {
+        let names: BTreeSet<&String> = field.aliases.iter().chain([&field.name]).collect();
+        let mut found = names.into_iter().filter_map(|name| written.get(name.as_str()));
+        match (found.next(), found.next()) {
+            (Some(only), None) => self.kind(&field.kind, &only.kind, depth),
+            (Some(one), Some(other)) => {
+                Err(format!("the field stands for both {} and {}", one.name, other.name))
+            }
+            (None, _) if field.default.is_some() => Ok(()),
+            (None, _) => Err("the field was not written, and has no default".to_owned()),
+        }
+    }
+}
+
+fn decimals(reader: Option<Decimal>, writer: Option<Decimal>) -> Result<(), String> {
+    match reader.zip(writer) {
+        Some((new, old)) if new.scale != old.scale || new.precision < old.precision => {
+            let [new, old] = [new, old].map(|one| format!("({}, {})", one.precision, one.scale));
+            Err(format!("decimal{old} cannot be read as decimal{new}"))
+        }
+        _ => Ok(()),
+    }
+}

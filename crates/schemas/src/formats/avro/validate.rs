@@ -1,0 +1,164 @@
+//! Checks JSON against an Avro type: payloads, and the defaults of fields. The value of a union is not wrapped.
+
+use super::{Avro, Named, Shape, Type};
+use serde_json::Value;
+use std::{collections::BTreeMap, ptr};
+
+/// How JSON spells the floating-point values that it has no number for.
+const NOT_FINITE: [&str; 5] = ["NaN", "Infinity", "-Infinity", "INF", "-INF"];
+
+pub(super) fn payload(schema: &Avro, value: &Value) -> Result<(), String> {
+    let mut validation = Validation::new(schema, false);
+    validation.kind(&schema.root, value).map_err(|Refusal { why, place }| {
+        if place.is_empty() { why } else { format!("{why} at {place}") }
+    })
+}
+
+pub(super) fn defaults(schema: &Avro) -> Result<(), String> {
+    let mut validation = Validation::new(schema, true);
+    for Named { name, shape, .. } in &schema.named {
+        let Shape::Record(fields) = shape else { continue };
+        for field in fields {
+            if let Some(default) = &field.default
+                && let Err(Refusal { why, .. }) = validation.kind(&field.kind, default)
+            {
+                return Err(format!("{name}: the default of the field {}: {why}", field.name));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Quotes no value, since payloads may be confidential.
+#[derive(Clone)]
+struct Refusal {
+    why: String,
+    /// A JSON pointer.
+    place: String,
+}
+
+impl Refusal {
+    fn new(why: String) -> Self {
+        Self { why, place: String::new() }
+    }
+
+    fn within(self, member: &dyn std::fmt::Display) -> Self {
+        Self { place: format!("/{member}{}", self.place), ..self }
+    }
+}
+
+struct Validation<'a> {
+    named: &'a [Named],
+    /// Defaults are placeholders such as `""`: as in Apache's parser, any string will do for a UUID or a `fixed`.
+    is_default: bool,
+    /// The verdicts of unions that had to try several branches. Nested ones would take exponential time otherwise.
+    tried: BTreeMap<(*const Type, *const Value), Result<(), Refusal>>,
+}
+
+impl<'a> Validation<'a> {
+    fn new(schema: &'a Avro, is_default: bool) -> Self {
+        Self { named: &schema.named, is_default, tried: BTreeMap::new() }
+    }
+
+    fn kind(&mut self, kind: &Type, value: &Value) -> Result<(), Refusal> {
+        let named = self.named;
+        match (kind, value) {
+            (Type::Union(branches), Value::Array(_) | Value::Object(_)) => {
+                let mut fitting = branches.iter().filter(|branch| fits(branch, value, named));
+                match (fitting.next(), fitting.next()) {
+                    (Some(only), None) => return self.kind(only, value),
+                    (Some(_), Some(_)) => return self.any(kind, branches, value),
+                    (None, _) => {}
+                }
+            }
+            (Type::Array(item), Value::Array(items)) => {
+                return items.iter().enumerate().try_for_each(|(index, one)| {
+                    self.kind(item, one).map_err(|refusal| refusal.within(&index))
+                });
+            }
+            (Type::Map(item), Value::Object(members)) => {
+                return members.iter().try_for_each(|(name, one)| {
+                    self.kind(item, one).map_err(|refusal| refusal.within(name))
+                });
+            }
+            (Type::Named(index), Value::Object(members)) => {
+                if let Shape::Record(fields) = &named[*index].shape {
+                    return fields.iter().try_for_each(|field| match members.get(&field.name) {
+                        Some(one) => self
+                            .kind(&field.kind, one)
+                            .map_err(|refusal| refusal.within(&field.name)),
+                        None if field.default.is_some() => Ok(()),
+                        None => Err(Refusal::new(format!("the field {} is missing", field.name))),
+                    });
+                }
+            }
+            _ if self.is_simple(kind, value) => return Ok(()),
+            _ => {}
+        }
+        let wanted = match kind {
+            Type::String { is_uuid: true } => "uuid".to_owned(),
+            _ => kind.describe(named),
+        };
+        Err(Refusal::new(format!("the value is not of type {wanted}")))
+    }
+
+    /// Whether one of the `branches` of `union` allows `value`; else the refusal that got furthest.
+    fn any(&mut self, union: &Type, branches: &[Type], value: &Value) -> Result<(), Refusal> {
+        let (key, named) = ((ptr::from_ref(union), ptr::from_ref(value)), self.named);
+        if let Some(known) = self.tried.get(&key) {
+            return known.clone();
+        }
+        let mut verdict: Option<Result<(), Refusal>> = None;
+        for branch in branches.iter().filter(|branch| fits(branch, value, named)) {
+            match (self.kind(branch, value), &verdict) {
+                (Ok(()), _) => {
+                    verdict = Some(Ok(()));
+                    break;
+                }
+                (Err(new), Some(Err(old))) if new.place.len() <= old.place.len() => {}
+                (refused, _) => verdict = Some(refused),
+            }
+        }
+        let verdict = verdict.unwrap_or_else(|| Err(Refusal::new("no branch fits".to_owned())));
+        self.tried.insert(key, verdict.clone());
+        verdict
+    }
+
+    /// Whether `kind` allows `value`, for the types that contain no other values.
+    fn is_simple(&self, kind: &Type, value: &Value) -> bool {
+        let at_most = |max: u64, item: &Value| item.as_u64().is_some_and(|number| number <= max);
+        match (kind, value) {
+            (Type::Union(branches), _) => branches.iter().any(|one| self.is_simple(one, value)),
+            (Type::Int, _) => value.as_i64().is_some_and(|number| i32::try_from(number).is_ok()),
+            (Type::Long, _) => value.is_i64(),
+            (Type::Float | Type::Double, Value::String(text)) => NOT_FINITE.contains(&&**text),
+            (Type::Bytes(_), Value::Array(items)) => items.iter().all(|item| at_most(255, item)),
+            (Type::String { is_uuid }, Value::String(text)) => {
+                !is_uuid || self.is_default || uuid::Uuid::try_parse(text).is_ok()
+            }
+            (Type::Named(index), Value::String(text)) => match &self.named[*index].shape {
+                Shape::Enum { symbols, has_default } => *has_default || symbols.contains(text),
+                Shape::Fixed { size, .. } => {
+                    let are_bytes = text.chars().all(|one| u8::try_from(one).is_ok());
+                    self.is_default || are_bytes && text.chars().count() as u64 == *size
+                }
+                Shape::Record(_) => false,
+            },
+            (Type::Null, Value::Null)
+            | (Type::Boolean, Value::Bool(_))
+            | (Type::Float | Type::Double, Value::Number(_))
+            | (Type::Bytes(_), Value::String(_)) => true,
+            _ => false,
+        }
+    }
+}
+
+/// Whether `kind` allows any arrays, or any objects, whichever `value` is.
+fn fits(kind: &Type, value: &Value, named: &[Named]) -> bool {
+    match kind {
+        Type::Array(_) | Type::Bytes(_) => value.is_array(),
+        Type::Map(_) => value.is_object(),
+        Type::Named(index) => value.is_object() && matches!(named[*index].shape, Shape::Record(_)),
+        _ => false,
+    }
+}

@@ -1,0 +1,97 @@
+//! References between schemas: parsing a schema with those that it refers to, and finding those that refer to a version.
+
+use crate::{
+    error::SchemaError,
+    formats::Parsed,
+    registry::{Registry, SUBJECT_BYTES_MAX},
+    tables::{Kind, Reference, SCHEMAS, Schema, VERSIONS},
+};
+use outrigger_keyspace::Level;
+use outrigger_work::{Row, Scan};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The longest schema, in bytes.
+const TEXT_BYTES_MAX: usize = 1024 * 1024;
+/// Most schemas that a schema may refer to, directly or indirectly.
+const REFERENCES_MAX: usize = 100;
+
+impl Registry {
+    /// Parses a schema together with the schemas that it refers to, also if their versions are deleted: events that were
+    /// written with it stay readable. Of several references with one name the nearest counts.
+    pub(crate) async fn parse(&self, schema: &Schema) -> Result<Parsed, SchemaError> {
+        if schema.text.len() > TEXT_BYTES_MAX {
+            let message =
+                format!("it has {} bytes, and {TEXT_BYTES_MAX} are allowed", schema.text.len());
+            return Err(SchemaError::Invalid(message));
+        }
+        let mut open = VecDeque::from(schema.references.clone());
+        let mut found = BTreeMap::new();
+        while let Some(reference) = open.pop_front() {
+            if found.contains_key(&reference.name) {
+                continue;
+            }
+            if reference.subject.len() > SUBJECT_BYTES_MAX {
+                return Err(SchemaError::Subject(reference.subject.len()));
+            }
+            let snapshot = self.space.snapshot(Level::Linearizable).await?;
+            let row = snapshot.get(&VERSIONS.key(&reference.key())).await?;
+            let version = VERSIONS.decode(row.ok_or_else(|| reference.missing())?.bytes)?;
+            let other = self.schema(version.id).await?;
+            open.extend(other.references);
+            found.insert(reference.name, other.text);
+            if found.len() > REFERENCES_MAX {
+                let message = format!("it refers to more than {REFERENCES_MAX} others");
+                return Err(SchemaError::Invalid(message));
+            }
+        }
+        let found: Vec<_> = found.into_iter().collect();
+        Parsed::parse(schema.kind(), &schema.text, &found).map_err(SchemaError::Invalid)
+    }
+
+    /// `schema` in the form that serializers ask for as `serialized`: Protobuf as a descriptor in Base64, others as they are.
+    ///
+    /// # Errors
+    /// See [`SchemaError`].
+    pub async fn serialized(&self, schema: Schema) -> Result<Schema, SchemaError> {
+        if schema.kind() != Kind::Protobuf {
+            return Ok(schema);
+        }
+        let serialized = self.parse(&schema).await?.serialized();
+        Ok(Schema { text: serialized.unwrap_or(schema.text), ..schema })
+    }
+
+    /// Subject, version and schema id of every version that refers to one of the `versions` of `subject`.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn referrers(
+        &self,
+        subject: &str,
+        versions: &[u32],
+    ) -> Result<Vec<(String, u32, u32)>, SchemaError> {
+        let mut all = self.list().await?;
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let mut scan = Scan::new(&*snapshot, &SCHEMAS, SCHEMAS.range(&()));
+        let is_meant = |one: &Reference| one.subject == subject && versions.contains(&one.version);
+        let mut ids = BTreeSet::new();
+        while let Some(Row { key: (id,), value, .. }) = scan.next().await? {
+            if value.references.iter().any(is_meant) {
+                ids.insert(id);
+            }
+        }
+        all.retain(|(.., id)| ids.contains(id));
+        Ok(all)
+    }
+}
+
+impl Reference {
+    /// The key of the version that it refers to.
+    pub(crate) fn key(&self) -> (String, u32) {
+        (self.subject.clone(), self.version)
+    }
+
+    pub(crate) fn missing(&self) -> SchemaError {
+        let Self { name, subject, version } = self;
+        SchemaError::Invalid(format!("it refers to {name}, but {subject} has no version {version}"))
+    }
+}
