@@ -29,6 +29,7 @@ mod postgres;
 mod publish;
 mod registry;
 mod run;
+mod schema;
 mod sidecar;
 mod state;
 mod stop;
@@ -92,6 +93,7 @@ enum CliCommand {
     Publish(publish::PublishArgs),
     Topic(topic::TopicArgs),
     DeadLetter(dead_letter::DeadLetterArgs),
+    Schema(schema::SchemaArgs),
     Lock(lock::LockArgs),
     Elect(lock::ElectArgs),
     Group(group::GroupArgs),
@@ -231,6 +233,7 @@ fn dispatch(subcommand: CliCommand, context: Context) -> Pin<Box<dyn Future<Outp
         CliCommand::Publish(args) => Box::pin(publish::run(args, context)),
         CliCommand::Topic(args) => Box::pin(topic::run(args, context)),
         CliCommand::DeadLetter(args) => Box::pin(dead_letter::run(args, context)),
+        CliCommand::Schema(args) => Box::pin(schema::run(args, context)),
         CliCommand::Lock(args) => Box::pin(lock::run(args, context)),
         CliCommand::Elect(args) => Box::pin(lock::elect(args, context)),
         CliCommand::Group(args) => Box::pin(group::run(args, context)),
