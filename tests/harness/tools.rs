@@ -89,6 +89,14 @@ pub fn nats_server() -> Result<PathBuf> {
     installed(".tools/nats/nats-server")
 }
 
+/// The jars of Apache Avro.
+///
+/// # Errors
+/// When they are not installed.
+pub fn avro() -> Result<PathBuf> {
+    installed(".tools/avro/lib")
+}
+
 /// HashiCorp Vault.
 ///
 /// # Errors

@@ -30,6 +30,7 @@ mod released;
 mod reload;
 mod remote_store;
 mod rolling;
+mod schemas;
 mod several;
 mod sharing;
 mod sockets;

@@ -4,7 +4,7 @@
 //! installed only when a program is missing and only by root; otherwise the message says the one command to run. A
 //! tool that is there already costs a file comparison.
 
-mod kafka;
+mod maven;
 
 use crate::shell;
 use anyhow::{Context, Result, bail};
@@ -44,7 +44,10 @@ pub(crate) fn install() -> Result<()> {
     go_program("dapr-state", "tests/apps/go", "state", GO_UNOPTIMISED)?;
     go_program("dapr-workflow", "tests/apps/go/client", "workflow", GO_UNOPTIMISED)?;
     go_program("dapr-once", "tests/apps/go/client", "once", GO_UNOPTIMISED)?;
-    kafka::install()?;
+    let kafka =
+        [["org.apache.kafka", "kafka_2.13", "4.1.1"], ["org.slf4j", "slf4j-simple", "1.7.36"]];
+    maven::install("kafka", &kafka)?;
+    maven::install("avro", &[["org.apache.avro", "avro", "1.12.1"]])?;
     conda("valkey", &["valkey-server=9.1.0"])?;
     conda("vault", &["vault=2.0.1"])?;
     conda("kubernetes", &["kubernetes-server=1.34.3", "etcd=3.4.16"])?;
