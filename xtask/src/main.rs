@@ -1,11 +1,12 @@
 //! # xtask: the project's development commands
 //!
 //! `cargo xtask VERB` runs this program. There are no shell scripts beside it, so that a task is read, reviewed and
-//! type-checked like the rest. A verb either checks and never writes to the tree (`tidy`, `ci`, `test`, `bench
+//! type-checked like the rest. A verb either checks and never writes to the tree (`tidy`, `deny`, `ci`, `test`, `bench
 //! --check`, `examples`) or writes files and lists them (`docs`, `bench --save`).
 
 mod bench;
 mod checked;
+mod deny;
 mod docs;
 mod examples;
 mod shell;
@@ -22,6 +23,8 @@ const USAGE: &str = "\
 usage: cargo xtask VERB
 
   tidy            rules that need no compiler: layers, names, file heads, sizes
+  deny            licences, sources and duplicate versions of the dependencies
+  advisories      known vulnerabilities of the dependencies; needs the network
   test            everything a change must pass; installs what the tests need
   test --fast     the same without the release build and what needs it
   ci              another name for `test`, with the environment made as strict as it gets
@@ -57,6 +60,8 @@ fn dispatch(arguments: &[String]) -> Result<()> {
     shell::enter_root()?;
     match verb {
         "tidy" => tidy::run(),
+        "deny" => deny::run(),
+        "advisories" => deny::advisories(),
         "test" | "ci" => test::run(flag("--fast")),
         "docs" => docs::run(flag("--check")),
         "examples" => examples::run(rest),

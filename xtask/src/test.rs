@@ -3,6 +3,7 @@
 //! | step | stops |
 //! |---|---|
 //! | format, tidy | debates about style, drift of the structure |
+//! | dependencies | a licence or source that is not allowed, a second version of a crate |
 //! | lints, tests of the crates | footguns named in `clippy.toml`; regressions, at the lowest level that can fail |
 //! | doc tests | examples that do not compile, dead links in the documentation |
 //! | crash recovery | a store that forgets, lies or comes back as something it never was |
@@ -24,7 +25,7 @@
 use crate::{
     bench,
     checked::{self, TestProgram},
-    docs, examples,
+    deny, docs, examples,
     shell::{self, Tally, step},
     tidy, tools,
 };
@@ -39,6 +40,7 @@ const LOWEST: i32 = 19;
 pub(crate) fn run(fast: bool) -> Result<()> {
     step("format", || shell::run(&mut shell::cargo(&["fmt", "--all", "--check"])))?;
     step("tidy", tidy::run)?;
+    step("dependencies", deny::run)?;
     let tally = thread::scope(|scope| if fast { crates_only() } else { everything(scope) })?;
     shell::say(&format!("\n{} passed, {} failed", tally.passed, tally.failed));
     if tally.failed > 0 {

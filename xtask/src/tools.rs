@@ -52,8 +52,20 @@ pub(crate) fn install() -> Result<()> {
     conda("vault", &["vault=2.0.1"])?;
     conda("kubernetes", &["kubernetes-server=1.34.3", "etcd=3.4.16"])?;
     conda("helm", &["kubernetes-helm=4.2.0"])?;
+    cargo_deny()?;
     shell::say("    tools: everything the tests need is here");
     Ok(())
+}
+
+/// Installs cargo-deny, which comes before the other tools, and answers where it is.
+pub(crate) fn cargo_deny() -> Result<String> {
+    if !shell::exists("micromamba") {
+        let absent = ["curl", "python3"].into_iter().filter(|program| !shell::exists(program));
+        debian(&absent.collect::<Vec<_>>())?;
+    }
+    fs::create_dir_all(TOOLS)?;
+    conda("deny", &["cargo-deny=0.19.0"])?;
+    Ok(format!("{TOOLS}/deny/bin/cargo-deny"))
 }
 
 /// Debian packages for the programs that are missing.
