@@ -3,6 +3,7 @@
 mod credentials;
 mod faults;
 mod relay;
+mod restarts;
 
 use crate::remote_store::{COMPONENTS, app, invoked, refusal, set};
 use anyhow::{Context, Result, ensure};

@@ -21,7 +21,6 @@ use outrigger_coordination::{
         HEARTBEAT_BYTES_MAX, Heartbeat, HeartbeatSettings, Membership, NodeStatus, SuspicionChange,
     },
 };
-use outrigger_events::Peers;
 use outrigger_kernel::{BoxFuture, World, logical::SharedClock};
 use std::{
     collections::{BTreeSet, HashMap},

@@ -16,7 +16,9 @@ mod direct;
 mod heartbeats;
 mod members;
 mod remote;
+mod resumable;
 mod sockets;
+mod subscriptions;
 
 pub(super) use remote::{Served, StoreServer};
 pub(crate) use sockets::connect;
@@ -33,16 +35,17 @@ use outrigger_api::{Listener, StoreRequests, Upgrades, serve_peers};
 use outrigger_calls::Relay;
 use outrigger_coordination::{App, Instance, Registry, nodes::HeartbeatSettings};
 use outrigger_engine_remote::{ShareError, Shared};
-use outrigger_events::Peers;
+use outrigger_events::{Connection, Peers};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::Space;
 use remote::RemoteStore;
-use sockets::{EVENTS, Open, PeerSockets};
+use sockets::{Open, PeerSockets};
 use std::{
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError, Weak},
     time::Duration,
 };
+use subscriptions::{EVENTS, RESUMABLE_EVENTS, Subscriptions};
 use tokio::{
     net::{UnixListener, UnixStream},
     sync::{Notify, Semaphore},
@@ -67,6 +70,7 @@ pub(crate) struct PeerProcesses {
     /// Notified when the apps of this process change.
     changed: Arc<Notify>,
     heartbeats: Arc<Heartbeats>,
+    subscriptions: Subscriptions,
     stop: CancellationToken,
     serving: TaskTracker,
     registry: Mutex<Option<Registry>>,
@@ -87,6 +91,7 @@ impl PeerProcesses {
                 heartbeat_settings,
                 Arc::clone(&world),
             ),
+            subscriptions: Subscriptions::new(Arc::clone(&sockets), Arc::clone(&world)),
             data: data.to_owned(),
             sockets,
             open: Mutex::default(),
@@ -162,7 +167,7 @@ impl PeerProcesses {
 
     /// The transport between brokers of different processes; `None` if this process has no sockets.
     pub(super) fn for_brokers(&self) -> Option<Arc<dyn Peers>> {
-        self.sockets.are_open().then(|| Arc::clone(&self.sockets) as _)
+        self.sockets.are_open().then(|| Arc::new(self.subscriptions.clone()) as _)
     }
 
     /// The name of this process.
@@ -316,7 +321,8 @@ pub(crate) fn serve_http(
     let own = nix::unistd::geteuid().as_raw();
     let upgrades: Upgrades = Arc::new(move |protocol| {
         let serve = match protocol {
-            EVENTS => serve_member,
+            EVENTS => serve_member::<UnixStream>,
+            RESUMABLE_EVENTS => serve_member_of_host,
             topic_tail::PROTOCOL => topic_tail::serve,
             stop_request::PROTOCOL => stop_request::serve,
             _ => return Err(StatusCode::NOT_FOUND),
@@ -341,10 +347,22 @@ pub(crate) fn serve_http(
 }
 
 /// Serves a process that wants events of a group that this one dispatches to.
-fn serve_member(node: Weak<Node>, stream: UnixStream) -> BoxFuture<'static, ()> {
+fn serve_member<S: Connection>(node: Weak<Node>, stream: S) -> BoxFuture<'static, ()> {
     let Some(world) = node.upgrade().map(|node| Arc::clone(&node.world)) else {
         return Box::pin(std::future::ready(()));
     };
     let find = move |name: &str| node.upgrade()?.engines.shared_broker(name);
     Box::pin(outrigger_events::serve_member(Box::new(stream), world, find))
+}
+
+/// The same for a process whose connection may be replaced by another.
+fn serve_member_of_host(node: Weak<Node>, stream: UnixStream) -> BoxFuture<'static, ()> {
+    let peers = node.upgrade().and_then(|node| node.engines.peers().cloned());
+    Box::pin(async move {
+        let Some(peers) = peers else { return };
+        let served = peers.subscriptions.accept(stream, |stream| serve_member(node, stream));
+        if let Err(error) = served.await {
+            tracing::debug!(%error, "a subscriber of another host was not served");
+        }
+    })
 }

@@ -16,8 +16,8 @@ use http_body_util::Empty;
 use hyper::{body::Bytes, client::conn::http1};
 use hyper_util::rt::TokioIo;
 use outrigger_engine_remote::SocketPath;
-use outrigger_events::{Connection, Peers};
-use outrigger_kernel::{BoxFuture, World};
+use outrigger_events::Connection;
+use outrigger_kernel::World;
 use std::{
     collections::BTreeSet,
     fs::{self, File, Permissions},
@@ -45,10 +45,6 @@ const NAME_BYTES_MAX: usize = 107;
 /// Suffixes of the socket files.
 const HTTP: &str = ".sock";
 const HEARTBEATS: &str = "-beat.sock";
-
-/// The upgrade protocol for a subscription to a group of another process. Increase the number for every incompatible
-/// change.
-pub(crate) const EVENTS: &str = "outrigger-events-2";
 
 /// The sockets of this process, and the paths to those of the other processes.
 #[derive(Debug)]
@@ -109,6 +105,10 @@ impl PeerSockets {
 
     pub(super) fn remote(&self) -> Option<&Arc<RemoteStore>> {
         self.remote.get()
+    }
+
+    pub(super) fn own(&self) -> &str {
+        &self.own
     }
 
     /// The file of this process's HTTP socket.
@@ -228,30 +228,6 @@ impl PeerSockets {
             }
         };
         Ok(PathBuf::from(format!("/proc/self/fd/{}/{name}", handle.as_raw_fd())))
-    }
-}
-
-impl Peers for PeerSockets {
-    fn own(&self) -> &str {
-        &self.own
-    }
-
-    fn until_silent<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
-        let mut silent = self.silent.subscribe();
-        Box::pin(async move { drop(silent.wait_for(|all| all.contains(name)).await) })
-    }
-
-    fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
-        Box::pin(async move {
-            match connect(&self.http_of(name)?, EVENTS).await {
-                Ok(upgraded) => Ok(Box::new(upgraded) as Box<dyn Connection>),
-                // A proxy socket outlives its remote process.
-                Err(_) if self.remote().is_some() && self.is_gone(name).await => {
-                    Err(io::ErrorKind::ConnectionRefused.into())
-                }
-                Err(error) => Err(error),
-            }
-        })
     }
 }
 

@@ -1,0 +1,210 @@
+//! The connections by which a process subscribes to a group that another one dispatches to.
+//!
+//! When one ends, the events in flight go to another consumer. Between hosts it passes through a host of the store, whose
+//! restart must not have that effect, so there it is [resumable](super::resumable). Each such connection begins with:
+//!
+//! ```text
+//!   the subscriber's process (16 characters) ++ number of the stream (8 bytes) ++ 1 if the stream is new, else 0
+//! ```
+
+use super::{
+    remote::is_process,
+    resumable::{Resumable, promptly},
+    sockets::{PeerSockets, connect},
+};
+use outrigger_events::{Connection, Peers};
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use std::{
+    collections::HashMap,
+    io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt, DuplexStream},
+    net::UnixStream,
+    sync::mpsc,
+};
+
+/// The upgrade protocols. Increase their numbers for every incompatible change.
+pub(super) const EVENTS: &str = "outrigger-events-2";
+pub(super) const RESUMABLE_EVENTS: &str = "outrigger-events-2-resumable-1";
+
+/// How long a broken stream waits for its next connection.
+const RESUME_WITHIN: Duration = Duration::from_secs(10);
+/// How long a process must seem gone to be so. It seems so while it moves from one host of the store to the next.
+const GONE_FOR: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_millis(250);
+
+#[derive(Clone)]
+pub(super) struct Subscriptions {
+    sockets: Arc<PeerSockets>,
+    /// By number: the streams that this process serves, each with the way to give it a new connection.
+    served: Arc<Mutex<HashMap<u64, mpsc::Sender<UnixStream>>>>,
+    world: Arc<dyn World>,
+}
+
+impl Subscriptions {
+    pub(super) fn new(sockets: Arc<PeerSockets>, world: Arc<dyn World>) -> Self {
+        Self { sockets, served: Arc::default(), world }
+    }
+
+    async fn open(&self, process: &str) -> io::Result<Box<dyn Connection>> {
+        if self.sockets.remote().is_some() {
+            let number = self.world.random();
+            match self.dial(process, number, true).await {
+                Ok(first) => return Ok(Box::new(self.keep_dialling(process, number, first))),
+                // Not every release can resume.
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Box::new(connect(&self.sockets.http_of(process)?, EVENTS).await?))
+    }
+
+    /// A connection for the stream `number`; `NotFound` if `process` no longer has that stream.
+    async fn dial(
+        &self,
+        process: &str,
+        number: u64,
+        is_new: bool,
+    ) -> io::Result<Box<dyn Connection>> {
+        let mut connection = connect(&self.sockets.http_of(process)?, RESUMABLE_EVENTS).await?;
+        let head = [self.own().as_bytes(), &number.to_be_bytes(), &[u8::from(is_new)]].concat();
+        connection.write_all(&head).await?;
+        match connection.read_u8().await? {
+            0 => Err(io::ErrorKind::NotFound.into()),
+            _ => Ok(Box::new(connection)),
+        }
+    }
+
+    fn keep_dialling(
+        &self,
+        process: &str,
+        number: u64,
+        first: Box<dyn Connection>,
+    ) -> DuplexStream {
+        let ((mut end, stream), this, process) =
+            (Resumable::new(), self.clone(), process.to_owned());
+        let carrying = async move {
+            let mut next = Some(first);
+            while let Some(connection) = next
+                && end.carry(connection, &*this.world).await.is_err()
+            {
+                let dialling = async {
+                    loop {
+                        this.world.sleep(PAUSE).await;
+                        match promptly(&*this.world, this.dial(&process, number, false)).await {
+                            Err(error) if error.kind() != io::ErrorKind::NotFound => {}
+                            dialled => return dialled.ok(),
+                        }
+                    }
+                };
+                next = this.unless_given_up(&process, dialling).await;
+            }
+        };
+        drop(self.world.spawn("subscription at another host", Box::pin(carrying)));
+        stream
+    }
+
+    /// Takes a connection of the protocol [`RESUMABLE_EVENTS`]. A new stream is given to `serve`, and carried until it ends.
+    pub(super) async fn accept<F: Future<Output = ()>>(
+        &self,
+        mut connection: UnixStream,
+        serve: impl FnOnce(DuplexStream) -> F,
+    ) -> io::Result<()> {
+        let mut process = [0; 16];
+        let head = async {
+            connection.read_exact(&mut process).await?;
+            Ok((connection.read_u64().await?, connection.read_u8().await? == 1))
+        };
+        let (number, is_new) = promptly(&*self.world, head).await?;
+        let process = str::from_utf8(&process).ok().filter(|name| is_process(name));
+        let process = process.ok_or(io::ErrorKind::InvalidData)?;
+        let known = self.served().get(&number).cloned();
+        connection.write_u8(u8::from(is_new || known.is_some())).await?;
+        if let Some(known) = known {
+            return known.send(connection).await.map_err(io::Error::other);
+        }
+        if is_new {
+            let ((end, stream), (give, take)) = (Resumable::new(), mpsc::channel(1));
+            self.served().insert(number, give);
+            tokio::join!(serve(stream), self.keep_serving(process, end, connection, take));
+            self.served().remove(&number);
+        }
+        Ok(())
+    }
+
+    async fn keep_serving(
+        &self,
+        process: &str,
+        mut end: Resumable,
+        first: UnixStream,
+        mut later: mpsc::Receiver<UnixStream>,
+    ) {
+        let mut next = Some(first);
+        while let Some(connection) = next {
+            next = tokio::select! {
+                biased;
+                // The other end has noticed a break first.
+                connection = later.recv() => connection,
+                ended = end.carry(connection, &*self.world) => match ended {
+                    Ok(()) => None,
+                    Err(_) => self.unless_given_up(process, later.recv()).await,
+                },
+            };
+        }
+    }
+
+    /// Waits for the `next` connection with `process`, unless that is gone or takes too long.
+    async fn unless_given_up<T>(
+        &self,
+        process: &str,
+        next: impl Future<Output = Option<T>>,
+    ) -> Option<T> {
+        let world = &*self.world;
+        let gone = async {
+            let mut certain_at = Deadline::after(world, GONE_FOR);
+            loop {
+                if !self.sockets.is_gone(process).await {
+                    certain_at = Deadline::after(world, GONE_FOR);
+                } else if certain_at.expired(world.mono()) {
+                    return;
+                }
+                world.sleep(PAUSE).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            next = Box::pin(next) => next,
+            _ = within(world, Deadline::after(world, RESUME_WITHIN), Box::pin(gone)) => None,
+        }
+    }
+
+    fn served(&self) -> MutexGuard<'_, HashMap<u64, mpsc::Sender<UnixStream>>> {
+        self.served.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Peers for Subscriptions {
+    fn own(&self) -> &str {
+        &self.sockets.own
+    }
+
+    fn until_silent<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
+        let mut silent = self.sockets.silent.subscribe();
+        Box::pin(async move { drop(silent.wait_for(|all| all.contains(name)).await) })
+    }
+
+    fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
+        Box::pin(async move {
+            match self.open(name).await {
+                // A proxy socket outlives its remote process.
+                Err(_) if self.sockets.remote().is_some() && self.sockets.is_gone(name).await => {
+                    Err(io::ErrorKind::ConnectionRefused.into())
+                }
+                opened => opened,
+            }
+        })
+    }
+}

@@ -1,0 +1,58 @@
+//! Nodes restart one by one, as in an upgrade, while the apps of other hosts work.
+
+use super::{form, sidecar, three};
+use anyhow::{Result, ensure};
+use outrigger_tests::{
+    App, Reply,
+    app::subscriptions,
+    cluster::{SECRET, addresses, formed},
+    eventually,
+};
+use serde_json::json;
+use std::sync::{Arc, RwLock};
+
+#[test]
+fn events_in_flight_stay_with_their_handlers() -> Result<()> {
+    let (members, gate) = (three()?, Arc::new(RwLock::new(())));
+    let closed = gate.write();
+    let slow = || {
+        let gate = Arc::clone(&gate);
+        App::start(move |incoming| {
+            if incoming.path == "/dapr/subscribe" {
+                return Reply::json(&subscriptions("pubsub", &["t"]));
+            }
+            drop((incoming.path == "/on/t").then(|| gate.read()));
+            Reply::verdict("SUCCESS")
+        })
+    };
+    let (apps, mut nodes) = ([slow()?, slow()?], form(&members, |_| sidecar("node"))?);
+    let _leader = formed(&members);
+    let store = format!("outrigger://{}", addresses(&members));
+    let host = |app: &App| {
+        let start = sidecar("shop").app_port(app.port).flag("--store", &store);
+        start.flag("--cluster-secret", SECRET).ready()
+    };
+    let (hosts, mut count) = ([host(&apps[0])?, host(&apps[1])?], 0);
+    let mut publish = || {
+        count += 1;
+        hosts[0].post("/v1.0/publish/pubsub/t", &json!(count)).ok()
+    };
+    let taken = || apps.each_ref().map(|app| app.bodies("/on/t").len());
+    eventually("both work", || publish().filter(|_| !taken().contains(&0)));
+    for (node, member) in nodes.iter_mut().zip(&members) {
+        ensure!(node.stop()?.success());
+        *node = sidecar("node").data(member.data.path()).ready()?;
+        let _leader = formed(&members);
+    }
+    drop(closed);
+    publish();
+    let numbers = || {
+        let events = apps.iter().flat_map(|app| app.bodies("/on/t"));
+        let mut all: Vec<_> = events.filter_map(|event| event["data"].as_u64()).collect();
+        all.sort_unstable();
+        all
+    };
+    let all = eventually("the last", || Some(numbers()).filter(|all| all.len() as u64 >= count));
+    ensure!(all == Vec::from_iter(1..=count), "{all:?}");
+    Ok(())
+}
