@@ -1,7 +1,7 @@
 //! Ownership: a process joins a group, and runs one task for each slot that it owns.
 
 use crate::{RETRY_DELAY, until_done};
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{StreamExt, future::maybe_done, stream::FuturesUnordered};
 use outrigger_coordination::{
     Assignment, Fence, GroupError, Groups, Joining, Running, SessionError, Sessions,
 };
@@ -17,6 +17,8 @@ pub const LEASE: Duration = Duration::from_secs(4);
 const DRAIN: Duration = Duration::from_secs(10);
 /// The timeout of a request to the store.
 const TIMEOUT: Duration = Duration::from_secs(4);
+/// The timeout of a join, which takes up to twenty round trips.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The slots of one group, as one process sees them.
 pub struct Slots {
@@ -87,7 +89,7 @@ impl Slots {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (world, mut stop) = (&**self.space.world(), pin!(stop));
+        let (world, mut stop) = (&**self.space.world(), pin!(maybe_done(stop)));
         let mut joining = self.joining.clone();
         let (mut tasks, mut ends) = (BTreeMap::<u32, Task>::new(), FuturesUnordered::new());
         let mut is_failing = false;
@@ -97,19 +99,25 @@ impl Slots {
             joining.running = running.collect();
             let draining = tasks.iter().filter(|(_, task)| task.draining.is_cancelled());
             joining.draining = draining.map(|(slot, _)| *slot).collect();
-            // The first request is not interrupted: its session would be unknown, and keep slots until it expires.
             let is_member = joining.session.is_some();
             let wait = if is_member { joining.lifetime } else { Duration::ZERO };
             let joined = async {
                 if is_failing {
                     world.sleep(RETRY_DELAY).await;
                 }
-                let deadline = Deadline::after(world, wait / 2 + TIMEOUT);
+                let deadline = Deadline::after(world, wait / 2 + JOIN_TIMEOUT);
                 Box::pin(self.groups.join(&joining, wait, deadline)).await
+            };
+            let stopped = async {
+                (&mut stop).await;
+                // The first request may finish: its session would be unknown, and keep slots until it expires.
+                if !is_member && !is_failing {
+                    world.sleep(TIMEOUT).await;
+                }
             };
             let joined = tokio::select! {
                 biased;
-                () = &mut stop, if is_member || is_failing => break,
+                () = stopped => break,
                 Some(Running { slot, epoch }) = ends.next() => {
                     tasks.retain(|number, task| (*number, task.epoch) != (slot, epoch));
                     continue;

@@ -1,5 +1,7 @@
 //! Tests of slots, timers and scans on the memory engine, with a simulated clock.
 
+mod distant;
+
 use crate::{Limit, Scan, Slot, Slots, TimeUnit, Timers};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::{Level, Record, Space, Table, TransactError, Tx, Write, memory::Memory};

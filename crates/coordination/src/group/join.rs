@@ -13,6 +13,7 @@ use super::{
     view::DEBOUNCE,
 };
 use crate::{SESSION_TTL_MAX, SESSION_TTL_MIN, SessionError};
+use futures_util::future::{try_join_all, try_join4};
 use outrigger_kernel::{Deadline, Mono, Wall, within};
 use outrigger_keyspace::{StoreFault, TransactError, Tx, Watch};
 use std::{
@@ -194,8 +195,10 @@ impl Groups {
         world.sleep(DEBOUNCE.min(until.remaining(world.mono()))).await;
         let mut reminded = false;
         loop {
+            let reconciling = self.reconcile(joining, &session, &mut since, deadline);
             let Reconciled { assignment, next, changed } =
-                match self.reconcile(joining, &session, &mut since, deadline).await {
+                match Box::pin(self.sessions.renewed_during(&session, reconciling, deadline)).await
+                {
                     Err(GroupError::SessionGone) => {
                         session =
                             self.register(joining, Some(&session), &mut since, deadline).await?;
@@ -385,31 +388,37 @@ impl Groups {
     ) -> Result<bool, GroupError> {
         let key = |at: usize| (self.store(), group.to_owned(), state.slots[at].extent.slot);
         let body = async |tx: Tx| {
-            let session = &state.members[me].row.session;
-            if self.session_ends(&tx, session).await?.is_none() {
+            let own_key = (self.store(), group.to_owned());
+            let slots = changes.rows.iter().map(|(at, _)| (key(*at), &state.slots[*at]));
+            // Reading their sessions makes the end of each a condition of the commit, in case of a last-moment renewal.
+            let orphans = slots.clone().map(|(_, slot)| slot).filter(|slot| {
+                !slot.row.session.is_empty() && slot.owner.is_none() && !slot.is_overdue(state.now)
+            });
+            let before: BTreeSet<_> = orphans.map(|slot| &slot.row.session).collect();
+            let before: Vec<_> = before.into_iter().map(|it| self.session_ends(&tx, it)).collect();
+            let mut same = Vec::new();
+            for (key, slot) in slots {
+                let tx = &tx;
+                same.push(async move {
+                    let found = tx.get(&SLOTS, &key).await?;
+                    Ok(found.is_some_and(|(_, value)| value.revision == slot.revision))
+                });
+            }
+            let (alive, own, same, before) = try_join4(
+                self.session_ends(&tx, &state.members[me].row.session),
+                tx.get(&GROUPS, &own_key),
+                try_join_all(same),
+                try_join_all(before),
+            )
+            .await?;
+            if alive.is_none() {
                 return Err(TransactError::Refused(GroupError::SessionGone));
             }
-            let own = tx.get(&GROUPS, &(self.store(), group.to_owned())).await?;
-            if own.is_none_or(|(_, value)| value.revision != state.revision) {
+            if own.is_none_or(|(_, value)| value.revision != state.revision)
+                || same.contains(&false)
+                || before.iter().any(Option::is_some)
+            {
                 return Ok(false);
-            }
-            let mut checked = BTreeSet::new();
-            for (at, _) in &changes.rows {
-                let slot = &state.slots[*at];
-                let found = tx.get(&SLOTS, &key(*at)).await?;
-                let same = found.is_some_and(|(_, value)| value.revision == slot.revision);
-                if !same {
-                    return Ok(false);
-                }
-                let before = &slot.row.session;
-                let ended = before.is_empty() || slot.owner.is_some() || slot.is_overdue(state.now);
-                // Reading the session here makes its end a condition of the commit, in case of a last-moment renewal.
-                if !ended
-                    && checked.insert(before)
-                    && self.session_ends(&tx, before).await?.is_some()
-                {
-                    return Ok(false);
-                }
             }
             for (at, row) in &changes.rows {
                 match row {

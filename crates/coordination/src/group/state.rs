@@ -6,8 +6,9 @@ use super::{
     ranges::Extent,
     tables::{GROUPS, MEMBERS, MemberRow, SLOTS, SlotRow},
 };
+use futures_util::future::{try_join, try_join_all};
 use outrigger_kernel::{Deadline, Wall};
-use outrigger_keyspace::{Direction, TransactError, Tx};
+use outrigger_keyspace::{Direction, Page, TransactError, Tx};
 use std::{collections::BTreeMap, ops::Range};
 
 /// A member with a live session.
@@ -74,7 +75,12 @@ impl GroupState {
     pub(super) async fn read(groups: &Groups, tx: &Tx, group: &str) -> Result<Self, Refused> {
         let now = groups.space().now();
         let key = (groups.store(), group.to_owned());
-        let own = tx.get(&GROUPS, &key).await?;
+        // Reads are concurrent, so that the round trips to a distant store do not grow with the group.
+        let (members, slots) = (MEMBERS.range(&key), SLOTS.range(&key));
+        let members = tx.scan(&members, 2 * MEMBERS_MAX, Direction::Forward);
+        let slots = tx.scan(&slots, ROWS_MAX, Direction::Forward);
+        let pages = async { Ok::<_, Refused>(try_join(members, slots).await?) };
+        let (own, (members, slots)) = try_join(tx.get(&GROUPS, &key), pages).await?;
         let (revision, settled_at) = own
             .map_or_else(Default::default, |(row, value)| (value.revision, Wall(row.settled_ms)));
         let mut state = Self {
@@ -85,22 +91,19 @@ impl GroupState {
             gone: Vec::new(),
             slots: Vec::new(),
         };
-        state.read_members(groups, tx, &key).await?;
-        state.read_slots(groups, tx, &key).await?;
+        state.read_members(groups, tx, members).await?;
+        state.read_slots(groups, tx, slots).await?;
         Ok(state)
     }
 
-    async fn read_members(
-        &mut self,
-        groups: &Groups,
-        tx: &Tx,
-        key: &(String, String),
-    ) -> Result<(), Refused> {
-        let page = tx.scan(&MEMBERS.range(key), 2 * MEMBERS_MAX, Direction::Forward).await?;
-        for entry in page.entries {
+    async fn read_members(&mut self, groups: &Groups, tx: &Tx, page: Page) -> Result<(), Refused> {
+        let read = page.entries.into_iter().map(|entry| async move {
             let (_, _, name) = MEMBERS.decode_key(&entry.key)?;
             let row = MEMBERS.decode(entry.value.bytes)?;
-            match groups.session_ends(tx, &row.session).await? {
+            Ok::<_, Refused>((groups.session_ends(tx, &row.session).await?, name, row))
+        });
+        for (ends_at, name, row) in try_join_all(read).await? {
+            match ends_at {
                 Some(ends_at) => self.members.push(Member { name, row, ends_at }),
                 None => self.gone.push(name),
             }
@@ -108,17 +111,11 @@ impl GroupState {
         Ok(())
     }
 
-    async fn read_slots(
-        &mut self,
-        groups: &Groups,
-        tx: &Tx,
-        key: &(String, String),
-    ) -> Result<(), Refused> {
+    async fn read_slots(&mut self, groups: &Groups, tx: &Tx, page: Page) -> Result<(), Refused> {
         let members = self.members.iter().enumerate();
         let owners: BTreeMap<&str, usize> =
             members.map(|(at, member)| (&*member.row.session, at)).collect();
         let mut others = BTreeMap::from([(String::new(), None)]);
-        let page = tx.scan(&SLOTS.range(key), ROWS_MAX, Direction::Forward).await?;
         for entry in page.entries {
             let (_, _, slot) = SLOTS.decode_key(&entry.key)?;
             let revision = entry.value.revision;

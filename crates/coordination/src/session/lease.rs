@@ -14,6 +14,7 @@
 //! that the store does not confirm soon counts as lost.
 
 use super::{Alive, Sessions};
+use futures_util::future::{abortable, join, pending};
 use outrigger_kernel::{Deadline, Mono, Wall, within};
 use outrigger_keyspace::{KeyRange, Watch, watch::Registry};
 use std::{
@@ -163,6 +164,30 @@ impl Sessions {
     pub(crate) fn is_nearly_lost(&self, id: &str) -> bool {
         let now = self.space.world().mono();
         self.leases.with(id, |lease| lease.until().since(now) < lease.ttl / 3).unwrap_or(false)
+    }
+
+    /// Runs `work`, and renews `session` meanwhile if the store is so slow that more than half of its lifetime passes.
+    pub(crate) async fn renewed_during<T>(
+        &self,
+        session: &str,
+        work: impl Future<Output = T>,
+        deadline: Deadline,
+    ) -> T {
+        let late = |lease: &mut Lease| Deadline(lease.sent_at.plus(lease.ttl / 20 * 11));
+        let (mut has_ended, end) = abortable(pending::<()>());
+        let work = async {
+            let output = work.await;
+            end.abort();
+            output
+        };
+        // A renewal that has begun is completed: the next call could not make up for it in time.
+        let renewing = async {
+            while let Some(due) = self.leases.with(session, late)
+                && within(&**self.space.world(), due, &mut has_ended).await.is_err()
+                && self.renew(session, deadline).await.is_ok()
+            {}
+        };
+        join(work, renewing).await.0
     }
 
     /// Runs `work` as long as the local lease of `session` is valid; `None` if the lease ends first. If it had ended
