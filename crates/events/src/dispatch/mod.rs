@@ -24,12 +24,14 @@
 //! | file | when |
 //! |---|---|
 //! | `start.rs` | once, to claim the group and read its cursor |
+//! | `lease.rs` | there are messages, and no commit has confirmed the claim for some seconds |
 //! | `loading.rs` | a failed message, or one that waited for its key, has to be read again |
 //! | `suspects.rs` | a consumer crashed |
 //! | `urgent.rs` | the group has a backlog, in which there may be urgent messages |
 //! | `notices.rs` | an administrative operation changed the group |
 
 pub(crate) mod deliveries;
+mod lease;
 mod loading;
 mod notices;
 mod start;
@@ -102,6 +104,10 @@ struct Dispatcher {
     topic_keys: TopicKeys,
     group_keys: GroupKeys,
     claimed: Claimed,
+    /// When the last request was sent that found the claim unchanged, and whether that is recent enough.
+    confirmed_at: Mono,
+    has_lease: bool,
+    confirming: Running<lease::Confirmed>,
     ledger: Ledger,
     consumers: Consumers,
     in_flight: BTreeMap<u64, InFlight>,
@@ -136,6 +142,7 @@ struct Dispatcher {
     next_load_at: Mono,
     /// The floor and the last verdict that the running commit saves.
     saving_up_to: (Stamp, u64),
+    saving_since: Mono,
     saved: u64,
     /// The floor for which a sweep was last requested.
     swept: Stamp,
@@ -168,6 +175,7 @@ impl Dispatcher {
             if let Some(due) = self.ledger.next_due() {
                 self.start_load(due);
             }
+            self.check_lease();
             self.start_deliveries();
             self.start_page();
             let is_behind = self.reading.is_none() && !self.caught_up;
@@ -191,6 +199,7 @@ impl Dispatcher {
             tokio::select! {
                 biased;
                 saved = finished(&mut self.saving) => self.on_saved(saved),
+                confirmed = finished(&mut self.confirming) => self.on_confirmed(confirmed),
                 page = finished(&mut self.reading) => self.on_page(page),
                 loaded = finished(&mut self.loading) => self.on_loaded(loaded),
                 notices = finished(&mut self.reading_notices) => self.on_notices(notices),
@@ -249,12 +258,14 @@ impl Dispatcher {
         ReadyMessages { messages: self.ledger.waiting(), since: self.ledger.waiting_since() }
     }
 
-    /// Whether new deliveries must wait: the group is paused, commits fail or lag, or an in-flight limit is reached.
+    /// Whether new deliveries must wait: the group is paused, the claim is unconfirmed, commits fail or lag, or an in-flight
+    /// limit is reached.
     fn is_blocked(&self) -> bool {
         let settings = &self.start.shared.settings;
         let (changes, bytes) = self.ledger.backlog();
         let (messages_out, bytes_out) = self.in_flight_size;
         self.paused
+            || !self.has_lease
             || self.failing.load(Ordering::Relaxed)
             || changes > settings.window_messages
             || bytes > settings.window_bytes
@@ -344,7 +355,7 @@ impl Dispatcher {
         }
         self.next_commit_at = now.plus(COMMIT_INTERVAL);
         let plan = self.ledger.plan(room, self.changes_max);
-        self.saving_up_to = (plan.floor, plan.covers);
+        (self.saving_up_to, self.saving_since) = ((plan.floor, plan.covers), now);
         let (space, claimed) = (self.start.shared.space.clone(), self.claimed.clone());
         let failing = Arc::clone(&self.failing);
         self.saving = Some(Box::pin(save(space, claimed, plan, failing)));
@@ -362,6 +373,7 @@ impl Dispatcher {
                 let (floor, covers) = self.saving_up_to;
                 self.seen = self.seen.max(revision);
                 self.saved = covers;
+                self.on_confirmed(Some((self.saving_since, true)));
                 self.changes_max = CHANGES_MAX;
                 self.ledger.saved();
                 if floor > self.swept {

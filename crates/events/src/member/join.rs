@@ -19,6 +19,10 @@ use tokio_util::codec::Framed;
 
 /// The timeout of a join; long, because opening a group takes a commit.
 const JOINED_WITHIN: Duration = Duration::from_secs(10);
+/// After a pause of this process of this length, the dispatcher may have given its messages to others.
+const PAUSE_MAX: Duration = Duration::from_secs(6);
+/// How often the clock is read to notice such a pause.
+const TICK: Duration = Duration::from_secs(1);
 
 /// Why the process that holds the claim was not joined.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +89,9 @@ async fn serve(
     // Bounded by the consumer's in-flight limit.
     let mut deliveries = FuturesUnordered::new();
     let mut replies: Vec<oneshot::Sender<Left>> = Vec::new();
+    let mut tick = world.sleep(TICK);
     loop {
+        let before = world.mono();
         let answer = tokio::select! {
             biased;
             Some(verdicts) = deliveries.next() => verdicts,
@@ -119,7 +125,15 @@ async fn serve(
                 }
                 _ => return,
             },
+            () = &mut tick => {
+                tick = world.sleep(TICK);
+                None
+            }
         };
+        // The deliveries that have waited in the connection would overtake newer ones. None has begun before it is polled.
+        if world.mono().since(before) >= PAUSE_MAX {
+            return;
+        }
         if let Some(frame) = answer
             && frames.send(frame).await.is_err()
         {

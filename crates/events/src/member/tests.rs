@@ -277,3 +277,30 @@ async fn a_frozen_process_loses_its_messages_and_its_group() {
         drop(two);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_dispatcher_that_was_replaced_unawares_starts_no_delivery() {
+    let machine = Machine::new();
+    let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
+    let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
+    let two = b.subscribe(options(), acks("b", &log)).await.unwrap();
+    machine.freeze("a");
+    two.ended().await;
+    let _again = b.subscribe(options(), acks("b", &log)).await.unwrap();
+    machine.publish(&b, 0..20).await;
+    log.until(|_| log.count("b") == 20).await;
+    one.ended().await;
+    assert_eq!(log.count("a"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_was_paused_ends_its_subscription() {
+    let machine = Machine::new();
+    let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
+    let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
+    let two = b.subscribe(options(), acks("b", &log)).await.unwrap();
+    let soon = || Deadline::after(&*machine.world, Duration::from_secs(60));
+    assert!(within(&*machine.world, soon(), two.ended()).await.is_err());
+    tokio::time::advance(Duration::from_secs(7)).await;
+    assert!(within(&*machine.world, soon(), two.ended()).await.is_ok());
+}
