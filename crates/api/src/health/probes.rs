@@ -9,7 +9,16 @@ use futures_util::future::{join, join_all, select_ok};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::{ReadError, Space};
 use outrigger_resources::type_catalog::HostPort;
-use std::{fmt, future::pending, pin::pin, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    future::pending,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 use tokio::net::TcpStream;
 
 /// The pause between probes.
@@ -22,6 +31,10 @@ const AWAY_INTERVAL: Duration = Duration::from_millis(500);
 const REPEAT_AFTER: Duration = Duration::from_millis(250);
 /// The silence that is an outage: longer than an election or a failover takes.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// Beyond this round trip to the store, the leases of jobs and workflows cannot be kept.
+const SLOW: Duration = Duration::from_millis(400);
+/// This many slow answers in a row are an outage.
+const SLOW_ANSWERS: u32 = 4;
 /// How much longer a probe waits. Clients discard a dead connection only when their own timeout expires.
 const PROBE_MAX: Duration = Duration::from_secs(25);
 
@@ -83,16 +96,14 @@ pub fn watch_store(
     async move {
         let world = &*world;
         let answers = async {
-            let ping = || async {
-                space.ping().await.map_err(|error| match error {
-                    ReadError::Unavailable(why) => why,
-                    damaged => damaged.to_string(),
-                })
-            };
+            let slow_answers = AtomicU32::new(0);
+            let ping = || ping_store(&space, &slow_answers);
             let on_failure = |why: String| {
-                let cause = format!("{why} ({place})");
-                space.suspect(ReadError::Unavailable(why));
-                cause
+                // A store that is only slow is still worth waiting for.
+                if slow_answers.load(Relaxed) < SLOW_ANSWERS {
+                    space.suspect(ReadError::Unavailable(why.clone()));
+                }
+                format!("{why} ({place})")
             };
             // A process that shares a data folder may come to hold it.
             while space.can_be_away() {
@@ -119,6 +130,23 @@ pub fn watch_store(
         };
         join(answers, has_room).await;
     }
+}
+
+/// Reads from the store. Also fails if it is slow again and again, which `slow_answers` counts.
+async fn ping_store(space: &Space, slow_answers: &AtomicU32) -> Result<(), String> {
+    let (began, before) = (space.world().mono(), slow_answers.swap(0, Relaxed));
+    space.ping().await.map_err(|error| match error {
+        ReadError::Unavailable(why) => why,
+        damaged => damaged.to_string(),
+    })?;
+    let took = space.world().mono().since(began);
+    let count = if took > SLOW { before.saturating_add(1) } else { 0 };
+    slow_answers.store(count, Relaxed);
+    if count < SLOW_ANSWERS {
+        return Ok(());
+    }
+    let (took, most) = (took.as_millis(), SLOW.as_millis());
+    Err(format!("a read takes {took} ms, and jobs and workflows may stop above {most} ms"))
 }
 
 /// Makes the listed components of `host` those of `components`.

@@ -62,7 +62,7 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
     if read == 0 && !prefix.is_empty() {
         let what = format!("{name} has no keys that begin with {prefix:?}");
         return Err(Failure::new("OUTR-0022", Exit::NotFound, what)
-            .help("name the app whose values these are with --app-id"));
+            .help("give the --app-id, and the --data-dir or --store, that the app's runtime has"));
     }
     let verb = if args.dry_run { "would be written again" } else { "written again" };
     output::done(

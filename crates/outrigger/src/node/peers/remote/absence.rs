@@ -1,6 +1,6 @@
 //! Why a runtime cannot use the store of another host, for its requests, its calls and its log.
 
-use super::{RemoteStore, token::Refusal};
+use super::{RemoteStore, hosts::OTHER_CLUSTER, token::Refusal};
 use outrigger_calls::Directory;
 use outrigger_engine_remote::Refused;
 use std::{io, mem::discriminant};
@@ -18,6 +18,9 @@ pub(super) enum Absence {
     /// This host's token is revoked or has expired.
     #[error("{0}")]
     Refused(String),
+    /// The cluster was recovered or restored, and has other data than this runtime remembers.
+    #[error("{0}")]
+    Replaced(String),
 }
 
 impl Absence {
@@ -25,6 +28,7 @@ impl Absence {
         match error.kind() {
             _ if Refusal::is_cause_of(error) => Self::Refused(error.to_string()),
             io::ErrorKind::PermissionDenied => Self::Untrusted(error.to_string()),
+            OTHER_CLUSTER => Self::Replaced(error.to_string()),
             _ => Self::Unreachable(error.to_string()),
         }
     }

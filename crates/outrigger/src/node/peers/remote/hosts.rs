@@ -21,6 +21,8 @@ use std::{
 const RESPONSE_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(3));
 /// How often a host is asked whether it can serve, if there are others.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The kind of the error when the nodes have other data than before.
+pub(super) const OTHER_CLUSTER: io::ErrorKind = io::ErrorKind::StaleNetworkFileHandle;
 /// Maximum size of a list of nodes.
 const LIST_BYTES_MAX: usize = 8 * 1024;
 
@@ -184,7 +186,7 @@ impl StoreHosts {
         while let Some((host, response)) = responses.next().await {
             match response.and_then(|bytes| Ok(serde_json::from_slice::<Nodes>(&bytes)?)) {
                 Ok(nodes) if self.known().cluster.is_some_and(|own| own != nodes.cluster) => {
-                    errors.push(io::Error::other(format!(
+                    errors.push(io::Error::new(OTHER_CLUSTER, format!(
                         "{host} belongs to another cluster now; restart this runtime to use that"
                     )));
                 }
@@ -278,10 +280,11 @@ impl StoreHosts {
     }
 }
 
-/// One error for all hosts. A refused token is refused everywhere, but a single untrusted certificate may be that of a
+/// One error for all hosts. A refused token or a replaced cluster holds for all, but a single untrusted certificate may be that of a
 /// stranger at an old address.
 fn joined(mut errors: Vec<io::Error>) -> io::Error {
-    if let Some(at) = errors.iter().position(Refusal::is_cause_of) {
+    let is_final = |error: &io::Error| Refusal::is_cause_of(error) || error.kind() == OTHER_CLUSTER;
+    if let Some(at) = errors.iter().position(is_final) {
         return errors.swap_remove(at);
     }
     let is_denied = errors.iter().all(|error| error.kind() == io::ErrorKind::PermissionDenied);
