@@ -20,7 +20,7 @@ pub struct Fence {
 #[derive(Clone, Debug)]
 enum Claim {
     Lock { locks: Locks, resource: String },
-    Slot { groups: Groups, group: String, slot: u32 },
+    Slot { groups: Groups, group: String, slot: u32, until_taken: bool },
 }
 
 impl Fence {
@@ -33,7 +33,20 @@ impl Fence {
     /// Requires that `slot` of `group` is still owned in `epoch`.
     #[must_use]
     pub fn slot(groups: Groups, group: &str, slot: u32, epoch: u64) -> Self {
-        Self { claim: Claim::Slot { groups, group: group.to_owned(), slot }, token: epoch }
+        Self {
+            claim: Claim::Slot { groups, group: group.to_owned(), slot, until_taken: false },
+            token: epoch,
+        }
+    }
+
+    /// Lets a transaction that has found the slot owned commit until the slot is released or taken by another, even if the
+    /// membership ends meanwhile. Two owners still never both commit, and renewals cause no conflicts.
+    #[must_use]
+    pub fn until_taken(mut self) -> Self {
+        if let Claim::Slot { until_taken, .. } = &mut self.claim {
+            *until_taken = true;
+        }
+        self
     }
 
     /// The lock's token, or the slot's epoch.
@@ -60,8 +73,8 @@ impl Fence {
     pub async fn holds<E>(&self, tx: &Tx) -> Result<bool, TransactError<E>> {
         match &self.claim {
             Claim::Lock { locks, resource } => locks.is_held(tx, resource, self.token).await,
-            Claim::Slot { groups, group, slot } => {
-                groups.is_owned(tx, group, *slot, self.token).await
+            Claim::Slot { groups, group, slot, until_taken } => {
+                groups.is_owned(tx, (group, *slot, self.token), *until_taken).await
             }
         }
     }

@@ -8,6 +8,7 @@ use crate::{
     progress::CallFailure,
     tables::{Claim, DUE, Due, JOBS, Job, RUNNING},
 };
+use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_coordination::{Fence, Sessions};
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{Level, StoreFault, TransactError, Tx};
@@ -19,6 +20,8 @@ const CLOCKS_APART_MS: u64 = 60_000;
 
 /// The size of the jobs after which a commit claims no more.
 const COMMIT_BYTES: usize = 1 << 20;
+/// How many jobs are read at once, so that a distant store claims a backlog in time.
+const READS_MAX: usize = 16;
 /// How long a claim counts as standing without another look at the store.
 const CLAIM_FRESH_MS: u64 = 20;
 
@@ -45,15 +48,16 @@ impl Jobs {
         is_repeat: bool,
     ) -> Result<Option<Vec<(String, Job)>>, StoreFault> {
         let body = async |tx: Tx| {
-            let is_owner =
-                fence.holds(&tx).await? && sessions.read(&tx, &claim.session).await?.is_some();
+            let is_owner = fence.holds(&tx).await? && sessions.peek(&tx, &claim.session).await?;
             let (mut claimed, mut bytes) = (Vec::new(), 0);
+            let reads: Vec<_> = due.iter().map(|timer| self.read(&tx, &timer.key.2)).collect();
+            let mut jobs = stream::iter(reads).buffered(READS_MAX);
             for Row { key: timer @ (_, time_ms, name), .. } in due {
                 let may_claim = is_owner && bytes < COMMIT_BYTES;
                 if !may_claim && !is_repeat {
                     break;
                 }
-                let job = self.read(&tx, name).await?;
+                let job = jobs.try_next().await?.flatten();
                 bytes += job.as_ref().map_or(0, Job::encoded_len);
                 let job = match job {
                     Some(job) if job.claim.as_ref() == Some(claim) => Some(job),

@@ -293,6 +293,14 @@ impl Tx {
         Ok(found.map(|value| table.decode(value.bytes)).transpose()?)
     }
 
+    /// Reads a key as [`Tx::get_raw`] does, but without a conflict check.
+    ///
+    /// # Errors
+    /// When the engine cannot be read.
+    pub async fn peek_raw(&self, key: &[u8]) -> Result<Option<Value>, ReadError> {
+        self.snapshot.get(key).await
+    }
+
     /// Reads a page of `range`; the commit fails if anything in the part of the range covered by the page changes.
     ///
     /// # Errors

@@ -159,7 +159,8 @@ impl Slots {
         Running { slot: number, epoch }: Running,
         task: impl Fn(Slot) -> F,
     ) -> (Task, oneshot::Receiver<()>) {
-        let fence = Fence::slot(self.groups.clone(), &self.joining.group, number, epoch);
+        let fence =
+            Fence::slot(self.groups.clone(), &self.joining.group, number, epoch).until_taken();
         let draining = CancellationToken::new();
         let work = task(Slot { number, fence, draining: draining.clone() });
         let (alive, ended) = oneshot::channel();

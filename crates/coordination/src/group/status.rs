@@ -110,15 +110,17 @@ impl Groups {
     pub(crate) async fn is_owned<E>(
         &self,
         tx: &Tx,
-        group: &str,
-        slot: u32,
-        epoch: u64,
+        (group, slot, epoch): (&str, u32, u64),
+        until_taken: bool,
     ) -> Result<bool, TransactError<E>> {
         let key = (self.store(), group.to_owned(), slot);
         let Some((row, value)) = tx.get(&SLOTS, &key).await? else { return Ok(false) };
         let current = if row.epoch == 0 { value.revision } else { row.epoch };
         if current != epoch || row.session.is_empty() {
             return Ok(false);
+        }
+        if until_taken {
+            return Ok(self.sessions.peek(tx, &row.session).await?);
         }
         Ok(self.session_ends(tx, &row.session).await?.is_some())
     }

@@ -6,7 +6,7 @@ use super::{
     tables::{SESSIONS, SessionRow},
 };
 use outrigger_kernel::{Deadline, Wall};
-use outrigger_keyspace::{Space, StoreFault, TransactError, Tx, Watch};
+use outrigger_keyspace::{ReadError, Space, StoreFault, TransactError, Tx, Watch};
 use std::time::Duration;
 
 /// How long a transaction is retried after conflicts, unless the caller's deadline is earlier.
@@ -209,6 +209,16 @@ impl Sessions {
     /// When the store cannot be read.
     pub async fn read<E>(&self, tx: &Tx, id: &str) -> Result<Option<Alive>, TransactError<E>> {
         Ok(self.row(tx, id).await?.map(|(_, alive)| alive))
+    }
+
+    /// Whether the session is alive at the start of a transaction. Unlike [`Sessions::read`], neither a renewal nor its end
+    /// is a conflict, so the transaction may take longer than the time between two renewals.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn peek(&self, tx: &Tx, id: &str) -> Result<bool, ReadError> {
+        let found = tx.peek_raw(&SESSIONS.key(&(self.store(), id.to_owned()))).await?;
+        Ok(found.is_some_and(|value| value.expires_at.is_some_and(|at| at > self.space.now())))
     }
 
     /// A watch that fires at every change of the session: its renewals and its end. An expiry fires only with the next

@@ -3,10 +3,10 @@
 use super::SECOND;
 use crate::Slots;
 use bytes::Bytes;
-use outrigger_kernel::{BoxFuture, Wall, World};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
 use outrigger_keyspace::{
     CommitError, Committed, Direction, KeyRange, KeySpace, Level, Page, ReadError, Snapshot, Space,
-    Status, Transaction, Value, Watch, memory::Memory,
+    Status, TransactError, Transaction, Tx, Value, Watch, Write, memory::Memory,
 };
 use outrigger_sim::SimWorld;
 use std::{
@@ -92,14 +92,26 @@ async fn ten_members_get_and_keep_all_slots_at_a_round_trip_of_350_ms() {
         let space = Space::new(Arc::clone(&engine) as _, Arc::clone(&world) as _);
         let (slots, tasks) = (Slots::new(&space, "store", "app", 64), Arc::clone(&tasks));
         let task = move |slot: crate::Slot| {
-            tasks.lock().unwrap().push(slot.draining.clone());
+            tasks.lock().unwrap().push(slot.clone());
             slot.draining.cancelled_owned()
         };
         drop(world.spawn("member", Box::pin(async move { slots.run(pending(), task).await })));
     }
     world.sleep(60 * SECOND).await;
-    tasks.lock().unwrap().retain(|draining| !draining.is_cancelled());
+    tasks.lock().unwrap().retain(|slot| !slot.draining.is_cancelled());
     world.sleep(60 * SECOND).await;
-    let tasks = tasks.lock().unwrap();
-    assert_eq!((tasks.len(), tasks.iter().filter(|it| it.is_cancelled()).count()), (64, 0));
+    let tasks = tasks.lock().unwrap().clone();
+    // This transaction lasts longer than the time between two renewals.
+    let slow = async |tx: Tx| {
+        assert!(tasks[0].fence.holds(&tx).await?);
+        world.sleep(3 * SECOND).await;
+        tx.write(Write::Delete { key: Bytes::from_static(b"any") });
+        Ok::<_, TransactError<()>>(())
+    };
+    let space = Space::new(engine, Arc::clone(&world) as _);
+    space.transact(Deadline::after(&*world, 30 * SECOND), slow).await.unwrap();
+    assert_eq!(
+        (tasks.len(), tasks.iter().filter(|it| it.draining.is_cancelled()).count()),
+        (64, 0)
+    );
 }
