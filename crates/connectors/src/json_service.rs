@@ -2,7 +2,7 @@
 
 use crate::CONNECT_WITHIN;
 use bytes::Bytes;
-use http::{HeaderName, HeaderValue, Request, StatusCode, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri};
 use outrigger_calls::{
     Base, CallError, ClientTls, OutboundClient, OutboundSettings, Timeouts, body,
 };
@@ -20,6 +20,8 @@ pub(crate) struct JsonService {
     tls: Option<Arc<ClientTls>>,
     client: Arc<OutboundClient>,
     world: Arc<dyn World>,
+    /// The headers of every request.
+    pub(crate) headers: HeaderMap,
 }
 
 impl JsonService {
@@ -36,7 +38,7 @@ impl JsonService {
             OutboundSettings { connect_timeout: CONNECT_WITHIN, ..OutboundSettings::default() };
         let client = OutboundClient::new(settings, Arc::clone(world));
         let base = Base::parse(url.trim_end_matches('/'))?;
-        Ok(Self { base, tls, client, world: Arc::clone(world) })
+        Ok(Self { base, tls, client, world: Arc::clone(world), headers: HeaderMap::new() })
     }
 
     /// The URL of the service.
@@ -59,6 +61,7 @@ impl JsonService {
         let mut request = Request::new(body::empty());
         *request.uri_mut() =
             target.parse::<Uri>().map_err(|_| format!("{target} is not a valid request path"))?;
+        request.headers_mut().clone_from(&self.headers);
         if !token.is_empty() {
             request.headers_mut().insert(name, token);
         }

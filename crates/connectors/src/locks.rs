@@ -24,7 +24,7 @@ pub fn open(
         #[cfg(feature = "redis")]
         "lock.redis" => {
             let client = crate::redis::RedisClient::open(settings, context)?;
-            Some(Arc::new(crate::redis::RedisLocks(client)))
+            Some(Arc::new(crate::redis::RedisLocks(client.for_writes())))
         }
         _ => None,
     })

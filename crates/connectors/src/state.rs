@@ -31,7 +31,10 @@ pub fn open(
         #[cfg(feature = "redis")]
         "state.redis" => {
             let client = crate::redis::RedisClient::open(settings, context)?;
-            Some(Arc::new(crate::redis::RedisState::new(client, Arc::clone(&context.world))))
+            Some(Arc::new(crate::redis::RedisState::new(
+                client.for_writes(),
+                Arc::clone(&context.world),
+            )))
         }
         #[cfg(feature = "postgres")]
         "state.postgres" | "state.postgresql" => {

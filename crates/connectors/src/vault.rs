@@ -5,7 +5,7 @@ use crate::{
     json_service::{JsonService, path},
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
-use http::{HeaderName, StatusCode};
+use http::{HeaderName, HeaderValue, StatusCode};
 use outrigger_calls::ClientTls;
 use outrigger_kernel::BoxFuture;
 use outrigger_resources::{Issue, Settings, json::Json};
@@ -111,9 +111,13 @@ impl Vault {
         let engine = settings.text("enginePath").unwrap_or("secret").trim_matches('/');
         let engine = in_path("enginePath", engine)?;
         let url = settings.text("vaultAddr").unwrap_or("https://127.0.0.1:8200");
-        let service = JsonService::new(url, tls(settings)?, &context.world).map_err(|error| {
-            settings.malformed("vaultAddr", &format!("a URL such as https://vault:8200 ({error})"))
-        })?;
+        let mut service =
+            JsonService::new(url, tls(settings)?, &context.world).map_err(|error| {
+                settings
+                    .malformed("vaultAddr", &format!("a URL such as https://vault:8200 ({error})"))
+            })?;
+        // An agent or proxy with `require_request_header` answers only requests that have this.
+        service.headers.insert("x-vault-request", HeaderValue::from_static("true"));
         Ok(Self { service, origin: context.origin(), token, engine, prefix, as_text })
     }
 

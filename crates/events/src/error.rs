@@ -4,7 +4,7 @@ use crate::limits;
 use outrigger_keyspace::{CommitError, Corrupt, ReadError, StoreFault, TransactError};
 
 /// Why a publish failed. Nothing was published, except with [`PublishError::Partly`], and possibly with
-/// [`PublishError::Unknown`].
+/// [`PublishError::Unknown`] and [`PublishError::Status`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PublishError {
     /// The topic name is invalid.
@@ -52,6 +52,14 @@ pub enum PublishError {
     /// The external broker refused; a retry does not help.
     #[error("{0}")]
     External(String),
+    /// The external broker failed with a gRPC status, by which a policy may decide on a retry.
+    #[error("{why}")]
+    Status {
+        /// The gRPC code.
+        code: u16,
+        /// The broker's message.
+        why: String,
+    },
     /// The external broker refused some of the messages, and took others.
     #[error("{why}")]
     Partly {
@@ -69,7 +77,10 @@ impl PublishError {
     /// Whether the messages themselves were refused, so that others may succeed and a retry of these will not.
     #[must_use]
     pub fn is_refusal(&self) -> bool {
-        !matches!(self, Self::Full(_) | Self::Unavailable(_) | Self::Unknown(_))
+        !matches!(
+            self,
+            Self::Full(_) | Self::Unavailable(_) | Self::Unknown(_) | Self::Status { .. }
+        )
     }
 }
 

@@ -182,4 +182,23 @@ pub struct Received {
     pub lane: Option<u64>,
     /// Why `data` could not be decoded. Such a message is dead-lettered without a delivery.
     pub damage: Option<String>,
+    /// The system's own rules for attempts at it, which apply beside the subscription's.
+    pub redelivery: Option<Redelivery>,
+}
+
+/// How often and how soon a system wants a failed message to be tried again.
+#[derive(Clone, Debug, Default)]
+pub struct Redelivery {
+    /// The most attempts; one is always made.
+    pub attempts_max: Option<u32>,
+    /// The least pause after the first failure, the second and so on. The last one stands for all later ones.
+    pub pauses: Arc<[Duration]>,
+}
+
+impl Redelivery {
+    /// The least pause after `failed` attempts; `None` if no further one is allowed.
+    fn pause(&self, failed: u32) -> Option<Duration> {
+        let pause = self.pauses.iter().take(failed as usize).next_back();
+        self.attempts_max.is_none_or(|max| failed < max).then(|| pause.copied().unwrap_or_default())
+    }
 }

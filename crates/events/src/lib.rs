@@ -97,7 +97,9 @@ pub use dead_letters::{
     DEAD_LETTERS_MAX, DeadLetter, DeadLetterAction, DeadLetterError, DeadLetterPage, Filter, Moved,
 };
 pub use error::{IllegalName, PublishError, StoreError, SubscribeError};
-pub use external::{AnyBroker, External, ExternalBroker, ForgetError, Reader, Receipt, Received};
+pub use external::{
+    AnyBroker, External, ExternalBroker, ForgetError, Reader, Receipt, Received, Redelivery,
+};
 pub use forward::forward;
 pub use member::{Connection, Peers, serve_member};
 pub use message::{NewMessage, Once};

@@ -22,6 +22,14 @@ pub enum Change {
 }
 
 impl Change {
+    /// Whether the request asks for strong consistency.
+    #[must_use]
+    pub fn is_strong(&self) -> bool {
+        match self {
+            Self::Set(Set { is_strong, .. }) | Self::Delete(Delete { is_strong, .. }) => *is_strong,
+        }
+    }
+
     /// The key it changes.
     #[must_use]
     pub fn key(&self) -> &str {
@@ -66,6 +74,8 @@ pub struct Set {
     pub concurrency: Concurrency,
     /// How long the value lives. A set without a TTL removes the TTL of the key's earlier value.
     pub ttl: Ttl,
+    /// Whether the request asks for strong consistency: a store with asynchronous replicas then waits for them.
+    pub is_strong: bool,
 }
 
 impl Set {
@@ -106,6 +116,8 @@ pub struct Delete {
     pub etag: Option<String>,
     /// The concurrency mode, which applies if there is no etag.
     pub concurrency: Concurrency,
+    /// Whether the request asks for strong consistency: a store with asynchronous replicas then waits for them.
+    pub is_strong: bool,
 }
 
 impl Delete {

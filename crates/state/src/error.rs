@@ -26,6 +26,20 @@ pub enum IllegalKey {
     },
 }
 
+/// An error of an external store that has statuses of its own.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct StoreStatus {
+    /// The gRPC code.
+    pub grpc: u16,
+    /// The HTTP status.
+    pub http: u16,
+    /// The store's message.
+    pub message: String,
+    /// Whether the operation certainly had no effect.
+    pub may_retry: bool,
+}
+
 /// Why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GetError {
@@ -44,6 +58,9 @@ pub enum GetError {
     /// The store failed.
     #[error(transparent)]
     Store(StoreFault),
+    /// An external store failed, and named the statuses to answer with.
+    #[error(transparent)]
+    Status(StoreStatus),
 }
 
 impl<T: Into<StoreFault>> From<T> for GetError {
@@ -119,6 +136,9 @@ pub enum ApplyError {
     /// The store failed.
     #[error(transparent)]
     Store(StoreFault),
+    /// An external store failed, and named the statuses to answer with.
+    #[error(transparent)]
+    Status(StoreStatus),
 }
 
 impl<T: Into<StoreFault>> From<T> for ApplyError {

@@ -29,6 +29,19 @@ pub trait ExternalStore: Send + Sync + 'static {
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<(), ApplyError>>;
 
+    /// Applies the changes of a request that is no transaction, so that they may be applied one by one where the system
+    /// cannot do them together.
+    ///
+    /// # Errors
+    /// See [`ApplyError`]. Some of the changes may have been applied.
+    fn apply_bulk(
+        &self,
+        changes: Vec<Change>,
+        deadline: Deadline,
+    ) -> BoxFuture<'_, Result<(), ApplyError>> {
+        self.apply(changes, deadline)
+    }
+
     /// Lists about `limit` entries whose key begins with `prefix` and comes after `after`, in the system's own order.
     /// For the next page, pass the result's `next` as `after`.
     ///

@@ -65,7 +65,7 @@ mod tests;
 pub use apply::OPERATIONS_MAX;
 pub use change::{Change, Concurrency, Delete, Set, Ttl};
 pub use encryption::{Encryption, EncryptionError, EncryptionKey};
-pub use error::{ApplyError, GetError, IllegalKey};
+pub use error::{ApplyError, GetError, IllegalKey, StoreStatus};
 pub use external::ExternalStore;
 pub use list::{Listed, Listing};
 pub use prefix::{KEY_SEPARATOR, KeyPrefix};

@@ -5,7 +5,7 @@
 //! HTTP and gRPC.
 
 pub mod catalogue;
-mod codes;
+pub(crate) mod codes;
 mod grpc;
 mod http;
 

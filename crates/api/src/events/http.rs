@@ -48,7 +48,7 @@ any_case! {
 
 async fn one(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
-    let topic = Topic::find(x.host, &pubsub, &topic)?;
+    let topic = Topic::find(x.host, &pubsub, &topic)?.over_http();
     let data = x.read(body).await?;
     let content_type = x.parts.headers.get(header::CONTENT_TYPE);
     let content_type =
@@ -70,7 +70,7 @@ async fn one(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
 
 async fn bulk(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
-    let topic = Topic::find(x.host, &pubsub, &topic)?;
+    let topic = Topic::find(x.host, &pubsub, &topic)?.over_http();
     let body = x.read(body).await?;
     let entries: Vec<BulkEntry<'_>> =
         serde_json::from_slice(without_bom(&body)).map_err(|error| {

@@ -68,6 +68,8 @@ pub(crate) struct Topic<'a> {
     host: &'a Host,
     component: Arc<PubsubComponent>,
     pub(super) name: String,
+    /// Whether the request came over HTTP, so that a policy matches the broker's errors as HTTP statuses.
+    is_http: bool,
 }
 
 /// The broker called `name`.
@@ -108,7 +110,8 @@ pub(crate) fn key_of(to: &outrigger_bindings::Topic, event: &Event) -> String {
 impl<'a> Topic<'a> {
     /// The topic `name` of the broker `pubsub`.
     pub(crate) fn find(host: &'a Host, pubsub: &str, name: &str) -> Result<Self, Fault> {
-        let topic = Self { host, component: find(host, pubsub)?, name: name.to_owned() };
+        let topic =
+            Self { host, component: find(host, pubsub)?, name: name.to_owned(), is_http: false };
         if name.is_empty() {
             let message = format!("topic is empty in pubsub {pubsub}");
             return Err(topic.fault(&catalogue::TOPIC_EMPTY, message));
@@ -118,6 +121,11 @@ impl<'a> Topic<'a> {
             return Err(topic.fault(&catalogue::PUBSUB_FORBIDDEN, message).with("topic", name));
         }
         Ok(topic)
+    }
+
+    /// This topic for a request over HTTP.
+    pub(super) fn over_http(self) -> Self {
+        Self { is_http: true, ..self }
     }
 
     pub(super) fn fault(&self, entry: &'static Entry, message: String) -> Fault {
@@ -378,7 +386,8 @@ impl<'a> Topic<'a> {
         mut messages: Vec<NewMessage>,
         deadline: Deadline,
     ) -> (Result<(), Fault>, Duration) {
-        let Self { host, component, name } = self;
+        let Self { host, component, name, is_http } = self;
+        let class = if *is_http { http_class } else { class };
         let once = component.outbound.is_idle();
         let publishing = |due| {
             let messages = if once { std::mem::take(&mut messages) } else { messages.clone() };
@@ -421,7 +430,7 @@ impl<'a> Topic<'a> {
                 fault.of_store(&outrigger_keyspace::StoreFault::Unavailable(why.clone()))
             }
             PublishError::External(_) | PublishError::Partly { .. } => fault.refused(),
-            PublishError::Unknown(_) => fault,
+            PublishError::Unknown(_) | PublishError::Status { .. } => fault,
         }
     }
 }
@@ -435,10 +444,20 @@ fn by_encoding(error: EnvelopeError, payload: &[u8]) -> EnvelopeError {
     }
 }
 
+fn http_class<T>(result: &Result<T, PublishError>) -> Class {
+    match class(result) {
+        Class::Grpc(code) => {
+            Class::Http(crate::errors::codes::http_of(i32::from(code).into()).as_u16())
+        }
+        class => class,
+    }
+}
+
 fn class<T>(result: &Result<T, PublishError>) -> Class {
     match result {
         Ok(_) => Class::Success,
         Err(PublishError::Unavailable(_)) => Class::Failure,
+        Err(PublishError::Status { code, .. }) => Class::Grpc(*code),
         Err(
             PublishError::Unknown(_)
             | PublishError::External(_)

@@ -161,6 +161,17 @@ impl Outages {
         }
     }
 
+    /// Records that a dependency has answered a read, which ends its outage unless that is about writes.
+    pub(crate) fn reads(&self, world: &dyn World, key: Dependency<'_>) {
+        let is_read_only = || {
+            let entries = self.entries();
+            find(&entries, key).is_ok_and(|at| entries[at].cause.contains("read-only replica"))
+        };
+        if self.has_trouble() && !is_read_only() {
+            self.works(world, key);
+        }
+    }
+
     /// Records that a dependency works, which ends its outage.
     pub(crate) fn works(&self, world: &dyn World, key: Dependency<'_>) {
         if self.has_trouble() && self.state(key).is_some_and(|state| state != State::Up) {

@@ -198,7 +198,9 @@ fn write_options(
         StateConcurrency::ConcurrencyFirstWrite => Some(Concurrency::FirstWrite),
         StateConcurrency::ConcurrencyLastWrite => Some(Concurrency::LastWrite),
     });
-    WriteOptions { etag: etag.map(|etag| etag.value), concurrency, metadata: own }
+    let is_strong =
+        options.is_some_and(|options| options.consistency() == StateConsistency::ConsistencyStrong);
+    WriteOptions { etag: etag.map(|etag| etag.value), concurrency, is_strong, metadata: own }
 }
 
 fn content_type(metadata: &Metadata) -> Option<String> {

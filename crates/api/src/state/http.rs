@@ -120,10 +120,10 @@ async fn delete(x: &Exchange<'_>) -> Result<Reply, Fault> {
     if tags.next().is_some() {
         return Err(malformed("If-Match is given more than once"));
     }
-    check_consistency(x.query.get("consistency").as_deref())?;
+    let is_strong = check_consistency(x.query.get("consistency").as_deref())?;
     let concurrency = concurrency(x.query.get("concurrency").as_deref())?;
     let write_options =
-        WriteOptions { etag: etag.transpose()?, concurrency, metadata: x.metadata() };
+        WriteOptions { etag: etag.transpose()?, concurrency, is_strong, metadata: x.metadata() };
     let fences = fences(x.host, &x.parts.headers)?;
     store.apply(DELETE, vec![store.delete(&key, write_options)?], fences, x.deadline).await?;
     Ok(with_revision(empty(), &store))
@@ -252,11 +252,11 @@ fn change(
         return Err(malformed("\"key\" is a required field"));
     };
     let options = item.options.unwrap_or_default();
-    check_consistency(options.consistency.as_deref())?;
+    let is_strong = check_consistency(options.consistency.as_deref())?;
     let Metadata(mut own) = item.metadata.unwrap_or_default();
     own.extend(metadata.iter().map(|(name, value)| (name.clone(), value.clone())));
     let concurrency = concurrency(options.concurrency.as_deref())?;
-    let write_options = WriteOptions { etag: item.etag, concurrency, metadata: own };
+    let write_options = WriteOptions { etag: item.etag, concurrency, is_strong, metadata: own };
     let Some(body) = body else { return store.delete(&key, write_options) };
     let value = item.value.map(|value| body.slice_ref(value.get().as_bytes()));
     let value = value.unwrap_or(Bytes::from_static(b"null"));

@@ -36,6 +36,7 @@ impl Transaction<'_> {
         let ttl = entry(names::INBOX_TTL).unwrap_or(DEFAULT_TTL).to_owned();
         let write_options = WriteOptions {
             etag: None,
+            is_strong: false,
             concurrency: Some(Concurrency::FirstWrite),
             metadata: BTreeMap::from([(names::TTL_IN_SECONDS.to_owned(), ttl)]),
         };

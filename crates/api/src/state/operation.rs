@@ -20,7 +20,7 @@ use outrigger_resilience::{Class, GaveUp};
 use outrigger_resources::spellings;
 use outrigger_state::{
     AnyStore, ApplyError, Change, Concurrency, Delete, Encryption, EncryptionError, GetError,
-    IllegalKey, Item, KeyPrefix, Set, Ttl,
+    IllegalKey, Item, KeyPrefix, Set, StoreStatus, Ttl,
 };
 use std::{
     collections::BTreeMap,
@@ -77,6 +77,8 @@ pub(super) struct WriteOptions {
     pub(super) etag: Option<String>,
     /// `None` if the client gave none: then an etag is checked, as with first-write concurrency.
     pub(super) concurrency: Option<Concurrency>,
+    /// Whether the client asked for strong consistency.
+    pub(super) is_strong: bool,
     pub(super) metadata: BTreeMap<String, String>,
 }
 
@@ -101,10 +103,10 @@ pub(super) fn find<'a>(host: &'a Host, name: &str) -> Result<StateStore<'a>, Fau
     Ok(StateStore { host, component, oldest: None, revision: AtomicU64::new(0) })
 }
 
-/// Rejects a consistency other than `strong` and `eventual`. Writes are strongly consistent with either.
-pub(super) fn check_consistency(consistency: Option<&str>) -> Result<(), Fault> {
+/// Whether `consistency` is `strong`; rejects anything but that and `eventual`.
+pub(super) fn check_consistency(consistency: Option<&str>) -> Result<bool, Fault> {
     match consistency {
-        None | Some("" | "strong" | "eventual") => Ok(()),
+        None | Some("" | "strong" | "eventual") => Ok(consistency == Some("strong")),
         Some(other) => Err(malformed(&format!("consistency is strong or eventual, not {other:?}"))),
     }
 }
@@ -243,14 +245,16 @@ impl StateStore<'_> {
                 .map_err(|error| malformed(&format!("the lifetime of key {key}: {error}")))?
                 .map_or(Ttl::Never, Ttl::After),
         };
+        let is_strong = write_options.is_strong;
         let (key, (etag, concurrency)) = (self.physical(key)?, write_options.condition());
-        Ok(Change::Set(Set { key, data, content_type, etag, concurrency, ttl }))
+        Ok(Change::Set(Set { key, data, content_type, etag, concurrency, ttl, is_strong }))
     }
 
     /// The change that removes a key.
     pub(super) fn delete(&self, key: &str, write_options: WriteOptions) -> Result<Change, Fault> {
+        let is_strong = write_options.is_strong;
         let (key, (etag, concurrency)) = (self.physical(key)?, write_options.condition());
-        Ok(Change::Delete(Delete { key, etag, concurrency }))
+        Ok(Change::Delete(Delete { key, etag, concurrency, is_strong }))
     }
 
     /// Applies the changes atomically, and only if all `fences` hold.
@@ -297,7 +301,15 @@ impl StateStore<'_> {
             } else {
                 (changes.clone(), also.clone())
             };
-            store.apply_with(changes, fences.clone(), also, deadline)
+            let (is_plain, fences) = (fences.is_empty() && also.is_empty(), fences.clone());
+            async move {
+                match store {
+                    AnyStore::External(store) if is_plain && operation != TRANSACT.0 => {
+                        store.apply_bulk(changes, deadline).await.map(|()| 0)
+                    }
+                    _ => store.apply_with(changes, fences, also, deadline).await,
+                }
+            }
         };
         let result = self.run(operation, deadline, apply_class, applying).await;
         let fault = |gave_up: &GaveUp| Fault::new(entry, format!("{}: {gave_up}", what()));
@@ -326,7 +338,10 @@ impl StateStore<'_> {
         if ok {
             // An app that can use the store again must not find it listed as away.
             let key = (&*host.app_id, crate::health::OutageKind::Component, target.1);
-            host.outages().works(&*host.world, key);
+            match operation {
+                "get" | "bulk_get" => host.outages().reads(&*host.world, key),
+                _ => host.outages().works(&*host.world, key),
+            }
         }
         let took = host.world.mono().since(started);
         host.metrics.component_operation(
@@ -385,6 +400,7 @@ impl StateStore<'_> {
                 }
                 GetError::Store(failure) if failure.lacks_majority() => fault.of_store(&failure),
                 GetError::Store(_) => fault,
+                GetError::Status(status) => with_status(fault, &status),
             }
         })?;
         self.revision.store(revision, Ordering::Relaxed);
@@ -436,6 +452,7 @@ impl StateStore<'_> {
                 fault(&error).status(StatusCode::GATEWAY_TIMEOUT, Code::DeadlineExceeded)
             }
             ApplyError::Store(ref failure) => fault(&error).of_store(failure),
+            ApplyError::Status(ref status) => with_status(fault(&error), status),
         }
     }
 }
@@ -478,10 +495,15 @@ pub(super) fn response_metadata(item: &Item) -> BTreeMap<String, String> {
     expiry.map(|time| (names::TTL_EXPIRE_TIME.to_owned(), time)).into_iter().collect()
 }
 
+fn with_status(fault: Fault, status: &StoreStatus) -> Fault {
+    let http = StatusCode::from_u16(status.http).unwrap_or(fault.http());
+    fault.status(http, i32::from(status.grpc).into())
+}
+
 fn read_class<T>(result: &Result<T, GetError>) -> Class {
     match result {
         Ok(_) => Class::Success,
-        Err(GetError::Store(StoreFault::Unavailable(_))) => Class::Failure,
+        Err(GetError::Store(StoreFault::Unavailable(_)) | GetError::Status(_)) => Class::Failure,
         Err(GetError::Store(_)) => Class::Permanent,
         Err(_) => Class::Ignored,
     }
@@ -493,8 +515,9 @@ fn apply_class<T>(result: &Result<T, ApplyError>) -> Class {
         Err(ApplyError::Store(StoreFault::Unavailable(_) | StoreFault::Contended)) => {
             Class::Failure
         }
+        Err(ApplyError::Status(status)) if status.may_retry => Class::Failure,
         // The outcome is unknown, or a retry would not change it.
-        Err(ApplyError::Store(_)) => Class::Permanent,
+        Err(ApplyError::Store(_) | ApplyError::Status(_)) => Class::Permanent,
         Err(_) => Class::Ignored,
     }
 }

@@ -115,6 +115,7 @@ pub(super) fn incoming(record: ConsumerRecord, options: &Options) -> Received {
         expires_at,
         lane: Some(lane),
         damage: None,
+        redelivery: None,
     }
 }
 

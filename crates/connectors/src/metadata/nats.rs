@@ -15,11 +15,14 @@ const KEYS: &[MetadataKey] = &[
     used("streamName", "the stream; by default the one that keeps the topic"),
     used("durableName", "the consumer's name; `TOPIC@GROUP` by default"),
     used("deliverPolicy startSequence startTime", "where a new consumer starts"),
-    used("ackWait backOff", "after which time an unacknowledged event is delivered again"),
+    used(
+        "ackWait backOff",
+        "after which time an event that failed or was not acknowledged is delivered again",
+    ),
     used("maxDeliver", "how often an event is delivered at most"),
     used("maxAckPending", "how many events of a consumer may be unacknowledged"),
     used("replicas memoryStorage", "how the server keeps the consumer"),
-    used("rateLimit", "the bits a second that are read at most"),
+    used("rateLimit", "the bits a second that each instance reads at most"),
     used("concurrency", "`single` (the default) or `parallel`"),
     no_effect("ackPolicy", "each event is acknowledged by itself, after it was handled")
         .unless("explicit"),

@@ -1,5 +1,6 @@
 //! NATS with JetStream.
 
+mod message;
 mod permissions;
 mod pubsub;
 mod reader;

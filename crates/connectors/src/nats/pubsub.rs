@@ -5,37 +5,35 @@
 //! that name, as Dapr creates them, is read as it is.
 
 use super::{
+    message::{header_bytes, headers, outbound},
     permissions::{Violation, concerns_consumer},
-    reader::{JetStreamReader, Source},
+    reader::{JetStreamReader, Source, Terms},
     server::{NatsConnection, NatsServer, REQUEST_TIMEOUT},
 };
 use crate::ConnectorContext;
 use async_nats::{
-    HeaderMap, HeaderName, HeaderValue,
     datetime::from_nanos,
     jetstream::{
         self, ErrorCode,
         consumer::{self, AckPolicy, Consumer, DeliverPolicy, pull, push},
         context::{GetStreamByNameErrorKind, PublishErrorKind},
-        message::PublishMessage,
         stream::ConsumerErrorKind,
     },
 };
-use outrigger_events::{
-    ExternalBroker, NewMessage, PublishError, Reader, SubscribeError, envelope::Envelope,
-};
-use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_events::{ExternalBroker, NewMessage, PublishError, Reader, SubscribeError};
+use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings, spellings};
-use std::{error::Error, sync::Arc, time::Duration};
+use std::{error::Error, num::NonZeroU64, sync::Arc, time::Duration};
 
 /// Maximum number of unacknowledged publishes in a bulk publish.
 const BATCH_MAX: usize = 500;
+/// How often, and after which pause, a publish that no stream answers is repeated, as in the Go client.
+const ELECTION_RETRIES: u32 = 2;
+const ELECTION_PAUSE: Duration = Duration::from_millis(250);
 /// The size up to which a message is taken to fit every server.
 const SMALL_BYTES: usize = 512;
 /// The bytes a second that a slow link carries. A publish gets that much more time.
 const SLOW_LINK: usize = 40 << 10;
-/// Header with the expiry time, in milliseconds since 1970.
-pub(super) const EXPIRES: &str = "Outrigger-Expires";
 
 /// A broker whose topics are JetStream subjects.
 pub(crate) struct JetStream {
@@ -45,6 +43,8 @@ pub(crate) struct JetStream {
     durable: Option<(String, String)>,
     consumer: pull::Config,
     parallel: bool,
+    /// The bits a second that a reader takes at most. The server limits only push consumers.
+    rate: Option<NonZeroU64>,
 }
 
 impl JetStream {
@@ -68,7 +68,7 @@ impl JetStream {
         let backoff = settings.text("backOff").unwrap_or_default().split(',');
         let backoff: Result<_, _> =
             backoff.filter(|one| !one.trim().is_empty()).map(|one| time("backOff", one)).collect();
-        let consumer = pull::Config {
+        let mut consumer = pull::Config {
             deliver_policy: deliver_policy(settings)?,
             ack_policy: AckPolicy::Explicit,
             ack_wait: settings
@@ -81,12 +81,14 @@ impl JetStream {
                 .and_then(|count| usize::try_from(count).ok())
                 .unwrap_or_default(),
             memory_storage: settings.switch("memoryStorage")?.unwrap_or_default(),
-            rate_limit: number("rateLimit", 0)?
-                .and_then(|rate| u64::try_from(rate).ok())
-                .unwrap_or_default(),
             backoff: backoff?,
             ..pull::Config::default()
         };
+        // The server refuses more delays than there are redeliveries.
+        if let Ok(deliveries @ 1..) = usize::try_from(consumer.max_deliver) {
+            consumer.backoff.truncate(deliveries - 1);
+        }
+        let rate = number("rateLimit", 0)?.and_then(|rate| NonZeroU64::new(rate.unsigned_abs()));
         let group = settings.text("consumerID").unwrap_or(&context.app_id);
         Ok(Self {
             server,
@@ -94,6 +96,7 @@ impl JetStream {
             durable: settings.text("durableName").map(|name| (name.to_owned(), group.to_owned())),
             consumer,
             parallel,
+            rate,
         })
     }
 
@@ -106,14 +109,11 @@ impl JetStream {
     }
 
     /// Why a publish failed, with the remedy.
-    fn publish_error(&self, topic: &str, error: &jetstream::context::PublishError) -> PublishError {
+    fn publish_error(&self, error: &jetstream::context::PublishError) -> PublishError {
         let text = error_text(error);
         let with = |remedy: &str| self.server.with_origin(&format!("{text}; {remedy}"));
         let cause = error.source().and_then(|cause| cause.downcast_ref::<jetstream::Error>());
         match (error.kind(), cause.map(jetstream::Error::error_code)) {
-            (PublishErrorKind::StreamNotFound, _) => {
-                PublishError::External(self.server.with_origin(&no_stream(topic)))
-            }
             (PublishErrorKind::TimedOut, _) => PublishError::Unknown(with(
                 "the server or the network is slow, or the server's disk is full: check its log, free space, and restart it",
             )),
@@ -135,6 +135,50 @@ impl JetStream {
         }
     }
 
+    /// Publishes messages without waiting between them. While a stream elects its leader, nothing answers, just as for a
+    /// subject without a stream.
+    async fn publish_batch(
+        &self,
+        jetstream: &jetstream::Context,
+        topic: &str,
+        batch: &[NewMessage],
+    ) -> Result<(), PublishError> {
+        let (world, to_error) = (&*self.server.world, |error| self.publish_error(&error));
+        for attempt in 0..=ELECTION_RETRIES {
+            if attempt > 0 {
+                world.sleep(ELECTION_PAUSE).await;
+            }
+            let (mut acks, mut unanswered) = (Vec::with_capacity(batch.len()), 0);
+            for message in batch {
+                let sent = jetstream.send_publish(topic.to_owned(), outbound(topic, message)).await;
+                acks.push(sent.map_err(to_error)?);
+            }
+            for ack in acks {
+                match ack.await {
+                    Err(error) if error.kind() == PublishErrorKind::StreamNotFound => {
+                        unanswered += 1
+                    }
+                    outcome => drop(outcome.map_err(to_error)?),
+                }
+            }
+            if unanswered == 0 {
+                return Ok(());
+            } else if unanswered < batch.len() {
+                let why = format!("the stream of {topic} took only some of the events");
+                return Err(PublishError::Unknown(self.server.with_origin(&why)));
+            }
+        }
+        let due = Deadline::after(world, ELECTION_PAUSE * 4);
+        let error = match within(world, due, jetstream.stream_by_subject(topic)).await {
+            Ok(Err(error)) if error.kind() == GetStreamByNameErrorKind::NotFound => {
+                return Err(PublishError::External(self.server.with_origin(&no_stream(topic))));
+            }
+            Ok(Ok(stream)) => format!("the stream {stream} has no leader"),
+            _ => format!("the stream has no leader, or {}", no_stream(topic)),
+        };
+        Err(PublishError::Unavailable(self.server.with_origin(&error)))
+    }
+
     /// The name of the stream that keeps `topic`.
     async fn stream(&self, connection: &NatsConnection, topic: &str) -> Result<String, String> {
         if let Some(name) = &self.stream {
@@ -153,7 +197,7 @@ impl JetStream {
         connection: &NatsConnection,
         topic: &str,
         group: &str,
-    ) -> Result<(Source, Duration), String> {
+    ) -> Result<(Source, consumer::Config), String> {
         let (stream, name) = (self.stream(connection, topic).await?, self.name(topic, group));
         let to_error = |error: &(dyn Error + 'static), code: Option<ErrorCode>| match code {
             Some(ErrorCode::STREAM_NOT_FOUND) => {
@@ -167,7 +211,7 @@ impl JetStream {
             .await
             .map_err(|error| error_text(&error))?;
         let found: Result<Consumer<consumer::Config>, _> = handle.get_consumer(&name).await;
-        if let Ok(found) = found {
+        if let Ok(found) = &found {
             let config = &found.cached_info().config;
             if config.filter_subject != topic {
                 let reads = &config.filter_subject;
@@ -177,11 +221,10 @@ impl JetStream {
                 ));
             }
             if config.deliver_subject.is_some() {
-                let wait = config.ack_wait;
                 let pushed: Consumer<push::Config> =
                     handle.get_consumer(&name).await.map_err(|error| error_text(&*error))?;
                 let messages = pushed.messages().await.map_err(|error| error_text(&error))?;
-                return Ok((Source::Push(Box::new(messages)), wait));
+                return Ok((Source::Push(Box::new(messages)), config.clone()));
             }
         }
         let config = pull::Config {
@@ -189,13 +232,30 @@ impl JetStream {
             filter_subject: topic.to_owned(),
             ..self.consumer.clone()
         };
-        let created = handle.create_consumer(config).await.map_err(|error| match error.kind() {
-            ConsumerErrorKind::JetStream(cause) => to_error(&error, Some(cause.error_code())),
-            _ => to_error(&error, None),
-        })?;
-        let info = &created.cached_info().config;
-        let wait = info.backoff.iter().min().copied().unwrap_or(info.ack_wait);
-        Ok((Source::Pull { consumer: Box::new(created), batch: None }, wait))
+        let consumer = match handle.create_consumer(config).await {
+            Ok(created) => created,
+            Err(error) => match error.kind() {
+                // Some settings of a consumer cannot be changed, such as where it began.
+                ConsumerErrorKind::JetStream(cause)
+                    if found.is_ok() && cause.to_string().contains("can not be updated") =>
+                {
+                    let origin = &self.server.origin;
+                    tracing::warn!("the consumer {name} keeps its settings: {cause} {origin}");
+                    handle.get_consumer(&name).await.map_err(|error| error_text(&*error))?
+                }
+                ConsumerErrorKind::JetStream(cause) => {
+                    return Err(to_error(&error, Some(cause.error_code())));
+                }
+                _ => return Err(to_error(&error, None)),
+            },
+        };
+        let config = consumer.cached_info().config.clone();
+        if config.ack_policy != AckPolicy::Explicit {
+            return Err(format!(
+                "the consumer {name} of the stream {stream} does not acknowledge each event by itself: delete it, or choose another durableName"
+            ));
+        }
+        Ok((Source::Pull { consumer: Box::new(consumer), batch: None }, config))
     }
 }
 
@@ -208,24 +268,13 @@ impl ExternalBroker for JetStream {
     ) -> BoxFuture<'a, Result<(), PublishError>> {
         Box::pin(async move {
             let connection = self.server.connection().await.map_err(PublishError::Unavailable)?;
-            let to_error = |error| self.publish_error(topic, &error);
             let mut jetstream = connection.jetstream.clone();
             let bytes: usize = messages.iter().map(|message| message.data.len()).sum();
             jetstream
                 .set_timeout(REQUEST_TIMEOUT + Duration::from_secs((bytes / SLOW_LINK) as u64));
             let publishing = async {
-                let mut messages = messages.into_iter().peekable();
-                while messages.peek().is_some() {
-                    let mut acks = Vec::new();
-                    for message in messages.by_ref().take(BATCH_MAX) {
-                        let sent = jetstream
-                            .send_publish(topic.to_owned(), outbound(topic, message))
-                            .await;
-                        acks.push(sent.map_err(to_error)?);
-                    }
-                    for ack in acks {
-                        ack.await.map_err(to_error)?;
-                    }
+                for batch in messages.chunks(BATCH_MAX) {
+                    self.publish_batch(&jetstream, topic, batch).await?;
                 }
                 Ok(())
             };
@@ -278,10 +327,12 @@ impl ExternalBroker for JetStream {
             let source =
                 permissions.guard(publishes_to, self.source(connection, topic, group)).await;
             let source = source.unwrap_or_else(|violation| Err(violation.to_string()));
-            let (source, wait) =
+            let (source, config) =
                 source.map_err(|why| SubscribeError::External(self.server.with_origin(&why)))?;
-            let origin = self.server.origin.clone();
-            let member = JetStreamReader::new(source, disconnects, wait, name, permissions, origin);
+            let terms = Terms::of(&config, !self.consumer.ack_wait.is_zero(), self.rate);
+            let server = Arc::clone(&self.server);
+            let member =
+                JetStreamReader::new(source, disconnects, terms, name, permissions, server);
             Ok(Arc::new(member) as Arc<dyn Reader>)
         })
     }
@@ -329,44 +380,6 @@ fn deliver_policy(settings: &Settings<'_>) -> Result<DeliverPolicy, Issue> {
         }
         Some(_) => return to_error("all, last, new, sequence or time"),
     })
-}
-
-fn outbound(topic: &str, message: NewMessage) -> PublishMessage {
-    let headers = headers(topic, &message);
-    let published = PublishMessage::build().payload(message.data);
-    if headers.is_empty() { published } else { published.headers(headers) }
-}
-
-/// The size of `headers` on the wire.
-fn header_bytes(headers: &HeaderMap) -> usize {
-    let entries = headers.iter().flat_map(|(name, all)| all.iter().map(move |it| (name, it)));
-    let lines = entries.map(|(name, value)| format!("{name}: {value}\r\n").len());
-    if headers.is_empty() { 0 } else { "NATS/1.0\r\n\r\n".len() + lines.sum::<usize>() }
-}
-
-/// The headers of a message. Its deduplication id is the event's id plus the topic's
-/// name, since an event may be passed on to another topic of the same stream. A dead letter and its redrive repeat an event on
-/// purpose, and get no id.
-fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
-    let repeats = message.metadata.keys().any(|name| name.starts_with("dead-letter."));
-    let may_have_id = !repeats && message.data.trim_ascii_start().starts_with(b"{");
-    let envelope = may_have_id.then(|| Envelope::parse(&message.data).ok()).flatten();
-    let id = envelope.map(|envelope| envelope.id()).unwrap_or_default();
-    let mut headers = HeaderMap::new();
-    let expires = message.expires_at.map(|at| (EXPIRES.to_owned(), at.0.to_string()));
-    for (name, value) in message.metadata.clone().into_iter().chain(expires) {
-        let value = value.replace(['\r', '\n'], " ");
-        // Metadata that is not a valid header is not sent.
-        if let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value.parse::<HeaderValue>()) {
-            headers.insert(name, value);
-        }
-    }
-    if !id.is_empty()
-        && let Ok(id) = format!("{id} {topic}").parse::<HeaderValue>()
-    {
-        headers.insert(async_nats::header::NATS_MESSAGE_ID, id);
-    }
-    headers
 }
 
 fn no_stream(topic: &str) -> String {

@@ -1,19 +1,22 @@
 //! A member of a group: reads from a JetStream consumer and acknowledges messages.
 
 use super::{
+    message::EXPIRES,
     permissions::{Permissions, concerns_consumer},
-    pubsub::{EXPIRES, error_text},
+    pubsub::error_text,
+    server::NatsServer,
 };
 use async_nats::jetstream::{
     self, AckKind,
-    consumer::{Consumer, pull, push},
+    consumer::{self, Consumer, pull, push},
     message::Acker,
 };
 use futures_util::{FutureExt, StreamExt, future::join_all};
-use outrigger_events::{Reader, Receipt, Received};
-use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_events::{Reader, Receipt, Received, Redelivery};
+use outrigger_kernel::{BoxFuture, Mono, Wall};
 use std::{
     collections::{BTreeMap, HashMap},
+    num::NonZeroU64,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -83,39 +86,80 @@ impl Source {
     }
 }
 
+/// What a consumer's settings mean for its readers.
+pub(super) struct Terms {
+    /// How often the server must hear that a message is still being handled.
+    lease: Duration,
+    deliveries_max: Option<u32>,
+    /// The least pauses between the attempts at a message.
+    pauses: Arc<[Duration]>,
+    /// The bits a second to read at most.
+    rate: Option<NonZeroU64>,
+}
+
+impl Terms {
+    /// `has_ack_wait` says whether the component chose that time, rather than the server.
+    pub(super) fn of(
+        config: &consumer::Config,
+        has_ack_wait: bool,
+        rate: Option<NonZeroU64>,
+    ) -> Self {
+        let wait = config.backoff.iter().min().copied().unwrap_or(config.ack_wait);
+        let deliveries_max = u32::try_from(config.max_deliver).ok().filter(|max| *max > 0);
+        let pauses = match &config.backoff[..] {
+            // Counted attempts must not be used up sooner than the server would.
+            [] if has_ack_wait && deliveries_max.is_some() => [config.ack_wait].into(),
+            backoff => backoff.into(),
+        };
+        Self {
+            lease: if wait.is_zero() { ACK_WAIT } else { wait } / 3,
+            deliveries_max,
+            pauses,
+            rate,
+        }
+    }
+
+    /// The limits on attempts at a message that the server has delivered `delivered` times, this time included.
+    fn redelivery(&self, delivered: i64) -> Option<Redelivery> {
+        let earlier = u32::try_from(delivered.saturating_sub(1)).unwrap_or_default();
+        let attempts_max = self.deliveries_max.map(|max| max.saturating_sub(earlier));
+        let is_limited = attempts_max.is_some() || !self.pauses.is_empty();
+        is_limited.then(|| Redelivery { attempts_max, pauses: Arc::clone(&self.pauses) })
+    }
+}
+
 /// A reader of a consumer.
 pub(super) struct JetStreamReader {
-    source: tokio::sync::Mutex<(Source, watch::Receiver<u64>)>,
+    /// With the disconnects, and the time before which the rate limit allows no request.
+    source: tokio::sync::Mutex<(Source, watch::Receiver<u64>, Mono)>,
     /// Acknowledgement handles of delivered messages.
     ackers: Mutex<HashMap<Receipt, Arc<Acker>>>,
-    lease: Duration,
+    terms: Terms,
     /// The consumer's name.
     name: String,
     permissions: Permissions,
-    /// The component, for messages.
-    origin: String,
+    server: Arc<NatsServer>,
 }
 
 impl JetStreamReader {
-    /// Reads from `source` until the next disconnect. The server redelivers messages that are not acknowledged within `wait`.
+    /// Reads from `source` until the next disconnect.
     pub(super) fn new(
         source: Source,
         disconnects: watch::Receiver<u64>,
-        wait: Duration,
+        terms: Terms,
         name: String,
         permissions: Permissions,
-        origin: String,
+        server: Arc<NatsServer>,
     ) -> Self {
-        let wait = if wait.is_zero() { ACK_WAIT } else { wait };
-        let source = tokio::sync::Mutex::new((source, disconnects));
-        Self { source, ackers: Mutex::default(), lease: wait / 3, name, permissions, origin }
+        let source = tokio::sync::Mutex::new((source, disconnects, Mono(0)));
+        Self { source, ackers: Mutex::default(), terms, name, permissions, server }
     }
 
     /// Runs a request to the consumer, unless the server denies it.
     async fn permitted<T>(&self, request: impl Future<Output = T>) -> Result<T, String> {
         let guarded =
             self.permissions.guard(|subject| concerns_consumer(subject, &self.name), request);
-        guarded.await.map_err(|violation| format!("{violation} {}", self.origin))
+        guarded.await.map_err(|violation| self.server.with_origin(&violation.to_string()))
     }
 
     fn ackers(&self) -> MutexGuard<'_, HashMap<Receipt, Arc<Acker>>> {
@@ -125,7 +169,8 @@ impl JetStreamReader {
     fn track(&self, message: jetstream::Message) -> Result<Received, String> {
         let info = message.info().map_err(|error| error_text(&*error))?;
         let receipt = Receipt { group: 0, number: info.stream_sequence };
-        let published = info.published.unix_timestamp_nanos() / 1_000_000;
+        let (published, redelivery) =
+            (info.published.unix_timestamp_nanos(), self.terms.redelivery(info.delivered));
         let (message, acker) = message.split();
         self.ackers().insert(receipt, Arc::new(acker));
         let mut metadata = BTreeMap::from([("Topic".to_owned(), message.subject.to_string())]);
@@ -139,10 +184,12 @@ impl JetStreamReader {
         let expires = metadata.remove(EXPIRES).and_then(|at| at.parse().ok());
         Ok(Received {
             receipt,
-            id: receipt.number.to_string(),
+            // A stream that is created again repeats its sequence numbers.
+            id: format!("{}-{published}", receipt.number),
+            redelivery,
             data: message.payload,
             metadata,
-            published_at: u64::try_from(published).ok().map(Wall),
+            published_at: u64::try_from(published / 1_000_000).ok().map(Wall),
             expires_at: expires.map(Wall),
             ..Received::default()
         })
@@ -175,7 +222,13 @@ impl JetStreamReader {
 impl Reader for JetStreamReader {
     fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
         Box::pin(async move {
-            let (source, disconnects) = &mut *self.source.lock().await;
+            let (source, disconnects, allowed_at) = &mut *self.source.lock().await;
+            // The server's limit applies to a push consumer.
+            let rate = self.terms.rate.filter(|_| matches!(source, Source::Pull { .. }));
+            let (world, max) = (&self.server.world, if rate.is_some() { 1 } else { max });
+            if rate.is_some() {
+                world.sleep(allowed_at.since(world.mono())).await;
+            }
             let first = tokio::select! {
                 biased;
                 // The server drops pull requests with the connection.
@@ -192,6 +245,10 @@ impl Reader for JetStreamReader {
                     None
                 };
             }
+            if let Some(rate) = rate {
+                let bits: u64 = received.iter().map(|one| one.data.len() as u64 * 8).sum();
+                *allowed_at = world.mono().plus(Duration::from_micros(bits * 1_000_000 / rate));
+            }
             Ok(received)
         })
     }
@@ -205,7 +262,7 @@ impl Reader for JetStreamReader {
     }
 
     fn lease(&self) -> Option<Duration> {
-        Some(self.lease)
+        Some(self.terms.lease)
     }
 
     fn give_back(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, ()> {

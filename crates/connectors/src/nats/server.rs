@@ -9,6 +9,7 @@ use async_nats::{
 };
 use outrigger_kernel::{Deadline, Mono, World, within};
 use outrigger_resources::{Issue, Settings};
+use percent_encoding::percent_decode_str;
 use std::{
     error::Error,
     sync::{Arc, OnceLock},
@@ -29,7 +30,7 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_millis(4_500);
 
 /// The addresses and credentials of a server or cluster.
 pub(super) struct NatsServer {
-    world: Arc<dyn World>,
+    pub(super) world: Arc<dyn World>,
     pub(super) origin: String,
     addresses: Vec<ServerAddr>,
     options: ConnectOptions,
@@ -67,7 +68,10 @@ impl NatsServer {
         crate::install_crypto_provider();
         let mut options = ConnectOptions::new();
         if let Some(first) = addresses.iter().find(|address| address.has_user_pass()) {
-            let part = |text: Option<&str>| text.unwrap_or_default().to_owned();
+            // The parser keeps the escapes of a URL, and adds its own, as for `=`.
+            let part = |text: Option<&str>| {
+                percent_decode_str(text.unwrap_or_default()).decode_utf8_lossy().into_owned()
+            };
             options = match first.password() {
                 Some(_) => {
                     options.user_and_password(part(first.username()), part(first.password()))
@@ -90,7 +94,8 @@ impl NatsServer {
             options = options.token(token.to_owned());
         }
         if let Some((certificate, key)) = pair("tls_client_cert", "tls_client_key")? {
-            options = options.add_client_certificate(certificate.into(), key.into());
+            options =
+                options.add_client_certificate(certificate.into(), key.into()).require_tls(true);
         }
         let name = settings
             .text("name")

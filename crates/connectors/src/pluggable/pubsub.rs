@@ -104,9 +104,17 @@ impl ExternalBroker for PluggableBroker {
                     published += 1;
                 }
             }
-            outcome.map_err(|failed| match failed.did_nothing() && published == 0 {
-                true => PublishError::Unavailable(failed.to_string()),
-                false => PublishError::Unknown(failed.to_string()),
+            outcome.map_err(|failed| {
+                let (why, did_nothing) =
+                    (failed.to_string(), failed.did_nothing() && published == 0);
+                match failed {
+                    // After a part was published, a retry by the code would double that part.
+                    CallFailure::Refused(status) if published == 0 => {
+                        PublishError::Status { code: status.code() as u16, why }
+                    }
+                    _ if did_nothing => PublishError::Unavailable(why),
+                    _ => PublishError::Unknown(why),
+                }
             })
         })
     }

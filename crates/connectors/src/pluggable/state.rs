@@ -10,18 +10,21 @@ use outrigger_kernel::{BoxFuture, Deadline, Wall, logical::HybridStamp};
 use outrigger_keyspace::StoreFault;
 use outrigger_proto::{
     components::v1::{
-        self as pb, state_options::StateConcurrency, state_store_client::StateStoreClient,
+        self as pb,
+        state_options::{StateConcurrency, StateConsistency},
+        state_store_client::StateStoreClient,
         transactional_state_operation::Request as Step,
         transactional_state_store_client::TransactionalStateStoreClient,
     },
     rpc,
 };
 use outrigger_state::{
-    ApplyError, Change, Concurrency, Delete, ExternalStore, GetError, Item, Listing, Set, Ttl,
+    ApplyError, Change, Concurrency, Delete, ExternalStore, GetError, Item, Listing, Set,
+    StoreStatus, Ttl,
 };
 use prost::Message;
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
@@ -73,27 +76,64 @@ impl PluggableStore {
         Deadline::after(&**self.0.world(), READ_TIMEOUT)
     }
 
-    async fn apply_all(&self, changes: Vec<Change>, due: Deadline) -> Result<(), ApplyError> {
-        if changes.len() > 1 && self.has_transactions() {
-            let suspect = only_suspect(&changes);
-            let step = |change| match change {
-                Change::Set(set) => Step::Set(set_request(set)),
-                Change::Delete(delete) => Step::Delete(delete_request(delete)),
-            };
-            let steps = changes.into_iter().map(step);
-            let operations =
-                steps.map(|step| pb::TransactionalStateOperation { request: Some(step) });
-            let request = pb::TransactionalStateRequest {
-                operations: operations.collect(),
-                metadata: BTreeMap::new(),
-            };
-            let work = |channel| async move {
-                TransactionalStateStoreClient::new(channel).transact(request).await
-            };
-            let result = self.0.call(due, work).await.map(drop);
-            return result.map_err(|failed| apply_error(&failed, suspect, false));
+    async fn transact(&self, changes: Vec<Change>, due: Deadline) -> Result<(), ApplyError> {
+        if changes.len() < 2 || !self.has_transactions() {
+            return self.apply_each(changes, due).await;
         }
-        // Without transactions, the changes are applied one by one in request order.
+        let suspect = only_suspect(&changes);
+        let steps = changes.into_iter().map(|change| match change {
+            Change::Set(set) => Step::Set(set_request(set)),
+            Change::Delete(delete) => Step::Delete(delete_request(delete)),
+        });
+        let operations = steps.map(|step| pb::TransactionalStateOperation { request: Some(step) });
+        let request = pb::TransactionalStateRequest {
+            operations: operations.collect(),
+            metadata: BTreeMap::new(),
+        };
+        let work = |channel| async move {
+            TransactionalStateStoreClient::new(channel).transact(request).await
+        };
+        let result = self.0.call(due, work).await.map(drop);
+        result.map_err(|failed| apply_error(&failed, suspect, false))
+    }
+
+    /// Sends several sets, or several deletes, in one call. A store's transactions may have limits that this has not.
+    async fn bulk(&self, changes: Vec<Change>, due: Deadline) -> Result<(), ApplyError> {
+        // A store may apply the items in any order.
+        let keys: HashSet<&str> = changes.iter().map(Change::key).collect();
+        if changes.len() < 2 || keys.len() < changes.len() {
+            return self.transact(changes, due).await;
+        }
+        let (mut sets, mut deletes) = (Vec::new(), Vec::new());
+        for change in changes.iter().cloned() {
+            match change {
+                Change::Set(set) => sets.push(set_request(set)),
+                Change::Delete(delete) => deletes.push(delete_request(delete)),
+            }
+        }
+        let result = if deletes.is_empty() {
+            let request = pb::BulkSetRequest { items: sets, options: None };
+            self.0
+                .call(due, |channel| async move { client(channel).bulk_set(request).await })
+                .await
+                .map(drop)
+        } else if sets.is_empty() {
+            let request = pb::BulkDeleteRequest { items: deletes, options: None };
+            self.0
+                .call(due, |channel| async move { client(channel).bulk_delete(request).await })
+                .await
+                .map(drop)
+        } else {
+            return self.transact(changes, due).await;
+        };
+        match result {
+            Err(failed) if failed.is_unimplemented() => self.transact(changes, due).await,
+            result => result.map_err(|failed| apply_error(&failed, only_suspect(&changes), true)),
+        }
+    }
+
+    /// Applies the changes one by one, in request order.
+    async fn apply_each(&self, changes: Vec<Change>, due: Deadline) -> Result<(), ApplyError> {
         let partly = changes.len() > 1;
         for change in changes {
             let suspect = Some(key_and_etag(&change));
@@ -132,12 +172,23 @@ impl ExternalStore for PluggableStore {
                     found => found,
                 },
             };
-            found.map_err(|failed| GetError::Store(StoreFault::Unavailable(failed.to_string())))
+            found.map_err(|failed| match own_status(&failed, true) {
+                Some(status) => GetError::Status(status),
+                None => GetError::Store(StoreFault::Unavailable(failed.to_string())),
+            })
         })
     }
 
     fn apply(&self, changes: Vec<Change>, due: Deadline) -> BoxFuture<'_, Result<(), ApplyError>> {
-        Box::pin(self.apply_all(changes, due))
+        Box::pin(self.transact(changes, due))
+    }
+
+    fn apply_bulk(
+        &self,
+        changes: Vec<Change>,
+        due: Deadline,
+    ) -> BoxFuture<'_, Result<(), ApplyError>> {
+        Box::pin(self.bulk(changes, due))
     }
 
     fn list<'a>(
@@ -178,6 +229,9 @@ fn apply_error(
     suspect: Option<(String, String)>,
     partly: bool,
 ) -> ApplyError {
+    if let Some(status) = own_status(failed, failed.did_nothing() && !partly) {
+        return ApplyError::Status(status);
+    }
     match failed {
         CallFailure::Refused(status) if is_about_etag(status) => match (status.code(), suspect) {
             (Code::InvalidArgument, Some((key, etag))) => ApplyError::EtagMalformed { key, etag },
@@ -190,6 +244,18 @@ fn apply_error(
         }
         failed => ApplyError::Store(StoreFault::Unknown(failed.to_string())),
     }
+}
+
+/// The statuses that a component asks the API to answer with, in an `ErrorInfo` that is marked as `kit_error`.
+fn own_status(failed: &CallFailure, may_retry: bool) -> Option<StoreStatus> {
+    let CallFailure::Refused(status) = failed else { return None };
+    let rich = rpc::Status::decode(status.details()).ok()?;
+    let detail = rich.details.iter().find(|one| one.type_url.ends_with("google.rpc.ErrorInfo"))?;
+    let info = rpc::ErrorInfo::decode(detail.value.as_slice()).ok()?;
+    info.metadata.get("kit_error").filter(|marked| *marked == "true")?;
+    let http =
+        info.metadata.get("http_code")?.parse().ok().filter(|http| (400..600).contains(http))?;
+    Some(StoreStatus { grpc: status.code() as u16, http, message: failed.to_string(), may_retry })
 }
 
 /// The item in a response; an absent key has neither data nor etag.
@@ -214,18 +280,27 @@ fn item(
     })
 }
 
-fn options(concurrency: Concurrency, etag: Option<&str>) -> Option<pb::StateOptions> {
+fn options(
+    concurrency: Concurrency,
+    etag: Option<&str>,
+    is_strong: bool,
+) -> Option<pb::StateOptions> {
     let concurrency = match concurrency {
         Concurrency::FirstWrite => StateConcurrency::ConcurrencyFirstWrite,
         // Dapr's stores check an etag in either concurrency mode.
         Concurrency::LastWrite if etag.is_some() => StateConcurrency::ConcurrencyUnspecified,
         Concurrency::LastWrite => StateConcurrency::ConcurrencyLastWrite,
     };
-    Some(pb::StateOptions { concurrency: concurrency.into(), consistency: 0 })
+    let consistency = if is_strong {
+        StateConsistency::ConsistencyStrong
+    } else {
+        StateConsistency::ConsistencyUnspecified
+    };
+    Some(pb::StateOptions { concurrency: concurrency.into(), consistency: consistency.into() })
 }
 
 fn set_request(set: Set) -> pb::SetRequest {
-    let options = options(set.concurrency, set.etag.as_deref());
+    let options = options(set.concurrency, set.etag.as_deref(), set.is_strong);
     let ttl = match set.ttl {
         // Rounded up to whole seconds.
         Ttl::After(ttl) if !ttl.is_zero() => {
@@ -244,7 +319,7 @@ fn set_request(set: Set) -> pb::SetRequest {
 }
 
 fn delete_request(delete: Delete) -> pb::DeleteRequest {
-    let options = options(delete.concurrency, delete.etag.as_deref());
+    let options = options(delete.concurrency, delete.etag.as_deref(), delete.is_strong);
     pb::DeleteRequest {
         key: delete.key,
         etag: delete.etag.map(|value| pb::Etag { value }),

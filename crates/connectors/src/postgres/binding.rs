@@ -2,22 +2,27 @@
 //!
 //! The statement stands in the metadata `sql`, its values as a JSON array in `params`. Values are sent as text, so the server
 //! reads each as the type that it needs there.
+//!
+//! Each request stands alone. A connection that one leaves in a transaction is closed, since the statements of later
+//! requests would join that transaction and be lost with it.
 
-use super::{client::PostgresClient, fault::PostgresFault};
+use super::{client::PostgresClient, columns, fault::PostgresFault, lease::Lease};
 use crate::ConnectorContext;
-use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::{BufMut, BytesMut};
-use jiff::{Timestamp, civil, tz::TimeZone};
+use jiff::Timestamp;
 use outrigger_bindings::{BindingError, Metadata, Output, Request, Response};
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_resources::{Issue, Settings, json::Json};
-use serde_json::{Value, json};
 use std::error::Error;
 use tokio_postgres::{
     SimpleQueryMessage,
-    types::{self, Format, FromSql, IsNull, Kind, ToSql, Type, to_sql_checked},
+    types::{Format, IsNull, Kind, ToSql, Type, to_sql_checked},
 };
-use uuid::Uuid;
+
+/// Whether a transaction is open: otherwise this statement begins one, at its own time.
+const IS_OPEN: &str = "SELECT transaction_timestamp() <> statement_timestamp()";
+/// Whether the open transaction has changed anything.
+const HAS_CHANGES: &str = "SELECT txid_current_if_assigned() IS NOT NULL";
 
 /// The output binding that runs an app's SQL statements.
 #[derive(Debug)]
@@ -29,37 +34,70 @@ impl SqlBinding {
     /// # Errors
     /// If a setting is missing or invalid.
     pub fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
-        Ok(Self(PostgresClient::open(settings, context)?.with_leasing_ping()))
+        let client = PostgresClient::open(settings, context)?.with_leasing_ping();
+        Ok(Self(if settings.text("outboxTable").is_some() { client.for_writes() } else { client }))
     }
 
-    /// Executes a statement and returns the number of affected rows.
-    async fn exec(&self, sql: &str, values: &[Text], due: Deadline) -> Result<u64, PostgresFault> {
-        let mut lease = self.0.lease(due).await?;
-        if !values.is_empty() {
-            return lease.run(async |object| object.execute_typed(sql, &typed(values)).await).await;
-        }
-        // Without values there can be several statements.
-        let messages = lease.run(async |object| object.simple_query(sql).await).await?;
-        Ok(messages.iter().rev().find_map(complete).unwrap_or_default())
-    }
-
-    /// The rows of a statement, each a list of its columns.
-    async fn query(
+    /// Runs a statement, and returns the number of affected rows; for a query, also the rows.
+    async fn run(
         &self,
-        sql: &str,
-        values: &[Text],
+        (sql, is_query): (&str, bool),
+        values: Vec<Json>,
         due: Deadline,
-    ) -> Result<Json, PostgresFault> {
-        let mut lease = self.0.lease(due).await?;
-        let rows = lease.run(async |object| object.query_typed(sql, &typed(values)).await).await?;
-        let mut table = Vec::with_capacity(rows.len());
-        for row in &rows {
-            let cells = (0..row.len()).map(|at| row.try_get(at));
-            let cells: Result<Vec<Option<Cell>>, _> = cells.collect();
-            let cells = cells.map_err(|error| self.0.explain(&error))?;
-            table.push(Cell::array(cells));
+    ) -> Result<(u64, Option<Json>), BindingError> {
+        let mut lease = self.0.lease(due).await.map_err(binding_error)?;
+        // The driver looks up the types of unusual columns. In the middle of a long answer it would wait for ever.
+        let describes = values.iter().any(|value| matches!(value, Json::Array(_)))
+            || (is_query && self.0.prepares());
+        let types =
+            if describes { lease.describe(sql).await.map_err(binding_error)? } else { Vec::new() };
+        let values =
+            values.into_iter().enumerate().map(|(at, value)| Text::of(value, types.get(at)));
+        let values: Vec<Text> = values.collect();
+        // No other word opens a transaction.
+        let may_begin = sql
+            .split(|letter: char| !letter.is_ascii_alphabetic())
+            .any(|word| word.eq_ignore_ascii_case("begin") || word.eq_ignore_ascii_case("start"));
+        lease.is_suspect = may_begin;
+        let running = lease.run(async |object| {
+            if is_query {
+                let rows = object.query_typed(sql, &typed(&values)).await?;
+                Ok((0, Some(columns::table(object, &rows).await?)))
+            } else if values.is_empty() {
+                // Without values there can be several statements.
+                let messages = object.simple_query(sql).await?;
+                Ok((messages.iter().rev().find_map(complete).unwrap_or_default(), None))
+            } else {
+                Ok((object.execute_typed(sql, &typed(&values)).await?, None))
+            }
+        });
+        let outcome = running.await.map_err(binding_error)?;
+        if may_begin {
+            self.check_transaction(&mut lease).await?;
         }
-        Ok(Json::Array(table))
+        Ok(outcome)
+    }
+
+    /// Clears the suspicion of a connection without a transaction, and fails if one holds changes.
+    async fn check_transaction(&self, lease: &mut Lease) -> Result<(), BindingError> {
+        let unknown = |fault| {
+            BindingError::Failed(format!(
+                "whether the statements were committed is not known: {fault}"
+            ))
+        };
+        if !lease.holds(IS_OPEN).await.map_err(unknown)? {
+            lease.is_suspect = false;
+            return Ok(());
+        }
+        let why = format!(
+            "the statements leave a transaction open, which is rolled back: put BEGIN and COMMIT into one request {}",
+            self.0.context().origin()
+        );
+        if lease.holds(HAS_CHANGES).await.unwrap_or(true) {
+            return Err(BindingError::Failed(why));
+        }
+        tracing::warn!("{why}");
+        Ok(())
     }
 
     async fn execute_request(
@@ -79,19 +117,18 @@ impl SqlBinding {
         let values = params.map_err(|error| {
             BindingError::Invalid(format!("params of the metadata is not a JSON array: {error}"))
         })?;
-        let values: Vec<Text> = values.into_iter().map(Text::of).collect();
         let world = &self.0.context().world;
         let (started, began) = (world.wall(), world.mono());
         let mut metadata = Metadata::new();
         let data = match request.operation.as_str() {
             "exec" => {
-                let count = self.exec(sql, &values, due).await.map_err(binding_error)?;
+                let (count, _) = self.run((sql, false), values, due).await?;
                 metadata.insert("rows-affected".to_owned(), count.to_string());
                 None
             }
             "query" => {
-                let rows = self.query(sql, &values, due).await.map_err(binding_error)?;
-                Some(rows.to_string().into())
+                let (_, rows) = self.run((sql, true), values, due).await?;
+                rows.map(|rows| rows.to_string().into())
             }
             other => {
                 let why = format!("there is no operation {other:?}: use exec, query or close");
@@ -147,9 +184,33 @@ fn complete(message: &SimpleQueryMessage) -> Option<u64> {
 struct Text(Option<String>);
 
 impl Text {
-    fn of(value: Json) -> Self {
-        Self((!value.is_null()).then(|| value.into_text()))
+    /// `value` for a parameter of the type `kind`, if that is known.
+    fn of(value: Json, kind: Option<&Type>) -> Self {
+        Self(match (value, kind.and_then(element_of)) {
+            (Json::Array(elements), Some(element)) => Some(array_literal(elements, element)),
+            (value, _) => (!value.is_null()).then(|| value.into_text()),
+        })
     }
+}
+
+/// The type of the elements, if `kind` is an array.
+fn element_of(kind: &Type) -> Option<&Type> {
+    match kind.kind() {
+        Kind::Array(element) => Some(element),
+        Kind::Domain(base) => element_of(base),
+        _ => None,
+    }
+}
+
+/// A list as the server writes arrays: `{"a",NULL}`.
+fn array_literal(elements: Vec<Json>, kind: &Type) -> String {
+    let is_json = [Type::JSON, Type::JSONB].contains(kind);
+    let literal = |element| match element {
+        Json::Array(inner) if !is_json => array_literal(inner, kind),
+        element if element.is_null() => "NULL".to_owned(),
+        element => format!("\"{}\"", element.into_text().replace('\\', r"\\").replace('"', "\\\"")),
+    };
+    format!("{{{}}}", elements.into_iter().map(literal).collect::<Vec<_>>().join(","))
 }
 
 fn typed(values: &[Text]) -> Vec<(&(dyn ToSql + Sync), Type)> {
@@ -172,113 +233,4 @@ impl ToSql for Text {
     }
 
     to_sql_checked!();
-}
-
-/// A column of a row as JSON.
-struct Cell(Json);
-
-impl Cell {
-    fn array(cells: Vec<Option<Self>>) -> Json {
-        Json::Array(cells.into_iter().map(|cell| cell.map_or(Json::NULL, |cell| cell.0)).collect())
-    }
-}
-
-impl<'a> FromSql<'a> for Cell {
-    fn from_sql(kind: &Type, raw: &'a [u8]) -> Result<Self, Box<dyn Error + Sync + Send>> {
-        if let Kind::Array(_) = kind.kind() {
-            return Ok(Self(Self::array(Vec::from_sql(kind, raw)?)));
-        }
-        Ok(Self(Json::Plain(match *kind {
-            Type::BOOL => bool::from_sql(kind, raw)?.into(),
-            Type::INT2 => i16::from_sql(kind, raw)?.into(),
-            Type::INT4 => i32::from_sql(kind, raw)?.into(),
-            Type::INT8 => i64::from_sql(kind, raw)?.into(),
-            Type::OID => u32::from_sql(kind, raw)?.into(),
-            Type::FLOAT4 => f32::from_sql(kind, raw)?.into(),
-            Type::FLOAT8 => f64::from_sql(kind, raw)?.into(),
-            Type::NUMERIC => return Ok(Self(numeric(raw).ok_or("a number of an unknown form")?)),
-            Type::JSON | Type::JSONB => return Ok(Self(types::Json::from_sql(kind, raw)?.0)),
-            Type::BYTEA => STANDARD.encode(raw).into(),
-            Type::UUID => Uuid::from_sql(kind, raw)?.to_string().into(),
-            Type::TIMESTAMPTZ => Timestamp::from_sql(kind, raw)?.to_string().into(),
-            Type::TIMESTAMP => in_utc(civil::DateTime::from_sql(kind, raw)?)?,
-            Type::DATE => in_utc(civil::Date::from_sql(kind, raw)?.into())?,
-            Type::TIME => civil::Time::from_sql(kind, raw)?.to_string().into(),
-            // Text, and types that are sent as text.
-            _ => match std::str::from_utf8(raw) {
-                Ok(text) if !text.contains('\0') => text.into(),
-                _ => {
-                    let why = format!(
-                        "a column has the type {kind}, which is not read here: cast it with ::text"
-                    );
-                    return Err(why.into());
-                }
-            },
-        })))
-    }
-
-    fn accepts(_: &Type) -> bool {
-        true
-    }
-}
-
-fn in_utc(time: civil::DateTime) -> Result<Value, jiff::Error> {
-    Ok(time.to_zoned(TimeZone::UTC)?.timestamp().to_string().into())
-}
-
-/// Decodes a `NUMERIC`: groups of four digits, the first of which counts 10000 to the power of `weight`.
-fn numeric(raw: &[u8]) -> Option<Json> {
-    let part = |at: usize| Some(i16::from_be_bytes(raw.get(2 * at..2 * at + 2)?.try_into().ok()?));
-    let (count, weight, sign, scale) = (part(0)?, part(1)?, part(2)?, part(3)?);
-    let sign = match sign.cast_unsigned() {
-        0 => "",
-        0x4000 => "-",
-        0xD000 => return Some(json!("Infinity").into()),
-        0xF000 => return Some(json!("-Infinity").into()),
-        _ => return Some(json!("NaN").into()),
-    };
-    let (count, weight) = (i32::from(count), i32::from(weight));
-    let group = |power: i32| match usize::try_from(weight - power) {
-        Ok(at) if weight - power < count => part(4 + at),
-        _ => Some(0),
-    };
-    let mut text = format!("{sign}{}", group(weight.max(0))?);
-    for power in (0..weight.max(0)).rev() {
-        text.push_str(&format!("{:04}", group(power)?));
-    }
-    if let Ok(scale @ 1..) = usize::try_from(scale) {
-        let mut fraction = String::new();
-        for power in 1..=i32::try_from(scale.div_ceil(4)).ok()? {
-            fraction.push_str(&format!("{:04}", group(-power)?));
-        }
-        text = format!("{text}.{}", &fraction[..scale]);
-    }
-    serde_json::from_str(&text).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::numeric;
-
-    #[test]
-    fn numerics_are_decoded() {
-        let raw =
-            |parts: &[i16]| parts.iter().flat_map(|part| part.to_be_bytes()).collect::<Vec<_>>();
-        for (parts, text) in [
-            (&[0, 0, 0, 0][..], "0"),
-            (&[2, 1, 0, 0, 1, 2], "10002"),
-            (&[1, 1, 0, 0, 3], "30000"),
-            (&[2, 0, 0x4000, 2, 12, 3400], "-12.34"),
-            (&[1, -1, 0, 3, 50], "0.005"),
-            (&[1, -2, 0, 6, 100], "0.000001"),
-            (&[7, 6, 0, 0, 1, 2345, 6789, 123, 4567, 8901, 2345], "1234567890123456789012345"),
-            (&[6, 4, 0, 2, 123, 4567, 8901, 2345, 6789, 1000], "1234567890123456789.10"),
-        ] {
-            assert_eq!(numeric(&raw(parts)).unwrap().to_string(), text);
-        }
-        for (sign, text) in [(0xC000_u16, "NaN"), (0xD000, "Infinity"), (0xF000, "-Infinity")] {
-            assert_eq!(numeric(&raw(&[0, 0, sign.cast_signed(), 0])).unwrap().into_text(), text);
-        }
-        assert_eq!(numeric(&[0]), None);
-    }
 }

@@ -10,7 +10,11 @@
 //!
 //! There is no background task: the next statement reconnects, and a failed connect is cached for a moment.
 
-use super::{fault::PostgresFault, target::PostgresTarget};
+use super::{
+    fault::{PostgresFault, READ_ONLY},
+    lease::Lease,
+    target::PostgresTarget,
+};
 use crate::{CONNECT_WITHIN, ConnectorContext};
 use deadpool_postgres::{
     ManagerConfig, Object, Pool, PoolError, RecyclingMethod, Runtime, StatementCache, TimeoutType,
@@ -20,12 +24,15 @@ use outrigger_resources::{Issue, Settings};
 use std::{
     fmt,
     future::poll_fn,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use tokio::sync::mpsc;
 use tokio_postgres::{
-    AsyncMessage, Error, Row, SimpleQueryMessage,
+    AsyncMessage, Error, Row,
     types::{ToSql, Type},
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -34,6 +41,9 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 const FAILURE_TTL: Duration = Duration::from_millis(250);
 /// Capacity of the notification queue.
 const NOTIFICATIONS: usize = 1_024;
+
+/// True on a standby, and where transactions are read-only by default.
+const IS_READ_ONLY: &str = "SELECT current_setting('transaction_read_only') = 'on'";
 
 /// Values for the parameters `$1`, `$2` and so on of a statement.
 pub(super) type Values<'a> = &'a [&'a (dyn ToSql + Sync)];
@@ -50,6 +60,8 @@ struct PostgresClientInner {
     reader: Mutex<Option<Arc<Object>>>,
     /// The cached connect failure and its expiry.
     failure: Mutex<Option<(Mono, PostgresFault)>>,
+    /// Whether the component is known to write.
+    writes: AtomicBool,
 }
 
 /// A statement with the types of its values.
@@ -89,38 +101,71 @@ impl PostgresClient {
             pool,
             reader,
             failure,
+            writes: AtomicBool::default(),
         })))
+    }
+
+    /// Marks a component that is of no use with a read-only server, so that its ping fails there.
+    pub(super) fn for_writes(self) -> Self {
+        self.0.writes.store(true, Ordering::Relaxed);
+        self
     }
 
     /// Offers a ping on the connection that reads share.
     pub(super) fn with_reading_ping(self) -> Self {
         self.0.context.offer_ping(&self, |client| async move {
-            let read = client.read(&Sql::new("SELECT 1", []), &[]).await;
-            read.map(drop).map_err(|fault| fault.to_string())
+            let rows = client.read(&Sql::new(IS_READ_ONLY, []), &[]).await;
+            let is_true = |row: &Row| row.try_get(0).unwrap_or_default();
+            client.judge(rows.map(|rows| rows.iter().any(is_true)))
         });
         self
     }
 
     /// Offers a ping that keeps no connection from the app's statements.
     pub(super) fn with_leasing_ping(self) -> Self {
-        self.0.context.offer_ping(&self, |client| async move {
-            client.ping().await.map_err(|fault| fault.for_read().to_string())
-        });
+        self.0.context.offer_ping(&self, |client| async move { client.judge(client.ping().await) });
         self
     }
 
-    async fn ping(&self) -> Result<(), PostgresFault> {
+    /// Whether the server is read-only.
+    async fn ping(&self) -> Result<bool, PostgresFault> {
         let PostgresClientInner { target, pool, .. } = &*self.0;
         let status = pool.status();
         if pool.is_closed() {
-            Ok(())
+            Ok(false)
         } else if status.available == 0 && status.size >= status.max_size {
             // Long statements may hold every connection of a healthy server.
             let connected = target.config.connect(MakeRustlsConnect::new(target.tls.clone())).await;
-            connected.map(drop).map_err(|error| self.explain(&error))
+            connected.map(|_| false).map_err(|error| self.explain(&error))
         } else {
-            self.lease(self.due()).await?.batch("SELECT 1").await
+            self.lease(self.due()).await?.holds(IS_READ_ONLY).await
         }
+    }
+
+    /// The result of a ping that has asked whether the server is read-only.
+    fn judge(&self, is_read_only: Result<bool, PostgresFault>) -> Result<(), String> {
+        if is_read_only.map_err(|fault| fault.to_string())? && self.0.writes.load(Ordering::Relaxed)
+        {
+            self.found_read_only();
+            return Err(PostgresFault::timeout(&self.0.target, READ_ONLY, false).to_string());
+        }
+        Ok(())
+    }
+
+    /// Closes the idle connections to a server that refuses writes. After a failover its name may stand for another.
+    pub(super) fn found_read_only(&self) {
+        self.0.writes.store(true, Ordering::Relaxed);
+        *self.shared() = None;
+        self.0.pool.retain(|_, _| false);
+    }
+
+    pub(super) fn target(&self) -> &PostgresTarget {
+        &self.0.target
+    }
+
+    /// Whether a connection keeps prepared statements between transactions.
+    pub(super) fn prepares(&self) -> bool {
+        self.0.target.prepares
     }
 
     /// The server's address, for messages.
@@ -166,7 +211,7 @@ impl PostgresClient {
         if let Some(object) = found {
             return Ok(object);
         }
-        let object = self.lease(due).await?.object.take().ok_or_else(|| self.lost())?;
+        let object = self.lease(due).await?.into_object().ok_or_else(|| self.lost())?;
         let object = Arc::new(object);
         if self.0.target.connections > 1 {
             *self.shared() = Some(Arc::clone(&object));
@@ -221,8 +266,7 @@ impl PostgresClient {
         let got = within(&*context.world, due, pool.get()).await.map_err(|_| timeout())?;
         let fault = match got {
             Ok(object) => {
-                let (object, due) = (Some(object), due.earliest(self.due()));
-                return Ok(Lease { client: self.clone(), object, due, busy: false, open: false });
+                return Ok(Lease::new(self.clone(), object, due.earliest(self.due())));
             }
             Err(PoolError::Backend(error)) => PostgresFault::of(target, &error).for_read(),
             Err(PoolError::Closed) => {
@@ -308,112 +352,7 @@ impl Drop for Notifications {
     }
 }
 
-/// A connection checked out by one task. If it is dropped with a statement in flight it is closed, so that no other task
-/// waits behind that statement.
-pub(super) struct Lease {
-    client: PostgresClient,
-    object: Option<Object>,
-    due: Deadline,
-    busy: bool,
-    /// Whether a transaction of [`Lease::begin`] is open.
-    open: bool,
-}
-
-impl Lease {
-    pub(super) async fn read(
-        &mut self,
-        sql: &Sql,
-        values: Values<'_>,
-    ) -> Result<Vec<Row>, PostgresFault> {
-        let prepares = self.client.0.target.prepares;
-        self.run(async |object| rows(prepares, object, &object.statement_cache, sql, values).await)
-            .await
-    }
-
-    pub(super) async fn write(
-        &mut self,
-        sql: &Sql,
-        values: Values<'_>,
-    ) -> Result<u64, PostgresFault> {
-        let prepares = self.client.0.target.prepares;
-        self.run(async |object| count(prepares, object, &object.statement_cache, sql, values).await)
-            .await
-    }
-
-    /// Runs `steps` in a transaction; commits if `check` accepts their row counts, else rolls back.
-    pub(super) async fn transaction<T>(
-        &mut self,
-        steps: &[(&Sql, Values<'_>)],
-        check: impl FnOnce(&[u64]) -> Result<(), T> + Send,
-    ) -> Result<Result<(), T>, PostgresFault> {
-        let prepares = self.client.0.target.prepares;
-        self.run(async |object| {
-            let cache = Arc::clone(&object.statement_cache);
-            let transaction = object.transaction().await?;
-            // Pipelined: one round trip for all.
-            let steps = steps.iter();
-            let all = steps
-                .map(|(sql, values)| count(prepares, transaction.client(), &cache, sql, values));
-            let counts = futures_util::future::try_join_all(all).await?;
-            match check(&counts) {
-                Ok(()) => transaction.commit().await.map(Ok),
-                Err(refused) => transaction.rollback().await.map(|()| Err(refused)),
-            }
-        })
-        .await
-    }
-
-    /// Runs statements without parameters, in order and atomically.
-    pub(super) async fn batch(&mut self, text: &str) -> Result<(), PostgresFault> {
-        self.run(async |object| object.batch_execute(text).await).await
-    }
-
-    /// Begins a transaction with the statements `first`. Until [`Lease::commit`], each statement has a deadline of its
-    /// own, and dropping the lease closes the connection.
-    pub(super) async fn begin(&mut self, first: &str) -> Result<(), PostgresFault> {
-        self.open = true;
-        self.batch(&format!("BEGIN ISOLATION LEVEL READ COMMITTED; {first}")).await
-    }
-
-    /// Sends the statement `last`, which may be empty, together with the commit. Returns the number of rows it changed.
-    pub(super) async fn commit(mut self, last: &str) -> Result<u64, PostgresFault> {
-        let text = format!("{last}; COMMIT");
-        let answers = self.run(async |object| object.simple_query(&text).await).await?;
-        self.open = false;
-        match answers.first() {
-            Some(SimpleQueryMessage::CommandComplete(count)) => Ok(*count),
-            _ => Ok(0),
-        }
-    }
-
-    /// Runs `work` on the connection until it finishes or the deadline passes.
-    pub(super) async fn run<T>(
-        &mut self,
-        work: impl AsyncFnOnce(&mut Object) -> Result<T, Error>,
-    ) -> Result<T, PostgresFault> {
-        let PostgresClientInner { target, context, .. } = &*self.client.0;
-        let Some(object) = self.object.as_mut() else {
-            return Err(PostgresFault::timeout(target, "closed the connection", false));
-        };
-        self.busy = true;
-        let due = if self.open { self.client.due() } else { self.due };
-        let result = within(&*context.world, due, work(object)).await;
-        let result =
-            result.map_err(|_| PostgresFault::timeout(target, "did not answer in time", true))?;
-        self.busy = false;
-        result.map_err(|error| PostgresFault::of(target, &error))
-    }
-}
-
-impl Drop for Lease {
-    fn drop(&mut self) {
-        if self.busy || self.open {
-            drop(self.object.take().map(Object::take));
-        }
-    }
-}
-
-async fn rows(
+pub(super) async fn rows(
     prepares: bool,
     client: &tokio_postgres::Client,
     cache: &StatementCache,
@@ -426,7 +365,7 @@ async fn rows(
     client.query(&cache.prepare_typed(client, &sql.text, &sql.types).await?, values).await
 }
 
-async fn count(
+pub(super) async fn count(
     prepares: bool,
     client: &tokio_postgres::Client,
     cache: &StatementCache,

@@ -8,6 +8,10 @@ use tokio_postgres::{
     error::{DbError, Severity, SqlState},
 };
 
+/// Cause and remedy for a server that refuses writes.
+pub(super) const READ_ONLY: &str =
+    "is a read-only replica: name the primary, or all servers with target_session_attrs=read-write";
+
 /// A statement that failed. Its text names the server, the cause and the remedy, and no secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
@@ -115,17 +119,21 @@ fn describe(target: &PostgresTarget, error: &Error) -> String {
             format!("refuses the login: {text}; its pg_hba.conf says who may connect from where")
         }
         code if *code == SqlState::INVALID_CATALOG_NAME => {
-            format!("has no database {database}: make it with `createdb {database}`, or correct the name")
+            format!(
+                "has no database {database}: make it with `createdb {database}`, or correct the name"
+            )
         }
         code if *code == SqlState::INSUFFICIENT_PRIVILEGE => {
             format!("does not let the user {user} do this: {text}; grant the right to that user")
         }
-        code if *code == SqlState::READ_ONLY_SQL_TRANSACTION => {
-            "is a read-only replica: name the primary, or all servers with target_session_attrs=read-write".to_owned()
+        code if *code == SqlState::READ_ONLY_SQL_TRANSACTION => READ_ONLY.to_owned(),
+        code if *code == SqlState::DISK_FULL => {
+            format!("has no room left on its disk: {text}; free space there")
         }
-        code if *code == SqlState::DISK_FULL => format!("has no room left on its disk: {text}; free space there"),
         code if *code == SqlState::TOO_MANY_CONNECTIONS => {
-            format!("has too many connections: {text}; lower maxConns, or raise its max_connections")
+            format!(
+                "has too many connections: {text}; lower maxConns, or raise its max_connections"
+            )
         }
         code if *code == SqlState::CANNOT_CONNECT_NOW => {
             "is starting or stopping, and takes no connections until it is done".to_owned()
@@ -163,6 +171,9 @@ fn describe_transport(error: &Error) -> String {
         // `BadSignature` occurs when another authority has the same name.
         () if has("UnknownIssuer") || has("BadSignature") => {
             "shows a certificate from an authority that this machine does not trust: name its file in sslRootCert".to_owned()
+        }
+        () if has("UnsupportedCertVersion") || has("CaUsedAsEndEntity") => {
+            "shows a certificate that cannot be verified: give the server one of X.509 version 3, with CA:FALSE and its name in subjectAltName".to_owned()
         }
         () if has("does not support TLS") => "speaks no TLS: set sslmode=disable".to_owned(),
         () if has("password missing") => "asks for a password: set password".to_owned(),

@@ -3,18 +3,20 @@
 //! | file | what |
 //! |---|---|
 //! | `target.rs`, `tls.rs` | the settings by which a component names its server |
-//! | `client.rs` | a pool of connections, and statements on them |
+//! | `client.rs`, `lease.rs` | a pool of connections, and statements on them |
 //! | `fault.rs` | error messages |
 //! | `state.rs`, `tables.rs` | state stores, in the tables that Dapr makes |
 //! | `configuration.rs` | configuration, in a table of the user's own |
-//! | `binding.rs` | the SQL output binding |
+//! | `binding.rs`, `columns.rs` | the SQL output binding |
 //! | `outbox.rs` | events that an app's own transaction writes |
 //! | `server.rs` | connections for the store in PostgreSQL |
 
 mod binding;
 mod client;
+mod columns;
 mod configuration;
 mod fault;
+mod lease;
 mod outbox;
 mod server;
 mod state;

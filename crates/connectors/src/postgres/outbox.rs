@@ -11,8 +11,9 @@
 //! sends heartbeats. Nothing is kept in the session, so a proxy may give each transaction another connection.
 
 use super::{
-    client::{Lease, PostgresClient, Sql},
+    client::{PostgresClient, Sql},
     fault::PostgresFault,
+    lease::Lease,
     tables::name,
 };
 use crate::ConnectorContext;

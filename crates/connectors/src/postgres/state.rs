@@ -111,7 +111,7 @@ impl StateStore {
             _ => interval?.unwrap_or(CLEANUP),
         };
         let inner = Arc::new(StateStoreInner {
-            client: PostgresClient::open(settings, context)?.with_reading_ping(),
+            client: PostgresClient::open(settings, context)?.for_writes().with_reading_ping(),
             statements: Statements::new(&tables),
             tables,
             prepared: AtomicBool::new(false),

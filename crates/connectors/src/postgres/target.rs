@@ -162,7 +162,20 @@ pub(super) fn driver(
     let mode = params.remove("sslmode").unwrap_or_default().to_ascii_lowercase();
     let (mode, check) = match (&*mode, &files.authorities) {
         ("disable", _) => ("disable", Check::Nothing),
-        ("" | "allow" | "prefer", _) => ("prefer", Check::Nothing),
+        // Anybody can get a certificate from one of the system's authorities, so only the name proves anything.
+        ("" | "allow" | "prefer" | "require" | "verify-ca", Some(named))
+            if named == tls::SYSTEM =>
+        {
+            ("require", Check::Name)
+        }
+        ("" | "allow" | "prefer", named) => {
+            if named.is_some() {
+                tracing::warn!(
+                    "sslrootcert has no effect: the server's certificate is verified only with sslmode=verify-full, verify-ca or require"
+                );
+            }
+            ("prefer", Check::Nothing)
+        }
         ("require", None) => ("require", Check::Nothing),
         ("require" | "verify-ca", _) => ("require", Check::Authority),
         ("verify-full", _) => ("require", Check::Name),

@@ -6,10 +6,20 @@ use rustls::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
-    crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
+    crypto::{
+        CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature,
+        verify_tls13_signature,
+    },
+    pki_types::{
+        CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
+        pem::PemObject,
+    },
 };
 use std::sync::Arc;
+use webpki::{EndEntityCert, RawPublicKeyEntity};
+
+/// The name that stands for the system's authorities.
+pub(super) const SYSTEM: &str = "system";
 
 /// How far the server's certificate is verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +59,9 @@ pub(super) fn config(check: Check, files: &Files) -> Result<ClientConfig, String
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let (Some(certificate), Some(key)) = (&files.certificate, &files.key) else {
+        if files.certificate.is_some() || files.key.is_some() {
+            tracing::warn!("sslcert and sslkey have an effect only together");
+        }
         return Ok(builder.with_no_client_auth());
     };
     let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
@@ -60,7 +73,7 @@ pub(super) fn config(check: Check, files: &Files) -> Result<ClientConfig, String
 /// The authorities in a file or text, else those of the system.
 fn authorities(named: Option<&str>) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
-    let Some(named) = named.filter(|named| *named != "system") else {
+    let Some(named) = named.filter(|named| *named != SYSTEM) else {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         return Ok(roots);
     };
@@ -84,6 +97,42 @@ struct Verifier {
     chain: Option<Arc<WebPkiServerVerifier>>,
     check: Check,
     provider: Arc<CryptoProvider>,
+}
+
+type VerifySignature = fn(
+    &[u8],
+    &CertificateDer<'_>,
+    &DigitallySignedStruct,
+    &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, Error>;
+
+impl Verifier {
+    /// Checks that the server has the key of its certificate, on which channel binding relies at every level. A
+    /// certificate that is not verified may be one that `usual` cannot read, such as X.509 version 1.
+    fn verify_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+        usual: VerifySignature,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let algorithms = &self.provider.signature_verification_algorithms;
+        if self.check != Check::Nothing || EndEntityCert::try_from(certificate).is_ok() {
+            return usual(message, certificate, signed, algorithms);
+        }
+        let unreadable = Error::from(CertificateError::BadEncoding);
+        let (_, read) =
+            x509_parser::parse_x509_certificate(certificate).map_err(|_| unreadable.clone())?;
+        let key = SubjectPublicKeyInfoDer::from(read.public_key().raw);
+        let key = RawPublicKeyEntity::try_from(&key).map_err(|_| unreadable)?;
+        let of_scheme = algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        let mut candidates = of_scheme.flat_map(|(_, algorithms)| algorithms.iter());
+        if candidates.any(|one| key.verify_signature(*one, message, signed.signature()).is_ok()) {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
+        }
+    }
 }
 
 impl ServerCertVerifier for Verifier {
@@ -111,8 +160,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signed, algorithms)
+        self.verify_signature(message, certificate, signed, verify_tls12_signature)
     }
 
     fn verify_tls13_signature(
@@ -121,8 +169,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signed, algorithms)
+        self.verify_signature(message, certificate, signed, verify_tls13_signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -7,29 +7,31 @@
 //! | commands that wait, such as `XREADGROUP ... BLOCK` | a connection of their own: [`RedisClient::dedicated`] |
 //! | channels and key space notifications | [`RedisClient::pubsub`] |
 //!
-//! Commands are pipelined. There is no background task: the next command reconnects, and a failed connect is cached for a
-//! moment.
+//! Commands are pipelined. The next command reconnects, and a failed connect is cached for a moment. With sentinels, a
+//! connection also ends when they name another primary.
 
 use super::{
+    connection::Connection,
     fault::RedisFault,
+    replication::is_read_only,
+    sentinel::{Address, Sentinels},
     target::{Kind, RedisTarget, with_resp2},
 };
 use crate::ConnectorContext;
 use arc_swap::ArcSwapOption;
-use outrigger_kernel::{Deadline, Mono, within};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, within};
 use outrigger_resources::{Issue, Settings};
 use redis::{
     AsyncConnectionConfig, Cmd, ErrorKind, FromRedisValue, Pipeline, PushInfo, PushKind,
-    RedisError, RedisFuture, RedisResult, ScriptInvocation, Value,
-    aio::{ConnectionLike, MultiplexedConnection, PubSub},
-    cluster_async::ClusterConnection,
+    RedisError, RedisResult, ScriptInvocation,
+    aio::PubSub,
     cluster_routing::{Route, RoutingInfo, SingleNodeRoutingInfo, SlotAddr},
 };
 use std::{
     fmt,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -51,21 +53,20 @@ struct RedisClientInner {
     /// Single flight for connecting, with the cached failure and its expiry.
     connecting: Mutex<Option<(Mono, RedisFault)>>,
     connections: AtomicU64,
+    sentinels: Option<Arc<Sentinels>>,
+    /// Whether the component is known to write.
+    writes: AtomicBool,
 }
 
 struct Shared {
     number: u64,
     connection: Connection,
+    /// The primary that the sentinels named.
+    primary: Option<Address>,
 }
 
-/// A connection to one server, or to all servers of a cluster.
-#[derive(Clone)]
-pub enum Connection {
-    /// To one server.
-    Node(MultiplexedConnection),
-    /// To all servers of a cluster: commands are routed by their first key.
-    Cluster(ClusterConnection),
-}
+/// A new connection, and the primary that the sentinels named for it.
+type Connected = (Connection, Option<Address>);
 
 impl RedisClient {
     /// Reads the settings that all Redis components have in common, without connecting.
@@ -73,23 +74,72 @@ impl RedisClient {
     /// # Errors
     /// If a setting is missing or invalid.
     pub fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
-        let client = Self(Arc::new(RedisClientInner {
-            target: RedisTarget::read(settings, context.origin())?,
+        let target = RedisTarget::read(settings, context.origin())?;
+        let sentinels = match &target.kind {
+            Kind::Sentinel { master } => Some(Sentinels::new(&target, master, &context.world)),
+            Kind::Single | Kind::Cluster => None,
+        };
+        let client = Self::new(target, context, sentinels.map(Arc::new));
+        context.offer_ping(&client, Self::ping);
+        Ok(client)
+    }
+
+    fn new(
+        target: RedisTarget,
+        context: &ConnectorContext,
+        sentinels: Option<Arc<Sentinels>>,
+    ) -> Self {
+        Self(Arc::new(RedisClientInner {
+            target,
             context: context.clone(),
             shared: ArcSwapOption::empty(),
             connecting: Mutex::default(),
             connections: AtomicU64::default(),
-        }));
-        context.offer_ping(&client, Self::ping);
-        Ok(client)
+            sentinels,
+            writes: AtomicBool::default(),
+        }))
+    }
+
+    /// A client for the same servers with a connection of its own.
+    pub(super) fn twin(&self) -> Self {
+        Self::new(self.0.target.clone(), &self.0.context, self.0.sentinels.clone())
+    }
+
+    /// Marks a component that is of no use with a read-only server, so that its ping fails there.
+    pub(crate) fn for_writes(self) -> Self {
+        self.0.writes.store(true, Ordering::Relaxed);
+        self
     }
 
     async fn ping(self) -> Result<(), String> {
         match self.write::<()>(&redis::cmd("PING")).await {
             // A user who may not ping has been answered all the same.
-            Err(fault) if fault.code() != Some("NOPERM") => Err(fault.for_read().to_string()),
-            _ => Ok(()),
+            Err(fault) if fault.code() != Some("NOPERM") => {
+                return Err(fault.for_read().to_string());
+            }
+            _ => {}
         }
+        if self.0.writes.load(Ordering::Relaxed) && !self.is_cluster() && is_read_only(&self).await
+        {
+            // After a failover the server's name may stand for another.
+            self.0.shared.store(None);
+            let error = redis::make_extension_error("READONLY".to_owned(), None);
+            return Err(self.explain(&error).to_string());
+        }
+        Ok(())
+    }
+
+    /// Ends when the sentinels name another primary, and never without sentinels. Unshared connections are to be closed then.
+    pub(super) fn switched(&self) -> BoxFuture<'static, ()> {
+        self.0
+            .sentinels
+            .as_ref()
+            .map_or_else(|| Box::pin(std::future::pending()) as _, |all| all.switched())
+    }
+
+    /// The route of `key`: its slot in a cluster, and otherwise the same for all keys.
+    pub(super) fn route(&self, key: &str) -> Route {
+        Route::with_key(if self.is_cluster() { key } else { "" }, SlotAddr::Master)
     }
 
     /// Whether keys live on several servers, so that not all of them can change together.
@@ -140,15 +190,28 @@ impl RedisClient {
         slot: u16,
         command: &Cmd,
     ) -> Result<T, RedisFault> {
+        if !self.is_cluster() {
+            return self.read(command).await;
+        }
+        self.write_at(Route::new(slot, SlotAddr::Master), command)
+            .await
+            .map_err(RedisFault::for_read)
+    }
+
+    /// Runs a command, without a retry; in a cluster, on the server of `route`.
+    pub(super) async fn write_at<T: FromRedisValue>(
+        &self,
+        route: Route,
+        command: &Cmd,
+    ) -> Result<T, RedisFault> {
         let shared = self.shared().await?;
         let Connection::Cluster(cluster) = &shared.connection else {
-            return self.read(command).await;
+            return self.write(command).await;
         };
-        let primary = SingleNodeRoutingInfo::SpecificNode(Route::new(slot, SlotAddr::Master));
-        let routing = RoutingInfo::SingleNode(primary);
+        let routing = RoutingInfo::SingleNode(SingleNodeRoutingInfo::SpecificNode(route));
         let reply = cluster.clone().route_command(command.clone(), routing).await;
-        let reply = reply.and_then(|reply| Ok(T::from_redis_value(reply)?));
-        reply.map_err(|error| self.failed(&shared, &error).for_read())
+        let reply = reply.and_then(|reply| Ok(T::from_redis_value(reply.extract_error()?)?));
+        reply.map_err(|error| self.failed(&shared, &error))
     }
 
     /// Runs a command, without a retry.
@@ -191,7 +254,7 @@ impl RedisClient {
     /// If connecting fails.
     pub async fn dedicated(&self, block: Duration) -> Result<Connection, RedisFault> {
         let limit = self.0.target.response_timeout.map(|limit| limit + block);
-        self.connect_until(self.due(), self.0.connect(limit, None)).await
+        Ok(self.connect_until(self.due(), self.0.connect(limit, None)).await?.0)
     }
 
     /// Opens a subscriber connection, which does not reconnect. In a cluster it goes to one server, which receives
@@ -201,10 +264,7 @@ impl RedisClient {
     /// If connecting fails.
     pub async fn pubsub(&self) -> Result<PubSub, RedisFault> {
         let connecting = async {
-            let client = match &self.0.target.kind {
-                Kind::Sentinel { master } => self.0.target.primary(master).await?,
-                Kind::Single | Kind::Cluster => self.0.target.client()?,
-            };
+            let client = self.0.target.client(self.0.primary().await?.as_ref())?;
             with_resp2(&client)?.get_async_pubsub().await
         };
         self.connect_until(self.due(), connecting).await
@@ -223,7 +283,7 @@ impl RedisClient {
     }
 
     async fn shared(&self) -> Result<Arc<Shared>, RedisFault> {
-        match self.0.shared.load_full() {
+        match self.0.current() {
             Some(shared) => Ok(shared),
             // Boxed: connecting is rare, and its future is large.
             None => Box::pin(self.connect()).await,
@@ -233,7 +293,7 @@ impl RedisClient {
     async fn connect(&self) -> Result<Arc<Shared>, RedisFault> {
         let inner = &self.0;
         let mut last_failure = inner.connecting.lock().await;
-        if let Some(shared) = inner.shared.load_full() {
+        if let Some(shared) = inner.current() {
             return Ok(shared);
         }
         let world = &*inner.context.world;
@@ -245,8 +305,8 @@ impl RedisClient {
         *last_failure = None;
         let number = inner.connections.fetch_add(1, Ordering::Relaxed);
         match self.connect_with_retries(number).await {
-            Ok(connection) => {
-                let shared = Arc::new(Shared { number, connection });
+            Ok((connection, primary)) => {
+                let shared = Arc::new(Shared { number, connection, primary });
                 inner.shared.store(Some(Arc::clone(&shared)));
                 Ok(shared)
             }
@@ -258,13 +318,16 @@ impl RedisClient {
     }
 
     /// Connects, and retries transient failures.
-    async fn connect_with_retries(&self, number: u64) -> Result<Connection, RedisFault> {
+    async fn connect_with_retries(&self, number: u64) -> Result<Connected, RedisFault> {
         let RedisClientInner { target, context, .. } = &*self.0;
         let mut delay = target.backoff.0;
         let (mut retries, due) = (0, self.due());
         loop {
             let connecting = self.0.connect(target.response_timeout, Some((self, number)));
             let outcome = self.connect_until(due, connecting).await;
+            if outcome.is_err() {
+                self.0.sentinels.iter().for_each(|all| all.doubt());
+            }
             let is_transient = outcome.as_ref().is_err_and(RedisFault::is_transient);
             if !is_transient
                 || retries == target.retries
@@ -299,6 +362,10 @@ impl RedisClient {
     fn failed(&self, shared: &Shared, error: &RedisError) -> RedisFault {
         let lost = matches!(error.kind(), ErrorKind::Io | ErrorKind::Parse);
         let moved = matches!(error.code(), Some("READONLY" | "NOAUTH"));
+        if error.code() == Some("READONLY") {
+            self.0.writes.store(true, Ordering::Relaxed);
+            self.0.sentinels.iter().for_each(|all| all.doubt());
+        }
         if !self.is_cluster() && (lost || moved) {
             self.0.forget(shared.number);
         }
@@ -307,20 +374,35 @@ impl RedisClient {
 }
 
 impl RedisClientInner {
+    /// The shared connection, unless its server has ceased to be the primary.
+    fn current(&self) -> Option<Arc<Shared>> {
+        let shared = self.shared.load_full()?;
+        self.sentinels
+            .as_ref()
+            .is_none_or(|all| all.names(shared.primary.as_ref()))
+            .then_some(shared)
+    }
+
+    /// The primary, if there are sentinels to name it.
+    async fn primary(&self) -> RedisResult<Option<Address>> {
+        match &self.sentinels {
+            Some(sentinels) => Box::pin(sentinels.primary()).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
     /// Connects. With `shared`, that client's connection is discarded as soon as the server closes it.
     async fn connect(
         &self,
         response_timeout: Option<Duration>,
         shared: Option<(&RedisClient, u64)>,
-    ) -> RedisResult<Connection> {
-        let client = match &self.target.kind {
-            Kind::Cluster => {
-                let cluster = self.target.cluster(response_timeout)?;
-                return cluster.get_async_connection().await.map(Connection::Cluster);
-            }
-            Kind::Sentinel { master } => self.target.primary(master).await?,
-            Kind::Single => self.target.client()?,
-        };
+    ) -> RedisResult<Connected> {
+        if self.target.kind == Kind::Cluster {
+            let cluster = self.target.cluster(response_timeout)?;
+            return Ok((Connection::Cluster(cluster.get_async_connection().await?), None));
+        }
+        let primary = self.primary().await?;
+        let client = self.target.client(primary.as_ref())?;
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(None)
             .set_response_timeout(response_timeout)
@@ -354,7 +436,7 @@ impl RedisClientInner {
         // A server accepts connections while it is still loading its data.
         match redis::cmd("PING").exec_async(&mut connection).await {
             Err(error) if error.code() == Some("LOADING") => Err(error),
-            _ => Ok(Connection::Node(connection)),
+            _ => Ok((Connection::Node(connection), primary)),
         }
     }
 
@@ -369,39 +451,5 @@ impl RedisClientInner {
 impl fmt::Debug for RedisClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Redis {:?}", self.0.target)
-    }
-}
-
-impl fmt::Debug for Connection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Connection")
-    }
-}
-
-impl ConnectionLike for Connection {
-    fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
-        match self {
-            Self::Node(connection) => connection.req_packed_command(command),
-            Self::Cluster(connection) => connection.req_packed_command(command),
-        }
-    }
-
-    fn req_packed_commands<'a>(
-        &'a mut self,
-        commands: &'a Pipeline,
-        offset: usize,
-        count: usize,
-    ) -> RedisFuture<'a, Vec<Value>> {
-        match self {
-            Self::Node(connection) => connection.req_packed_commands(commands, offset, count),
-            Self::Cluster(connection) => connection.req_packed_commands(commands, offset, count),
-        }
-    }
-
-    fn get_db(&self) -> i64 {
-        match self {
-            Self::Node(connection) => connection.get_db(),
-            Self::Cluster(connection) => connection.get_db(),
-        }
     }
 }

@@ -114,7 +114,9 @@ impl RedisConfiguration {
     async fn listen(&self, keys: &[String]) -> Result<KeyspaceListener, RedisFault> {
         self.enable_notifications().await;
         let prefix = format!("__keyspace@{}__:", self.client.database());
+        let switched = self.client.switched();
         let (mut sink, stream) = self.client.pubsub().await?.split();
+        let stream = stream.take_until(switched);
         let subscribed = if keys.is_empty() {
             sink.psubscribe(format!("{}*", escape_glob(&prefix))).await
         } else {
@@ -156,7 +158,8 @@ impl ExternalStore for RedisConfiguration {
 /// Watches by keyspace notifications.
 struct KeyspaceListener {
     sink: PubSubSink,
-    stream: PubSubStream,
+    /// Ends when another server becomes the primary.
+    stream: stream::TakeUntil<PubSubStream, BoxFuture<'static, ()>>,
     /// The prefix of all channel names.
     prefix: String,
     client: RedisClient,

@@ -40,6 +40,11 @@ impl RedisFault {
         self.effect == CommandEffect::Unknown
     }
 
+    /// Whether the server's memory or disk is full.
+    pub(super) fn is_full(&self) -> bool {
+        self.effect == CommandEffect::Full
+    }
+
     /// Whether a retry may succeed.
     pub(super) fn is_transient(&self) -> bool {
         self.transient
@@ -52,6 +57,11 @@ impl RedisFault {
             self.effect = CommandEffect::Nothing;
         }
         self
+    }
+
+    /// This fault for a command that follows a write and was to confirm it.
+    pub(super) fn after_write(self) -> Self {
+        Self { effect: CommandEffect::Unknown, ..self }
     }
 
     /// The fault of a failed connect.
@@ -128,7 +138,9 @@ fn describe(target: &RedisTarget, error: &RedisError, code: Option<&str>, text: 
         Some("READONLY") => {
             "is a read-only replica: set redisHost to the primary, or use Sentinel (failover: true)"
         }
-        Some("CROSSSLOT") => "cannot change keys of several slots together (CROSSSLOT)",
+        Some("CROSSSLOT") => {
+            "cannot change keys of several slots together (CROSSSLOT): give them a common hash tag, such as {order-1}"
+        }
         Some("LOADING") => "is loading its data and will be ready soon",
         Some("MOVED" | "ASK") if target.kind != Kind::Cluster => {
             "is part of a cluster: set redisType: cluster"

@@ -5,15 +5,19 @@
 mod binding;
 pub mod client;
 mod configuration;
+mod connection;
 mod fault;
 mod locks;
 pub(crate) mod pubsub;
+mod replication;
+mod sentinel;
 mod state;
 mod target;
 
 pub(crate) use binding::RedisBinding;
-pub use client::{Connection, RedisClient};
+pub use client::RedisClient;
 pub(crate) use configuration::RedisConfiguration;
+pub use connection::Connection;
 pub use fault::RedisFault;
 pub(crate) use locks::RedisLocks;
 pub(crate) use state::RedisState;

@@ -90,7 +90,7 @@ impl Streams {
                 "to be left out where maxLenApprox is set: only one of them can trim a stream";
             return Err(settings.malformed("streamTTL", wanted));
         }
-        let client = RedisClient::open(settings, context)?;
+        let client = RedisClient::open(settings, context)?.for_writes();
         Ok(Self { client, world: Arc::clone(&context.world), options })
     }
 
@@ -152,10 +152,12 @@ impl ExternalBroker for Streams {
                 Err(fault) if fault.code() != Some("BUSYGROUP") => return Err(refused(fault)),
                 _ => {}
             }
+            let switched = self.client.switched();
             let connection = self.client.dedicated(BLOCK).await.map_err(refused)?;
             // Claim the entries of departed members immediately.
             let state = Position {
                 connection,
+                switched,
                 pending_cursor: Some(Receipt::default()),
                 claim_at: Mono(0),
             };
@@ -201,6 +203,8 @@ struct StreamReader {
 struct Position {
     /// The connection for blocking commands.
     connection: Connection,
+    /// Ends when the connection's server is no longer the primary.
+    switched: BoxFuture<'static, ()>,
     /// Cursor in the consumer's own pending entries, which are read again after a reconnect.
     pending_cursor: Option<Receipt>,
     /// When to claim idle entries next.
@@ -223,7 +227,7 @@ impl StreamReader {
         connection: &mut Connection,
         from: &str,
         max: usize,
-    ) -> Result<Vec<Received>, String> {
+    ) -> Result<Entries, String> {
         let mut read = cmd("XREADGROUP");
         read.arg("GROUP").arg(&self.group).arg(&self.name).arg("COUNT").arg(max);
         if from == ">" {
@@ -239,7 +243,7 @@ impl StreamReader {
             },
             _ => None,
         };
-        Ok(messages(entries))
+        Ok(Entries::of(entries))
     }
 
     /// Claims idle entries of other consumers; returns none once the scan is complete.
@@ -258,12 +262,49 @@ impl StreamReader {
             let reply: Vec<Value> = self.query(connection, &claim).await?;
             let mut reply = reply.into_iter();
             let next = reply.next().and_then(|next| String::from_redis_value(next).ok());
-            let claimed = messages(reply.next());
+            let claimed = Entries::of(reply.next()).messages;
             from = next.unwrap_or_else(|| START.to_owned());
             if !claimed.is_empty() || from == START {
                 return Ok(claimed);
             }
         }
+    }
+
+    /// The next entries: the consumer's own pending ones, else those of departed members, else new ones.
+    async fn receive(
+        &self,
+        connection: &mut Connection,
+        pending_cursor: &mut Option<Receipt>,
+        claim_at: &mut Mono,
+        max: usize,
+    ) -> Result<Vec<Received>, String> {
+        while let Some(after) = pending_cursor {
+            let Entries { messages, trimmed } = self.read(connection, &id(*after), max).await?;
+            *pending_cursor = messages.last().map(|last| last.receipt).max(trimmed.last().copied());
+            if !trimmed.is_empty() {
+                let (topic, group, count) = (&self.topic, &self.group, trimmed.len());
+                tracing::warn!(
+                    topic,
+                    group,
+                    count,
+                    "events were trimmed before they were acknowledged"
+                );
+                self.settle(trimmed).await?;
+            }
+            if !messages.is_empty() {
+                return Ok(messages);
+            }
+        }
+        if let Some((after, every)) = self.options.redelivery
+            && *claim_at <= self.world.mono()
+        {
+            let claimed = self.claim(connection, after, max).await?;
+            if !claimed.is_empty() {
+                return Ok(claimed);
+            }
+            *claim_at = self.world.mono().plus(every);
+        }
+        Ok(self.read(connection, ">", max).await?.messages)
     }
 
     /// Runs `command`, with the stream and the group, for each chunk of `receipts`.
@@ -291,24 +332,15 @@ impl Reader for StreamReader {
             let max = max.min(self.options.queue_depth);
             let mut state = self.state.lock().await;
             let Some(position) = &mut *state else { return std::future::pending().await };
-            let Position { connection, pending_cursor, claim_at } = position;
-            if let Some(after) = pending_cursor {
-                let again = self.read(connection, &id(*after), max).await?;
-                *pending_cursor = again.last().map(|message| message.receipt);
-                if !again.is_empty() {
-                    return Ok(again);
+            let Position { connection, switched, pending_cursor, claim_at } = position;
+            tokio::select! {
+                biased;
+                () = switched => {
+                    *state = None;
+                    Err("another server has become the primary".to_owned())
                 }
+                read = self.receive(connection, pending_cursor, claim_at, max) => read,
             }
-            if let Some((after, every)) = self.options.redelivery
-                && *claim_at <= self.world.mono()
-            {
-                let claimed = self.claim(connection, after, max).await?;
-                if !claimed.is_empty() {
-                    return Ok(claimed);
-                }
-                *claim_at = self.world.mono().plus(every);
-            }
-            self.read(connection, ">", max).await
         })
     }
 
@@ -356,27 +388,42 @@ fn id(receipt: Receipt) -> String {
     format!("{}-{}", receipt.group, receipt.number)
 }
 
-fn messages(entries: Option<Value>) -> Vec<Received> {
-    match entries {
-        Some(Value::Array(entries)) => entries.into_iter().filter_map(received).collect(),
-        _ => Vec::new(),
+/// The entries of a reply.
+#[derive(Default)]
+struct Entries {
+    messages: Vec<Received>,
+    /// Pending entries that the stream no longer has.
+    trimmed: Vec<Receipt>,
+}
+
+impl Entries {
+    fn of(reply: Option<Value>) -> Self {
+        let mut entries = Self::default();
+        let Some(Value::Array(all)) = reply else { return entries };
+        for (receipt, fields) in all.into_iter().filter_map(entry) {
+            match fields {
+                Value::Nil => entries.trimmed.push(receipt),
+                fields => entries.messages.extend(received(receipt, fields)),
+            }
+        }
+        entries
     }
 }
 
-/// An entry as a message; `None` for one that was deleted.
-fn received(entry: Value) -> Option<Received> {
-    let Value::Array(entry) = entry else { return None };
-    let mut entry = entry.into_iter();
-    let id = String::from_redis_value(entry.next()?).ok()?;
+/// The id and the fields of an entry.
+fn entry(entry: Value) -> Option<(Receipt, Value)> {
+    let (id, fields) = <(String, Value)>::from_redis_value(entry).ok()?;
     let (ms, number) = id.split_once('-')?;
-    let receipt = Receipt { group: ms.parse().ok()?, number: number.parse().ok()? };
-    let fields = entry.next().filter(|fields| *fields != Value::Nil)?;
+    Some((Receipt { group: ms.parse().ok()?, number: number.parse().ok()? }, fields))
+}
+
+fn received(receipt: Receipt, fields: Value) -> Option<Received> {
     let mut fields = BTreeMap::<String, Vec<u8>>::from_redis_value(fields).ok()?;
     let metadata = fields.get("metadata").map(|json| serde_json::from_slice(json));
     let expires = fields.get("expires").and_then(|at| std::str::from_utf8(at).ok()?.parse().ok());
     Some(Received {
         receipt,
-        id,
+        id: id(receipt),
         data: fields.remove("data").unwrap_or_default().into(),
         metadata: metadata.and_then(Result::ok).unwrap_or_default(),
         published_at: Some(Wall(receipt.group)),

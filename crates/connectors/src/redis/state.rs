@@ -6,10 +6,10 @@
 //! | `version` | the etag: a number that grows with every change |
 //! | `first-write` | there once a change asked for the first write: from then on, changes have to name the etag |
 //!
-//! The lifetime is that of the key. What is stored otherwise (a plain string, a JSON document of Dapr) is read too, and
-//! replaced by a hash when it is written.
+//! The lifetime is that of the key. A plain string is read too, and replaced by a hash when it is written. A document that
+//! Dapr wrote with the JSON module has the same fields, and stays a document as long as its values are JSON.
 
-use super::{RedisClient, RedisFault};
+use super::{RedisClient, RedisFault, replication::ReplicatedWrites};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, logical::HybridStamp, within};
@@ -35,20 +35,27 @@ const SCAN_MAX: usize = 10_000;
 static APPLY: LazyLock<Script> = LazyLock::new(|| {
     Script::new(
         r#"
-local known, other = {}, {}
+local known, other, document = {}, {}, {}
+local function member(key, path)
+  local found = redis.pcall("JSON.GET", key, path)
+  return type(found) == "string" and found
+end
 for i, key in ipairs(KEYS) do
   local at = (i - 1) * 5
   local set, wanted = ARGV[at + 1] == "set", ARGV[at + 2]
   if set or wanted ~= "any" then
     local found = redis.pcall("HMGET", key, "version", "first-write")
     other[i] = found.err ~= nil
-    known[i] = not other[i] and found[1]
-    local there = other[i] or known[i]
+    if other[i] and redis.call("TYPE", key).ok == "ReJSON-RL" then
+      found = {member(key, ".version"), member(key, ".first-write")}
+      document[i] = tonumber(found[1]) ~= nil
+    end
+    known[i] = (document[i] or not other[i]) and found[1]
     if wanted == "absent" then
-      if there then return i end
+      if other[i] or known[i] then return i end
     elseif wanted ~= "any" then
       if known[i] ~= wanted then return i end
-    elseif not other[i] and known[i] and found[2] then
+    elseif known[i] and found[2] then
       return i
     end
   end
@@ -58,10 +65,20 @@ for i, key in ipairs(KEYS) do
   if ARGV[at + 1] == "del" then
     redis.call("DEL", key)
   else
-    if other[i] then redis.call("DEL", key) end
-    local version = string.format("%.0f", (known[i] or 0) + 1)
-    redis.call("HSET", key, "data", ARGV[at + 3], "version", version)
-    if ARGV[at + 5] == "1" then redis.call("HSET", key, "first-write", 0) end
+    local version, first = string.format("%.0f", (known[i] or 0) + 1), ARGV[at + 5] == "1"
+    local stored = document[i] and redis.pcall("JSON.SET", key, ".data", ARGV[at + 3])
+    if stored and not stored.err then
+      redis.call("JSON.SET", key, ".version", version)
+      if first then
+        redis.call("JSON.SET", key, ".first-write", 0)
+      else
+        redis.call("JSON.DEL", key, ".first-write")
+      end
+    else
+      if other[i] then redis.call("DEL", key) end
+      redis.call("HSET", key, "data", ARGV[at + 3], "version", version)
+      if first then redis.call("HSET", key, "first-write", 0) end
+    end
     if ARGV[at + 4] ~= "0" then
       redis.call("PEXPIRE", key, ARGV[at + 4])
     elseif known[i] then
@@ -75,6 +92,7 @@ return 0
 });
 
 /// [`APPLY`] for the most common request, at less cost to the server: one value without a condition or a lifetime.
+/// Returns -1, and changes nothing, for a key that is not a hash.
 static SET: LazyLock<Script> = LazyLock::new(|| {
     Script::new(
         r#"
@@ -83,7 +101,7 @@ local protected = redis.pcall("HEXISTS", key, "first-write")
 if protected == 1 then return 1 end
 if protected ~= 0 then
   if not string.find(protected.err, "WRONGTYPE") then return protected end
-  call("DEL", key)
+  return -1
 end
 call("HSET", key, "data", ARGV[1])
 if call("HINCRBY", key, "version", "1") > 1 then call("PERSIST", key) end
@@ -95,12 +113,13 @@ return 0
 /// A state store in Redis.
 pub(crate) struct RedisState {
     client: RedisClient,
+    replicated: ReplicatedWrites,
     world: Arc<dyn World>,
 }
 
 impl RedisState {
     pub(crate) fn new(client: RedisClient, world: Arc<dyn World>) -> Self {
-        Self { client, world }
+        Self { replicated: ReplicatedWrites::new(&client, Arc::clone(&world)), client, world }
     }
 
     async fn get(&self, key: &str) -> Result<Option<Item>, RedisFault> {
@@ -126,12 +145,13 @@ impl RedisState {
             data: Box<serde_json::value::RawValue>,
             version: Option<u64>,
         }
-        let mut command = cmd("JSON.GET");
-        let found: Option<Vec<u8>> = self.client.read(command.arg(key)).await?;
+        let mut reading = pipe();
+        reading.cmd("JSON.GET").arg(key).cmd("PTTL").arg(key);
+        let (found, ttl): (Option<Vec<u8>>, i64) = self.client.read_all(&reading).await?;
         let document = found.and_then(|text| serde_json::from_slice::<Document>(&text).ok());
         Ok(document.map(|Document { data, version }| {
             let etag = version.map(|version| version.to_string()).unwrap_or_default();
-            self.item(Bytes::copy_from_slice(data.get().as_bytes()), etag, -1)
+            self.item(Bytes::copy_from_slice(data.get().as_bytes()), etag, ttl)
         }))
     }
 
@@ -142,28 +162,47 @@ impl RedisState {
         Item { data, content_type: None, etag, expires_at, stamp: HybridStamp::default() }
     }
 
-    /// Applies all changes atomically.
-    async fn apply_together(&self, changes: &[Change]) -> Result<(), ApplyError> {
-        let failed: usize = self.client.run(&script(changes)).await?;
-        match failed.checked_sub(1).and_then(|index| changes.get(index)) {
-            Some(change) => Err(ApplyError::EtagMismatch { key: change.key().to_owned() }),
-            None => Ok(()),
+    /// Checks the request, and applies it before `due`. Unless it `is_transaction`, it may be split.
+    async fn apply_in_time(
+        &self,
+        changes: Vec<Change>,
+        is_transaction: bool,
+        due: Deadline,
+    ) -> Result<(), ApplyError> {
+        if changes.len() > OPERATIONS_MAX {
+            return Err(ApplyError::TooManyOperations { count: changes.len() });
         }
+        let is_malformed = |etag: &&str| !etag.bytes().all(|byte| byte.is_ascii_digit());
+        for change in &changes {
+            if let Some(etag) = change.etag().filter(is_malformed) {
+                let (key, etag) = (change.key().to_owned(), etag.to_owned());
+                return Err(ApplyError::EtagMalformed { key, etag });
+            }
+        }
+        if due.expired(self.world.mono()) {
+            return Err(ApplyError::TooLate);
+        }
+        let outcome = within(&*self.world, due, self.apply_all(&changes, is_transaction)).await;
+        outcome.unwrap_or(Err(ApplyError::Store(StoreFault::Elapsed)))
     }
 
-    async fn apply_all(&self, changes: &[Change]) -> Result<(), ApplyError> {
-        match self.apply_together(changes).await {
-            // Keys on several servers cannot change atomically, so each change is applied separately.
-            Err(ApplyError::Store(StoreFault::Unavailable(why)))
-                if self.client.is_cluster() && changes.len() > 1 && why.contains("CROSSSLOT") =>
+    async fn apply_all(&self, changes: &[Change], is_transaction: bool) -> Result<(), ApplyError> {
+        let is_strong = changes.iter().any(Change::is_strong);
+        let client = if is_strong { &self.replicated.client } else { &self.client };
+        match apply_together(client, changes).await {
+            // A cluster, or a proxy before several servers, cannot change keys of several slots together.
+            Err(fault)
+                if fault.code() == Some("CROSSSLOT")
+                    && (!is_transaction || client.is_cluster()) =>
             {
-                for change in changes {
-                    self.apply_together(std::slice::from_ref(change)).await?;
-                }
-                Ok(())
+                apply_separately(client, changes).await?;
             }
-            outcome => outcome,
+            outcome => outcome??,
         }
+        if is_strong {
+            self.replicated.confirm(changes.iter().map(Change::key)).await?;
+        }
+        Ok(())
     }
 
     async fn list_from(
@@ -226,23 +265,15 @@ impl ExternalStore for RedisState {
     }
 
     fn apply(&self, changes: Vec<Change>, due: Deadline) -> BoxFuture<'_, Result<(), ApplyError>> {
-        Box::pin(async move {
-            if changes.len() > OPERATIONS_MAX {
-                return Err(ApplyError::TooManyOperations { count: changes.len() });
-            }
-            let is_malformed = |etag: &&str| !etag.bytes().all(|byte| byte.is_ascii_digit());
-            for change in &changes {
-                if let Some(etag) = change.etag().filter(is_malformed) {
-                    let (key, etag) = (change.key().to_owned(), etag.to_owned());
-                    return Err(ApplyError::EtagMalformed { key, etag });
-                }
-            }
-            if due.expired(self.world.mono()) {
-                return Err(ApplyError::TooLate);
-            }
-            let outcome = within(&*self.world, due, self.apply_all(&changes)).await;
-            outcome.unwrap_or(Err(ApplyError::Store(StoreFault::Elapsed)))
-        })
+        Box::pin(self.apply_in_time(changes, true, due))
+    }
+
+    fn apply_bulk(
+        &self,
+        changes: Vec<Change>,
+        due: Deadline,
+    ) -> BoxFuture<'_, Result<(), ApplyError>> {
+        Box::pin(self.apply_in_time(changes, false, due))
     }
 
     fn list<'a>(
@@ -259,16 +290,39 @@ impl ExternalStore for RedisState {
     }
 }
 
-/// The script that makes `changes`, with its arguments.
-fn script(changes: &[Change]) -> ScriptInvocation<'static> {
+/// Applies all changes atomically. The inner error is a condition that does not hold.
+async fn apply_together(
+    client: &RedisClient,
+    changes: &[Change],
+) -> Result<Result<(), ApplyError>, RedisFault> {
+    let mut failed: i64 = -1;
     if let [change @ Change::Set(set)] = changes
         && (change.etag(), change.concurrency()) == (None, Concurrency::LastWrite)
         && milliseconds(set.ttl) == 0
     {
-        let mut run = SET.key(change.key());
-        run.arg(&set.data[..]);
-        return run;
+        failed = client.run(SET.key(change.key()).arg(&set.data[..])).await?;
     }
+    if failed < 0 {
+        failed = client.run(&script(changes)).await?;
+    }
+    let failed = usize::try_from(failed - 1).ok().and_then(|index| changes.get(index));
+    Ok(failed
+        .map_or(Ok(()), |change| Err(ApplyError::EtagMismatch { key: change.key().to_owned() })))
+}
+
+/// Applies one change after the other, up to the first that fails.
+async fn apply_separately(client: &RedisClient, changes: &[Change]) -> Result<(), ApplyError> {
+    for (done, change) in changes.chunks(1).enumerate() {
+        let outcome = apply_together(client, change).await;
+        outcome.map_err(|fault| {
+            if done > 0 && !fault.is_full() { fault.after_write() } else { fault }
+        })??;
+    }
+    Ok(())
+}
+
+/// [`APPLY`] with the arguments for `changes`.
+fn script(changes: &[Change]) -> ScriptInvocation<'static> {
     let mut run = APPLY.prepare_invoke();
     for change in changes {
         let wanted = match (change.etag(), change.concurrency()) {

@@ -1,5 +1,6 @@
 //! The connection settings of a Redis component.
 
+use super::sentinel::Address;
 use crate::CONNECT_WITHIN;
 use outrigger_resources::{Issue, Settings, spellings, type_catalog};
 use redis::{
@@ -7,7 +8,6 @@ use redis::{
     ProtocolVersion, RedisConnectionInfo, RedisResult, TlsCertificates, TlsMode,
     cluster::{ClusterClient, ClusterClientBuilder},
     io::tcp::TcpSettings,
-    sentinel::{SentinelClientBuilder, SentinelServerType},
 };
 use std::{fmt, time::Duration};
 
@@ -37,7 +37,7 @@ pub(super) struct RedisTarget {
     /// See [`ConnectorContext::origin`](crate::ConnectorContext::origin).
     pub(super) origin: String,
     pub(super) kind: Kind,
-    addresses: Vec<(String, u16)>,
+    pub(super) addresses: Vec<Address>,
     pub(super) user: Option<String>,
     password: Option<String>,
     sentinel_user: Option<String>,
@@ -75,6 +75,13 @@ impl RedisTarget {
         };
         let text = |name| settings.text(name).map(str::to_owned);
         let identity = text("clientCert").zip(text("clientKey"));
+        if text("clientCert").or(text("clientKey")).is_some()
+            && (identity.is_none() || tls.is_none())
+        {
+            tracing::warn!(
+                "clientCert and clientKey have an effect only together, and with enableTLS {origin}"
+            );
+        }
         let duration =
             |name, default| Ok::<_, Issue>(time(settings, name)?.flatten().unwrap_or(default));
         let target = Self {
@@ -110,7 +117,7 @@ impl RedisTarget {
                 duration("redisMaxRetryInterval", BACKOFF.1)?,
             ),
         };
-        if target.identity.is_some() && target.tls.is_some() && target.client().is_err() {
+        if target.identity.is_some() && target.tls.is_some() && target.client(None).is_err() {
             let wanted = "a certificate in PEM form, and clientKey its key in PEM form";
             return Err(settings.malformed("clientCert", wanted));
         }
@@ -123,57 +130,41 @@ impl RedisTarget {
         written.collect::<Vec<_>>().join(", ")
     }
 
-    /// A client for the single server, or for the first of several.
-    pub(super) fn client(&self) -> RedisResult<Client> {
-        let address = self.nodes().into_iter().next();
-        let address = address.ok_or((ErrorKind::InvalidClientConfig, "no address"))?;
+    /// A client for the server at `address`; without one, for the single server or the first of several.
+    pub(super) fn client(&self, address: Option<&Address>) -> RedisResult<Client> {
+        let login = login(self.user.as_deref(), self.password.as_deref()).set_db(self.database);
+        self.client_with(address.or(self.addresses.first()), login)
+    }
+
+    /// A client for the sentinel with this index.
+    pub(super) fn sentinel(&self, at: usize) -> RedisResult<Client> {
+        let login = login(self.sentinel_user.as_deref(), self.sentinel_password.as_deref());
+        self.client_with(self.addresses.get(at), login)
+    }
+
+    fn client_with(
+        &self,
+        address: Option<&Address>,
+        login: RedisConnectionInfo,
+    ) -> RedisResult<Client> {
+        let address = self.node(address.ok_or((ErrorKind::InvalidClientConfig, "no address"))?);
         let info = address.into_connection_info()?.set_tcp_settings(tcp());
-        let info = info.set_redis_settings(self.login());
+        let info = info.set_redis_settings(login);
         match self.certificates() {
             Some(certificates) => Client::build_with_tls(info, certificates),
             None => Client::open(info),
         }
     }
 
-    /// A client for the primary that Sentinel reports.
-    pub(super) async fn primary(&self, master: &str) -> RedisResult<Client> {
-        let kind = SentinelServerType::Master;
-        let mut builder = SentinelClientBuilder::new(self.nodes(), master, kind)?
-            .set_client_to_redis_db(self.database)
-            .set_client_to_redis_protocol(ProtocolVersion::RESP3)
-            .set_client_to_redis_tcp_settings(tcp());
-        if let Some(mode) = self.tls {
-            builder =
-                builder.set_client_to_redis_tls_mode(mode).set_client_to_sentinel_tls_mode(mode);
-        }
-        if let Some(certificates) = self.certificates() {
-            builder = builder
-                .set_client_to_redis_certificates(certificates.clone())
-                .set_client_to_sentinel_certificates(certificates);
-        }
-        if let Some(user) = &self.user {
-            builder = builder.set_client_to_redis_username(user);
-        }
-        if let Some(password) = &self.password {
-            builder = builder.set_client_to_redis_password(password);
-        }
-        if let Some(user) = &self.sentinel_user {
-            builder = builder.set_client_to_sentinel_username(user);
-        }
-        if let Some(password) = &self.sentinel_password {
-            builder = builder.set_client_to_sentinel_password(password);
-        }
-        builder.build()?.async_get_client().await
-    }
-
     /// A client for all nodes of a cluster.
     pub(super) fn cluster(&self, response_timeout: Option<Duration>) -> RedisResult<ClusterClient> {
-        let mut builder = ClusterClientBuilder::new(self.nodes())
-            .tcp_settings(tcp())
-            .retries(self.retries)
-            .connection_timeout(self.connect_timeout)
-            .response_timeout(response_timeout.unwrap_or(TIME_MAX))
-            .overall_response_timeout(response_timeout);
+        let mut builder =
+            ClusterClientBuilder::new(self.addresses.iter().map(|one| self.node(one)))
+                .tcp_settings(tcp())
+                .retries(self.retries)
+                .connection_timeout(self.connect_timeout)
+                .response_timeout(response_timeout.unwrap_or(TIME_MAX))
+                .overall_response_timeout(response_timeout);
         if let Some(user) = &self.user {
             builder = builder.username(user);
         }
@@ -189,21 +180,8 @@ impl RedisTarget {
         }
     }
 
-    fn login(&self) -> RedisConnectionInfo {
-        let mut login = RedisConnectionInfo::default()
-            .set_db(self.database)
-            .set_protocol(ProtocolVersion::RESP3);
-        if let Some(password) = &self.password {
-            login = login.set_password(password);
-            if let Some(user) = &self.user {
-                login = login.set_username(user);
-            }
-        }
-        login
-    }
-
-    fn nodes(&self) -> Vec<ConnectionAddr> {
-        let node = |(host, port): &(String, u16)| match self.tls {
+    fn node(&self, (host, port): &Address) -> ConnectionAddr {
+        match self.tls {
             None => ConnectionAddr::Tcp(host.clone(), *port),
             Some(mode) => ConnectionAddr::TcpTls {
                 host: host.clone(),
@@ -211,8 +189,7 @@ impl RedisTarget {
                 insecure: mode == TlsMode::Insecure,
                 tls_params: None,
             },
-        };
-        self.addresses.iter().map(node).collect()
+        }
     }
 
     fn certificates(&self) -> Option<TlsCertificates> {
@@ -234,11 +211,20 @@ pub(super) fn with_resp2(client: &Client) -> RedisResult<Client> {
     Client::open(info.set_redis_settings(login))
 }
 
+fn login(user: Option<&str>, password: Option<&str>) -> RedisConnectionInfo {
+    let login = RedisConnectionInfo::default().set_protocol(ProtocolVersion::RESP3);
+    match (user, password) {
+        (Some(user), Some(password)) => login.set_username(user).set_password(password),
+        (None, Some(password)) => login.set_password(password),
+        (_, None) => login,
+    }
+}
+
 fn tcp() -> TcpSettings {
     TcpSettings::default().set_nodelay(true)
 }
 
-fn addresses(settings: &Settings<'_>) -> Result<Vec<(String, u16)>, Issue> {
+fn addresses(settings: &Settings<'_>) -> Result<Vec<Address>, Issue> {
     let host = settings.required("redisHost")?;
     let port = settings.integer("redisPort", 1..=65_535)?.map(|port| port.to_string());
     let setting = |name: &str| match name {

@@ -149,6 +149,7 @@ impl Hand {
                 expires_at,
                 lane: (lanes > 0).then(|| number % lanes),
                 damage: None,
+                redelivery: None,
             }
         });
         read.collect()

@@ -82,7 +82,7 @@ impl Model {
         let concurrency =
             if planned.first_write { Concurrency::FirstWrite } else { Concurrency::LastWrite };
         if !planned.set {
-            return Change::Delete(Delete { key, etag, concurrency });
+            return Change::Delete(Delete { etag, concurrency, ..Delete::new(key) });
         }
         self.written += 1;
         let ttl = Ttl::After(Duration::from_millis(planned.ttl_ms));

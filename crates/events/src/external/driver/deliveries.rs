@@ -117,12 +117,15 @@ impl Driver {
     /// Schedules a retry after a failed attempt, or gives up if the retries are exhausted.
     fn retry(&mut self, mut item: Item, reason: &str) -> Option<(Item, Option<Mono>)> {
         let (failed, retry) = (item.failed.saturating_add(1), &self.subscriber.options.retry);
-        if retry.max_retries.is_some_and(|max| failed > max) {
+        let least =
+            item.message.redelivery.as_ref().map_or(Some(Duration::ZERO), |own| own.pause(failed));
+        let Some(least) = least.filter(|_| retry.max_retries.is_none_or(|max| failed <= max))
+        else {
             self.give_up(item, Cause::Exhausted, reason);
             return None;
-        }
+        };
         item.failed = failed;
-        let pause = retry.backoff.delay(failed, self.world.random());
+        let pause = retry.backoff.delay(failed, self.world.random()).max(least);
         Some((item, Some(self.world.mono().plus(pause))))
     }
 

@@ -1,0 +1,156 @@
+//! A connection of the pool that one task has to itself, and the statements and transactions on it.
+
+use super::{
+    client::{PostgresClient, Sql, Values, count, rows},
+    fault::PostgresFault,
+};
+use deadpool_postgres::Object;
+use outrigger_kernel::{Deadline, within};
+use std::sync::Arc;
+use tokio_postgres::{Error, Row, SimpleQueryMessage, error::SqlState, types::Type};
+
+/// A connection checked out by one task. If it is dropped with a statement in flight it is closed, so that no other task
+/// waits behind that statement.
+pub(super) struct Lease {
+    client: PostgresClient,
+    object: Option<Object>,
+    due: Deadline,
+    busy: bool,
+    /// Whether a transaction of [`Lease::begin`] is open.
+    open: bool,
+    /// Whether the connection may be in a state that no other task expects, so that it is closed when this is dropped.
+    pub(super) is_suspect: bool,
+}
+
+impl Lease {
+    pub(super) fn new(client: PostgresClient, object: Object, due: Deadline) -> Self {
+        Self { client, object: Some(object), due, busy: false, open: false, is_suspect: false }
+    }
+
+    pub(super) fn into_object(mut self) -> Option<Object> {
+        self.object.take()
+    }
+
+    /// Whether a statement without parameters returns true.
+    pub(super) async fn holds(&mut self, text: &str) -> Result<bool, PostgresFault> {
+        let answers = self.run(async |object| object.simple_query(text).await).await?;
+        Ok(answers.iter().any(
+            |answer| matches!(answer, SimpleQueryMessage::Row(row) if row.get(0) == Some("t")),
+        ))
+    }
+
+    /// The types of a statement's parameters. It is not executed.
+    pub(super) async fn describe(&mut self, text: &str) -> Result<Vec<Type>, PostgresFault> {
+        let prepares = self.client.prepares();
+        let describing = self.run(async |object| {
+            if prepares {
+                return Ok(object.prepare(text).await?.params().to_vec());
+            }
+            // A proxy keeps one connection to the server for a transaction.
+            let transaction = object.transaction().await?;
+            let types = transaction.prepare(text).await?.params().to_vec();
+            transaction.rollback().await.map(|()| types)
+        });
+        describing.await.map_err(PostgresFault::for_read)
+    }
+
+    pub(super) async fn read(
+        &mut self,
+        sql: &Sql,
+        values: Values<'_>,
+    ) -> Result<Vec<Row>, PostgresFault> {
+        let prepares = self.client.prepares();
+        self.run(async |object| rows(prepares, object, &object.statement_cache, sql, values).await)
+            .await
+    }
+
+    pub(super) async fn write(
+        &mut self,
+        sql: &Sql,
+        values: Values<'_>,
+    ) -> Result<u64, PostgresFault> {
+        let prepares = self.client.prepares();
+        self.run(async |object| count(prepares, object, &object.statement_cache, sql, values).await)
+            .await
+    }
+
+    /// Runs `steps` in a transaction; commits if `check` accepts their row counts, else rolls back.
+    pub(super) async fn transaction<T>(
+        &mut self,
+        steps: &[(&Sql, Values<'_>)],
+        check: impl FnOnce(&[u64]) -> Result<(), T> + Send,
+    ) -> Result<Result<(), T>, PostgresFault> {
+        let prepares = self.client.prepares();
+        self.run(async |object| {
+            let cache = Arc::clone(&object.statement_cache);
+            let transaction = object.transaction().await?;
+            // Pipelined: one round trip for all.
+            let steps = steps.iter();
+            let all = steps
+                .map(|(sql, values)| count(prepares, transaction.client(), &cache, sql, values));
+            let counts = futures_util::future::try_join_all(all).await?;
+            match check(&counts) {
+                Ok(()) => transaction.commit().await.map(Ok),
+                Err(refused) => transaction.rollback().await.map(|()| Err(refused)),
+            }
+        })
+        .await
+    }
+
+    /// Runs statements without parameters, in order and atomically.
+    pub(super) async fn batch(&mut self, text: &str) -> Result<(), PostgresFault> {
+        self.run(async |object| object.batch_execute(text).await).await
+    }
+
+    /// Begins a transaction with the statements `first`. Until [`Lease::commit`], each statement has a deadline of its
+    /// own, and dropping the lease closes the connection.
+    pub(super) async fn begin(&mut self, first: &str) -> Result<(), PostgresFault> {
+        self.open = true;
+        self.batch(&format!("BEGIN ISOLATION LEVEL READ COMMITTED; {first}")).await
+    }
+
+    /// Sends the statement `last`, which may be empty, together with the commit. Returns the number of rows it changed.
+    pub(super) async fn commit(mut self, last: &str) -> Result<u64, PostgresFault> {
+        let text = format!("{last}; COMMIT");
+        let answers = self.run(async |object| object.simple_query(&text).await).await?;
+        self.open = false;
+        match answers.first() {
+            Some(SimpleQueryMessage::CommandComplete(count)) => Ok(*count),
+            _ => Ok(0),
+        }
+    }
+
+    /// Runs `work` on the connection until it finishes or the deadline passes.
+    pub(super) async fn run<T>(
+        &mut self,
+        work: impl AsyncFnOnce(&mut Object) -> Result<T, Error>,
+    ) -> Result<T, PostgresFault> {
+        let (target, context) = (self.client.target(), self.client.context());
+        let Some(object) = self.object.as_mut() else {
+            return Err(PostgresFault::timeout(target, "closed the connection", false));
+        };
+        self.busy = true;
+        let due = if self.open { self.client.due() } else { self.due };
+        let result = within(&*context.world, due, work(object)).await;
+        let result =
+            result.map_err(|_| PostgresFault::timeout(target, "did not answer in time", true))?;
+        self.busy = false;
+        result.map_err(|error| {
+            let is_read_only = error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION);
+            // Without a code, client and server may be out of step, as after `COPY FROM STDIN`.
+            self.is_suspect |= is_read_only || error.code().is_none();
+            if is_read_only {
+                self.client.found_read_only();
+            }
+            PostgresFault::of(target, &error)
+        })
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        if self.busy || self.open || self.is_suspect {
+            drop(self.object.take().map(Object::take));
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Finds the primary by asking sentinels, and follows their announcements of a new one.
+//!
+//! In a planned failover the old primary goes on acknowledging writes for about ten seconds, and then discards them. So a
+//! client must not wait for its connection to break.
+
+use super::target::{RedisTarget, with_resp2};
+use futures_util::StreamExt;
+use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World, within};
+use redis::{ErrorKind, RedisError, RedisResult, aio::MultiplexedConnection, cmd};
+use std::{
+    io,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+use tokio::sync::{Mutex, watch};
+
+/// A sentinel names the new primary from the first of these events, a second or more before the other.
+const EVENTS: [&str; 2] = ["+promoted-slave", "+switch-master"];
+/// How often a sentinel is asked without an event, which may have been missed or not permitted.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The least time that one sentinel of several has for its answer.
+const ANSWER_WITHIN_MIN: Duration = Duration::from_secs(1);
+
+/// A host and a port.
+pub(super) type Address = (String, u16);
+
+/// The sentinels of one primary. They are followed from the first question until this is dropped.
+pub(super) struct Sentinels {
+    inner: Arc<SentinelsInner>,
+    following: OnceLock<TaskHandle>,
+}
+
+struct SentinelsInner {
+    target: RedisTarget,
+    master: String,
+    world: Arc<dyn World>,
+    /// The sentinel that answered last, and its connection. Locked while one is asked, so that answers stay in order.
+    asked: Mutex<(usize, Option<MultiplexedConnection>)>,
+    primary: watch::Sender<Option<Address>>,
+}
+
+impl Sentinels {
+    pub(super) fn new(target: &RedisTarget, master: &str, world: &Arc<dyn World>) -> Self {
+        let inner = SentinelsInner {
+            target: target.clone(),
+            master: master.to_owned(),
+            world: Arc::clone(world),
+            asked: Mutex::default(),
+            primary: watch::Sender::new(None),
+        };
+        Self { inner: Arc::new(inner), following: OnceLock::new() }
+    }
+
+    /// Asks for the address of the primary.
+    pub(super) async fn primary(&self) -> RedisResult<Address> {
+        let address = self.inner.ask().await?;
+        self.following.get_or_init(|| {
+            self.inner.world.spawn("Redis Sentinel", Box::pin(Arc::clone(&self.inner).follow()))
+        });
+        Ok(address)
+    }
+
+    /// Turns to the next sentinel, since the primary that this one names does not work. It may be cut off from the others.
+    pub(super) fn doubt(&self) {
+        if let Ok(mut asked) = self.inner.asked.try_lock() {
+            *asked = ((asked.0 + 1) % self.inner.target.addresses.len(), None);
+        }
+    }
+
+    /// Whether `address` is the primary, as last heard.
+    pub(super) fn names(&self, address: Option<&Address>) -> bool {
+        self.inner.primary.borrow().as_ref() == address
+    }
+
+    /// Ends when another server becomes the primary.
+    pub(super) fn switched(&self) -> BoxFuture<'static, ()> {
+        let mut primary = self.inner.primary.subscribe();
+        Box::pin(async move { drop(primary.changed().await) })
+    }
+}
+
+impl Drop for Sentinels {
+    fn drop(&mut self) {
+        self.following.take().into_iter().for_each(TaskHandle::abort);
+    }
+}
+
+impl SentinelsInner {
+    /// Asks one sentinel after the other, beginning with the one that answered last.
+    async fn ask(&self) -> RedisResult<Address> {
+        let (at, connection) = &mut *self.asked.lock().await;
+        let count = self.target.addresses.len();
+        let mut failure = RedisError::from((ErrorKind::EmptySentinelList, "no sentinel"));
+        // A kept connection may be broken although its sentinel is well.
+        for _ in 0..count + usize::from(connection.is_some()) {
+            let (kept, from) = (connection.take(), *at);
+            *at = (from + usize::from(kept.is_none())) % count;
+            match self.in_time(self.ask_one(from, kept)).await {
+                Ok((address, used)) => {
+                    (*at, *connection) = (from, Some(used));
+                    self.note(&address);
+                    return Ok(address);
+                }
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    async fn ask_one(
+        &self,
+        at: usize,
+        kept: Option<MultiplexedConnection>,
+    ) -> RedisResult<(Address, MultiplexedConnection)> {
+        let mut connection = match kept {
+            Some(connection) => connection,
+            None => {
+                let config = redis::AsyncConnectionConfig::new();
+                let config = config.set_connection_timeout(None).set_response_timeout(None);
+                let client = with_resp2(&self.target.sentinel(at)?)?;
+                client.get_multiplexed_async_connection_with_config(&config).await?
+            }
+        };
+        let mut ask = cmd("SENTINEL");
+        ask.arg("GET-MASTER-ADDR-BY-NAME").arg(&self.master);
+        let address: Option<Address> = ask.query_async(&mut connection).await?;
+        let unknown = (ErrorKind::MasterNameNotFoundBySentinel, "no such primary");
+        Ok((address.ok_or(unknown)?, connection))
+    }
+
+    fn note(&self, address: &Address) {
+        self.primary.send_if_modified(|known| {
+            let is_switch = known.replace(address.clone()).is_some_and(|old| old != *address);
+            if is_switch {
+                let ((host, port), origin) = (address, &self.target.origin);
+                tracing::info!("the primary of Redis is at {host}:{port} {origin}");
+            }
+            is_switch
+        });
+    }
+
+    /// Asks at every event, and every [`POLL_INTERVAL`]. While no sentinel answers, the last known primary stays in use.
+    async fn follow(self: Arc<Self>) {
+        loop {
+            let at = self.asked.lock().await.0;
+            let subscribing = async {
+                let mut events = with_resp2(&self.target.sentinel(at)?)?.get_async_pubsub().await?;
+                events.subscribe(&EVENTS[..]).await?;
+                Ok(events.into_on_message())
+            };
+            let mut events = self.in_time(subscribing).await.ok();
+            while self.ask().await.is_ok()
+                && self.asked.lock().await.0 == at
+                && let Some(events) = &mut events
+            {
+                let due = Deadline::after(&*self.world, POLL_INTERVAL);
+                if matches!(within(&*self.world, due, events.next()).await, Ok(None)) {
+                    break;
+                }
+            }
+            self.world.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Limits `work` to one sentinel's share of the connect timeout.
+    async fn in_time<T>(&self, work: impl Future<Output = RedisResult<T>>) -> RedisResult<T> {
+        let count = u32::try_from(self.target.addresses.len()).unwrap_or(u32::MAX);
+        let share = (self.target.connect_timeout / count).max(ANSWER_WITHIN_MIN);
+        let outcome = within(&*self.world, Deadline::after(&*self.world, share), work).await;
+        outcome.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
+    }
+}
