@@ -26,6 +26,7 @@ async fn failure(entries: &[(&str, &str)]) -> String {
 async fn logins_are_accepted_or_refused() {
     let by_token = Nats::start(&["--auth", "open-sesame"]).unwrap();
     let by_name = Nats::start(&["--user", "shop", "--pass", "open-sesame"]).unwrap();
+    let by_odd = Nats::start(&["--user", "a=b", "--pass", "c=d@e/f"]).unwrap();
     let url = |login: &str, server: &Nats| format!("nats://{login}127.0.0.1:{}", server.port);
     for (url, token, expected) in [
         (url("", &by_token), "open-sesame", LOGGED_IN),
@@ -33,6 +34,7 @@ async fn logins_are_accepted_or_refused() {
         (url("", &by_token), "abracadabra", REFUSED),
         (url("", &by_token), "", REFUSED),
         (url("shop:open-sesame@", &by_name), "", LOGGED_IN),
+        (url("a=b:c=d%40e%2Ff@", &by_odd), "", LOGGED_IN),
         (url("shop:abracadabra@", &by_name), "", REFUSED),
         (format!("nats://shop:open-sesame@{}:4222", unknown_host()), "", "no host of that name"),
     ] {
@@ -77,7 +79,11 @@ fn configured(settings: &str) -> Nats {
 }
 
 fn connector(url: &str) -> Arc<dyn ExternalBroker> {
-    let opened = component("pubsub.jetstream", &[("natsURL", url)], |settings, means| {
+    connector_with(&[("natsURL", url)])
+}
+
+pub(crate) fn connector_with(entries: &[(&str, &str)]) -> Arc<dyn ExternalBroker> {
+    let opened = component("pubsub.jetstream", entries, |settings, means| {
         outrigger_connectors::pubsub::open("pubsub.jetstream", settings, means)
     });
     opened.unwrap().unwrap()

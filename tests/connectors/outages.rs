@@ -57,6 +57,49 @@ fn servers_that_stop_and_return_are_noticed_without_traffic() -> Result<()> {
 }
 
 #[test]
+fn a_read_only_server_is_an_outage_of_the_components_that_write() -> Result<()> {
+    let (redis, postgres) = (Redis::start(&[])?, Postgres::shared()?);
+    let (address, (database, url)) = (redis.address(), postgres.database()?);
+    let mut start = Start::sidecar("shop");
+    for (name, kind, entry) in [
+        ("carts", "state.redis", ("redisHost", &*address)),
+        ("settings", "configuration.redis", ("redisHost", &*address)),
+        ("orders", "state.postgresql", ("url", &*url)),
+        ("reports", "bindings.postgresql", ("url", &*url)),
+    ] {
+        start = start.resource(&format!("{name}.yaml"), &component(name, kind, &[entry]));
+    }
+    let node = start.ready()?;
+    ensure!(node.post("/v1.0/state/orders", &json!([{ "key": "a", "value": 1 }]))?.status == 204);
+    let read_only = |value| {
+        postgres.sql(
+            "postgres",
+            &format!("alter database {database} set default_transaction_read_only = {value}"),
+        )
+    };
+    redis.cli(&["REPLICAOF", "127.0.0.1", &ports::free().to_string()])?;
+    read_only("on")?;
+    postgres.sql(
+        "postgres",
+        &format!(
+            "select pg_terminate_backend(pid) from pg_stat_activity where datname = '{database}'"
+        ),
+    )?;
+    eventually("both are away, although they can be read", || {
+        node.get("/v1.0/state/carts/a").and(node.get("/v1.0/state/orders/a")).ok()?;
+        away(&node).filter(|away| *away == ["carts", "orders"])
+    });
+    let told = node.get("/v1.0/healthz?components=true")?.text();
+    ensure!(told.matches("is a read-only replica").count() >= 2, "{told}");
+    redis.cli(&["REPLICAOF", "NO", "ONE"])?;
+    // Only a new connection has this setting, as only a new one reaches the new primary behind a name.
+    read_only("off")?;
+    until_away(&node, &[]);
+    logs_once(&node, "the component carts")?;
+    logs_once(&node, "the component orders")
+}
+
+#[test]
 fn a_runtime_goes_on_while_the_holder_of_its_store_is_frozen() -> Result<()> {
     let (redis, data) = (Redis::shared()?, Folder::new("outages")?);
     let v1 = |name, kind, entries| component(name, kind, entries).replace("\"v2\"", "\"v1\"");

@@ -75,6 +75,34 @@ fn state() -> Result<()> {
 }
 
 #[test]
+fn a_save_is_no_transaction_and_errors_keep_their_statuses() -> Result<()> {
+    let sockets = Folder::new("plugged")?;
+    let program = Program::start(&sockets.join("mine.sock"))?;
+    let policy = "apiVersion: dapr.io/v1alpha1\nkind: Resiliency\nmetadata: {name: r}\nspec:\n  policies:\n    \
+        retries: {some: {duration: 1ms, maxRetries: 3, matching: {httpStatusCodes: '429,500-599'}}}\n  \
+        targets: {components: {bus: {outbound: {retry: some}}}}\n";
+    let node = start(&sockets)
+        .resource("a.yaml", &component("state.mine", "store", ""))
+        .resource("b.yaml", &component("pubsub.mine", "bus", ""))
+        .resource("c.yaml", policy)
+        .ready()?;
+    let two = |key| json!([{ "key": "a", "value": 1, "options": { "consistency": "strong" } }, { "key": key, "value": 2 }]);
+    ensure!(node.post("/v1.0/state/store", &two("b"))?.status == 204);
+    ensure!(program.count("bulk set, 1 strong") == 1, "{:?}", program.calls());
+    for failed in
+        [node.get("/v1.0/state/store/damaged")?, node.post("/v1.0/state/store", &two("damaged"))?]
+    {
+        ensure!(failed.status == 506 && failed.text().contains("it is damaged"), "{failed:?}");
+    }
+    // Unavailable, ResourceExhausted, Internal and FailedPrecondition: 503, 429, 500 and 400.
+    for (code, calls) in [(14, 4), (8, 4), (13, 4), (9, 1)] {
+        ensure!(node.post(&format!("/v1.0/publish/bus/code-{code}"), &json!(1))?.status == 500);
+        ensure!(program.count(&format!("failed with {code}")) == calls, "{:?}", program.calls());
+    }
+    Ok(())
+}
+
+#[test]
 fn an_encrypted_store_gets_neither_keys_nor_plain_values() -> Result<()> {
     let sockets = Folder::new("plugged")?;
     let program = Program::start(&sockets.join("mine.sock"))?;

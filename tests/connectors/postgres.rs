@@ -137,6 +137,7 @@ async fn errors_name_cause_and_remedy() {
         (with(&[right]), "permission denied for schema"),
         (with(&[right, ("connectionString", &full(&certificate))]), "certificate for another name"),
         (with(&[right, ("connectionString", &full("system"))]), "sslRootCert"),
+        (with(&[right, ("sslRootCert", "system")]), "does not trust"),
     ] {
         let failure = failure(&store).await;
         assert!(failure.contains(words) && failure.contains("tried.yaml:1"), "{words}: {failure}");
@@ -160,6 +161,38 @@ async fn errors_name_cause_and_remedy() {
     assert_eq!(get(&replica, "a").await.unwrap().data, "1");
     let refused = set(&replica, json("a", "2")).await.unwrap_err().to_string();
     assert!(refused.contains("read-only replica"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_certificate_of_version_1_serves_where_none_is_verified() {
+    let server = Postgres::start().unwrap();
+    let (certificate, request) = (server.certificate(), server.certificate().with_extension("csr"));
+    let key = certificate.with_extension("key");
+    let openssl = |words: &[&str], file| {
+        let mut command = std::process::Command::new("openssl");
+        assert!(
+            command.args(words).arg(file).arg("-key").arg(&key).output().unwrap().status.success()
+        );
+    };
+    openssl(&["req", "-new", "-subj", "/CN=localhost", "-out"], &request);
+    openssl(&["x509", "-req", "-in", &request.to_string_lossy(), "-out"], &certificate);
+    let with = |options: &str| {
+        let url = format!("postgres://ann:s3cret@localhost:{}/postgres?{options}", server.port);
+        opened("v2", &[("url", &url)]).unwrap()
+    };
+    server.sql("postgres", "create role ann superuser login password 's3cret'").unwrap();
+    for version in ["TLSv1.3", "TLSv1.2"] {
+        server
+            .sql("postgres", &format!("alter system set ssl_max_protocol_version = '{version}'"))
+            .unwrap();
+        server.sql("postgres", "select pg_reload_conf(), pg_sleep(0.2)").unwrap();
+        set(&with("sslmode=require&channel_binding=require"), json("a", "1")).await.unwrap();
+    }
+    let verified = with(&format!("sslmode=verify-ca&sslrootcert={}", certificate.display()));
+    // OpenSSL 3.2 and later write version 3.
+    if let Err(error) = set(&verified, json("a", "1")).await {
+        assert!(error.to_string().contains("X.509 version 3"), "{error}");
+    }
 }
 
 #[test]

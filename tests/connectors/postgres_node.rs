@@ -84,7 +84,7 @@ fn an_outbox_needs_no_app_and_passes_over_a_refused_row() -> Result<()> {
         ('t', '{bad', '{"partitionKey": "a"}'), ('t', '2', '{"partitionKey": "a"}'), ('t', '3', '{"partitionKey": "b"}')"#;
     server.sql(&database, rows)?;
     eventually("only the key a waits", || left().ok().filter(|ids| ids == "1 2"));
-    for line in ["the row with id 1 in", "outboxTable of the component state cannot be used"] {
+    for line in ["the row with id 1 in", "outboxTable of the component state has no effect"] {
         eventually(line, || node.log().contains(line).then_some(()));
     }
     Ok(())

@@ -20,7 +20,7 @@ use std::{
     ops::Range,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -141,7 +141,7 @@ impl Fixture {
     }
 }
 
-fn message(text: &str) -> NewMessage {
+pub(crate) fn message(text: &str) -> NewMessage {
     let metadata = BTreeMap::from([("colour".to_owned(), "green".to_owned())]);
     NewMessage { data: text.to_owned().into(), metadata, ..NewMessage::default() }
 }
@@ -159,16 +159,18 @@ fn sorted(texts: impl IntoIterator<Item = String>) -> Vec<usize> {
 type Handler = dyn Fn(&Delivery) -> Verdict + Send + Sync;
 
 /// A consumer that records deliveries, sleeps, and returns a verdict.
-struct Recorder {
+pub(crate) struct Recorder {
     seen: watch::Sender<Vec<Delivery>>,
     takes: Duration,
     handler: Box<Handler>,
     /// Deliveries in flight, and their maximum.
     busy: (AtomicUsize, AtomicUsize),
+    /// While set, no delivery ends.
+    is_held: Arc<AtomicBool>,
 }
 
 impl Recorder {
-    fn new(
+    pub(crate) fn new(
         takes: u64,
         handler: impl Fn(&Delivery) -> Verdict + Send + Sync + 'static,
     ) -> Arc<Self> {
@@ -177,19 +179,26 @@ impl Recorder {
             takes: Duration::from_millis(takes),
             handler: Box::new(handler),
             busy: (AtomicUsize::new(0), AtomicUsize::new(0)),
+            is_held: Arc::default(),
         })
     }
 
-    fn acks(takes: u64) -> Arc<Self> {
+    /// Acknowledges each event, but none while `is_held` is set.
+    pub(crate) fn holding(takes: u64, is_held: &Arc<AtomicBool>) -> Arc<Self> {
+        let recorder = Arc::into_inner(Self::acks(takes)).unwrap();
+        Arc::new(Self { is_held: Arc::clone(is_held), ..recorder })
+    }
+
+    pub(crate) fn acks(takes: u64) -> Arc<Self> {
         Self::new(takes, |_| Verdict::Ack)
     }
 
-    fn texts(&self) -> Vec<String> {
+    pub(crate) fn texts(&self) -> Vec<String> {
         self.seen.borrow().iter().map(text).collect()
     }
 
     /// Waits for `count` deliveries, and a moment longer for one too many.
-    async fn received(&self, count: usize) -> Result<Vec<String>> {
+    pub(crate) async fn received(&self, count: usize) -> Result<Vec<String>> {
         let mut seen = self.seen.subscribe();
         let deadline = Deadline::after(&*world(), TIMEOUT);
         drop(within(&*world(), deadline, seen.wait_for(|seen| seen.len() >= count)).await);
@@ -212,6 +221,9 @@ impl Consumer for Recorder {
             self.seen.send_modify(|seen| seen.extend(batch.iter().cloned()));
             if !self.takes.is_zero() {
                 world().sleep(self.takes).await;
+            }
+            while self.is_held.load(Ordering::Relaxed) {
+                world().sleep(Duration::from_millis(10)).await;
             }
             self.busy.0.fetch_sub(batch.len(), Ordering::Relaxed);
             batch.iter().map(|delivery| (self.handler)(delivery)).collect()

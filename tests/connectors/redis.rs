@@ -65,6 +65,22 @@ async fn in_flight_events_of_a_leaving_consumer_go_to_others() {
 }
 
 #[tokio::test]
+async fn pending_events_behind_trimmed_ones_are_read_again() {
+    let server = Redis::shared().unwrap();
+    let broker =
+        component("pubsub.redis", &[("redisHost", &server.address())], |settings, means| {
+            outrigger_connectors::pubsub::open("pubsub.redis", settings, means)
+        });
+    let broker = broker.unwrap().unwrap();
+    broker.publish("trimmed", vec![NewMessage::default(); 5], due()).await.unwrap();
+    let read = async |max| broker.read("trimmed", "g", "m").await.unwrap().next(max).await.unwrap();
+    assert_eq!(read(5).await.len(), 5);
+    server.cli(&["XTRIM", "trimmed", "MAXLEN", "1"]).unwrap();
+    assert_eq!(read(2).await.len(), 1);
+    assert!(server.cli(&["XPENDING", "trimmed", "g"]).unwrap().starts_with("1\n"));
+}
+
+#[tokio::test]
 async fn data_is_shared_with_dapr() {
     let (server, store) = shared();
     let theirs = |words: &[&str]| dapr(&server.address(), words);

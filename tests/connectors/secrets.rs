@@ -55,6 +55,16 @@ fn secret(node: &Node, path: &str) -> Result<Value> {
 }
 
 #[test]
+fn vault_is_read_through_a_proxy_that_requires_its_header() -> Result<()> {
+    let vault = Vault::start()?;
+    vault.write("dapr/db", &json!({ "user": "u" }))?;
+    let (_proxy, port) = vault.proxy()?;
+    let node = with_vault(port, Vault::TOKEN).ready()?;
+    ensure!(secret(&node, "vault/db")? == json!({ "user": "u" }));
+    Ok(())
+}
+
+#[test]
 fn vault_has_versions_and_folders() -> Result<()> {
     let vault = Vault::start()?;
     vault.write("dapr/db", &json!({ "user": "old" }))?;

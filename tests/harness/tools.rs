@@ -129,6 +129,14 @@ pub fn dapr_state() -> Result<PathBuf> {
     installed(".tools/dapr-state/state")
 }
 
+/// The usual clients of Redis, PostgreSQL and NATS, see `tests/apps/go/usual`.
+///
+/// # Errors
+/// When it is not installed.
+pub fn usual_client() -> Result<PathBuf> {
+    installed(".tools/usual-client/usual")
+}
+
 /// Workflows on Dapr's own client for Go, see `tests/apps/go`.
 ///
 /// # Errors

@@ -42,6 +42,7 @@ pub(crate) fn install() -> Result<()> {
     javascript(&node, "node", NODE_PINS)?;
     nats()?;
     go_program("dapr-state", "tests/apps/go", "state", GO_UNOPTIMISED)?;
+    go_program("usual-client", "tests/apps/go", "usual", GO_UNOPTIMISED)?;
     go_program("dapr-workflow", "tests/apps/go/client", "workflow", GO_UNOPTIMISED)?;
     go_program("dapr-once", "tests/apps/go/client", "once", GO_UNOPTIMISED)?;
     let kafka =

@@ -181,6 +181,9 @@ impl Store {
                 Step::Set(set) => (&set.key, &set.etag),
                 Step::Delete(delete) => (&delete.key, &delete.etag),
             };
+            if key.ends_with("damaged") {
+                return Err(own_status());
+            }
             let now = next.get(key).map(|(_, etag)| etag.to_string());
             if etag.is_some() && etag.as_ref().map(|etag| &etag.value) != now.as_ref() {
                 return Err(mismatch());
@@ -203,6 +206,19 @@ impl Store {
         let etag = found.as_ref().map(|(_, etag)| pb::Etag { value: etag.to_string() });
         (found.unwrap_or_default().0, etag)
     }
+}
+
+/// An error that names its HTTP status, as Dapr's `StatusFromKitError` writes it.
+fn own_status() -> Status {
+    let metadata = [("kit_error", "true"), ("http_code", "506")];
+    let metadata = metadata.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let detail = prost_types::Any {
+        type_url: "type.googleapis.com/google.rpc.ErrorInfo".to_owned(),
+        value: rpc::ErrorInfo { metadata: metadata.collect(), ..Default::default() }
+            .encode_to_vec(),
+    };
+    let status = rpc::Status { code: 15, message: String::new(), details: vec![detail] };
+    Status::with_details(Code::DataLoss, "it is damaged", status.encode_to_vec().into())
 }
 
 fn mismatch() -> Status {
@@ -233,6 +249,9 @@ impl StateStore for Store {
     }
 
     async fn get(&self, request: Request<pb::GetRequest>) -> RpcResult<pb::GetResponse> {
+        if request.get_ref().key.ends_with("damaged") {
+            return Err(own_status());
+        }
         let (data, etag) = self.value(&request.get_ref().key);
         Ok(Response::new(pb::GetResponse { data, etag, ..Default::default() }))
     }
@@ -260,8 +279,17 @@ impl StateStore for Store {
         Ok(Response::new(pb::BulkGetResponse { items }))
     }
 
-    async fn bulk_set(&self, _: Request<pb::BulkSetRequest>) -> RpcResult<pb::BulkSetResponse> {
-        Err(Status::unimplemented(""))
+    async fn bulk_set(
+        &self,
+        request: Request<pb::BulkSetRequest>,
+    ) -> RpcResult<pb::BulkSetResponse> {
+        let items = request.into_inner().items;
+        let strong = items
+            .iter()
+            .filter(|item| item.options.is_some_and(|options| options.consistency == 2));
+        self.log.lines().push(format!("bulk set, {} strong", strong.count()));
+        self.apply(items.into_iter().map(Step::Set).collect())?;
+        done()
     }
 
     async fn bulk_delete(
@@ -314,6 +342,11 @@ impl PubSub for Broker {
         &self,
         request: Request<pb::PublishRequest>,
     ) -> RpcResult<pb::PublishResponse> {
+        // The topic `code-N` fails with that code.
+        if let Some(code) = request.get_ref().topic.strip_prefix("code-") {
+            self.log.lines().push(format!("failed with {code}"));
+            return Err(Status::new(code.parse::<i32>().unwrap_or(2).into(), "as asked"));
+        }
         self.topic.send(request.into_inner()).map_err(|_| Status::unavailable("no subscriber"))?;
         done()
     }

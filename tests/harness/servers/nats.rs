@@ -86,19 +86,48 @@ impl Nats {
         let stream = serde_json::json!({
             "name": name, "subjects": [format!("{name}.>")], "storage": "file", "max_bytes": bytes_max, "discard": "new",
         });
-        let stream = stream.to_string();
+        self.ask(&format!("STREAM.CREATE.{name}"), &stream.to_string()).map(drop)
+    }
+
+    /// Sends a request to the API of JetStream, such as `STREAM.DELETE.shop`, and returns the answer.
+    ///
+    /// # Errors
+    /// When the server refuses.
+    pub fn ask(&self, subject: &str, body: &str) -> Result<serde_json::Value> {
         let mut connection = TcpStream::connect(("127.0.0.1", self.port))?;
         connection.set_read_timeout(Some(Duration::from_secs(10)))?;
         let mut lines = BufReader::new(connection.try_clone()?).lines();
-        let length = stream.len();
+        let length = body.len();
         write!(
             connection,
             "CONNECT {{\"verbose\":false}}\r\nSUB answer 1\r\n\
-             PUB $JS.API.STREAM.CREATE.{name} answer {length}\r\n{stream}\r\n"
+             PUB $JS.API.{subject} answer {length}\r\n{body}\r\n"
         )?;
         let answer = lines.find(|line| line.as_ref().map_or(true, |line| line.starts_with('{')));
         let answer = answer.context("NATS hung up")??;
-        ensure!(!answer.contains("\"error\""), "NATS refuses the stream: {answer}");
-        Ok(())
+        ensure!(!answer.contains("\"error\""), "NATS refuses {subject}: {answer}");
+        Ok(serde_json::from_str(&answer)?)
+    }
+
+    /// Three servers that are a cluster. Each is named by its index.
+    ///
+    /// # Errors
+    /// When they cannot be started.
+    pub fn cluster() -> Result<Vec<Self>> {
+        let routes = [(); 3].map(|()| format!("nats://127.0.0.1:{}", ports::free()));
+        let start = |(at, own): (usize, &String)| {
+            let (name, all) = (at.to_string(), routes.join(","));
+            Self::start(&[
+                "-n",
+                &name,
+                "--cluster_name",
+                "test",
+                "--cluster",
+                own,
+                "--routes",
+                &all,
+            ])
+        };
+        routes.iter().enumerate().map(start).collect()
     }
 }

@@ -47,9 +47,17 @@ impl Redis {
     /// # Errors
     /// When it cannot be started.
     pub fn valkey() -> Result<Self> {
+        Self::valkey_with(&[])
+    }
+
+    /// The same, with options as on its command line.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn valkey_with(options: &[&str]) -> Result<Self> {
         let program = tools::root().join(".tools/valkey/bin/valkey-server");
         ensure!(program.exists(), "{} is missing; run `cargo xtask tools`", program.display());
-        Self::start_program(program, &[])
+        Self::start_program(program, options)
     }
 
     fn start_program(program: PathBuf, options: &[&str]) -> Result<Self> {
@@ -142,7 +150,7 @@ impl Sentinel {
     /// # Errors
     /// When they cannot be started.
     pub fn with_servers() -> Result<(Redis, Redis, Self)> {
-        let primary = Redis::start(&[])?;
+        let primary = Redis::start(&["--repl-diskless-sync-delay", "0"])?;
         let replica = Redis::start(&["--replicaof", "127.0.0.1", &primary.port.to_string()])?;
         wait::eventually("the replica is in step", || {
             replica.cli(&["INFO", "replication"]).ok()?.contains("link_status:up").then_some(())
@@ -156,6 +164,14 @@ impl Sentinel {
                 .then_some(())
         });
         Ok((primary, replica, sentinel))
+    }
+
+    /// The output of `redis-cli`.
+    ///
+    /// # Errors
+    /// When it fails.
+    pub fn cli(&self, arguments: &[&str]) -> Result<String> {
+        cli(self.port, arguments)
     }
 
     /// The settings with which a component finds the primary.

@@ -12,7 +12,7 @@ pub struct Vault {
     /// Where it listens, on 127.0.0.1, without TLS.
     pub port: u16,
     _process: Process,
-    _folder: Folder,
+    folder: Folder,
 }
 
 impl Vault {
@@ -29,13 +29,37 @@ impl Vault {
         command.args(["server", "-dev", "-dev-no-store-token"]);
         command.arg(format!("-dev-root-token-id={}", Self::TOKEN));
         command.arg(format!("-dev-listen-address=127.0.0.1:{port}"));
-        let server =
-            Self { port, _process: Process::spawn(&command, folder.path())?, _folder: folder };
+        let server = Self { port, _process: Process::spawn(&command, folder.path())?, folder };
         wait::eventually("Vault answers", || {
             let response = server.request("GET", "secret/config", &Value::Null).ok()?;
             (response.status == 200).then_some(())
         });
         Ok(server)
+    }
+
+    /// A proxy before this server that answers only requests with the header `X-Vault-Request`, and its port.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn proxy(&self) -> Result<(Process, u16)> {
+        let port = ports::free();
+        let settings = json!({
+            "vault": { "address": format!("http://127.0.0.1:{}", self.port) },
+            "api_proxy": {},
+            "listener": [{ "tcp": {
+                "address": format!("127.0.0.1:{port}"), "tls_disable": true, "require_request_header": true,
+            } }],
+        });
+        let file = self.folder.write("proxy/settings.json", &settings.to_string())?;
+        let mut command = Command::new(tools::vault()?);
+        let process = Process::spawn(
+            command.args(["proxy", "-config"]).arg(&file),
+            &file.with_file_name(""),
+        )?;
+        wait::eventually("the proxy refuses a request without the header", || {
+            (http::send(port, "GET", "/v1/sys/health", &[], b"").ok()?.status == 412).then_some(())
+        });
+        Ok((process, port))
     }
 
     /// Writes another version of a secret.

@@ -1,0 +1,105 @@
+//! State in Redis with replicas, behind a sharded endpoint, and in documents of the JSON module.
+
+use crate::{
+    component::due,
+    state::{existing, open, set},
+};
+use futures_util::future::join_all;
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use outrigger_state::{AnyStore, ApplyError, Change, Delete, Set, Ttl};
+use outrigger_tests::{
+    eventually, ports,
+    servers::{Redis, redis::Sentinel},
+};
+use serde_json::{Value, json};
+
+#[tokio::test]
+async fn behind_a_sharded_endpoint_a_save_is_split_and_a_transaction_is_not() {
+    // One server with all slots answers as such an endpoint does.
+    let between = ports::free().to_string();
+    let server = Redis::start(&["--cluster-enabled", "yes", "--cluster-port", &between]).unwrap();
+    server.cli(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]).unwrap();
+    eventually("it serves", || server.cli(&["CLUSTER", "INFO"]).ok()?.find("cluster_state:ok"));
+    let AnyStore::External(store) = open("state.redis", &[("redisHost", &server.address())]) else {
+        panic!("the store is embedded")
+    };
+    let sets = |keys: [&str; 2]| Vec::from(keys.map(|key| Change::Set(Set::new(key, "1"))));
+    let refused = store.apply(sets(["a", "b"]), due()).await.unwrap_err().to_string();
+    assert!(refused.contains("hash tag"), "{refused}");
+    assert_eq!(server.cli(&["DBSIZE"]).unwrap(), "0");
+    store.apply_bulk(sets(["a", "b"]), due()).await.unwrap();
+    store.apply(sets(["{c}1", "{c}2"]), due()).await.unwrap();
+    assert_eq!(server.cli(&["DBSIZE"]).unwrap(), "4");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_strong_write_waits_for_the_replica() {
+    let (primary, replica, _sentinel) = Sentinel::with_servers().unwrap();
+    eventually("it is online", || primary.cli(&["INFO", "replication"]).ok()?.find("state=online"));
+    let store = open("state.redis", &[("redisHost", &primary.address())]);
+    let strong =
+        |key: usize| set(&store, Set { is_strong: true, ..Set::new(key.to_string(), "1") });
+    let has_waited = || primary.cli(&["INFO", "commandstats"]).unwrap().contains("cmdstat_wait");
+    set(&store, Set::new("a", "1")).await.unwrap();
+    assert!(!has_waited());
+    strong(0).await.unwrap();
+    assert!(has_waited());
+    assert_eq!(replica.cli(&["HGET", "0", "data"]).unwrap(), "1");
+    // The waits for a replica that hangs do not add up to the response timeout.
+    let info = replica.cli(&["INFO", "server"]).unwrap();
+    let id = info.lines().find_map(|line| line.strip_prefix("process_id:")).unwrap();
+    kill(Pid::from_raw(id.trim().parse().unwrap()), Signal::SIGSTOP).unwrap();
+    join_all((1..9).map(strong)).await.into_iter().for_each(Result::unwrap);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sentinels_that_are_gone_or_stale_are_passed_over() {
+    let (mut gone, primary) = (Redis::start(&[]).unwrap(), Redis::start(&[]).unwrap());
+    let (stale, sentinel) = (Sentinel::start(&gone).unwrap(), Sentinel::start(&primary).unwrap());
+    gone.kill();
+    let hosts =
+        format!("127.0.0.1:{},127.0.0.1:{},127.0.0.1:{}", ports::free(), stale.port, sentinel.port);
+    let store = open(
+        "state.redis",
+        &[("redisHost", &hosts), ("failover", "true"), ("sentinelMasterName", "main")],
+    );
+    set(&store, Set::new("a", "1")).await.unwrap();
+    drop((stale, sentinel));
+    set(&store, Set::new("a", "2")).await.unwrap();
+    assert_eq!(primary.cli(&["HGET", "a", "data"]).unwrap(), "2");
+}
+
+#[tokio::test]
+#[ignore = "needs a JSON module for Valkey, whose file OUTRIGGER_REDIS_JSON names"]
+async fn documents_of_dapr_keep_their_etags_and_stay_documents() {
+    let module = std::env::var("OUTRIGGER_REDIS_JSON").unwrap();
+    let server = Redis::valkey_with(&["--loadmodule", &module]).unwrap();
+    let store = open("state.redis", &[("redisHost", &server.address())]);
+    let write = |key, text| server.cli(&["JSON.SET", key, "$", text]).unwrap();
+    let read =
+        |key| serde_json::from_str::<Value>(&server.cli(&["JSON.GET", key]).unwrap()).unwrap();
+    let conflicts = |outcome| matches!(outcome, Err(ApplyError::EtagMismatch { .. }));
+    write("a", r#"{"data": {"n": 1}, "version": 7}"#);
+    assert_eq!(existing(&store, "a").await.unwrap().etag, "7");
+    assert!(conflicts(set(&store, Set::new("a", "0").if_match("6")).await));
+    assert!(conflicts(set(&store, Set::new("a", "0").first_write()).await));
+    let changed = Set::new("a", r#"{"n":1234567890123456789}"#).expiring(Ttl::from_seconds(60));
+    set(&store, changed.if_match("7")).await.unwrap();
+    assert_eq!(read("a"), json!({ "data": { "n": 1_234_567_890_123_456_789_u64 }, "version": 8 }));
+    assert!(existing(&store, "a").await.unwrap().expires_at.is_some());
+    set(&store, Set::new("a", "[2]")).await.unwrap();
+    assert_eq!(read("a"), json!({ "data": [2], "version": 9 }));
+    set(&store, Set::new("a", "[3]").if_match("9").first_write()).await.unwrap();
+    assert!(conflicts(set(&store, Set::new("a", "0")).await));
+    set(&store, Set::new("a", "no JSON").if_match("10")).await.unwrap();
+    assert_eq!(server.cli(&["HGETALL", "a"]).unwrap(), "data\nno JSON\nversion\n11");
+    write("b", r#"{"data": 1, "version": 3}"#);
+    store
+        .apply(vec![Change::Delete(Delete::new("b").if_match("3"))], Vec::new(), due())
+        .await
+        .unwrap();
+    assert_eq!(store.get("b").await.unwrap(), None);
+}
