@@ -49,7 +49,7 @@ const PAGES: [(&str, &str, &str, Render); 6] = [
     (
         "metadata.md",
         "Metadata of components",
-        "The keys that Dapr documents for each type, and ours, as `outrigger explain state.redis` shows them for one type. \
+        "The keys of each component type, as `outrigger explain state.redis` shows them for one type. \
          Case does not matter. At the start, a key without effect or an unknown key is named in a warning, and a refused key \
          is an error, unless its value is empty or `false`. Where the embedded store serves a component in place of its \
          system, that system's keys are not read.",
