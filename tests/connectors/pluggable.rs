@@ -75,7 +75,7 @@ fn state() -> Result<()> {
 }
 
 #[test]
-fn a_save_is_no_transaction_and_errors_keep_their_statuses() -> Result<()> {
+fn a_save_is_a_transaction_if_the_store_has_them_and_errors_keep_their_statuses() -> Result<()> {
     let sockets = Folder::new("plugged")?;
     let program = Program::start(&sockets.join("mine.sock"))?;
     let policy = "apiVersion: dapr.io/v1alpha1\nkind: Resiliency\nmetadata: {name: r}\nspec:\n  policies:\n    \
@@ -85,10 +85,13 @@ fn a_save_is_no_transaction_and_errors_keep_their_statuses() -> Result<()> {
         .resource("a.yaml", &component("state.mine", "store", ""))
         .resource("b.yaml", &component("pubsub.mine", "bus", ""))
         .resource("c.yaml", policy)
+        .resource("d.yaml", &component("state.mine", "plain", ""))
         .ready()?;
     let two = |key| json!([{ "key": "a", "value": 1, "options": { "consistency": "strong" } }, { "key": key, "value": 2 }]);
-    ensure!(node.post("/v1.0/state/store", &two("b"))?.status == 204);
-    ensure!(program.count("bulk set, 1 strong") == 1, "{:?}", program.calls());
+    for (store, bulk_calls) in [("store", 0), ("plain", 1)] {
+        ensure!(node.post(&format!("/v1.0/state/{store}"), &two("b"))?.status == 204);
+        ensure!(program.count("bulk set, 1 strong") == bulk_calls, "{:?}", program.calls());
+    }
     for failed in
         [node.get("/v1.0/state/store/damaged")?, node.post("/v1.0/state/store", &two("damaged"))?]
     {

@@ -244,8 +244,13 @@ impl StateStore for Store {
         done()
     }
 
-    async fn features(&self, _: Request<pb::FeaturesRequest>) -> RpcResult<pb::FeaturesResponse> {
-        features(&["ETAG", "TRANSACTIONAL"])
+    async fn features(
+        &self,
+        request: Request<pb::FeaturesRequest>,
+    ) -> RpcResult<pb::FeaturesResponse> {
+        let is_plain =
+            request.metadata().get("x-component-instance").is_some_and(|it| it == "plain");
+        features(if is_plain { &["ETAG"] } else { &["ETAG", "TRANSACTIONAL"] })
     }
 
     async fn get(&self, request: Request<pb::GetRequest>) -> RpcResult<pb::GetResponse> {

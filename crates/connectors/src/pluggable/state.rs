@@ -97,11 +97,11 @@ impl PluggableStore {
         result.map_err(|failed| apply_error(&failed, suspect, false))
     }
 
-    /// Sends several sets, or several deletes, in one call. A store's transactions may have limits that this has not.
+    /// Sends several sets, or several deletes, in one call: as a transaction if the store has them.
     async fn bulk(&self, changes: Vec<Change>, due: Deadline) -> Result<(), ApplyError> {
         // A store may apply the items in any order.
         let keys: HashSet<&str> = changes.iter().map(Change::key).collect();
-        if changes.len() < 2 || keys.len() < changes.len() {
+        if changes.len() < 2 || keys.len() < changes.len() || self.has_transactions() {
             return self.transact(changes, due).await;
         }
         let (mut sets, mut deletes) = (Vec::new(), Vec::new());
