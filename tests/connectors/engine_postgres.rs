@@ -5,6 +5,7 @@ use bytes::Bytes;
 use futures_util::{FutureExt, future::try_join_all};
 use outrigger_connectors::postgres::Server;
 use outrigger_engine_postgres::{Connect, OpenError, Postgres as Engine, Replication, Standby};
+use outrigger_engine_remote::{Opened, Shared};
 use outrigger_kernel::{TokioWorld, Wall, World};
 use outrigger_keyspace::{
     CommitError, CommitId, KeyRange, KeySpace, Level, Transaction, Write, conformance::Suite,
@@ -294,5 +295,21 @@ async fn commits_lost_by_an_asynchronous_standby_are_counted() -> Result<()> {
         standby.port
     ))?;
     ensure!(found.contains("\"7 acknowledged commits were lost"), "{found}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_process_reads_a_snapshot_while_commits_go_on() -> Result<()> {
+    let engine = open(&schema(Postgres::shared()?)?, "one").await?;
+    let (folder, held) = (outrigger_tests::Folder::new("shared")?, Arc::clone(&engine));
+    let opener = move || {
+        let (engine, failure) = (Arc::clone(&held) as _, std::future::pending().boxed());
+        Ok(Opened { engine, failure, close: Box::new(|| async {}.boxed()) })
+    };
+    let _holder = Shared::open(folder.path(), TokioWorld::new(), opener).await?;
+    let follower = Shared::follow(folder.path(), TokioWorld::new()).await?;
+    let snapshot = follower.snapshot(Level::AtLeast(add(&engine).await?)).await?;
+    add(&engine).await?;
+    ensure!(snapshot.get(b"n").await?.is_some_and(|it| it.revision <= snapshot.revision()));
     Ok(())
 }

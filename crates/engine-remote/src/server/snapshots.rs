@@ -71,7 +71,10 @@ pub(super) async fn read(
         ReadAt::Pinned => Level::Linearizable,
     };
     let snapshot = pinned.get_or_try_init(|| engine.snapshot(level)).await?;
-    // The revision comes last: an engine may know it only after reading.
+    // An engine may know the revision only after reading, and all responses must name the same.
+    if matches!(&read, Read::Pin) || matches!(&read, Read::Scan { range, .. } if range.is_empty()) {
+        snapshot.get(b"\0").await?;
+    }
     Ok(match read {
         Read::Pin => Response::Pinned { id, revision: snapshot.revision() },
         Read::Get(key) => {
