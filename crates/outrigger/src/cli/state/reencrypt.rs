@@ -12,11 +12,15 @@ use crate::{
     node::state_stores::OpenStateStore,
     settings::flags::Flags,
 };
+use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_api::OutboxPublisher;
 use outrigger_kernel::World;
 use outrigger_state::{Encryption, Listed};
 use serde_json::json;
 use std::{process::ExitCode, sync::Arc};
+
+/// The most writes at once.
+const WRITES_MAX: usize = 16;
 
 /// Encrypt an app's values with the store's primary key, so that the secondary one can be removed.
 ///
@@ -88,6 +92,7 @@ async fn page(
     world: &dyn World,
 ) -> Result<(Counts, Option<String>), Failure> {
     let name = &args.name;
+    let mut written = 0;
     for _ in 0..ATTEMPTS_MAX {
         let page = store.store.list(&store.prefix, after, PAGE).await;
         let mut page = page.map_err(|error| failed(name, "read", &error))?;
@@ -100,9 +105,15 @@ async fn page(
                 changes.extend(rewrite(&plain, Some(item), world));
             }
         }
-        let counts = Counts { read: page.entries.len(), written: changes.len() };
-        if args.dry_run || write(store, name, changes, world).await? {
+        let counts = Counts { read: page.entries.len(), written: written + changes.len() };
+        if args.dry_run || write(store, name, changes.clone(), world).await? {
             return Ok((counts, page.next));
+        }
+        // An app is busy with this page. One by one, only the entries that it changes are held up.
+        let singles = changes.into_iter().map(|change| write(store, name, vec![change], world));
+        let mut singles = stream::iter(singles).buffer_unordered(WRITES_MAX);
+        while let Some(is_written) = singles.try_next().await? {
+            written += usize::from(is_written);
         }
     }
     Err(failed(name, "written", &"apps keep writing its entries with another key")
