@@ -241,7 +241,7 @@ pub struct HostState {
     /// The subscriptions of the app.
     pub subscriptions: Subscriptions,
     /// The app's pull consumers.
-    pub(crate) pullers: Pullers,
+    pub pullers: Pullers,
     /// The bindings that call the app.
     pub bindings: InputBindings,
     /// The app's metadata attributes.

@@ -58,7 +58,7 @@ pub use components::{Components, Registered};
 pub use configuration::{CONFIGURATION_CAPABILITIES, ConfigurationComponent};
 pub use cryptography::CryptoComponent;
 pub use errors::Fault;
-pub use events::{DeliveryTarget, PUBSUB_CAPABILITIES, PubsubComponent, Subscriptions};
+pub use events::{DeliveryTarget, PUBSUB_CAPABILITIES, PubsubComponent, Pullers, Subscriptions};
 pub use health::{Health, Probe, watch_app, watch_outages, watch_store};
 pub use host::{AppConnection, AppHealthCheck, Host, HostParts, HostState, Settings, Shutdown};
 pub use jobs::run_jobs;

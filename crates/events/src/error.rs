@@ -123,7 +123,7 @@ pub enum SubscribeError {
     #[error("{0}")]
     External(String),
     /// The group could not be registered or its cursor not be read; trying again may help.
-    #[error("the group could not be registered: {0}")]
+    #[error("the group cannot be used: {0}")]
     Store(#[from] StoreError),
 }
 

@@ -11,6 +11,7 @@
 
 use crate::{
     AnyBroker, Consumer, Delivery, SubscribeError, SubscribeOptions, SubscriptionHandle, Verdict,
+    error::StoreError,
 };
 use futures_util::future::join_all;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
@@ -90,7 +91,7 @@ impl Puller {
     /// Receives up to `max_messages` messages, each leased for `lease`. Waits for the first until `due`.
     ///
     /// # Errors
-    /// When the group cannot be subscribed to.
+    /// When the group cannot be subscribed to, or nothing came while the store is away.
     pub async fn receive(
         self: &Arc<Self>,
         max_messages: usize,
@@ -121,9 +122,21 @@ impl Puller {
                 Err(_) => break,
             }
         }
+        if let (AnyBroker::Embedded(broker), []) = (&self.broker, &receiving.received[..]) {
+            // An empty result would say that the topic has nothing.
+            broker.shared.space.check_outage().map_err(StoreError::from)?;
+        }
         let receipt = |number| format!("{:016x}{number:x}", self.id);
         let pulled = |(number, delivery)| Pulled { receipt: receipt(number), delivery };
         Ok(receiving.finish().into_iter().map(pulled).collect())
+    }
+
+    /// Leaves the group, once the leased messages are settled or `grace` is over. No receive may be in progress or follow.
+    pub async fn stop(&self, grace: Duration) {
+        let joined = self.joined.lock().await.take();
+        if let Some(handle) = joined {
+            handle.drain(grace).await;
+        }
     }
 
     /// Gives the verdict on a message. Returns whether it was still leased.

@@ -162,6 +162,11 @@ impl SubscriptionHandle {
     /// A failure during the grace period (an app that is shutting down fails often) neither counts as an attempt nor
     /// dead-letters a message; an explicit [`crate::Verdict::Drop`] does.
     pub async fn stop(self, grace: Duration) -> Left {
+        self.drain(grace).await
+    }
+
+    /// [`SubscriptionHandle::stop`] for a handle that is shared.
+    pub(crate) async fn drain(&self, grace: Duration) -> Left {
         let (world, mut left) = (&*self.world, self.leave());
         let mut answer = within(world, Deadline::after(world, grace), &mut left).await;
         if answer.is_err() {

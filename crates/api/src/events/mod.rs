@@ -15,5 +15,6 @@ pub(crate) use grpc::RPCS;
 pub(crate) use http::ROUTES;
 pub use operation::{CAPABILITIES as PUBSUB_CAPABILITIES, PubsubComponent};
 pub(crate) use operation::{Topic, key_of, publish};
-pub(crate) use pull::{PULL_ROUTES, Pullers};
+pub(crate) use pull::PULL_ROUTES;
+pub use pull::Pullers;
 pub(crate) use topics::{TOPIC_ROUTES, past, unreadable};

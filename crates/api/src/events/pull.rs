@@ -13,6 +13,7 @@ use crate::{
         route::{ALPHA1, POST, Route, app_route},
     },
 };
+use futures_util::future::join_all;
 use outrigger_calls::Body;
 use outrigger_coordination::WAIT_MAX;
 use outrigger_events::{AnyBroker, Pulled, Puller, SubscribeError, SubscribeOptions, Verdict};
@@ -25,6 +26,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
+use tokio_util::sync::CancellationToken;
 
 pub(crate) static PULL_ROUTES: &[Route] = &[
     app_route(POST, ALPHA1, "topics/{pubsub}/{topic}/receive", "ReceiveEvents", |x, body| {
@@ -45,12 +47,17 @@ const WAIT: f64 = 10.0;
 const LEASE: f64 = 60.0;
 /// The shortest wait: even stored events take a moment to arrive.
 const WAIT_MIN: Duration = Duration::from_millis(100);
+/// The longest wait during a shutdown: it neither holds that up, nor lets a worker spin.
+const WAIT_STOPPING: Duration = Duration::from_secs(1);
 /// The longest lease.
 const LEASE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The app's pull consumers. Idle ones are removed when a new one is added.
 #[derive(Default)]
-pub(crate) struct Pullers(Mutex<Vec<(PullSource, Arc<Puller>)>>);
+pub struct Pullers {
+    all: Mutex<Vec<(PullSource, Arc<Puller>)>>,
+    stopping: CancellationToken,
+}
 
 /// Where events are pulled from.
 struct PullSource {
@@ -70,8 +77,15 @@ impl PullSource {
 }
 
 impl Pullers {
+    /// Hands out no more events, and gives those that are leased `grace` to be settled.
+    pub async fn stop(&self, grace: Duration) {
+        self.stopping.cancel();
+        let pullers: Vec<_> = self.all().iter().map(|(_, puller)| Arc::clone(puller)).collect();
+        join_all(pullers.iter().map(|puller| puller.stop(grace))).await;
+    }
+
     fn all(&self) -> MutexGuard<'_, Vec<(PullSource, Arc<Puller>)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn get_or_insert(
@@ -174,7 +188,12 @@ async fn receive(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     });
     let wait = wait.max(WAIT_MIN);
     let until = x.deadline_after(Some(wait)).earliest(Deadline::after(&*x.host.world, wait));
-    let pulled = puller.receive(max, lease, until).await.map_err(|error| refused(&error))?;
+    let receiving = x.host.pullers.stopping.run_until_cancelled(puller.receive(max, lease, until));
+    let Some(pulled) = receiving.await else {
+        x.host.world.sleep(wait.min(WAIT_STOPPING)).await;
+        return json(&json!({ "events": [] }));
+    };
+    let pulled = pulled.map_err(|error| refused(&error))?;
     let mut events = Vec::with_capacity(pulled.len());
     let subject = match (x.host.schemas.get(), pulled.first()) {
         (Some(checker), Some(first)) => checker.subject(&first.delivery.topic).await.transpose(),

@@ -312,7 +312,8 @@ impl Sidecar {
         let bindings = self.host.bindings.stop(&*self.world, grace);
         let jobs = self.jobs.finish(&*self.world, grace);
         let activities = join_all(self.host.workflows.get().map(|it| it.drain(grace)));
-        tokio::join!(self.host.subscriptions.stop(grace), bindings, jobs, activities);
+        let pulled = self.host.pullers.stop(grace);
+        tokio::join!(self.host.subscriptions.stop(grace), pulled, bindings, jobs, activities);
     }
 
     /// The app's registry entry; `None` once it is draining.

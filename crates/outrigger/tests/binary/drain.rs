@@ -69,3 +69,29 @@ fn an_app_that_ignores_sigterm_is_killed() {
     running.until("deaf");
     assert_eq!(running.stop().0, 0);
 }
+
+#[test]
+fn a_pulled_event_can_be_settled_during_shutdown() {
+    let sandbox = Sandbox::new();
+    let flags = ["--data-dir", "data", "--dapr-graceful-shutdown-seconds", "60"];
+    let post = |port, action: &str, body: &str| {
+        let answer = http(port, "POST", &format!("/v1.0-alpha1/topics/pubsub/t/{action}"), body);
+        serde_json::from_str::<serde_json::Value>(&answer.body).unwrap()
+    };
+    let (running, port) = sandbox.sidecar(&flags);
+    for body in ["1", "2"] {
+        assert_eq!(http(port, "POST", "/v1.0/publish/pubsub/t", body).status, 204);
+    }
+    let receipt = post(port, "receive", "{}")["events"][0]["receipt"].clone();
+    running.signal(Signal::SIGTERM);
+    while http(port, "GET", "/v1.0/healthz", "").status == 204 {}
+    assert_eq!(post(port, "receive", "{}")["events"].to_string(), "[]");
+    let settled =
+        post(port, "settle", &format!(r#"{{"receipts": [{receipt}], "status": "SUCCESS"}}"#));
+    assert_eq!((&*settled["unknown"].to_string(), running.end().0), ("[]", 0));
+    let (_running, port) = sandbox.sidecar(&flags);
+    assert_eq!(
+        post(port, "receive", "{}")["events"][0]["message"]["data"].to_string().trim_matches('"'),
+        "2"
+    );
+}
