@@ -56,7 +56,7 @@ codes! {
         "A document has a `kind` that does not exist in its API."
         "Use Component, Configuration, Subscription, Resiliency, HTTPEndpoint or WorkflowAccessPolicy."
     UNKNOWN_VERSION "OUTR-0110" "Unknown version of a kind"
-        "A document has an `apiVersion` in which its kind does not exist, so it was left out."
+        "A document has an `apiVersion` in which its kind does not exist."
         "Use dapr.io/v1alpha1; subscriptions exist in dapr.io/v2alpha1 too."
     FOREIGN "OUTR-0111" "Document of another system"
         "A document belongs to another API (for example to Kubernetes) and was left out."
@@ -178,6 +178,9 @@ codes! {
     PROTECTION_NOT_SERVED "OUTR-0151" "Protection is not supported"
         "A file asks for a protection that this version does not give. The app would run without it, so the document is refused."
         "Remove the setting if the app may run without that protection."
+    CURLY_QUOTES "OUTR-0152" "Typographic quotes"
+        "A value stands in curly quotes, as word processors and web pages write them. YAML takes them for a part of the value."
+        "Type straight quotes, or none."
 }
 
 #[cfg(test)]

@@ -109,9 +109,10 @@ pub(crate) fn read(report: &mut Report, root: &Node, base: &Configuration) -> Op
 fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'static str, &'n str)> {
     let api_version = fields.text(report, "apiVersion");
     let kind = fields.text(report, "kind");
-    // Skipping a document that was meant as an access policy would leave the app open.
-    let is_policy = kind.is_some_and(|kind| nearest(kind, [ACCESS_POLICY]).is_some());
-    let severity = if is_policy { Severity::Error } else { Severity::Warning };
+    // Without a document that was meant as a resource, the app would be open, or keep its data in a default store.
+    let is_meant = api_version.is_some_and(|version| version.starts_with(GROUP))
+        || kind.is_some_and(|kind| nearest(kind, KINDS.iter().map(|(known, _)| *known)).is_some());
+    let severity = if is_meant { Severity::Error } else { Severity::Warning };
     let (Some(api_version), Some(kind)) = (api_version, kind) else {
         let missing = if api_version.is_none() { "apiVersion" } else { "kind" };
         let message = format!("the document has no {missing}");

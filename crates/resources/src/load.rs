@@ -70,6 +70,26 @@ impl Resource {
     pub fn applies_to(&self, app_id: &str, namespace: Option<&str>) -> bool {
         self.head().applies_to(app_id, namespace)
     }
+
+    /// A warning if the scopes miss the app only by letter case or punctuation, such as `Shop` or `"shop, pay"` for
+    /// `shop`.
+    #[must_use]
+    pub fn misspelt_scope(&self, app_id: &str) -> Option<Issue> {
+        let Head { name, scopes, .. } = self.head();
+        if scopes.iter().any(|scope| scope == app_id) {
+            return None;
+        }
+        let is_separator = |c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c);
+        let scope = scopes.iter().find(|scope| {
+            scope.split(is_separator).any(|word| word.eq_ignore_ascii_case(app_id))
+        })?;
+        let message = format!("the app {app_id} does not get {name}: its scope is \"{scope}\"");
+        let issue =
+            Issue::new(Severity::Warning, codes::UNKNOWN_TARGET, self.origin.clone(), message);
+        Some(issue.remedy(format!(
+            "Write {app_id} as an entry of its own in scopes, if that app is meant."
+        )))
+    }
 }
 
 /// A document by its kind.
@@ -122,6 +142,10 @@ pub fn load(paths: &[PathBuf]) -> (Vec<Resource>, Vec<Issue>) {
             match read_file(&file) {
                 // A folder often holds data in JSON too, such as the file of a local secret store.
                 Ok(source) if has_extension(&file, &["json"]) && !mentions_api_version(&source) => {
+                }
+                Ok(source) if is_blank(&source) => {
+                    let (code, origin) = (codes::NOT_A_RESOURCE, Origin::file(&file));
+                    issues.push(Issue::new(Severity::Warning, code, origin, "the file is empty"));
                 }
                 Ok(source) => {
                     let (more, problems) = parse(&file, &source);
@@ -231,7 +255,7 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
         let errors = report.errors();
         for syntax_error in document.syntax_errors {
             let hidden = syntax_error.code == codes::HIDDEN_CHARACTER && document.root.is_some();
-            if hidden || syntax_error.code == codes::TAG_IGNORED {
+            if hidden || [codes::TAG_IGNORED, codes::CURLY_QUOTES].contains(&syntax_error.code) {
                 report.warn(syntax_error.code, syntax_error.position, syntax_error.message);
             } else {
                 report.error(syntax_error.code, syntax_error.position, syntax_error.message);
@@ -281,6 +305,9 @@ fn files_in(path: &Path) -> Result<(Vec<PathBuf>, Vec<Issue>), Box<Issue>> {
     let (mut files, mut skipped) = (Vec::new(), Vec::new());
     for entry in std::fs::read_dir(path).map_err(|error| unreadable(&error))? {
         let file = entry.map_err(|error| unreadable(&error))?.path();
+        if is_left_by_a_program(&file) {
+            continue;
+        }
         let resource = has_extension(&file, &EXTENSIONS);
         // Windows hides the `.txt` that its editor adds.
         if has_extension(&file, &["txt"]) && has_extension(&file.with_extension(""), &EXTENSIONS) {
@@ -300,6 +327,13 @@ fn files_in(path: &Path) -> Result<(Vec<PathBuf>, Vec<Issue>), Box<Issue>> {
     }
     files.sort();
     Ok((files, skipped))
+}
+
+/// Whether `file` is a companion of a resource file that keeps its extension: the attributes that macOS stores on other
+/// file systems and in archives, or the lock file of an editor.
+fn is_left_by_a_program(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().as_encoded_bytes();
+    ["._", ".#", ".~", "~$"].iter().any(|prefix| name.starts_with(prefix.as_bytes()))
 }
 
 /// The extensions of resource files.
@@ -327,6 +361,11 @@ pub(crate) fn read_from(path: &Path, opened: io::Result<impl Read>) -> Result<Ve
 fn unreadable(path: &Path, error: &std::io::Error) -> Box<Issue> {
     let message = format!("{} cannot be read: {error}", path.display());
     Box::new(Issue::error(codes::FILE_UNREADABLE, Origin::file(path), message))
+}
+
+fn is_blank(source: &[u8]) -> bool {
+    source.len() <= FILE_BYTES_MAX
+        && spellings::text(source).is_ok_and(|text| text.trim().is_empty())
 }
 
 fn mentions_api_version(source: &[u8]) -> bool {

@@ -152,17 +152,18 @@ pub(crate) fn named_values(
 /// Reads `value`, `secretKeyRef` or `envRef` of a mapping; `None` when it has none of them, which is reported.
 pub(crate) fn value_source(report: &mut Report, fields: &mut Fields<'_>) -> Option<ValueSource> {
     let literal = fields.has("value").then(|| fields.get("value").map_or_else(String::new, text));
+    let env = fields.string(report, "envRef");
+    let has_other = literal.is_some() || env.is_some();
     let secret = fields.object(report, "secretKeyRef").and_then(|mut reference| {
-        // Dapr's Go types write an empty reference beside a value.
-        let name = match literal {
-            Some(_) => reference.string(report, "name").unwrap_or_default(),
-            None => reference.required(report, "name"),
+        // Dapr's Go types write an empty reference beside the other sources.
+        let name = match has_other {
+            true => reference.string(report, "name").unwrap_or_default(),
+            false => reference.required(report, "name"),
         };
         let key = reference.string(report, "key").unwrap_or_else(|| name.clone());
         reference.finish(report);
-        (!name.is_empty() || literal.is_none()).then_some(ValueSource::Secret { name, key })
+        (!name.is_empty() || !has_other).then_some(ValueSource::Secret { name, key })
     });
-    let env = fields.string(report, "envRef");
     // Some tools write an empty value beside a reference to mean "none", so that gets no warning.
     let literal_given = literal.as_deref().is_some_and(|text| !text.is_empty());
     let given =

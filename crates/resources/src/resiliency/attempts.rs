@@ -187,6 +187,9 @@ impl SettingsTable for RetryPolicy {
             false => (&["jitter", "initialInterval", "maxInterval"], "the policy is constant"),
         };
         unused.iter().for_each(|key| given.no_effect(report, key, why));
+        // An empty list counts as absent.
+        self.retry.matching.http.take_if(|codes| codes.is_empty());
+        self.retry.matching.grpc.take_if(|codes| codes.is_empty());
         if RULES.iter().any(|key| given.has(key)) {
             self.rules();
             let (own, faults) = (&mut self.retry.matching, Matching::server_faults());

@@ -429,7 +429,7 @@ fn statuses(
         let (from, to) = item.split_once('-').unwrap_or((item, item));
         Some(code(from)?..=code(to)?).filter(|range| !range.is_empty())
     };
-    let items = text.split(',').map(str::trim);
+    let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
     let ranges: Result<Vec<_>, &str> = items.map(|item| range(item).ok_or(item)).collect();
     let refused = |bad| {
         let (path, from, to) = (fields.path_of(name), bounds.start(), bounds.end());

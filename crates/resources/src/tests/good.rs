@@ -311,3 +311,33 @@ fn tabs_in_json_carriage_returns_and_byte_order_marks() {
         assert_eq!(resources[0].head().name, "a");
     }
 }
+
+#[test]
+fn empty_fields_as_programs_write_them_count_as_absent() {
+    let read = |kind: &str, spec: &str| {
+        let head = format!("apiVersion: dapr.io/v1alpha1\nkind: {kind}\nmetadata: {{name: n}}");
+        let (mut found, issues) =
+            crate::parse("r.yaml".as_ref(), format!("{head}\nspec: {spec}").as_bytes());
+        assert!(issues.is_empty(), "{issues:?}");
+        found.remove(0).body
+    };
+    let retried = |matching: &str| {
+        let spec = format!("{{policies: {{retries: {{r: {{matching: {matching}}}}}}}}}");
+        let Body::Resiliency(read) = read("Resiliency", &spec) else { panic!() };
+        let settings = &read.policies[&(PolicyKind::Retry, "r".to_owned())].settings;
+        let PolicySettings::Retry(policy) = settings else { panic!() };
+        (policy.retry.matching.http.clone(), policy.retry.matching.grpc.clone())
+    };
+    assert_eq!(retried("{httpStatusCodes: '', gRPCStatusCodes: }"), (None, None));
+    assert_eq!(
+        retried("{httpStatusCodes: '429,', gRPCStatusCodes: ' '}"),
+        (Some(vec![429..=429]), None)
+    );
+
+    let none = "secretKeyRef: {name: '', key: ''}";
+    let entries = format!("[{{name: a, value: v, {none}}}, {{name: b, envRef: B, {none}}}]");
+    let spec = format!("{{type: state.redis, metadata: {entries}}}");
+    let Body::Component(component) = read("Component", &spec) else { panic!() };
+    assert_eq!(component.literal("a"), Some("v"));
+    assert_eq!(component.entry("b").unwrap().value, crate::ValueSource::Env("B".to_owned()));
+}

@@ -153,3 +153,33 @@ fn configurations_and_run_files_from_disk() {
     std::fs::write(&huge, vec![b' '; crate::load::FILE_BYTES_MAX + 1]).unwrap();
     assert_eq!(load(&[huge]).1[0].code, "OUTR-0102");
 }
+
+#[test]
+fn what_programs_leave_in_a_folder_is_passed_over_and_an_empty_file_is_named() {
+    let (store, attributes) = (component("store", ""), &b"\0\x05\x16\x07\0\x02Mac OS X\xb0"[..]);
+    let mut files = vec![("store.yaml", store.as_bytes()), ("new.yaml", b"\xef\xbb\xbf\r\n")];
+    files.push(("off.yaml", b"# kind: Component\n"));
+    let left = ["._store.yaml", "._store.yaml.txt", ".#store.yaml", "~$store.yaml", ".DS_Store"];
+    files.extend(left.map(|name| (name, attributes)));
+    files.extend(["store.yaml~", ".store.yaml.swp"].map(|name| (name, store.as_bytes())));
+    let folder = Folder::new("left", &files);
+    let (resources, issues) = load(std::slice::from_ref(&folder.0));
+    assert_eq!(resources.len(), 1);
+    let [issue] = &issues[..] else { panic!("{issues:?}") };
+    assert_eq!((issue.severity, &*issue.message), (crate::Severity::Warning, "the file is empty"));
+    assert!(issue.origin.file.ends_with("new.yaml"));
+}
+
+#[test]
+fn a_scope_that_nearly_names_the_app_gets_a_warning() {
+    let warns = |scopes: &str| {
+        let text = format!("{}scopes: {scopes}\n", component("store", ""));
+        crate::parse("s.yaml".as_ref(), text.as_bytes()).0[0].misspelt_scope("shop").is_some()
+    };
+    for scopes in ["[Shop]", "shop, pay", "['pay shop']", "[\u{201c}shop\u{201d}]"] {
+        assert!(warns(scopes), "{scopes}");
+    }
+    for scopes in ["[]", "[shop]", "[Shop, shop]", "[shop-eu]", "[pay]"] {
+        assert!(!warns(scopes), "{scopes}");
+    }
+}

@@ -10,11 +10,7 @@ use crate::{
     spellings::hidden_character,
 };
 use serde_saphyr::granit_parser::{self as parser, Event, ScalarStyle, Span};
-use std::{
-    borrow::Cow,
-    collections::{HashMap, HashSet},
-    sync::Arc,
-};
+use std::{borrow::Cow, collections::HashMap, sync::Arc};
 
 /// A syntax error in the YAML text.
 #[derive(Debug)]
@@ -151,8 +147,8 @@ enum Content {
 #[derive(Default)]
 struct OpenMap {
     entries: Vec<Entry>,
-    /// The keys of `entries`, so that a map of many keys does not take quadratic time.
-    names: HashSet<String>,
+    /// The values of `entries` by key, so that a map of many keys does not take quadratic time.
+    by_key: HashMap<String, Arc<Node>>,
     /// The key whose value comes next.
     key: Option<(String, Position)>,
     merges: Vec<Arc<Node>>,
@@ -230,6 +226,11 @@ impl TreeBuilder {
             let code = codes::HIDDEN_CHARACTER;
             self.document.syntax_errors.push(SyntaxError { code, position: at, message });
         }
+        if plain && is_in_curly_quotes(&text) {
+            let message = "the curly quotes count as part of the text".into();
+            let code = codes::CURLY_QUOTES;
+            self.document.syntax_errors.push(SyntaxError { code, position: at, message });
+        }
         if let Some(Open { content: Content::Map(OpenMap { key: key @ None, .. }), .. }) =
             self.open.last_mut()
         {
@@ -294,11 +295,16 @@ impl TreeBuilder {
         };
         if name == "<<" {
             map.merges.push(node);
-        } else if !map.names.insert(name.clone()) {
+        } else if let Some(first) = map.by_key.get(&name) {
+            // A line that was pasted twice loses nothing.
+            if first.has_same_content(&node) {
+                return Ok(());
+            }
             let message = format!("the key \"{name}\" is given twice");
             let code = codes::DUPLICATE_KEY;
             self.document.syntax_errors.push(SyntaxError { code, position: key_position, message });
         } else {
+            map.by_key.insert(name.clone(), Arc::clone(&node));
             map.entries.push(Entry { key: name, key_position, node });
         }
         Ok(())
@@ -309,7 +315,8 @@ impl TreeBuilder {
         match &from.value {
             Value::Map(merged) => {
                 for entry in merged {
-                    if into.names.insert(entry.key.clone()) {
+                    if !into.by_key.contains_key(&entry.key) {
+                        into.by_key.insert(entry.key.clone(), Arc::clone(&entry.node));
                         self.count(entry.node.size, from.position)?;
                         into.entries.push(entry.clone());
                     }
@@ -349,6 +356,14 @@ impl TreeBuilder {
         }
         Ok(())
     }
+}
+
+/// Whether `text` begins and ends with a quotation mark of any language, other than the straight ones.
+fn is_in_curly_quotes(text: &str) -> bool {
+    let is_curly = |c| matches!(c, '\u{2018}'..='\u{201f}' | '\u{ab}' | '\u{bb}');
+    let inside = text.strip_prefix(is_curly);
+    // An editor may have replaced only one of the two.
+    inside.is_some_and(|inside| inside.ends_with(|c| is_curly(c) || c == '"' || c == '\''))
 }
 
 fn key_not_text(position: Position) -> SyntaxError {

@@ -77,6 +77,22 @@ impl Node {
         matches!(&self.value, Value::Scalar(scalar) if scalar.is_null())
     }
 
+    /// Whether both have the same texts in the same order.
+    fn has_same_content(&self, other: &Self) -> bool {
+        match (&self.value, &other.value) {
+            (Value::Scalar(a), Value::Scalar(b)) => a.text == b.text && a.is_null() == b.is_null(),
+            (Value::List(a), Value::List(b)) => {
+                a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.has_same_content(b))
+            }
+            (Value::Map(a), Value::Map(b)) => {
+                let is_same =
+                    |(a, b): (&Entry, &Entry)| a.key == b.key && a.node.has_same_content(&b.node);
+                a.len() == b.len() && a.iter().zip(b).all(is_same)
+            }
+            _ => false,
+        }
+    }
+
     /// The value's type, for messages.
     pub(crate) fn describe(&self) -> &'static str {
         match &self.value {
