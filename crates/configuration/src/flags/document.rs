@@ -4,6 +4,7 @@ use super::rollout::{self, Rollout, STEPS_MAX};
 use outrigger_conditions::ConditionError;
 use outrigger_resources::json::Json;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Most variants of a flag.
@@ -56,14 +57,38 @@ pub struct Rule {
     pub serve: Serve,
 }
 
-/// A variant, or a split between variants.
+/// A variant, or a split between variants. `true` and `false` are read as the variants `on` and `off`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, try_from = "Value")]
 pub enum Serve {
     /// A variant.
     Variant(String),
     /// Variants by their shares, which need not add up to 100.
     Split(BTreeMap<String, f64>),
+}
+
+impl TryFrom<Value> for Serve {
+    type Error = String;
+
+    fn try_from(written: Value) -> Result<Self, String> {
+        let share = |(variant, written): (String, Value)| {
+            let quoted = || written.as_str()?.trim().trim_end_matches('%').trim().parse().ok();
+            match written.as_f64().or_else(quoted).filter(|share: &f64| share.is_finite()) {
+                Some(share) => Ok((variant, share)),
+                None => Err(format!("the share of {variant:?} must be a number, not {written}")),
+            }
+        };
+        match written {
+            Value::String(variant) => Ok(Self::Variant(variant)),
+            Value::Bool(is_on) => Ok(Self::Variant(if is_on { "on" } else { "off" }.to_owned())),
+            Value::Object(shares) => {
+                shares.into_iter().map(share).collect::<Result<_, _>>().map(Self::Split)
+            }
+            other => Err(format!(
+                r#"`default` and `serve` take the name of a variant, or shares such as {{"on": 10, "off": 90}}, not {other}"#
+            )),
+        }
+    }
 }
 
 fn yes() -> bool {

@@ -300,3 +300,20 @@ async fn observed_outcomes_stop_a_roll_out() {
     store_world(&flags).sleep(Duration::from_secs(2)).await;
     assert!(!flags.observed.lock().unwrap().reporting);
 }
+
+#[test]
+fn what_is_served_may_be_a_boolean_or_quoted_shares() {
+    let read = |default: Value| Document::parse(&json!({ "default": default }).to_string());
+    assert_eq!(read(json!(true)), read(json!("on")));
+    assert_eq!(read(json!(false)), Ok(Document::default()));
+    let shares = read(json!({ "on": 12.5, "off": 80 })).unwrap();
+    assert_eq!(read(json!({ "on": "12.5", "off": "80 %" })), Ok(shares));
+    for (bad, cause) in [
+        (json!({ "on": "half" }), r#"the share of "on" must be a number, not "half""#),
+        (json!({ "on": "NaN" }), "must be a number"),
+        (json!(7), "take the name of a variant"),
+    ] {
+        let refusal = read(bad).unwrap_err().to_string();
+        assert!(refusal.contains(cause), "{refusal}");
+    }
+}
