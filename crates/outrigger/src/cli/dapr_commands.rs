@@ -26,7 +26,7 @@ pub(super) enum DaprCommand {
     #[command(hide = true)]
     Dashboard(Ignored),
     /// Says which commands replace those for Kubernetes.
-    #[command(hide = true, aliases = ["configurations", "mtls", "logs", "annotate"])]
+    #[command(hide = true, aliases = ["configurations", "mtls", "logs", "annotate", "mcpservers"])]
     Components(Ignored),
 }
 

@@ -87,7 +87,7 @@ struct Page {
 }
 
 /// All jobs whose names begin with `prefix`, read page by page.
-async fn list(client: &Client, prefix: &str) -> Result<Vec<Json>, Failure> {
+pub(super) async fn list(client: &Client, prefix: &str) -> Result<Vec<Json>, Failure> {
     let first = format!("/v1.0-alpha1/jobs?prefix={}", segment(prefix));
     let (mut jobs, mut uri) = (Vec::new(), first.clone());
     loop {
@@ -99,6 +99,21 @@ async fn list(client: &Client, prefix: &str) -> Result<Vec<Json>, Failure> {
         let Some(next) = page.next else { return Ok(jobs) };
         uri = format!("{first}&after={}", segment(&next));
     }
+}
+
+/// Prints jobs: as a table, or with all their fields.
+pub(super) fn print(format: OutputFormat, jobs: &[Json]) {
+    match format {
+        OutputFormat::Table => {
+            output::rows(format, &JOBS, &jobs.iter().map(row).collect::<Vec<_>>())
+        }
+        _ => output::rows(format, &JOBS, jobs),
+    }
+}
+
+/// The route of the job `name`.
+pub(super) fn path(name: &str) -> String {
+    format!("/v1.0/jobs/{}", segment(name))
 }
 
 /// A job as a row of the table.
@@ -117,16 +132,10 @@ fn row(job: &Json) -> Value {
 }
 
 pub(super) async fn run(args: JobArgs, context: Context) -> Outcome {
-    let path = |name: &str| format!("/v1.0/jobs/{}", segment(name));
     match args.subcommand {
         JobCommand::List { prefix, client_args } => {
             let jobs = list(&client_args.runtime.client(&context)?, &prefix).await?;
-            match client_args.output.format() {
-                format @ OutputFormat::Table => {
-                    output::rows(format, &JOBS, &jobs.iter().map(row).collect::<Vec<_>>())
-                }
-                format => output::rows(format, &JOBS, &jobs),
-            }
+            print(client_args.output.format(), &jobs);
         }
         JobCommand::Show { name, client_args } => {
             let (client, what) = (client_args.runtime.client(&context)?, format!("job {name}"));

@@ -29,6 +29,7 @@ mod postgres;
 mod publish;
 mod registry;
 mod run;
+mod scheduler;
 mod schema;
 mod sidecar;
 mod state;
@@ -97,8 +98,11 @@ enum CliCommand {
     Lock(lock::LockArgs),
     Elect(lock::ElectArgs),
     Group(group::GroupArgs),
+    #[command(alias = "wf")]
     Workflow(workflow::WorkflowArgs),
     Job(job::JobArgs),
+    #[command(hide = true, alias = "sched")]
+    Scheduler(scheduler::SchedulerArgs),
     #[command(visible_alias = "status")]
     List(list::ListArgs),
     Stop(stop::StopArgs),
@@ -116,6 +120,7 @@ enum CliCommand {
     K8s(k8s::K8sArgs),
     Explain(explain::ExplainArgs),
     Completion(completion::CompletionArgs),
+    #[command(alias = "build-info")]
     Version(version::VersionArgs),
     #[command(flatten)]
     Dapr(dapr_commands::DaprCommand),
@@ -239,6 +244,7 @@ fn dispatch(subcommand: CliCommand, context: Context) -> Pin<Box<dyn Future<Outp
         CliCommand::Group(args) => Box::pin(group::run(args, context)),
         CliCommand::Workflow(args) => Box::pin(workflow::run(args, context)),
         CliCommand::Job(args) => Box::pin(job::run(args, context)),
+        CliCommand::Scheduler(args) => Box::pin(scheduler::run(args, context)),
         CliCommand::Metadata(args) => Box::pin(metadata::run(args, context)),
         CliCommand::Stop(args) => Box::pin(stop::run(args, context)),
         CliCommand::Backup(args) => Box::pin(backup::backup(args, context)),

@@ -13,6 +13,7 @@ use std::io::{self, IsTerminal, Write};
 pub(super) enum OutputFormat {
     /// Columns for people.
     #[default]
+    #[value(aliases = ["short", "wide"])]
     Table,
     /// One JSON document.
     Json,
@@ -21,6 +22,7 @@ pub(super) enum OutputFormat {
     /// YAML.
     Yaml,
     /// Only the names, one per line.
+    #[value(alias = "ids")]
     Name,
     /// `NAME=value` lines for a shell.
     Env,

@@ -64,7 +64,13 @@ impl StopTarget<'_> {
 pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
     let names: Vec<&String> = args.words.iter().chain(&args.apps).collect();
     for name in &names {
-        find(&context, name)?;
+        match find(&context, name) {
+            // Scripts for Dapr's CLI clean up with this command, whether the app still runs or not.
+            Err(_) if context.name == ProgramName::Dapr => {
+                output::note(&format!("no app called {name:?} is running here"));
+            }
+            found => drop(found?),
+        }
     }
     let running = context.running();
     let file = args.run_file.map(|path| {
@@ -82,7 +88,11 @@ pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
     }
     if let Some(file) = file.as_ref().filter(|_| targets.is_empty()) {
         let what = format!("nothing runs from {}", file.display());
-        return Err(Failure::new("OUTR-0022", Exit::NotFound, what));
+        if !file.is_file() {
+            let failure = Failure::new("OUTR-0022", Exit::NotFound, what);
+            return Err(failure.why("there is no such run file"));
+        }
+        output::note(&what);
     }
     for one in &targets {
         if one.is_whole() {

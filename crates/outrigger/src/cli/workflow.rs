@@ -1,13 +1,15 @@
 //! `outrigger workflow`: lists workflow instances, shows their history, and controls them.
 
+mod purge;
+
 use super::{
-    Context, Outcome,
+    Context, Outcome, ProgramName,
     output::{self, Column, OutputFormat},
     target::{ClientArgs, TargetArgs, data, without_from_alias},
 };
 use crate::{
     client::{Client, segment},
-    failure::Failure,
+    failure::{Exit, Failure},
 };
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -20,19 +22,19 @@ pub(super) struct WorkflowArgs {
     subcommand: WorkflowCommand,
 }
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 struct Search {
     /// Only instances in this state, such as running or failed.
-    #[arg(long, value_name = "STATE")]
+    #[arg(long, short = 's', alias = "filter-status", value_name = "STATE")]
     status: Option<String>,
     /// Only instances of this workflow.
-    #[arg(long, value_name = "WORKFLOW")]
+    #[arg(long, short = 'w', alias = "filter-name", value_name = "WORKFLOW")]
     name: Option<String>,
     /// Only instances started with this tag.
     #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = tag)]
     tags: Vec<String>,
     /// Only instances created since this time: a timestamp, or how long ago, such as 2h.
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, short = 'm', alias = "filter-max-age", value_name = "TIME")]
     since: Option<String>,
     /// Only instances created before this time.
     #[arg(long, value_name = "TIME")]
@@ -74,12 +76,13 @@ impl Search {
 #[derive(Clone, Debug, clap::Subcommand)]
 enum WorkflowCommand {
     /// Print the app's instances, the newest first.
+    #[command(alias = "ls")]
     List {
         #[command(flatten)]
         search: Search,
-        /// Maximum number of instances.
-        #[arg(long, value_name = "COUNT", default_value = "100")]
-        limit: u32,
+        /// Maximum number of instances [default: 100].
+        #[arg(long, value_name = "COUNT")]
+        limit: Option<u32>,
         #[command(flatten)]
         client_args: ClientArgs,
     },
@@ -105,14 +108,15 @@ enum WorkflowCommand {
         client_args: ClientArgs,
     },
     /// Start an instance.
+    #[command(alias = "run")]
     Start {
         /// The workflow.
         name: String,
         /// The input: JSON, `@file` or `-`.
-        #[arg(long, value_name = "JSON")]
+        #[arg(long, short = 'x', value_name = "JSON")]
         input: Option<String>,
         /// The id of the instance [default: generated].
-        #[arg(long, value_name = "ID")]
+        #[arg(long, short = 'i', alias = "instance-id", value_name = "ID")]
         id: Option<String>,
         /// A tag by which `list` finds it.
         #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = tag)]
@@ -121,13 +125,14 @@ enum WorkflowCommand {
         client_args: ClientArgs,
     },
     /// Send an event to an instance.
+    #[command(alias = "raise-event")]
     Raise {
-        /// The instance.
+        /// The instance; or INSTANCE/EVENT in one word.
         id: String,
         /// The event name that the workflow waits for.
-        event: String,
+        event: Option<String>,
         /// The event's data: JSON, `@file` or `-`.
-        #[arg(long, value_name = "JSON")]
+        #[arg(long, short = 'x', alias = "input", value_name = "JSON")]
         data: Option<String>,
         #[command(flatten)]
         client_args: ClientArgs,
@@ -139,6 +144,9 @@ enum WorkflowCommand {
         /// Also its child workflows.
         #[arg(long)]
         recursive: bool,
+        /// Accepted for Dapr's CLI, and not kept.
+        #[arg(long = "reason", short = 'r', hide = true)]
+        _reason: Option<String>,
         #[command(flatten)]
         client_args: ClientArgs,
     },
@@ -149,6 +157,9 @@ enum WorkflowCommand {
         /// Also its child workflows.
         #[arg(long)]
         recursive: bool,
+        /// Accepted for Dapr's CLI, and not kept.
+        #[arg(long = "reason", short = 'r', hide = true)]
+        _reason: Option<String>,
         #[command(flatten)]
         client_args: ClientArgs,
     },
@@ -165,21 +176,18 @@ enum WorkflowCommand {
         /// The instance.
         id: String,
         /// The number of the activity, timer or workflow, as `history` prints it.
-        #[arg(long, value_name = "NUMBER")]
-        from: u32,
+        #[arg(long, short = 'e', alias = "event-id", value_name = "NUMBER")]
+        from: Option<u32>,
+        /// The id of the copy [default: generated].
+        #[arg(long, alias = "new-instance-id", value_name = "ID")]
+        new_id: Option<String>,
         /// Replacement input for that step: JSON, `@file` or `-`.
-        #[arg(long, value_name = "JSON")]
+        #[arg(long, short = 'x', value_name = "JSON")]
         input: Option<String>,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Delete the data of a finished instance and of its child workflows.
-    Purge {
-        /// The instance.
-        id: String,
-        #[command(flatten)]
-        client_args: ClientArgs,
-    },
+    Purge(purge::PurgeArgs),
 }
 
 const INSTANCES: [Column; 5] = [
@@ -207,6 +215,9 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
     match args.subcommand {
         WorkflowCommand::List { search, limit, client_args } => {
             let client = client_args.runtime.client(&context)?;
+            // Dapr's CLI lists all, and its scripts rely on that.
+            let limit =
+                limit.unwrap_or(if context.name == ProgramName::Dapr { u32::MAX } else { 100 });
             list(&client, &search, limit as usize, client_args.output.format()).await?;
         }
         WorkflowCommand::Export { search, runtime } => {
@@ -235,49 +246,63 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
                 client.request_json(Method::POST, &uri, given, &format!("workflow {name}")).await?;
             print_started(client_args.output.format(), &reply);
         }
-        WorkflowCommand::Rerun { id, from, input, client_args } => {
-            let body = rerun_body(from, input.as_deref())?;
+        WorkflowCommand::Rerun { id, from, new_id, input, client_args } => {
+            let from = from.or((context.name == ProgramName::Dapr).then_some(0));
+            let from =
+                from.ok_or_else(|| usage("--from NUMBER is missing: the step to begin with"))?;
+            let body = rerun_body(from, new_id, input.as_deref())?;
             let uri = path(&id, "/rerun").replacen("/v1.0/", "/v1.0-alpha1/", 1);
             let (client, what) = (client_args.runtime.client(&context)?, format!("workflow {id}"));
             let reply = client.request_json(Method::POST, &uri, body, &what).await?;
             print_started(client_args.output.format(), &reply);
         }
         WorkflowCommand::Raise { id, event, data: given, client_args } => {
+            let (id, event) = instance_and_event(id, event)?;
             let given = given.as_deref().map(data).transpose()?.unwrap_or_default();
             let client = client_args.runtime.client(&context)?;
             let uri = path(&id, &format!("/raiseEvent/{}", segment(&event)));
             client.request_json(Method::POST, &uri, given, &format!("workflow {id}")).await?;
             done(client_args.output.format(), &id, &format!("{event} was sent to {id}"));
         }
-        WorkflowCommand::Suspend { id, recursive, client_args } => {
+        WorkflowCommand::Suspend { id, recursive, client_args, .. } => {
             control(&client_args, &context, &id, &format!("pause?recursive={recursive}"), "pauses")
                 .await?
         }
-        WorkflowCommand::Resume { id, recursive, client_args } => {
+        WorkflowCommand::Resume { id, recursive, client_args, .. } => {
             let action = format!("resume?recursive={recursive}");
             control(&client_args, &context, &id, &action, "goes on").await?;
         }
         WorkflowCommand::Terminate { id, client_args } => {
             control(&client_args, &context, &id, "terminate", "has ended").await?;
         }
-        WorkflowCommand::Purge { id, client_args } => {
-            control(&client_args, &context, &id, "purge", "is removed").await?
-        }
+        WorkflowCommand::Purge(args) => return purge::run(args, &context).await,
     }
     Ok(ExitCode::SUCCESS)
 }
 
+fn usage(what: &str) -> Failure {
+    Failure::new("OUTR-0001", Exit::Usage, what)
+}
+
+/// The two words of `raise`, which Dapr's CLI writes as one with a slash.
+fn instance_and_event(id: String, event: Option<String>) -> Result<(String, String), Failure> {
+    match (event, id.split_once('/')) {
+        (Some(event), _) => Ok((id, event)),
+        (None, Some((id, event))) => Ok((id.to_owned(), event.to_owned())),
+        (None, None) => Err(usage("the name of the event is missing after the instance")),
+    }
+}
+
 /// The request to rerun from the event `from`. Input that is not JSON is sent as a string.
-fn rerun_body(from: u32, input: Option<&str>) -> Result<String, Failure> {
-    let Some(input) = input.map(data).transpose()? else {
-        return Ok(json!({ "event": from }).to_string());
-    };
+fn rerun_body(from: u32, id: Option<String>, input: Option<&str>) -> Result<String, Failure> {
+    let head = format!(r#""event":{from},"instanceID":{}"#, Value::from(id.unwrap_or_default()));
+    let Some(input) = input.map(data).transpose()? else { return Ok(format!("{{{head}}}")) };
     // JSON stays text, so that long numbers keep their digits.
     let input = match serde_json::from_slice::<&serde_json::value::RawValue>(&input) {
         Ok(raw) => raw.get().to_owned(),
         Err(_) => Value::from(String::from_utf8_lossy(&input)).to_string(),
     };
-    Ok(format!(r#"{{"event":{from},"input":{input}}}"#))
+    Ok(format!(r#"{{{head},"input":{input}}}"#))
 }
 
 async fn list(
@@ -349,6 +374,7 @@ fn done(format: OutputFormat, id: &str, message: &str) {
 fn the_input_of_a_rerun_is_sent_as_written() {
     let long = "[1234567890123456789, 1234567890123456789012345]";
     for (given, sent) in [(long, long), ("a \"b\"", r#""a \"b\"""#)] {
-        assert_eq!(rerun_body(3, Some(given)).unwrap(), format!(r#"{{"event":3,"input":{sent}}}"#));
+        let body = rerun_body(3, Some("copy".to_owned()), Some(given)).unwrap();
+        assert_eq!(body, format!(r#"{{"event":3,"instanceID":"copy","input":{sent}}}"#));
     }
 }

@@ -138,6 +138,8 @@ fn a_run_file_is_stopped_by_its_folder() {
     let stopped = output(&sandbox, &["stop", "-f", "."]);
     assert!(stdout(&stopped).contains("Dapr and app processes stopped successfully"));
     assert_eq!(running.end().0, 0);
+    let again = [["stop", "-f", "."], ["stop", "--app-id", "same"], ["stop", "-f", "other.yaml"]];
+    assert_eq!(again.map(|line| output(&sandbox, &line).status.code().unwrap()), [0, 0, 3]);
 }
 
 #[test]
@@ -162,4 +164,53 @@ fn publish_works_and_unneeded_commands_print_an_explanation() {
         assert_eq!(answered.status.code(), Some(code), "{word}");
         assert!(!answered.stderr.is_empty(), "{word}");
     }
+}
+
+/// Runs the words of `line`, which must succeed, and returns what is printed.
+fn printed(sandbox: &Sandbox, line: &str) -> String {
+    let ended = output(sandbox, &line.split(' ').collect::<Vec<_>>());
+    assert!(ended.status.success(), "{line}: {}", stderr(&ended));
+    stdout(&ended)
+}
+
+#[test]
+fn the_commands_for_workflows_have_the_names_of_daprs() {
+    let sandbox = Sandbox::new();
+    let (_running, _) = sandbox.sidecar(&["--ephemeral"]);
+    let run = |line: &str| printed(&sandbox, line);
+    for id in ["a", "b", "c", "d"] {
+        run(&format!("workflow run order --app-id app --instance-id {id} -x 1"));
+    }
+    run("wf raise-event a/paid -a app --input 7");
+    run("workflow suspend a --reason later");
+    for id in ["b", "c"] {
+        run(&format!("workflow terminate {id}"));
+    }
+    let ended = run("workflow list --filter-status TERMINATED --filter-name order -m 1h -o ids");
+    assert_eq!(ended, "c\nb\n");
+    assert_eq!(run("workflow purge --all-older-than 1h"), "");
+    // An instance that has not ended is refused, and the one after it is still purged.
+    let partly = output(&sandbox, &["workflow", "purge", "d", "b"]);
+    assert_eq!((partly.status.success(), &*stdout(&partly)), (false, "b is removed\n"));
+    assert_eq!(run("workflow purge --all --force"), "c is removed\n");
+    assert_eq!(run("workflow purge d --force"), "d is removed\n");
+    assert_eq!(run("workflow ls -o ids"), "a\n");
+    assert_eq!(output(&sandbox, &["workflow", "purge"]).status.code(), Some(2));
+}
+
+#[test]
+fn the_scheduler_command_reaches_the_jobs_of_running_apps() {
+    let sandbox = Sandbox::new();
+    let (_running, _) = sandbox.sidecar(&["--ephemeral"]);
+    let run = |line: &str| printed(&sandbox, line);
+    for name in ["nightly-report", "other", "third"] {
+        run(&format!("job add {name} --due 1h"));
+    }
+    run("scheduler delete app/app/other");
+    assert_eq!(run("scheduler list -o name"), "app/app/nightly-report\napp/app/third\n");
+    assert_eq!(run("scheduler list --filter actor -o name"), "");
+    assert!(run("scheduler get app/app/third -o json").contains("1h"));
+    assert_eq!(output(&sandbox, &["scheduler", "delete-all", "workflow"]).status.code(), Some(2));
+    run("scheduler delete-all app/app");
+    assert_eq!(run("job list -o name"), "");
 }
