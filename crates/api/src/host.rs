@@ -346,9 +346,9 @@ impl Host {
                 self.metrics.component_ready(&component.type_name);
             }
         }
-        for key @ (type_name, _) in components.left_out.keys() {
+        for key @ (type_name, name) in components.left_out.keys() {
             if !before.left_out.contains_key(key) {
-                self.metrics.component_failed(type_name);
+                self.metrics.component_failed(type_name, name);
             }
         }
         for name in &components.resiliencies {

@@ -82,7 +82,7 @@ pub use outbound::{
 };
 pub use peers::{
     AppDescription, DirectRoute, PeerAddress, PeerApp, PeerConnector, PeerCredentials,
-    PeerIdentity, Relay,
+    PeerIdentity, Relay, Relayed,
 };
 pub use response_cache::{HttpCache, HttpCacheSettings};
 pub use service_url::ServiceUrl;

@@ -136,6 +136,12 @@ pub trait Consumer: Send + Sync + 'static {
     /// subscription asked for batches. A missing verdict, a panic and a timeout count as [`Verdict::Retry`]; at the
     /// deadline the future is dropped.
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>>;
+
+    /// For a consumer that sends all messages down one connection, where their order shows. Without it, concurrent
+    /// deliveries start in any order.
+    fn start_order(&self) -> Option<&crate::StartOrder> {
+        None
+    }
 }
 
 /// Delivers `batch` up to the message that could not be prepared, given as its index and verdict. Later messages are released,

@@ -192,7 +192,8 @@ impl Names {
             time: Some(rfc3339(origin.time)),
             topic: origin.topic,
             pubsubname: origin.broker,
-            tracestate: origin.trace_state,
+            // Also when empty: the event types of apps have it as a required field.
+            tracestate: Some(origin.trace_state.unwrap_or_default()),
             baggage: origin.baggage,
             expiration: origin.expires_at.map(rfc3339),
             ..NewEnvelope::default()
@@ -259,7 +260,7 @@ impl Names {
         envelope.set_text("topic", origin.topic);
         envelope.set_text("pubsubname", origin.broker);
         // Keep the event's own trace context: ours would take it out of its trace.
-        let traced = envelope.has("traceparent");
+        let (traced, own) = (envelope.has("traceparent"), envelope.text("traceparent"));
         let (parent, state) = (origin.trace_parent, origin.trace_state);
         let (time, expiration) = (rfc3339(origin.time), origin.expires_at.map(rfc3339));
         for (name, text) in [
@@ -268,9 +269,9 @@ impl Names {
             ("type", Some(&*self.event_type)),
             ("specversion", Some("1.0")),
             ("time", Some(&time)),
-            ("traceid", parent.filter(|_| !traced)),
+            ("traceid", own.as_deref().or(parent.filter(|_| !traced))),
             ("traceparent", parent.filter(|_| !traced)),
-            ("tracestate", state.filter(|_| !traced)),
+            ("tracestate", Some(state.filter(|_| !traced).unwrap_or_default())),
             ("baggage", origin.baggage),
             ("expiration", expiration.as_deref()),
         ] {
@@ -393,10 +394,10 @@ impl Envelope {
         self.text("traceparent").or_else(|| self.text("traceid"))
     }
 
-    /// The `tracestate`.
+    /// The `tracestate`, unless it is empty.
     #[must_use]
     pub fn trace_state(&self) -> Option<String> {
-        self.text("tracestate")
+        self.text("tracestate").filter(|state| !state.is_empty())
     }
 
     /// The payload as bytes: `data_base64` decoded, the text of a string, or the JSON of any other value. If the

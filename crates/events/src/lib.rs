@@ -85,6 +85,7 @@ mod pull;
 mod relay;
 mod replay;
 pub mod routes;
+mod start_order;
 mod stats;
 mod subscription;
 mod sweep;
@@ -106,6 +107,7 @@ pub use message::{NewMessage, Once};
 pub use pull::{Pulled, Puller};
 pub use relay::Relay;
 pub use replay::{GroupError, Place, Replayed};
+pub use start_order::StartOrder;
 pub use stats::{DispatchStats, GroupStats, TopicStats};
 pub use subscription::{Batch, Left, SubscribeOptions, SubscriptionHandle};
 

@@ -244,7 +244,8 @@ impl BindingCall<'_> {
             .max_encoding_message_size(usize::MAX);
         let response = client.on_binding_event(request).await;
         let code = response.as_ref().map_or_else(tonic::Status::code, |_| Code::Ok);
-        self.host.metrics.grpc_called("OnBindingEvent", code, started.elapsed(world));
+        let method = "/dapr.proto.runtime.v1.AppCallback/OnBindingEvent";
+        self.host.metrics.grpc_called(method, code, started.elapsed(world));
         let status = match response {
             Ok(response) => return Ok(Ok(ResponseActions::of_grpc(response.into_inner()))),
             Err(status) => status,

@@ -201,6 +201,15 @@ pub(super) fn http_request(
     }
 }
 
+/// The content type of a message's data over HTTP: that of Protobuf if the data names its type, else the `declared` one.
+pub(super) fn content_type<'a>(
+    declared: &'a str,
+    data: Option<&prost_types::Any>,
+) -> Option<&'a str> {
+    let is_typed = data.is_some_and(|data| !data.type_url.is_empty());
+    Some(if is_typed { "application/x-protobuf" } else { declared }).filter(|text| !text.is_empty())
+}
+
 /// The headers that may be forwarded to another call: text only, and none that describe the first call itself.
 pub(super) fn forwardable_headers(headers: &HeaderMap) -> HeaderMap {
     let kept =

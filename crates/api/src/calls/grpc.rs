@@ -115,9 +115,8 @@ async fn to_http(
         Verb::None => Method::POST,
         verb => Method::from_bytes(verb.as_str_name().as_bytes()).unwrap_or(Method::POST),
     };
-    if let Ok(content_type) = HeaderValue::from_str(&message.content_type)
-        && !content_type.is_empty()
-    {
+    let content_type = app_grpc::content_type(&message.content_type, message.data.as_ref());
+    if let Some(Ok(content_type)) = content_type.map(HeaderValue::from_str) {
         headers.insert(header::CONTENT_TYPE, content_type);
     }
     let content = message.data.map(|data| Bytes::from(data.value)).unwrap_or_default();

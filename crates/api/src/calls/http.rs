@@ -136,7 +136,7 @@ async fn send_to_grpc(
     };
     match call.send(app_grpc::forwardable_headers(headers), request).await {
         Ok((answer, headers)) => {
-            let content_type = Some(answer.content_type.as_str()).filter(|t| !t.is_empty());
+            let content_type = app_grpc::content_type(&answer.content_type, answer.data.as_ref());
             let mut reply = data(answer.data.unwrap_or_default().value.into(), content_type);
             let mut forwarded = app_grpc::forwardable_headers(&headers);
             strip_hop_by_hop(&mut forwarded);

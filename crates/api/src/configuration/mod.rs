@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Serialize)]
 struct Item {
     value: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
     version: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     metadata: BTreeMap<String, String>,
@@ -36,4 +37,11 @@ impl From<Version> for Item {
         let label = version.label.unwrap_or_else(|| version.number.to_string());
         Self { value, version: label, metadata }
     }
+}
+
+#[cfg(test)]
+#[test]
+fn an_item_without_a_version_has_no_such_field() {
+    let item = Item { value: "1".to_owned(), version: String::new(), metadata: BTreeMap::new() };
+    assert_eq!(serde_json::to_string(&item).unwrap(), r#"{"value":"1"}"#);
 }

@@ -26,6 +26,7 @@ use outrigger_proto::runtime::v1::{
     subscribe_topic_events_request_alpha1::SubscribeTopicEventsRequestType as RequestKind,
     subscribe_topic_events_response_alpha1::SubscribeTopicEventsResponseType as ResponseKind,
 };
+use std::sync::{Arc, OnceLock};
 use std::{collections::HashSet, pin::Pin, time::Duration};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -90,9 +91,10 @@ async fn subscribe(
     let opened = opened.map_err(|why| refused(&pubsub, &why))?;
     tracing::info!(app_id = &*host.app_id, pubsub, "the app has opened a stream of events");
     let (events, verdicts) = opened;
-    let listening = Box::pin(listen(incoming, verdicts, x.stop.clone()));
+    let refusal = Arc::<OnceLock<Status>>::default();
+    let listening = Box::pin(listen(incoming, verdicts, Arc::clone(&refusal), x.stop.clone()));
     let _task = host.world.spawn("event stream", listening);
-    Ok(Response::new(responses(events, x.stop)))
+    Ok(Response::new(responses(events, refusal, x.stop)))
 }
 
 /// Reads the initial request of a stream.
@@ -133,6 +135,7 @@ fn refused(pubsub: &str, why: &StreamRefused) -> Fault {
 async fn listen(
     mut incoming: Streaming<pb::SubscribeTopicEventsRequestAlpha1>,
     verdicts: Verdicts,
+    refusal: Arc<OnceLock<Status>>,
     stop: CancellationToken,
 ) {
     loop {
@@ -153,7 +156,12 @@ async fn listen(
                     );
                 }
             }
-            Some(RequestKind::InitialRequest(_)) | None => {
+            Some(RequestKind::InitialRequest(_)) => {
+                let why = "duplicate initial request received: open a stream for each subscription";
+                refusal.get_or_init(|| Status::invalid_argument(why));
+                return;
+            }
+            None => {
                 tracing::debug!(
                     "ignored a message on an event stream that is not a response to an event"
                 );
@@ -162,12 +170,17 @@ async fn listen(
     }
 }
 
-/// The response stream: the initial response, then the events.
-fn responses(events: Incoming, stop: CancellationToken) -> ResponseStream {
+/// The response stream: the initial response, then the events, then the `refusal` that has ended them, if any.
+fn responses(
+    events: Incoming,
+    refusal: Arc<OnceLock<Status>>,
+    stop: CancellationToken,
+) -> ResponseStream {
     let opened = ResponseKind::InitialResponse(pb::SubscribeTopicEventsResponseInitialAlpha1 {});
     let opened = stream::once(std::future::ready(opened));
     let all = opened
         .chain(events.map(ResponseKind::EventMessage))
         .map(|kind| Ok(Message { subscribe_topic_events_response_type: Some(kind) }));
-    Box::pin(all.take_until(stop.cancelled_owned()))
+    let last = stream::once(async move { refusal.get().cloned().map(Err) });
+    Box::pin(all.chain(last.filter_map(std::future::ready)).take_until(stop.cancelled_owned()))
 }

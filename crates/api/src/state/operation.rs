@@ -33,7 +33,7 @@ use std::{
 use tonic::Code;
 
 /// The capabilities of an embedded state store.
-pub const CAPABILITIES: &[&str] = &["ETAG", "TRANSACTIONAL", "TTL", "DELETE_WITH_PREFIX"];
+pub const CAPABILITIES: &[&str] = &["ETAG", "TRANSACTIONAL", "TTL"];
 /// Most fences of one request.
 const FENCES_MAX: usize = 8;
 

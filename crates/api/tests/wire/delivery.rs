@@ -45,6 +45,7 @@ async fn events_reach_an_http_app() {
         (event["topic"].as_str(), event["pubsubname"].as_str()),
         (Some("orders"), Some("pubsub"))
     );
+    assert_eq!(event["tracestate"], "");
     let trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-";
     assert!(event["traceparent"].as_str().unwrap().starts_with(trace));
     assert!(seen.header("traceparent").starts_with(trace));
@@ -70,6 +71,9 @@ async fn events_reach_a_grpc_app() {
     assert_eq!((seen.path.as_str(), &*seen.body), ("OnTopicEvent", &b"hello"[..]));
     let listed = node.host.metrics.node().text();
     assert!(listed.contains("dapr_component_pubsub_egress_count"));
+    node.host.subscriptions.stop(std::time::Duration::from_secs(10)).await;
+    let called = r#"grpc_client_method="/dapr.proto.runtime.v1.AppCallback/OnTopicEvent""#;
+    assert!(node.host.metrics.node().text().contains(called));
 }
 
 struct Stream {
@@ -164,4 +168,38 @@ async fn invalid_streams_are_refused() {
     requests.send(message(RequestType::EventProcessed(nothing))).await.unwrap();
     let refused = client.subscribe_topic_events_alpha1(ReceiverStream::new(receiver)).await;
     assert_eq!(refused.err().unwrap().code(), Code::InvalidArgument);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_gets_its_events_in_publish_order() {
+    let node = Node::start(NodeOptions::default()).await;
+    let mut client = client(node.grpc).await;
+    let mut stream = Stream::open(&mut client, "orders").await.unwrap();
+    let entries = (0..300).map(|number: u32| pb::BulkPublishRequestEntry {
+        entry_id: number.to_string(),
+        event: number.to_string().into(),
+        content_type: "text/plain".to_owned(),
+        ..Default::default()
+    });
+    let (pubsub_name, topic) = ("pubsub".to_owned(), "orders".to_owned());
+    let bulk = pb::BulkPublishRequest {
+        pubsub_name,
+        topic,
+        entries: entries.collect(),
+        ..Default::default()
+    };
+    client.bulk_publish_event(bulk).await.unwrap();
+    for number in 0..300 {
+        let event = stream.next().await;
+        assert_eq!(event.data, number.to_string().as_bytes());
+        stream.respond(&event.id, TopicEventResponseStatus::Success).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_initial_request_ends_the_stream_with_an_error() {
+    let node = Node::start(NodeOptions::default()).await;
+    let mut stream = Stream::open(&mut client(node.grpc).await, "orders").await.unwrap();
+    stream.requests.send(message(RequestType::InitialRequest(Default::default()))).await.unwrap();
+    assert_eq!(stream.responses.message().await.unwrap_err().code(), Code::InvalidArgument);
 }

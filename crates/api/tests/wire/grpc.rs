@@ -378,6 +378,10 @@ async fn invoke_service_of_an_app_that_speaks_http() {
     let seen = app.next().await;
     assert_eq!((seen.method.as_str(), seen.path.as_str()), ("PUT", "/echo?a=1"));
     assert_eq!(seen.header("content-type"), "text/plain");
+    let mut typed = invoke("echo", Verb::Post, "hi");
+    typed.message.as_mut().unwrap().data.as_mut().unwrap().type_url = "shop.Order".to_owned();
+    client.invoke_service(typed).await.unwrap();
+    assert_eq!(app.next().await.header("content-type"), "application/x-protobuf");
     client.invoke_service(invoke("path?b=2", Verb::Get, "")).await.unwrap();
     assert_eq!(app.next().await.path, "/path?b=2&a=1");
     let refused = raw(&node, "/shop.Orders/Place", Some("compat")).await.unwrap_err();

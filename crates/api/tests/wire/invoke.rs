@@ -285,7 +285,7 @@ async fn policy_activations_are_counted() {
         format!("dapr_resiliency_activations_total{{{labels}}} 2\n"),
         "dapr_runtime_component_init_total{app_id=\"compat\",component=\"state.in-memory\"} 1\n"
             .to_owned(),
-        "init_fail_total{app_id=\"compat\",component=\"bindings.wasm\",reason=\"init\"} 1\n"
+        "init_fail_total{app_id=\"compat\",component=\"bindings.wasm\",componentName=\"tick\",reason=\"init\"} 1\n"
             .to_owned(),
     ] {
         assert!(text.contains(&line), "{line}{text}");

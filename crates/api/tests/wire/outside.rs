@@ -53,7 +53,7 @@ async fn origins() {
         ("access-control-request-headers", "content-type"),
     ];
     let response = call_api(node.http, "OPTIONS", "/v1.0/state/statestore", PREFLIGHT).await;
-    assert_eq!((response.status, allow(&response).as_deref()), (204, Some("https://good.example")));
+    assert_eq!((response.status, allow(&response).as_deref()), (200, Some("https://good.example")));
     assert_eq!(response.header("access-control-allow-headers"), Some("content-type"));
     let good: Headers = &[("origin", "https://good.example")];
     let response = call_api(node.http, "GET", "/v1.0/healthz", good).await;
@@ -131,7 +131,7 @@ async fn metrics_count_requests_operations_and_errors() {
     let response = call_api(port, "GET", "/metrics", &[]).await;
     let text = response.text();
     for expected in [
-        "dapr_http_server_request_count{app_id=\"compat\",method=\"GET\",path=\"/v1.0/state/{store}/{key}\"} 2",
+        "dapr_http_server_request_count{app_id=\"compat\",method=\"GET\",path=\"/v1.0/state/{store}/{key}\",status=\"204\"} 1",
         "dapr_http_server_response_count{app_id=\"compat\",method=\"GET\",path=\"/v1.0/state/{store}/{key}\",status=\"400\"} 1",
         "dapr_component_state_count{app_id=\"compat\",namespace=\"\",component=\"statestore\",operation=\"get\",success=\"true\"} 1",
         "dapr_component_pubsub_egress_count{app_id=\"compat\",namespace=\"\",component=\"pubsub\",success=\"true\",topic=\"orders\"} 1",

@@ -101,6 +101,7 @@ pub struct Invoker {
     world: Arc<dyn World>,
     /// The reconnect budget of each app.
     reconnects: PolicyStates,
+    pub(crate) relayed: std::sync::OnceLock<crate::peers::Observer>,
 }
 
 impl Invoker {
@@ -108,7 +109,8 @@ impl Invoker {
     #[must_use]
     pub fn new(outbound: Arc<OutboundClient>, world: Arc<dyn World>) -> Arc<Self> {
         let reconnects = PolicyStates::new(RECONNECT_BUDGETS_MAX).seeded(world.random());
-        Arc::new_cyclic(|own| Self { own: Weak::clone(own), outbound, world, reconnects })
+        let relayed = Default::default();
+        Arc::new_cyclic(|own| Self { own: Weak::clone(own), outbound, world, reconnects, relayed })
     }
 
     /// Makes a call and returns the response, whatever its status. Both bodies stream.

@@ -15,9 +15,12 @@
 //! runtime if they share the store (`direct.rs`), and else the calling app (`remote.rs`).
 
 mod direct;
+mod observer;
 mod remote;
 
 pub use direct::DirectRoute;
+pub(crate) use observer::Observer;
+pub use observer::Relayed;
 pub(crate) use remote::RemoteApp;
 pub use remote::{PeerAddress, PeerConnector, PeerCredentials};
 
@@ -305,10 +308,11 @@ impl Relay {
         let parse = if is_grpc { CanonicalPath::parse_grpc } else { CanonicalPath::parse };
         let path = parse(head.uri.path())?;
         let operation = operation.as_deref().map(CanonicalPath::parse).transpose()?;
+        let started = world.mono();
         let call = Invocation {
             target: &target,
             caller: caller.as_ref(),
-            method: head.method,
+            method: head.method.clone(),
             path: &path,
             operation: operation.as_ref(),
             query: head.uri.query(),
@@ -325,6 +329,7 @@ impl Relay {
             true => self.invoker.proxy(call).await,
             false => self.invoker.invoke(call).await,
         };
+        self.report((caller.as_ref(), &app_id), &head.method, started, &answer);
         let mut answer = answer?;
         strip(answer.headers_mut());
         Ok(answer)

@@ -8,6 +8,7 @@ use crate::{
     error::SubscribeError,
     ledger::Pending,
     publish,
+    start_order::{StartOrder, in_turn},
     subscription::Left,
     tables::{Attempts, Message, full_size, id},
 };
@@ -343,9 +344,10 @@ pub(crate) fn deliver(
 ) -> TaskHandle {
     let mut end = EndGuard { commands, delivery, outcome: Outcome::Cancelled };
     let clock = Arc::clone(world);
+    let turn = consumer.start_order().map(StartOrder::next);
     let task = async move {
         // Inside the block, so that a consumer that panics before it returns a future is caught as well.
-        let work = async { consumer.deliver(batch).await };
+        let work = in_turn(turn, async { consumer.deliver(batch).await });
         let result = within(&*clock, deadline, AssertUnwindSafe(work).catch_unwind()).await;
         end.set(match result {
             Ok(Ok(verdicts)) => Outcome::Verdicts(verdicts),

@@ -79,6 +79,7 @@ fn a_payload_is_wrapped_whole() {
             "time": "2026-01-01T00:00:00Z",
             "topic": "orders",
             "pubsubname": "pubsub",
+            "tracestate": "",
             "expiration": "2026-01-01T00:01:00Z",
             "data": "hi",
         })
@@ -182,7 +183,11 @@ fn a_cloudevent_is_taken_as_it_is() {
     );
     let (kept, added) = envelope.split_at(event.len() - 1);
     assert_eq!(kept, &event[..event.len() - 1]);
-    assert_eq!(added, r#","topic":"orders","pubsubname":"pubsub"}"#);
+    assert_eq!(
+        added,
+        r#","topic":"orders","pubsubname":"pubsub","traceid":"theirs","tracestate":""}"#
+    );
+    assert_eq!(parse(&envelope).trace_state(), None);
 }
 
 #[test]
@@ -197,6 +202,7 @@ fn only_missing_attributes_are_added() {
             "id": "the-id",
             "type": 7,
             "traceparent": 12345,
+            "tracestate": "",
             "topic": "orders",
             "pubsubname": "pubsub",
             "source": "the-app",

@@ -44,6 +44,7 @@ pub(super) async fn run(args: SidecarArgs, context: Context) -> Outcome {
     let mut launch = launch::sidecar(&layers, &context.environment)?;
     // Like Dapr, `daprd` has no default components.
     launch.node.default_components = context.name != ProgramName::Daprd;
+    launch.node.paths_as_labels = context.name == ProgramName::Daprd;
     let format = if context.name == ProgramName::Daprd { "text" } else { "auto" };
     let log = log_settings(&layers, &context, &launch, (format, LineFormat::Logfmt, Sink::Stdout));
     let options = RunOptions {

@@ -4,7 +4,7 @@
 //! ```text
 //!   store open -> ports serve -> standby -> identities -> registry -> apps started -> app ports found -> ready
 //!     -> first signal, shutdown request or the only app's end
-//!       -> not ready, out of the directory -> block -> intake stops -> calls under way end -> apps end -> ports close
+//!       -> not ready -> block -> out of the directory -> intake stops -> calls under way end -> apps end -> ports close
 //!         -> spans flushed -> out of the registry, store closed -> exit
 //!   second signal, at any point: stop at once
 //! ```
@@ -249,18 +249,18 @@ impl StartedRuntime {
             }
         };
         let settings = self.node.settings().clone();
-        self.node.leave();
         if let (Some(block), ShutdownReason::Signal(_)) = (settings.block, reason) {
             tracing::info!(
                 scope = "dapr.runtime",
                 "Blocking graceful shutdown for {block:?} or until app reports unhealthy..."
             );
-            self.node.block(block).await;
-            tracing::info!(
-                scope = "dapr.runtime",
-                "Block shutdown expired or app unhealthy, entering shutdown..."
-            );
+            let why = match self.node.block(block).await {
+                true => "Block shutdown period expired",
+                false => "App reported unhealthy",
+            };
+            tracing::info!(scope = "dapr.runtime", "{why}, entering shutdown...");
         }
+        self.node.leave();
         // After a store failure, exit quickly: the other processes that share the store take over the work.
         let failed = reason == ShutdownReason::StoreFailed;
         let grace = if failed { Duration::from_secs(1) } else { settings.grace };

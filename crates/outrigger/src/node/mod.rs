@@ -399,18 +399,23 @@ impl Node {
         }
     }
 
-    /// Keeps serving for `time`, or until an app is unhealthy, but delivers no new events.
-    pub(crate) async fn block(&self, time: Duration) {
+    /// Keeps serving the API and calls for `time`, or until an app is unhealthy, but delivers no new events. Returns
+    /// whether the time is up.
+    pub(crate) async fn block(&self, time: Duration) -> bool {
         let sidecars = self.sidecars().clone();
+        sidecars.iter().for_each(|one| one.withdraw());
         let deadline = Deadline::after(&*self.world, time);
         let paused = join_all(sidecars.iter().map(|one| one.host().subscriptions.pause()));
         drop(outrigger_kernel::within(&*self.world, deadline, paused).await);
+        let grace = time.saturating_add(self.settings.grace);
+        sidecars.iter().for_each(|one| one.host().subscriptions.end_streams(grace));
         while !deadline.expired(self.world.mono())
             && sidecars.iter().all(|one| one.is_app_healthy())
         {
             let left = deadline.remaining(self.world.mono());
             self.world.sleep(left.min(Duration::from_millis(50))).await;
         }
+        deadline.expired(self.world.mono())
     }
 
     /// Stops delivering new events, and lets the apps finish the ones in flight until `deadline`.
@@ -546,6 +551,8 @@ impl Node {
         let made = || {
             let buckets = configuration.metrics.latency_buckets_ms.as_deref();
             let metrics = Metrics::new(buckets, env!("CARGO_PKG_VERSION"));
+            let counting = Arc::clone(&metrics);
+            self.invoker.observe_relayed(move |call| counting.relayed(call));
             let node = Arc::downgrade(self);
             metrics.follow_store(move || node.upgrade().map(|node| node.store_report()));
             let node = Arc::downgrade(self);

@@ -410,6 +410,8 @@ impl Sidecar {
         let milder = loaded.issues.iter().filter(|issue| issue.severity != Severity::Error);
         let milder = milder.chain(&built.issues);
         node.notice(milder.map(Notice::from));
+        let misspelt = loaded.resources.iter().filter_map(|one| one.misspelt_scope(self.app_id()));
+        node.notice(misspelt.map(|issue| Notice::from(&issue)));
         let metrics = self.host.metrics.configure(&configuration.metrics);
         node.notice(metrics.err().map(Notice::plain));
         let components = built.components.with_state_of(&self.host.components.load());
@@ -463,16 +465,23 @@ impl Sidecar {
         self.host.bindings.refresh(&self.host);
     }
 
-    pub(super) fn leave(&self) {
+    /// Makes the app unready, and starts no more jobs and binding events. Calls that arrive are still served.
+    pub(super) fn withdraw(&self) {
         let mut state = self.state();
         state.leaving = true;
         state.jobs = None;
         self.host.bindings.leave();
         self.host.workflows.get().into_iter().for_each(Workflows::expect_stop);
-        let (app, namespace) = (&self.settings.id, &self.settings.namespace);
-        state.registration = self.host.directory.register_leaving(app, namespace);
         self.host.health.set_ready(false);
         drop(state);
+        self.announce();
+    }
+
+    /// The same, and new calls go to other instances or wait for one.
+    pub(super) fn leave(&self) {
+        self.withdraw();
+        let (app, namespace) = (&self.settings.id, &self.settings.namespace);
+        self.state().registration = self.host.directory.register_leaving(app, namespace);
         self.announce();
     }
 
@@ -598,8 +607,11 @@ pub(super) fn configuration(
     settings: &AppSettings,
 ) -> Result<(Configuration, Vec<Issue>), Failure> {
     let env = |name: &str| node.environment.get(name).map(ToOwned::to_owned);
-    let (configuration, issues) =
+    let (mut configuration, issues) =
         outrigger_resources::load_configuration(&settings.configuration, &env);
+    if node.settings.paths_as_labels {
+        configuration.metrics.increased_cardinality.get_or_insert(true);
+    }
     resources::check(&issues, |count| {
         let what = format!("the configuration cannot be used: {count} mistakes");
         Failure::new("OUTR-0016", Exit::Usage, what)

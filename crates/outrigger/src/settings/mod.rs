@@ -99,12 +99,8 @@ impl Layers {
         dropped
     }
 
-    /// Applies the defaults of `daprd`: unset listen addresses become all interfaces. `*` as allowed origins, which is
-    /// its default and on many of its command lines, allows none.
+    /// Applies the defaults of `daprd`: unset listen addresses become all interfaces.
     pub(crate) fn as_daprd(&mut self) {
-        if self.text("api.allowed-origins") == Some("*") {
-            self.0.remove("api.allowed-origins");
-        }
         const EVERYWHERE: &str = "0.0.0.0";
         for (key, values) in [
             ("listen-addresses", &[EVERYWHERE, "::"][..]),
@@ -243,7 +239,7 @@ mod tests {
         layers.as_daprd();
         assert_eq!(layers.list("listen-addresses"), ["0.0.0.0", "::"]);
         assert_eq!(layers.text("metrics.listen-address"), Some("127.0.0.1"));
-        assert_eq!(layers.text("api.allowed-origins"), None);
+        assert_eq!(layers.text("api.allowed-origins"), Some("*"));
         assert_eq!(Layers::default().list("listen-addresses"), ["127.0.0.1"]);
     }
 

@@ -22,6 +22,8 @@ pub(crate) struct NodeSettings {
     pub components: ComponentsMode,
     /// Whether apps that bring no components get a store, a broker and the like.
     pub default_components: bool,
+    /// Whether HTTP metrics have each request's path as a label, unless the configuration says otherwise.
+    pub paths_as_labels: bool,
     /// Whether to follow changes of resource files.
     pub reload: bool,
     /// Time between full comparisons of resources.
@@ -314,6 +316,7 @@ impl NodeSettings {
             cluster,
             components: mode,
             default_components: true,
+            paths_as_labels: false,
             reload: layers.switch("reload.enabled"),
             reload_interval: layers.duration("reload.interval").unwrap_or_default().max(second),
             grace: layers.duration("shutdown.grace").unwrap_or_default(),

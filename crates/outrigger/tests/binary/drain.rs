@@ -37,12 +37,19 @@ while True: time.sleep(1)
 #[test]
 fn a_blocked_shutdown_keeps_serving() {
     let sandbox = Sandbox::new();
-    let (mut running, port) =
-        sandbox.sidecar(&["--ephemeral", "--dapr-block-shutdown-duration", "2s"]);
+    let app = crate::harness::plain_app();
+    let (mut running, port) = sandbox.sidecar(&[
+        "--ephemeral",
+        "--dapr-block-shutdown-duration",
+        "2s",
+        "--app-port",
+        &app,
+    ]);
     running.signal(Signal::SIGTERM);
     running.until("Blocking graceful shutdown for");
     assert_eq!(http(port, "GET", "/v1.0/healthz", "").status, 500);
     assert_eq!(crate::harness::set(port, "k", "1"), 204);
+    assert_eq!(http(port, "GET", "/v1.0/invoke/app/method/work", "").status, 200);
     assert_eq!(running.end().0, 0);
     assert!(try_http(port, "GET", "/v1.0/healthz", "").is_none());
 }

@@ -153,3 +153,30 @@ fn metrics_are_served_and_can_be_switched_off() {
         sandbox.sidecar(&["--ephemeral", "--metrics-port", &text, "--enable-metrics=false"]);
     assert!(crate::harness::try_http(port, "GET", "/metrics", "").is_none());
 }
+
+#[test]
+fn daprd_labels_requests_with_their_paths_and_a_callee_counts_calls_of_other_processes() {
+    use std::os::unix::process::CommandExt;
+    let sandbox = Sandbox::new();
+    let (metrics, api, app) = (free_port(), free_port(), crate::harness::plain_app());
+    let line = format!(
+        "--app-id pay --data-dir data --app-port {app} --metrics-port {metrics} --dapr-http-port {api} \
+         --dapr-grpc-port 0"
+    );
+    let mut daprd = sandbox.command(&line.split(' ').collect::<Vec<_>>());
+    daprd.arg0("daprd");
+    let mut callee = crate::harness::start(daprd);
+    callee.until("dapr initialized. Status: Running.");
+    let (_caller, port) = sandbox.sidecar(&["--data-dir", "data"]);
+    for port in [port, api] {
+        assert_eq!(http(port, "GET", "/v1.0/invoke/pay/method/total", "").status, 200);
+    }
+    let text = http(metrics, "GET", "/metrics", "").body;
+    for expected in [
+        r#"_request_count{app_id="pay",method="GET",path="/v1.0/invoke/pay/method/total",status="200"} 1"#,
+        r#"_req_recv_total{app_id="pay",src_app_id="app",type="unary"} 1"#,
+        r#"_client_completed_count{app_id="pay",method="GET",path="invoke",status="200"} 2"#,
+    ] {
+        assert!(text.contains(expected), "{expected}\nin\n{text}");
+    }
+}

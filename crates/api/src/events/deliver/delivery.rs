@@ -34,7 +34,7 @@ use crate::{
 use http::{HeaderMap, HeaderValue};
 use memchr::memmem;
 use outrigger_calls::{AppChannel, CallError};
-use outrigger_events::{Consumer, Delivery, Verdict, deliver_until};
+use outrigger_events::{Consumer, Delivery, StartOrder, Verdict, deliver_until};
 use outrigger_kernel::{BoxFuture, Deadline, Kind, Mono, TraceContext, World};
 use outrigger_resilience::{Class, Matching, Part, Policy, PolicyState, Watch};
 use outrigger_work::{Away, Caller, NoAnswer};
@@ -110,6 +110,10 @@ impl Consumer for TopicConsumer {
             });
             deliver_until(batch, failure, |batch| self.forward(batch)).await
         })
+    }
+
+    fn start_order(&self) -> Option<&StartOrder> {
+        self.listeners.as_ref().map(|listeners| &listeners.start_order)
     }
 }
 

@@ -65,7 +65,11 @@ pub(crate) async fn listening(channel: &AppChannel) {
 }
 
 /// Requests the app's subscriptions, with retries; `None` if there is no usable response.
-pub(crate) async fn ask(channel: &Arc<AppChannel>, world: &dyn World) -> Option<Vec<Subscription>> {
+pub(crate) async fn ask(
+    channel: &Arc<AppChannel>,
+    app_id: &str,
+    world: &dyn World,
+) -> Option<Vec<Subscription>> {
     let pauses = Backoff::exponential(PAUSE_FIRST, PAUSE_MAX);
     let (mut round, mut errors) = (0_u32, 0);
     loop {
@@ -73,7 +77,7 @@ pub(crate) async fn ask(channel: &Arc<AppChannel>, world: &dyn World) -> Option<
         let result = if channel.target().protocol.is_grpc() {
             ask_grpc(channel, deadline, world).await
         } else {
-            ask_http(channel, deadline, world).await
+            ask_http(channel, app_id, deadline, world).await
         };
         match result {
             Discovery::Subscriptions(list) => {
@@ -168,9 +172,14 @@ fn from_grpc(one: pb::TopicSubscription) -> Subscription {
 }
 
 /// Asks by `GET /dapr/subscribe`.
-async fn ask_http(channel: &AppChannel, deadline: Deadline, world: &dyn World) -> Discovery {
+async fn ask_http(
+    channel: &AppChannel,
+    app_id: &str,
+    deadline: Deadline,
+    world: &dyn World,
+) -> Discovery {
     let request = Request::get(names::SUBSCRIBE_PATH).header(ACCEPT, names::JSON);
-    let request = match request.body(body::empty()) {
+    let request = match request.header(names::APP_ID, app_id).body(body::empty()) {
         Ok(request) => request,
         Err(error) => return Discovery::Refused(error.to_string()),
     };

@@ -91,7 +91,9 @@ impl EventCall<'_> {
     async fn one(&self, message: pb::TopicEventRequest) -> Result<Vec<Verdict>, Status> {
         let mut client = AppCallbackClient::new(self.service());
         let response = client.on_topic_event(self.request(message));
-        Ok(vec![of_grpc(self.counted("OnTopicEvent", response).await?.status)])
+        Ok(vec![of_grpc(
+            self.counted("/dapr.proto.runtime.v1.AppCallback/OnTopicEvent", response).await?.status,
+        )])
     }
 
     async fn many(&self, events: &[Event]) -> Result<Vec<Verdict>, Status> {
@@ -134,7 +136,10 @@ impl EventCall<'_> {
             let client = AppCallbackClient::new(self.service());
             let mut client = client.max_decoding_message_size(BULK_RESPONSE_BYTES_MAX);
             let response = client.on_bulk_topic_event(self.request(message.clone()));
-            match self.counted("OnBulkTopicEvent", response).await {
+            match self
+                .counted("/dapr.proto.runtime.v1.AppCallback/OnBulkTopicEvent", response)
+                .await
+            {
                 Err(status) if status.code() == Code::Unimplemented => {}
                 response => return response,
             }
@@ -143,7 +148,9 @@ impl EventCall<'_> {
         let mut client = client.max_decoding_message_size(BULK_RESPONSE_BYTES_MAX);
         #[expect(deprecated, reason = "apps on older SDKs know no other name")]
         let response = client.on_bulk_topic_event_alpha1(self.request(message));
-        let response = self.counted("OnBulkTopicEventAlpha1", response).await;
+        let response = self
+            .counted("/dapr.proto.runtime.v1.AppCallbackAlpha/OnBulkTopicEventAlpha1", response)
+            .await;
         older.store(response.is_ok(), Ordering::Relaxed);
         response
     }

@@ -84,6 +84,8 @@ pub(crate) struct Listeners {
     /// The open streams, by number.
     present: watch::Sender<BTreeMap<u64, StreamListener>>,
     next: AtomicU64,
+    /// Keeps the events of a stream in the order of their topic.
+    pub(super) start_order: outrigger_events::StartOrder,
     /// By delivery id.
     done: Mutex<HashMap<String, Done>>,
     /// Most events that one stream has unsettled.
@@ -113,6 +115,7 @@ impl Listeners {
         Arc::new(Self {
             present: watch::Sender::default(),
             next: AtomicU64::new(0),
+            start_order: Default::default(),
             done: Mutex::default(),
             in_flight,
             slow_waits: Semaphore::new(in_flight / 2),

@@ -176,8 +176,9 @@ impl Reconciler {
         }
         let (channel, world) = (Arc::clone(channel), Arc::clone(&self.shared.target.world));
         if self.shared.target.ask_for_subscriptions {
+            let app_id = Arc::clone(&self.shared.target.app_id);
             self.app.asking =
-                Some(Box::pin(async move { discovery::ask(&channel, &*world).await }));
+                Some(Box::pin(async move { discovery::ask(&channel, &app_id, &*world).await }));
         } else {
             self.app.set_programmatic(None);
         }

@@ -226,14 +226,17 @@ impl StreamingSubscriptions {
     }
 
     /// Ends all streams and refuses new ones. The app has `grace` to settle its events in flight.
-    pub(crate) async fn close(&self, grace: Duration) {
-        {
-            let mut open = self.open();
-            open.closed = true;
-            for topic in open.topics.values() {
-                topic.stop.send_replace(Some(grace));
-            }
+    pub(crate) fn begin_close(&self, grace: Duration) {
+        let mut open = self.open();
+        open.closed = true;
+        for topic in open.topics.values() {
+            topic.stop.send_replace(Some(grace));
         }
+    }
+
+    /// The same, and waits until they have ended.
+    pub(crate) async fn close(&self, grace: Duration) {
+        self.begin_close(grace);
         self.tasks.close();
         self.tasks.wait().await;
     }

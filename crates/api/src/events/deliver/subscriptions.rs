@@ -155,6 +155,11 @@ impl Subscriptions {
         self.apply(|desired| desired.paused = true).await;
     }
 
+    /// Ends the streams once their events in flight are settled, or after `grace`, and refuses new ones.
+    pub fn end_streams(&self, grace: Duration) {
+        self.shared.streams.begin_close(grace);
+    }
+
     /// Ends a pause.
     pub async fn resume(&self) {
         self.apply(|desired| desired.paused = false).await;

@@ -10,6 +10,7 @@
 //! and the SDKs have no admin token, so an operator's action gets an HTTP route and no method.
 
 mod body;
+mod error_metadata;
 
 pub(crate) use body::Arriving;
 
@@ -25,6 +26,7 @@ use crate::{
 };
 use body::Rest;
 use bytes::Bytes;
+use error_metadata::with_metadata_first;
 use http::{HeaderMap, Request, Response};
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
@@ -256,9 +258,7 @@ impl Call {
         host.metrics.grpc_served(path, code, took);
         access_log::grpc(&self, rpc.name, took, code, message);
         if let Some(fault) = answer.as_ref().err().and_then(Fault::of) {
-            let category =
-                if matches!(rpc.api, "publish" | "subscribe") { "pubsub" } else { rpc.api };
-            host.metrics.failed(category, fault.code());
+            host.metrics.failed(rpc.api, fault.code());
         }
         answer
     }
@@ -347,7 +347,7 @@ impl GrpcRouter {
             let answer = (rpc.serve)(call, request).await;
             // Replace the codec's `OUT_OF_RANGE` for an oversized message with an error that has a code and a remedy.
             if answer.headers().get("grpc-status").is_none_or(|status| status != "11") {
-                return answer;
+                return with_metadata_first(answer);
             }
             let limit = self.host.settings.max_body_bytes.saturating_mul(rpc.bodies);
             let message = format!("the message is larger than the {limit} bytes allowed");

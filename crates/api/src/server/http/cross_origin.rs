@@ -4,7 +4,7 @@
 //! they are.
 
 use super::{Reply, empty};
-use http::{HeaderMap, HeaderValue, Method, header, request::Parts};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts};
 
 /// The response to a preflight request from an allowed origin. `None` for all other requests, which are routed as usual
 /// and may reach an app.
@@ -16,6 +16,7 @@ pub(super) fn preflight(allowed: &[String], parts: &Parts) -> Option<Reply> {
     }
     allowed_origin(allowed, &parts.headers)?;
     let mut reply = empty();
+    *reply.status_mut() = StatusCode::OK;
     let headers = reply.headers_mut();
     allow_origin(allowed, parts, headers);
     let methods = HeaderValue::from_static("HEAD, GET, POST, PUT, PATCH, DELETE");
@@ -44,14 +45,32 @@ fn allowed_origin(allowed: &[String], headers: &HeaderMap) -> Option<HeaderValue
     if allowed.iter().any(|one| one == "*") {
         return Some(HeaderValue::from_static("*"));
     }
-    let named = allowed.iter().any(|one| one.as_bytes().eq_ignore_ascii_case(origin.as_bytes()));
-    named.then(|| origin.clone())
+    let text = origin.to_str().ok()?.to_ascii_lowercase();
+    allowed.iter().any(|one| covers(&one.to_ascii_lowercase(), &text)).then(|| origin.clone())
+}
+
+/// Whether `allowed` is `origin`. One `*` in it stands for any text, as in `https://*.example.com`.
+fn covers(allowed: &str, origin: &str) -> bool {
+    match allowed.split_once('*') {
+        Some((start, end)) => origin.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+        None => allowed == origin,
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::allow_origin;
+    use super::{allow_origin, covers};
     use http::{HeaderMap, Request, header};
+
+    #[test]
+    fn a_star_inside_an_origin_stands_for_any_text() {
+        let covered = |origin| covers("https://*.a.example", origin);
+        assert!(covered("https://shop.a.example"));
+        for other in ["https://a.example", "http://shop.a.example", "https://x.a.example.b.example"]
+        {
+            assert!(!covered(other), "{other}");
+        }
+    }
 
     #[test]
     fn cors_headers_of_an_app_are_kept() {

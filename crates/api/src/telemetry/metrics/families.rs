@@ -141,7 +141,6 @@ const fn of_component<const N: usize>(names: [&'static str; N]) -> LabelNames<N>
 }
 
 static APP: LabelNames<0> = plain([]);
-static ROUTE: LabelNames<2> = plain(["method", "path"]);
 static RESPONSE: LabelNames<3> = plain(["method", "path", "status"]);
 static STATUS: LabelNames<1> = plain(["status"]);
 static GRPC_SERVER: LabelNames<2> = plain(["grpc_server_method", "grpc_server_status"]);
@@ -161,7 +160,7 @@ static EGRESS: LabelNames<3> = of_component(["component", "success", "topic"]);
 static INGRESS: LabelNames<4> = of_component(["component", "process_status", "status", "topic"]);
 static BULK_INGRESS: LabelNames<3> = of_component(["component", "process_status", "topic"]);
 static COMPONENT: LabelNames<1> = plain(["component"]);
-static COMPONENT_FAILED: LabelNames<2> = plain(["component", "reason"]);
+static COMPONENT_FAILED: LabelNames<3> = plain(["component", "componentName", "reason"]);
 static TO_APP: LabelNames<2> = plain(["dst_app_id", "type"]);
 static FROM_APP: LabelNames<2> = plain(["src_app_id", "type"]);
 static RESPONSE_TO: LabelNames<2> = plain(["dst_app_id", "status"]);
@@ -204,7 +203,7 @@ struct BucketBounds<'a> {
 }
 
 families! {
-    http_requests: Counters<2> = "dapr_http_server_request_count", ROUTE, "HTTP requests begun";
+    http_requests: Counters<3> = "dapr_http_server_request_count", RESPONSE, "HTTP requests";
     http_responses: Counters<3> = "dapr_http_server_response_count", RESPONSE, "HTTP requests answered";
     http_latency: Histograms<3> = "dapr_http_server_latency", RESPONSE, latency_ms, "HTTP requests, in milliseconds";
     http_request_bytes: Histograms<0> = "dapr_http_server_request_bytes", APP, size_bytes, "HTTP request bodies of known length";
@@ -262,7 +261,7 @@ families! {
     bulk_ingress_latency: Histograms<3> = "dapr_component_pubsub_ingress_bulk_latencies", BULK_INGRESS, latency_ms, "Handling of bulk deliveries, in milliseconds";
     component_loaded: Counters<0> = "dapr_runtime_component_loaded", APP, "Components loaded";
     component_init: Counters<1> = "dapr_runtime_component_init_total", COMPONENT, "Components initialised";
-    component_init_failed: Counters<2> = "dapr_runtime_component_init_fail_total", COMPONENT_FAILED, "Components that failed to initialise";
+    component_init_failed: Counters<3> = "dapr_runtime_component_init_fail_total", COMPONENT_FAILED, "Components that failed to initialise";
     invoke_sent: Counters<2> = "dapr_runtime_service_invocation_req_sent_total", TO_APP, "Calls to other apps sent";
     invoke_received: Counters<2> = "dapr_runtime_service_invocation_req_recv_total", FROM_APP, "Calls from other apps received";
     invoke_answered: Counters<2> = "dapr_runtime_service_invocation_res_sent_total", RESPONSE_TO, "Calls from other apps answered";

@@ -13,6 +13,7 @@ mod labels;
 mod paths;
 pub(crate) mod policies;
 mod reports;
+mod spellings;
 #[cfg(test)]
 mod tests;
 mod workflows;
@@ -29,6 +30,7 @@ use outrigger_kernel::World;
 use paths::HttpLabels;
 use prometheus_client::registry::Registry;
 use reports::Source;
+use spellings::{category, status_label, verb};
 use std::{
     collections::HashMap,
     fmt,
@@ -90,6 +92,34 @@ impl Metrics {
         drop(apps);
         let (tables, config) = (Arc::default(), Arc::default());
         AppMetrics { node: Arc::clone(self), app, tables, config, troubled: Arc::default() }
+    }
+
+    /// Records a call from another process on the side of its callee.
+    pub fn relayed(&self, call: &outrigger_calls::Relayed<'_>) {
+        let apps = self.apps.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(callee) = apps.get(call.callee) else { return };
+        let (method, status) = (verb(call.method), call.status.as_u16());
+        let (counters, latency) = self.received(callee, &call.caller.into(), method, status);
+        counters.iter().for_each(|counter| counter.add(1));
+        latency.observe(call.took);
+    }
+
+    /// The metrics of a call on the side of its callee.
+    fn received(
+        &self,
+        callee: &AppLabels,
+        caller: &Arc<str>,
+        method: &'static str,
+        status: u16,
+    ) -> ([kinds::AtomicCounter; 3], kinds::AtomicHistogram) {
+        let families = &self.families;
+        let labels = || [method.into(), "invoke".into(), status.into()];
+        let counters = [
+            families.invoke_received.of(callee, [caller.into(), "unary".into()]),
+            families.invoke_answered.of(callee, [caller.into(), status.into()]),
+            families.client_completed.of(callee, labels()),
+        ];
+        (counters, families.client_latency.of(callee, labels()))
     }
 
     /// Everything in the Prometheus text format, version 0.0.4.
@@ -206,7 +236,7 @@ impl AppMetrics {
             let (families, app) = (&self.node.families, &self.app);
             let response = || [method.clone(), path.clone(), status.into()];
             handles::HttpHandles {
-                requests: families.http_requests.of(app, [method.clone(), path.clone()]),
+                requests: families.http_requests.of(app, response()),
                 responses: families.http_responses.of(app, response()),
                 latency: families.http_latency.of(app, response()),
                 request_bytes: families.http_request_bytes.of(app, []),
@@ -258,13 +288,13 @@ impl AppMetrics {
 
     pub(crate) fn grpc_served(&self, method: &'static str, code: tonic::Code, took: Duration) {
         let families = &self.node.families;
-        let labels = [method.into(), code_label(code).into()];
+        let labels = [method.into(), status_label(code).into()];
         self.timed(&families.grpc_completed, &families.grpc_latency, labels, took);
     }
 
     pub(crate) fn grpc_called(&self, method: &'static str, code: tonic::Code, took: Duration) {
         let families = &self.node.families;
-        let labels = [method.into(), code_label(code).into()];
+        let labels = [method.into(), status_label(code).into()];
         self.timed(&families.grpc_client_completed, &families.grpc_client_latency, labels, took);
     }
 
@@ -397,8 +427,8 @@ impl AppMetrics {
     }
 
     /// Records that a component of this type could not be initialised and is left out.
-    pub(crate) fn component_failed(&self, component: &str) {
-        let labels = [LabelValue::shared(component), "init".into()];
+    pub(crate) fn component_failed(&self, component: &str, name: &str) {
+        let labels = [LabelValue::shared(component), LabelValue::shared(name), "init".into()];
         self.node.families.component_init_failed.of(&self.app, labels).add(1);
     }
 
@@ -423,13 +453,9 @@ impl AppMetrics {
             let mut latencies = vec![families.invoke_latency.of(app, [name, status.into()])];
             let apps = self.node.apps.read().unwrap_or_else(PoisonError::into_inner);
             if let Some(callee) = apps.get(target) {
-                let labels = || [method.into(), "invoke".into(), status.into()];
-                counters.extend([
-                    families.invoke_received.of(callee, [app.name().into(), "unary".into()]),
-                    families.invoke_answered.of(callee, [app.name().into(), status.into()]),
-                    families.client_completed.of(callee, labels()),
-                ]);
-                latencies.push(families.client_latency.of(callee, labels()));
+                let (more, latency) = self.node.received(callee, app.name(), method, status);
+                counters.extend(more);
+                latencies.push(latency);
             }
             handles::CallHandles { counters, latencies }
         };
@@ -441,25 +467,12 @@ impl AppMetrics {
         });
     }
 
-    pub(crate) fn failed(&self, category: &'static str, code: &'static str) {
+    /// Counts an error of the API `api`, as allow and deny lists name it.
+    pub(crate) fn failed(&self, api: &'static str, code: &'static str) {
         if self.config.no_error_codes.load(Ordering::Relaxed) {
             return;
         }
-        self.node.families.errors.of(&self.app, [category.into(), code.into()]).add(1);
-    }
-}
-
-/// The label for a method. The set is closed, because a client may send any word as a method.
-fn verb(method: &Method) -> &'static str {
-    match method.as_str() {
-        "GET" => "GET",
-        "POST" => "POST",
-        "PUT" => "PUT",
-        "DELETE" => "DELETE",
-        "PATCH" => "PATCH",
-        "HEAD" => "HEAD",
-        "OPTIONS" => "OPTIONS",
-        _ => "other",
+        self.node.families.errors.of(&self.app, [category(api, code).into(), code.into()]).add(1);
     }
 }
 

@@ -29,45 +29,73 @@ impl HttpLabels {
         if metrics.increased_cardinality.is_none() && listed.is_empty() && has_methods {
             return Ok(None);
         }
+        let mut listed: Vec<String> =
+            listed.iter().map(|pattern| format!("/{}", pattern.trim_start_matches('/'))).collect();
+        listed.sort_unstable();
+        listed.dedup();
         let mut patterns = Router::new();
-        for pattern in listed {
-            let bad = |error: &dyn std::fmt::Display| {
+        for pattern in &listed {
+            add(&mut patterns, pattern).map_err(|error| {
                 format!("metrics.http.pathMatching: {pattern} is not used: {error}")
-            };
-            if !pattern.starts_with('/') {
-                return Err(bad(&"it must begin with a slash"));
-            }
-            // As in Dapr, `{name...}` matches the rest of the path, and so does a trailing slash.
-            let route = pattern.replace("{$}", "");
-            let route = match route.rsplit_once('{') {
-                Some((head, name)) if name.ends_with("...}") => format!("{head}{{*rest}}"),
-                _ => route,
-            };
-            let below = (pattern.ends_with('/')).then(|| format!("{route}{{*rest}}"));
-            for route in [Some(route), below].into_iter().flatten() {
-                patterns.insert(route, pattern.as_str().into()).map_err(|error| bad(&error))?;
-            }
+            })?;
+        }
+        // A path of an app also stands for its invocation, unless that has a pattern of its own.
+        for pattern in listed.iter().filter(|pattern| !pattern.starts_with(INVOKE)) {
+            drop(add(&mut patterns, &format!("{INVOKE}{{app_id}}/method{pattern}")));
         }
         Ok(Some(Self { whole: metrics.increased_cardinality, patterns, has_methods }))
     }
 
     /// The path as a label.
     pub(crate) fn path(&self, route: &'static str, path: &str) -> LabelValue {
-        match (self.patterns.at(path), self.whole) {
-            (Ok(found), _) => LabelValue::from(found.value),
-            (Err(_), None) => route.into(),
-            (Err(_), Some(true)) => LabelValue::shared(&without_keys(path)),
-            (Err(_), Some(false)) => "".into(),
+        let matching = |path: &str| self.patterns.at(path).ok().map(|found| found.value.into());
+        if let Some(pattern) = matching(path) {
+            return pattern;
         }
+        let short = without_keys(path);
+        matching(&short).unwrap_or_else(|| match self.whole {
+            None => route.into(),
+            Some(true) => LabelValue::shared(&short),
+            Some(false) => "".into(),
+        })
     }
 }
 
-/// The path as Dapr labels it: without the keys of state and secrets, and without the ids of actors.
+/// The start of the path of an invocation.
+const INVOKE: &str = "/v1.0/invoke/";
+
+/// Adds a pattern. As in Dapr, `{name...}` matches the rest of the path, and so does a trailing slash.
+fn add(patterns: &mut Router<Arc<str>>, pattern: &str) -> Result<(), String> {
+    if pattern.contains(' ') {
+        return Err("it must be a path, without a method".to_owned());
+    }
+    let route = pattern.replace("{$}", "");
+    let route = match route.rsplit_once('{') {
+        Some((head, name)) if name.ends_with("...}") => format!("{head}{{*rest}}"),
+        _ => route,
+    };
+    let below = (pattern.ends_with('/')).then(|| format!("{route}{{*rest}}"));
+    let mut routes = [Some(route), below].into_iter().flatten();
+    routes
+        .try_for_each(|route| patterns.insert(route, pattern.into()))
+        .map_err(|error| error.to_string())
+}
+
+/// The path as Dapr labels it: without the keys of state and secrets, and without the ids of actors and workflows.
 fn without_keys(path: &str) -> String {
     let segments: Vec<&str> = path.trim_start_matches('/').splitn(6, '/').collect();
     match segments[..] {
         [version, block @ ("state" | "secrets"), name, ..] => format!("/{version}/{block}/{name}"),
         [version, "actors", kind, _, what, ..] => format!("/{version}/actors/{kind}/{{id}}/{what}"),
+        [_, "workflows", _, _, "start"] => path.to_owned(),
+        [version, "workflows", component, _, ref rest @ ..] => {
+            let instance = format!("/{version}/workflows/{component}/{{instanceId}}");
+            match rest {
+                [] => instance,
+                ["raiseEvent", _] => format!("{instance}/raiseEvent/{{eventName}}"),
+                [action, ..] => format!("{instance}/{action}"),
+            }
+        }
         _ => path.to_owned(),
     }
 }
@@ -104,6 +132,30 @@ mod tests {
             labelled(Some(true), &[], "/v1.0/actors/t/1/method/m"),
             "/v1.0/actors/t/{id}/method"
         );
+    }
+
+    #[test]
+    fn a_pattern_covers_the_invocation_of_its_path() {
+        let order = "/v1.0/invoke/shop/method/orders/7";
+        let label = labelled(Some(false), &["orders/{id}", "/orders/{id}"], order);
+        assert_eq!(label, "/v1.0/invoke/{app_id}/method/orders/{id}");
+        let own = "/v1.0/invoke/{app}/method/orders/{id}";
+        assert_eq!(labelled(Some(false), &["/orders/{id}", own], order), own);
+        let store = "/v1.0/state/{store}";
+        assert_eq!(labelled(Some(false), &[store], "/v1.0/state/s/key"), store);
+    }
+
+    #[test]
+    fn the_ids_of_workflows_are_no_labels() {
+        for (path, label) in [
+            ("order/start", "order/start"),
+            ("7", "{instanceId}"),
+            ("7/purge", "{instanceId}/purge"),
+            ("7/raiseEvent/paid", "{instanceId}/raiseEvent/{eventName}"),
+        ] {
+            let found = labelled(Some(true), &[], &format!("/v1.0/workflows/dapr/{path}"));
+            assert_eq!(found, format!("/v1.0/workflows/dapr/{label}"));
+        }
     }
 
     #[test]

@@ -310,12 +310,26 @@ pub(super) struct Process {
 /// Clock ticks a second in `/proc`; a constant of the Linux interface, whatever the kernel was built with.
 const TICKS_PER_SECOND: f64 = 100.0;
 
+/// The start of this process in Unix time: the machine's start, plus the ticks since then.
+fn start_seconds() -> Option<f64> {
+    let booted = field(&fs::read_to_string("/proc/stat").ok()?, "btime")?;
+    let stat = fs::read_to_string("/proc/self/stat").ok()?;
+    let ticks: f64 = stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()?;
+    Some(booted + ticks / TICKS_PER_SECOND)
+}
+
 impl Collector for Process {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let resident = field(&status, "VmRSS:").map(|kib| kib * 1024.0);
         let found = [
             ("resident_memory_bytes", "Resident memory.", resident),
+            (
+                "virtual_memory_bytes",
+                "Virtual memory.",
+                field(&status, "VmSize:").map(|kib| kib * 1024.0),
+            ),
+            ("start_time_seconds", "The start of the process, in Unix time.", start_seconds()),
             ("threads", "Threads.", field(&status, "Threads:")),
             ("open_fds", "Open file descriptors.", open_files()),
         ];

@@ -85,7 +85,8 @@ fn the_configuration_controls_labels_and_error_codes() {
     };
     app.http_served(&served, "/orders/7");
     let text = metrics.text();
-    assert!(text.contains("_request_count{app_id=\"a\",method=\"\",path=\"/orders/{id}\"} 1"));
+    let counted = r#"_request_count{app_id="a",method="",path="/orders/{id}",status="200"} 1"#;
+    assert!(text.contains(counted), "{text}");
     assert!(!text.contains("ERR_STATE_GET"));
 }
 
@@ -96,4 +97,25 @@ fn names_are_lower_snake_case_and_unique() {
     names.sort_unstable();
     names.dedup();
     assert_eq!(names.len(), families::NAMES.len());
+}
+
+#[test]
+fn labels_have_the_values_that_dashboards_query() {
+    let metrics = Metrics::new(None, "0.0.0");
+    let app = metrics.for_app("a", "");
+    app.failed("invoke", "ERR_DIRECT_INVOKE");
+    app.failed("state", "ERR_MALFORMED_REQUEST");
+    app.grpc_served("/s/m", tonic::Code::NotFound, Duration::ZERO);
+    app.component_failed("state.redis", "store");
+    let text = metrics.text();
+    for expected in [
+        r#"category="service-invocation",error_code="ERR_DIRECT_INVOKE"} 1"#,
+        r#"category="common",error_code="ERR_MALFORMED_REQUEST"} 1"#,
+        r#"grpc_server_status="NotFound"} 1"#,
+        r#"component="state.redis",componentName="store",reason="init"} 1"#,
+        "\nprocess_start_time_seconds 1",
+        "\nprocess_virtual_memory_bytes ",
+    ] {
+        assert!(text.contains(expected), "{expected}\nin\n{text}");
+    }
 }

@@ -241,3 +241,18 @@ async fn refusals() {
     assert!(matches!(refuse(loops).await, StreamRefused::Broker(_)));
     assert!(subscriptions.list().is_empty());
 }
+
+#[tokio::test]
+async fn streams_that_are_ended_finish_their_events_and_get_no_more() {
+    let fixture = Fixture::new();
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    fixture.publish("orders", [event("1", "x")]).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "1");
+    subscriptions.end_streams(Duration::from_secs(600));
+    let another = subscriptions.open_stream(Arc::clone(&fixture.component), opening("orders"));
+    assert_eq!(another.await.err(), Some(StreamRefused::Stopping));
+    fixture.publish("orders", [event("2", "x")]).await;
+    assert!(judge.settle("1", 0));
+    assert!(fixture.soon(events.next()).await.is_none());
+}
