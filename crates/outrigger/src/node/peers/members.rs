@@ -220,7 +220,12 @@ impl Members {
                 tracing::info!(pid, "a runtime that shared the data folder is gone");
             }
         }
-        gone.iter().for_each(|process| self.sockets.remove(process));
+        for process in &gone {
+            // One of another host may have attached since it was probed.
+            if !self.sockets.is_here(process).await {
+                self.sockets.remove(process);
+            }
+        }
         Ok(())
     }
 

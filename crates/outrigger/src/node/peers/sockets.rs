@@ -175,12 +175,19 @@ impl PeerSockets {
         processes
     }
 
+    /// Whether `process` has a socket in this folder that accepts connections.
+    pub(super) async fn is_here(&self, process: &str) -> bool {
+        self.probe(process).await.is_ok()
+    }
+
+    async fn probe(&self, process: &str) -> io::Result<()> {
+        UnixStream::connect(self.short(&format!("{process}{HTTP}"))?).await.map(drop)
+    }
+
     /// Whether a process is certainly dead: its socket is missing or refuses connections. Other errors (no descriptors
     /// left, a full backlog) prove nothing.
     pub(super) async fn is_gone(&self, process: &str) -> bool {
-        let connected =
-            async { UnixStream::connect(self.short(&format!("{process}{HTTP}"))?).await };
-        match (connected.await.map_err(|error| error.kind()), self.remote()) {
+        match (self.probe(process).await.map_err(|error| error.kind()), self.remote()) {
             (Err(io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused), None) => true,
             (Err(io::ErrorKind::NotFound), Some(remote)) => remote.is_gone(process).await,
             (Err(io::ErrorKind::ConnectionRefused), Some(remote)) => {

@@ -308,6 +308,8 @@ impl RemoteStore {
             let (Attachment { host, outgoing, detached, .. }, time) =
                 (&*attachment, (&*self.world, timeout));
             tokio::select! {
+                biased;
+                () = self.stop.cancelled() => return,
                 () = streams::exchange_heartbeats(from, outgoing, on_heartbeat, time, &self.stop) => {
                     tracing::warn!(host, "the host of the store does not answer; connecting again");
                     self.hosts.reconnect(host);
