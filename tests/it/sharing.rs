@@ -332,6 +332,44 @@ fn events_that_a_killed_process_held_are_delivered_again() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn the_dispatcher_stops_and_the_handlers_of_others_run_once() -> Result<()> {
+    let data = Folder::new("sharing-stop")?;
+    let slow = App::start(|incoming| {
+        let limit = wait::WaitLimit::of(Duration::from_secs(3));
+        while incoming.path == "/on/t" && !limit.is_over() {
+            limit.pause();
+        }
+        match incoming.path.as_str() {
+            "/dapr/subscribe" => {
+                Reply::json(&outrigger_tests::app::subscriptions("pubsub", &["t"]))
+            }
+            _ => Reply::verdict("SUCCESS"),
+        }
+    })?;
+    let apps = [App::subscriber("pubsub", &["t"])?, slow, App::subscriber("pubsub", &["t"])?];
+    let start = |app: &App| {
+        let start = sidecar("worker", &data).app_port(app.port);
+        start.flag("--dapr-graceful-shutdown-seconds", "60").ready()
+    };
+    let (mut nodes, mut count) = (apps.iter().map(start).collect::<Result<Vec<_>>>()?, 0);
+    let taken = || apps.each_ref().map(|app| app.bodies("/on/t").len());
+    eventually("all work", || {
+        nodes[2].post("/v1.0/publish/pubsub/t", &json!(1)).ok()?;
+        count += 1;
+        (!taken().contains(&0)).then_some(())
+    });
+    ensure!(nodes[0].stop()?.success());
+    nodes[2].post("/v1.0/publish/pubsub/t", &json!("last"))?;
+    let has_last = |app: &App| app.bodies("/on/t").iter().any(|event| event["data"] == "last");
+    eventually("the last", || {
+        (apps.iter().any(has_last) && taken().iter().sum::<usize>() > count).then_some(())
+    });
+    ensure!(taken().iter().sum::<usize>() == count + 1, "{:?} of {count}", taken());
+    ensure!(!nodes[0].log().contains("took this group over"));
+    Ok(())
+}
+
 /// The writes that were acknowledged to the load.
 #[derive(Default)]
 struct Ledger {

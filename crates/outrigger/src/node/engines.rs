@@ -18,6 +18,7 @@ use crate::{
     },
     topic_tail,
 };
+use futures_util::future::join_all;
 use outrigger_api::metrics::{ClusterReport, EngineReport, FolderReport};
 use outrigger_connectors::postgres;
 use outrigger_coordination::SharedLimits;
@@ -308,12 +309,11 @@ impl Engines {
 
     /// Flushes pending writes and releases the folder.
     pub(crate) async fn close(&self, grace: Duration) {
-        let opened =
-            std::mem::take(&mut *self.opened.lock().unwrap_or_else(PoisonError::into_inner));
-        for broker in opened.brokers.values() {
-            broker.close(grace).await;
-        }
-        drop((opened.brokers, opened.memory));
+        // They stay known while they close: a process that found none would take over groups with events in flight.
+        let opened = || self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let brokers: Vec<_> = opened().brokers.values().cloned().collect();
+        join_all(brokers.iter().map(|broker| broker.close(grace))).await;
+        drop((brokers, std::mem::take(&mut *opened())));
         if let Some(limits) = self.limits.get() {
             limits.close().await;
         }

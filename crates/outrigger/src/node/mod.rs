@@ -422,7 +422,20 @@ impl Node {
     pub(crate) async fn stop_intake(&self, deadline: Deadline) {
         let sidecars = self.sidecars().clone();
         let grace = deadline.remaining(self.world.mono());
-        join_all(sidecars.iter().map(|one| one.stop_intake(grace))).await;
+        let stopping = join_all(sidecars.iter().map(|one| one.stop_intake(grace)));
+        join(stopping, async { sidecars.iter().for_each(|one| self.hand_over_groups(one, grace)) })
+            .await;
+    }
+
+    /// Begins to close the brokers of `app`, so that the events which this process has dispatched to others get all of
+    /// `grace` too. Closing the store waits for them.
+    fn hand_over_groups(&self, app: &Sidecar, grace: Duration) {
+        for pubsub in app.host().components.load().pubsub.values() {
+            if let AnyBroker::Embedded(broker) = pubsub.broker.clone() {
+                let closing = async move { broker.close(grace).await };
+                drop(self.world.spawn("closing broker", Box::pin(closing)));
+            }
+        }
     }
 
     /// Waits until no app has a call in flight, or until `deadline`. Two idle checks in a row are needed, since a

@@ -116,6 +116,8 @@ impl Reconciler {
             self.shared.streams.set_routes(routes.collect());
             self.shared.progress.send_replace(Progress { number: desired.number, settled });
             tokio::select! {
+                // A shutdown also ends subscriptions, which is not unexpected.
+                biased;
                 changed = changes.changed() => if changed.is_err() { return },
                 () = changed(&mut desired.health) => {}
                 () = finished(&mut self.retry_timer) => {}
