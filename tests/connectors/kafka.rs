@@ -1,38 +1,38 @@
-//! Tests specific to Kafka. The conformance tests of brokers are in `pubsub.rs`.
+//! Tests specific to Kafka. The conformance tests of brokers are in `pubsub.rs`, and what operators do is in
+//! `kafka_operations.rs`.
 
-use crate::component::{component, due, unknown_host, world};
+use crate::component::{component, due, world};
 use bytes::Bytes;
-use krafka::consumer::{AutoOffsetReset, ConsumerRecord};
+use futures_util::future::join_all;
 use outrigger_bindings::{Event, Handler, Request};
 use outrigger_connectors::{bindings, kafka::KafkaBroker};
-use outrigger_events::{ExternalBroker, NewMessage, PublishError, Reader, Received};
+use outrigger_events::{ExternalBroker, NewMessage, Reader, Received};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_tests::{
-    App as HttpApp, Start, eventually, ports,
-    servers::{
-        Kafka,
-        kafka::{GUEST, Listener, USER},
-    },
-    wait::{SOON, Stopwatch},
+    App as HttpApp, Start, eventually,
+    servers::{Kafka, kafka::Listener},
+    wait::SOON,
+};
+use rdkafka::{
+    Message, Offset, TopicPartitionList,
+    consumer::{BaseConsumer, Consumer},
+    message::{Headers, OwnedMessage},
+    producer::{FutureProducer, FutureRecord, Producer},
 };
 use serde_json::json;
 use std::{
-    collections::BTreeSet,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 /// On a busy machine a broker that has just started takes longer than the default allows.
 pub(crate) const SLOW_BROKER: (&str, &str) = ("deliveryTimeout", "30s");
 
-fn server() -> &'static Kafka {
+pub(crate) fn server() -> &'static Kafka {
     Kafka::shared().unwrap()
 }
 
-fn broker(entries: &[(&str, &str)]) -> Result<KafkaBroker, String> {
+pub(crate) fn broker(entries: &[(&str, &str)]) -> Result<KafkaBroker, String> {
     component("pubsub.kafka", &[entries, &[SLOW_BROKER]].concat(), |settings, means| {
         KafkaBroker::new(settings, means).map_err(|issue| issue.to_string())
     })
@@ -44,20 +44,20 @@ fn open_broker(server: &Kafka) -> Arc<KafkaBroker> {
     )
 }
 
-fn message(text: impl Into<Bytes>, metadata: &[(&str, &str)]) -> NewMessage {
+pub(crate) fn message(text: impl Into<Bytes>, metadata: &[(&str, &str)]) -> NewMessage {
     let metadata = metadata.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     NewMessage { data: text.into(), metadata: metadata.collect(), ..NewMessage::default() }
 }
 
 /// Waits up to a minute for `work`.
-async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
+pub(crate) async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
     let deadline = Deadline::after(&*world(), Duration::from_secs(60));
     let answer = within(&*world(), deadline, work).await;
     answer.unwrap_or_else(|_| panic!("waited in vain for {what}"))
 }
 
 /// Publishes a message, and retries until it succeeds.
-async fn publishes_soon(broker: &KafkaBroker, topic: &str) {
+pub(crate) async fn publishes_soon(broker: &KafkaBroker, topic: &str) {
     soon("a publish", async {
         while broker.publish(topic, vec![message("probe", &[])], due()).await.is_err() {
             world().sleep(Duration::from_millis(100)).await;
@@ -67,7 +67,7 @@ async fn publishes_soon(broker: &KafkaBroker, topic: &str) {
 }
 
 /// Reads `count` messages and settles them.
-async fn read(reader: &dyn Reader, count: usize) -> Vec<Received> {
+pub(crate) async fn read(reader: &dyn Reader, count: usize) -> Vec<Received> {
     let mut all = Vec::new();
     while all.len() < count {
         let next = soon("the next message", reader.next(count - all.len())).await.unwrap();
@@ -78,16 +78,26 @@ async fn read(reader: &dyn Reader, count: usize) -> Vec<Received> {
 }
 
 /// The records as another Kafka client sees them.
-async fn seen(server: &Kafka, topic: &str, count: usize) -> Vec<ConsumerRecord> {
-    let client = krafka::Kafka::builder(server.addresses(Listener::Open)).connect().await.unwrap();
-    let consumer = client.consumer_without_group().auto_offset_reset(AutoOffsetReset::Earliest);
-    let consumer = consumer.build().await.unwrap();
-    consumer.subscribe([topic]).await.unwrap();
-    let mut all = Vec::new();
-    while all.len() < count {
-        all.extend(soon("a record", consumer.poll(Duration::from_secs(5))).await.unwrap());
+fn seen(server: &Kafka, topic: &str, count: usize) -> Vec<OwnedMessage> {
+    let consumer: BaseConsumer = server.client().set("group.id", "unused").create().unwrap();
+    let metadata = consumer.fetch_metadata(Some(topic), SOON).unwrap();
+    let mut all = TopicPartitionList::new();
+    for partition in metadata.topics()[0].partitions() {
+        all.add_partition_offset(topic, partition.id(), Offset::Beginning).unwrap();
     }
-    all
+    consumer.assign(&all).unwrap();
+    (0..count).map(|_| consumer.poll(SOON).unwrap().unwrap().detach()).collect()
+}
+
+/// A reader of `topic` in a group of the same name, with more settings.
+async fn reader_with(topic: &str, entries: &[(&str, &str)]) -> Result<Arc<dyn Reader>, String> {
+    let brokers = server().addresses(Listener::Open);
+    let broker = broker(&[&[("brokers", &*brokers)], entries].concat())?;
+    broker.read(topic, topic, "m").await.map_err(|error| error.to_string())
+}
+
+async fn texts(reader: &dyn Reader, count: usize) -> Vec<Bytes> {
+    read(reader, count).await.into_iter().map(|one| one.data).collect()
 }
 
 #[tokio::test]
@@ -95,7 +105,7 @@ async fn keys_and_headers_match_dapr() {
     let server = server();
     server.topic("headers", 4).await.unwrap();
     let broker = open_broker(server);
-    let reader = broker.read("headers", "shop", "m").await.unwrap();
+    let reader = broker.read("headers", "headers", "m").await.unwrap();
     let keyed = message("one", &[("partitionKey", "a"), ("color", "blue")]);
     let text = r#"{"id":"1","partitionkey":"b"}"#;
     let content_type = "application/cloudevents+json".to_owned();
@@ -103,12 +113,15 @@ async fn keys_and_headers_match_dapr() {
     let placed = message("three", &[("partitionNumber", "3")]);
     broker.publish("headers", vec![keyed, event, placed], due()).await.unwrap();
 
-    let records = seen(server, "headers", 3).await;
-    let of = |text: &str| records.iter().find(|one| one.value_str() == Some(text)).unwrap();
-    assert_eq!(of("one").key_str(), Some("a"));
-    assert_eq!(of("one").header_str("color"), Some("blue"));
-    assert_eq!(of(text).key_str(), Some("b"));
-    assert_eq!((of("three").key_str(), of("three").partition), (None, 3));
+    let records = seen(server, "headers", 3);
+    let of =
+        |text: &str| records.iter().find(|one| one.payload() == Some(text.as_bytes())).unwrap();
+    // The FNV-1a hash of "a" is -468965076.
+    assert_eq!((of("one").key(), of("one").partition()), (Some(&b"a"[..]), 468_965_076 % 4));
+    let color = of("one").headers().unwrap().iter().find(|header| header.key == "color");
+    assert_eq!(color.unwrap().value, Some(&b"blue"[..]));
+    assert_eq!(of(text).key(), Some(&b"b"[..]));
+    assert_eq!((of("three").key(), of("three").partition()), (None, 3));
 
     let got = read(&*reader, 3).await;
     let one = got.iter().find(|one| &*one.data == b"one").unwrap();
@@ -118,10 +131,10 @@ async fn keys_and_headers_match_dapr() {
         [metadata_of("__key"), metadata_of("color"), metadata_of("__topic")],
         ["a", "blue", "headers"]
     );
-    assert_eq!(metadata_of("__partition"), expected.partition.to_string());
-    assert_eq!(metadata_of("__offset"), expected.offset.to_string());
-    assert_eq!(metadata_of("__timestamp"), expected.timestamp.to_string());
-    assert_eq!(one.lane, Some(u64::from(expected.partition.unsigned_abs())));
+    assert_eq!(metadata_of("__partition"), expected.partition().to_string());
+    assert_eq!(metadata_of("__offset"), expected.offset().to_string());
+    assert_eq!(metadata_of("__timestamp"), expected.timestamp().to_millis().unwrap().to_string());
+    assert_eq!(one.lane, Some(u64::from(expected.partition().unsigned_abs())));
 }
 
 #[tokio::test]
@@ -129,7 +142,7 @@ async fn a_group_resumes_at_the_oldest_unacknowledged_message() {
     let server = server();
     server.topic("gaps", 1).await.unwrap();
     let broker = open_broker(server);
-    let reader = broker.read("gaps", "shop", "m").await.unwrap();
+    let reader = broker.read("gaps", "gaps", "m").await.unwrap();
     let messages = (0..5).map(|number| message(number.to_string(), &[])).collect();
     broker.publish("gaps", messages, due()).await.unwrap();
     let mut got = Vec::new();
@@ -140,234 +153,156 @@ async fn a_group_resumes_at_the_oldest_unacknowledged_message() {
     let done = [0, 1, 3, 4].map(|number: usize| got[number].receipt).to_vec();
     reader.settle(done).await.unwrap();
     reader.give_back(Vec::new()).await;
-    let next = broker.read("gaps", "shop", "m").await.unwrap();
+    let next = broker.read("gaps", "gaps", "m").await.unwrap();
     let texts: Vec<Bytes> = read(&*next, 3).await.into_iter().map(|one| one.data).collect();
     assert_eq!(texts, ["2", "3", "4"]);
 }
 
-/// The messages that the members of one group have read.
-#[derive(Clone, Default)]
-struct Group(Arc<Mutex<BTreeSet<Bytes>>>);
+#[tokio::test]
+async fn null_is_a_tombstone_and_an_empty_value_is_none() {
+    let server = server();
+    server.topic("tombstones", 1).await.unwrap();
+    let reader = reader_with("tombstones", &[]).await.unwrap();
+    let messages = ["null", "", "\"null\""].map(|text| message(text, &[("partitionKey", "a")]));
+    open_broker(server).publish("tombstones", messages.into(), due()).await.unwrap();
+    let records = seen(server, "tombstones", 2);
+    assert_eq!((records[0].payload(), records[1].payload()), (None, Some(&b""[..])));
+    assert_eq!(texts(&*reader, 3).await, ["null", "", "\"null\""]);
+}
 
-impl Group {
-    /// Reads until `stop` is set, and leaves the group gracefully.
-    async fn member(&self, broker: &KafkaBroker, topic: &str, stop: &AtomicBool) {
-        let reader = soon("a reader", broker.read(topic, "shop", "m")).await.unwrap();
-        while !stop.load(Relaxed) {
-            let pause = Deadline::after(&*world(), Duration::from_millis(100));
-            if let Ok(next) = within(&*world(), pause, reader.next(20)).await {
-                let next = next.unwrap();
-                self.0.lock().unwrap().extend(next.iter().map(|one| one.data.clone()));
-                reader.settle(next.iter().map(|one| one.receipt).collect()).await.unwrap();
-            }
-        }
-        reader.give_back(Vec::new()).await;
+#[tokio::test]
+async fn messages_are_stored_in_the_compression_that_is_asked_for() {
+    let (server, text) = (server(), "a".repeat(1_000));
+    let brokers = server.addresses(Listener::Open);
+    // In the order of their numbers in the format of a record batch.
+    let cases = ["none", "gzip", "snappy", "lz4", "zstd"].into_iter().enumerate();
+    join_all(cases.map(async |(number, compression)| {
+        let topic = format!("compressed-{compression}");
+        server.topic(&topic, 1).await.unwrap();
+        let broker = broker(&[("brokers", &brokers), ("compression", compression)]).unwrap();
+        let reader = broker.read(&topic, &topic, "m").await.unwrap();
+        broker.publish(&topic, vec![message(text.clone(), &[])], due()).await.unwrap();
+        assert_eq!(texts(&*reader, 1).await, [&*text]);
+        assert_eq!(usize::from(server.segment(&topic).unwrap()[22] & 7), number, "{compression}");
+    }))
+    .await;
+}
+
+#[tokio::test]
+async fn aborted_transactions_are_left_out_on_request() {
+    let server = server();
+    server.topic("aborted", 1).await.unwrap();
+    let producer: FutureProducer = server.client().set("transactional.id", "t").create().unwrap();
+    producer.init_transactions(SOON).unwrap();
+    for text in ["aborted", "committed"] {
+        producer.begin_transaction().unwrap();
+        producer.send(FutureRecord::<(), _>::to("aborted").payload(text), SOON).await.unwrap();
+        let end = if text == "aborted" {
+            Producer::abort_transaction
+        } else {
+            Producer::commit_transaction
+        };
+        end(&producer, SOON).unwrap();
     }
+    let oldest = ("initialOffset", "oldest");
+    let all = reader_with("aborted", &[oldest, ("consumerGroup", "all")]).await.unwrap();
+    assert_eq!(texts(&*all, 2).await, ["aborted", "committed"]);
+    let some = reader_with("aborted", &[oldest, ("isolationLevel", "read_committed")]).await;
+    assert_eq!(texts(&*some.unwrap(), 1).await, ["committed"]);
+}
 
-    /// Waits until all of `texts` were read.
-    async fn has(&self, texts: &BTreeSet<Bytes>) {
-        soon("all messages", async {
-            while !self.0.lock().unwrap().is_superset(texts) {
-                world().sleep(Duration::from_millis(10)).await;
-            }
-        })
-        .await;
+#[tokio::test]
+async fn a_member_that_cannot_join_for_its_strategy_says_why() {
+    server().topic("strategies", 2).await.unwrap();
+    let with = async |strategy| {
+        let entries =
+            [("consumerGroupRebalanceStrategy", strategy), ("heartbeatInterval", "200ms")];
+        reader_with("strategies", &entries).await
+    };
+    let _sticky = [with("sticky").await.unwrap(), with("sticky").await.unwrap()];
+    let Err(error) = with("range").await else { panic!("it has joined") };
+    assert!(error.contains("the same consumerGroupRebalanceStrategy"), "{error}");
+}
+
+#[tokio::test]
+async fn a_new_group_skips_old_messages_but_not_those_of_a_partition_that_is_added() {
+    let server = server();
+    server.topic("later", 1).await.unwrap();
+    let publisher = open_broker(server);
+    let publish = async |text, partition| {
+        let one = message(text, &[("partitionNumber", partition)]);
+        publisher.publish("later", vec![one], due()).await
+    };
+    publish("old", "0").await.unwrap();
+    reader_with("later", &[]).await.unwrap().give_back(Vec::new()).await;
+    assert!(publish("early", "1").await.unwrap_err().is_refusal());
+    server.grow("later", 2).await.unwrap();
+    // The publisher does not wait for its next refresh of the metadata.
+    publish("added", "1").await.unwrap();
+    publish("new", "0").await.unwrap();
+    let mut got = texts(&*reader_with("later", &[]).await.unwrap(), 2).await;
+    got.sort();
+    assert_eq!(got, ["added", "new"]);
+}
+
+/// Only the leader of a group assigns partitions, and it does not watch the topics of the others.
+#[tokio::test]
+async fn a_partition_is_followed_in_a_group_whose_leader_reads_another_topic() {
+    let server = server();
+    let entries = [
+        ("consumerGroup", "mixed"),
+        ("heartbeatInterval", "200ms"),
+        ("clientConnectionTopicMetadataRefreshInterval", "300ms"),
+    ];
+    let mut readers = Vec::new();
+    for topic in ["mixed-a", "mixed-b"] {
+        server.topic(topic, 1).await.unwrap();
+        readers.push(reader_with(topic, &entries).await.unwrap());
+    }
+    for partition in [1, 2] {
+        server.grow("mixed-b", partition + 1).await.unwrap();
+        let one = message("added", &[("partitionNumber", &partition.to_string())]);
+        open_broker(server).publish("mixed-b", vec![one], due()).await.unwrap();
+        assert_eq!(texts(&*readers[1], 1).await, ["added"]);
     }
 }
 
 #[tokio::test]
-async fn no_message_is_lost_while_members_join_and_leave() {
+async fn a_partition_moves_after_its_message_in_hand_and_nothing_more_of_it_begins() {
     let server = server();
-    server.topic("rolling", 6).await.unwrap();
-    let broker = open_broker(server);
-    let (group, last) = (Group::default(), AtomicBool::new(false));
-    let publishing = async {
-        let mut sent = BTreeSet::new();
-        for number in 0..600 {
-            let text: Bytes = number.to_string().into();
-            let key = (number % 50).to_string();
-            let one = message(text.clone(), &[("partitionKey", &key)]);
-            broker.publish("rolling", vec![one], due()).await.unwrap();
-            sent.insert(text);
-            world().sleep(Duration::from_millis(5)).await;
+    server.topic("moving", 2).await.unwrap();
+    let quick = [("heartbeatInterval", "200ms")];
+    let first = reader_with("moving", &quick).await.unwrap();
+    let placed = |n: usize| message((n / 2).to_string(), &[("partitionNumber", ["0", "1"][n % 2])]);
+    open_broker(server).publish("moving", (0..4).map(placed).collect(), due()).await.unwrap();
+    let mut held = Vec::new();
+    while held.len() < 4 {
+        held.extend(soon("a message", first.next(4)).await.unwrap());
+    }
+    let (begun, waiting): (Vec<_>, Vec<_>) = held.iter().partition(|one| one.data == "0");
+    assert!(begun.iter().all(|one| first.begin(one.receipt)));
+    let finishing = soon("the revocation", async {
+        while first.begin(waiting[0].receipt) {
+            first.put_off(waiting[0].receipt);
+            world().sleep(Duration::from_millis(10)).await;
         }
-        group.has(&sent).await;
-        last.store(true, Relaxed);
-    };
-    let rolling = async {
-        for _ in 0..3 {
-            let stop = AtomicBool::new(false);
-            let staying = async {
-                world().sleep(Duration::from_millis(700)).await;
-                stop.store(true, Relaxed);
-            };
-            tokio::join!(group.member(&broker, "rolling", &stop), staying);
-        }
-    };
-    // The group exists before anything is published: a new group starts at the next message.
-    drop(broker.read("rolling", "shop", "m").await.unwrap());
-    tokio::join!(publishing, rolling, group.member(&broker, "rolling", &last));
-}
-
-/// Publishes and reads while a broker is killed. A single broker is restarted; in a cluster the others take over.
-async fn outage(brokers: usize) {
-    let mut server = Kafka::start(brokers).unwrap();
-    server.topic("outage", 3).await.unwrap();
-    let broker = open_broker(&server);
-    let (group, stop, over) = (Group::default(), AtomicBool::new(false), AtomicBool::new(false));
-    drop(broker.read("outage", "shop", "m").await.unwrap());
-    let publishing = async {
-        let mut sent = BTreeSet::new();
-        let mut number = 0;
-        while !over.load(Relaxed) || number % 100 != 0 {
-            number += 1;
-            let text: Bytes = number.to_string().into();
-            match broker.publish("outage", vec![message(text.clone(), &[])], due()).await {
-                Ok(()) => drop(sent.insert(text)),
-                Err(PublishError::Unavailable(_) | PublishError::Unknown(_)) => {}
-                Err(other) => panic!("{other}"),
-            }
-        }
-        sent
-    };
-    let breaking = async {
-        world().sleep(Duration::from_secs(1)).await;
-        // A broker whose only disk is full stops, and clients see the same as here.
-        let addresses = server.addresses(Listener::Open);
-        let entries = [("brokers", &*addresses), ("deliveryTimeout", "2s")];
-        let brief = component("pubsub.kafka", &entries, KafkaBroker::new).unwrap();
-        publishes_soon(&brief, "outage").await;
-        server.kill(0);
-        if brokers == 1 {
-            let published = brief.publish("outage", vec![message("probe", &[])], due()).await;
-            let error = published.unwrap_err().to_string();
-            assert!(error.contains("log.dirs") && error.contains("tried.yaml:1"), "{error}");
-        }
-        let killed = tokio::task::spawn_blocking(move || {
-            if brokers == 1 {
-                server.restart(0).unwrap();
-            }
-            server
-        });
-        let server = killed.await.unwrap();
-        over.store(true, Relaxed);
-        server
-    };
-    let checking = async {
-        let (sent, _server) = tokio::join!(publishing, breaking);
-        group.has(&sent).await;
-        stop.store(true, Relaxed);
-    };
-    tokio::join!(group.member(&broker, "outage", &stop), checking);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn acknowledged_messages_survive_a_broker_restart() {
-    outage(1).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "three brokers take a minute on a small machine"]
-async fn one_broker_of_three_may_fail() {
-    outage(3).await;
+        world().sleep(Duration::from_millis(500)).await;
+        first.settle(begun.iter().map(|one| one.receipt).collect()).await.unwrap();
+    });
+    let (second, ()) = tokio::join!(reader_with("moving", &quick), finishing);
+    assert_eq!(texts(&*second.unwrap(), 1).await, ["1"]);
+    assert_eq!(texts(&*first, 1).await, ["1"]);
+    assert!(waiting.iter().all(|one| !first.begin(one.receipt)));
 }
 
 #[tokio::test]
-async fn every_login_and_tls_mode_works() {
-    let server = server();
-    server.topic("logins", 1).await.unwrap();
-    let trusted = server.certificate().unwrap();
-    let key = server.key().unwrap();
-    let login = |mechanism| {
-        vec![
-            ("authType", "password"),
-            ("saslUsername", USER.0),
-            ("saslPassword", USER.1),
-            ("saslMechanism", mechanism),
-        ]
-    };
-    let ways = [
-        (Listener::Login, [login("PLAIN"), vec![("disableTls", "true")]].concat()),
-        (Listener::Login, [login("SHA-256"), vec![("disableTls", "true")]].concat()),
-        (Listener::Both, [login("SHA-512"), vec![("caCert", &*trusted)]].concat()),
-        (Listener::Both, [login("PLAIN"), vec![("skipVerify", "true")]].concat()),
-        (Listener::Tls, vec![("authType", "certificate"), ("caCert", &*trusted)]),
-        (
-            Listener::Tls,
-            vec![
-                ("authType", "mtls"),
-                ("caCert", &*trusted),
-                ("clientCert", &*trusted),
-                ("clientKey", &*key),
-            ],
-        ),
-    ];
-    for (listener, mut entries) in ways {
-        let addresses = server.addresses(listener);
-        entries.push(("brokers", &addresses));
-        let broker = broker(&entries).unwrap();
-        let published = broker.publish("logins", vec![message("hello", &[])], due()).await;
-        published.unwrap_or_else(|error| panic!("{listener:?}, {}: {error}", entries[0].1));
+async fn a_name_that_no_topic_can_have_is_refused() {
+    let broker = open_broker(server());
+    for topic in ["^.*".to_owned(), "a".repeat(600), "a\0b".to_owned()] {
+        let error = broker.publish(&topic, vec![message("a", &[])], due()).await.unwrap_err();
+        assert!(error.is_refusal() && error.to_string().contains("249 letters"), "{error}");
+        assert!(broker.read(&topic, "names", "m").await.is_err());
     }
-}
-
-#[tokio::test]
-async fn errors_name_cause_and_remedy() {
-    let server = server();
-    let trusted = server.certificate().unwrap();
-    let (login, tls, open) = (
-        server.addresses(Listener::Login),
-        server.addresses(Listener::Tls),
-        server.addresses(Listener::Open),
-    );
-    let other_name = tls.replace("localhost", "127.0.0.1");
-    let password = |mechanism| {
-        vec![
-            ("brokers", &*login),
-            ("saslUsername", USER.0),
-            ("saslPassword", "secret word"),
-            ("saslMechanism", mechanism),
-            ("disableTls", "true"),
-        ]
-    };
-    let certificate =
-        |at| vec![("brokers", at), ("authType", "certificate"), ("caCert", &*trusted)];
-    let guest = vec![
-        ("brokers", &*login),
-        ("saslUsername", GUEST),
-        ("saslPassword", USER.1),
-        ("disableTls", "true"),
-    ];
-    let unknown = format!("{}:9092", unknown_host());
-    let closed = format!("127.0.0.1:{}", ports::free());
-    let wrong = [
-        (guest.clone(), "kafka-acls --topic"),
-        (password("PLAIN"), "check saslUsername"),
-        (password("SHA-256"), "check saslUsername"),
-        (certificate(&other_name), "another name"),
-        (certificate(&open), "speaks no TLS"),
-        (vec![("brokers", &*unknown)], "no host of that name"),
-        (vec![("brokers", &*closed)], "nothing listens"),
-        (vec![("brokers", &*open)], "no such topic"),
-    ];
-    for (entries, remedy) in wrong {
-        let broker = broker(&entries).unwrap();
-        let started = Stopwatch::start();
-        let error = broker.publish("missing", vec![message("hello", &[])], due()).await;
-        let (error, took) = (error.unwrap_err().to_string(), started.elapsed());
-        assert!(error.contains(remedy) && !error.contains("secret word"), "{remedy}: {error}");
-        assert!(error.contains("tried.yaml:1") && !error.contains(USER.1), "{error}");
-        assert!(took < SOON, "{error}: {took:?}");
-        let Err(error) = broker.read("missing", "shop", "m").await else { panic!("{remedy}") };
-        assert!(error.to_string().contains(remedy), "{remedy}: {error}");
-    }
-    // A topic that the user sees, and may not read.
-    server.topic("write-only", 1).await.unwrap();
-    server.let_guest_write("write-only").await.unwrap();
-    let writer = broker(&guest).unwrap();
-    publishes_soon(&writer, "write-only").await;
-    let Err(error) = writer.read("write-only", "shop", "m").await else { panic!("it reads") };
-    assert!(error.to_string().contains("kafka-acls --topic"), "{error}");
 }
 
 /// An app that fails once.
@@ -471,8 +406,8 @@ async fn values_are_avro_in_the_topic_and_json_in_the_app() -> anyhow::Result<()
         // {"a":27,"b":"foo"}
         assert_eq!(event["data_base64"], "eyJhIjoyNywiYiI6ImZvbyJ9");
     }
-    for record in &seen(server, "avro", 3).await[1..] {
-        assert_eq!(record.value.as_deref(), Some(&b"\0\0\0\0\x01\x36\x06foo"[..]));
+    for record in &seen(server, "avro", 3)[1..] {
+        assert_eq!(record.payload(), Some(&b"\0\0\0\0\x01\x36\x06foo"[..]));
     }
     Ok(())
 }

@@ -7,6 +7,8 @@ mod encryption;
 mod engine_postgres;
 mod engine_postgres_node;
 mod kafka;
+mod kafka_logins;
+mod kafka_operations;
 mod kubernetes;
 mod locks;
 mod metadata;

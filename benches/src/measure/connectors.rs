@@ -3,6 +3,8 @@
 //! Both do the same work in one process, alternately, on the same kind of connection: one that all clients share, and a
 //! pool of 8 for writes to PostgreSQL. A connector's memory is measured in a process that does nothing else.
 
+mod kafka;
+
 use crate::{
     load::Sample,
     process::memory_kib,
@@ -11,25 +13,17 @@ use crate::{
 };
 use anyhow::{Context, Result, anyhow};
 use deadpool_postgres::{Manager, Pool};
-use krafka::{
-    Record,
-    producer::{Acks, Producer},
-};
 use outrigger_connectors::{ConnectorContext, pubsub, state};
 use outrigger_events::NewMessage;
 use outrigger_kernel::{BoxFuture, Deadline, TokioWorld};
 use outrigger_resources::{Body, Issue, Settings};
 use outrigger_state::{Change, ExternalStore, Set};
-use outrigger_tests::servers::{Kafka, Nats, Postgres, Redis, kafka::Listener};
+use outrigger_tests::servers::{Nats, Postgres, Redis};
 use redis::aio::MultiplexedConnection;
 use std::{
-    collections::BTreeMap,
     path::Path,
     process::Command,
-    sync::{
-        Arc,
-        atomic::{AtomicI32, Ordering::Relaxed},
-    },
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::runtime::Runtime;
@@ -41,7 +35,6 @@ const ROUND: Duration = Duration::from_millis(700);
 const KEYS: usize = 1_000;
 const VALUE: &[u8] = &[b'7'; 200];
 const POOL: usize = 8;
-const PARTITIONS: i32 = 3;
 const TOPIC: &str = "measured.topic";
 
 /// One operation on the given key.
@@ -91,15 +84,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let client = runtime.block_on(async_nats::connect(nats.address()))?;
     compare("pubsub.jetstream, publishing", &ours, &nats_publishes(client))?;
 
-    let kafka = Kafka::start(1)?;
-    runtime.block_on(kafka.topic(TOPIC, PARTITIONS))?;
-    let brokers = kafka.addresses(Listener::Open);
-    let ours = publishes("pubsub.kafka", "brokers", &brokers)?;
-    let producer = runtime.block_on(async {
-        let client = krafka::Kafka::builder(&brokers).connect().await?;
-        client.producer().acks(Acks::All).linger(Duration::ZERO).build().await
-    })?;
-    compare("pubsub.kafka, publishing", &ours, &kafka_sends(producer))?;
+    figures.extend(kafka::run(&runtime, &world)?);
 
     for (kind, entry, value) in [
         ("state.redis", "redisHost", redis.address()),
@@ -134,11 +119,11 @@ pub(crate) fn alone(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Hands a component with one entry to `open`.
+/// Hands a component with these entries to `open`.
 fn component<T>(
     world: &Arc<TokioWorld>,
     kind: &str,
-    (entry, value): (&str, &str),
+    entries: &[(&str, &str)],
     open: impl FnOnce(&Settings<'_>, &ConnectorContext) -> Result<Option<T>, Issue>,
 ) -> Result<T> {
     let text = format!(
@@ -148,7 +133,7 @@ fn component<T>(
     let Some(Body::Component(component)) = found.into_iter().next().map(|found| found.body) else {
         return Err(anyhow!("this is no component: {text}"));
     };
-    let values = BTreeMap::from([(entry.to_owned(), value.to_owned())]);
+    let values = entries.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
     let context = ConnectorContext {
         world: Arc::<TokioWorld>::clone(world),
         component: "measured".into(),
@@ -168,7 +153,9 @@ fn open_state(
     entry: &str,
     value: &str,
 ) -> Result<Arc<dyn ExternalStore>> {
-    component(world, kind, (entry, value), |settings, context| state::open(kind, settings, context))
+    component(world, kind, &[(entry, value)], |settings, context| {
+        state::open(kind, settings, context)
+    })
 }
 
 fn writes(world: &Arc<TokioWorld>, store: &Arc<dyn ExternalStore>) -> Arc<Operation> {
@@ -196,7 +183,7 @@ fn publishes(
     entry: &str,
     address: &str,
 ) -> Result<Arc<Operation>> {
-    let broker = component(world, kind, (entry, address), |settings, context| {
+    let broker = component(world, kind, &[(entry, address)], |settings, context| {
         pubsub::open(kind, settings, context)
     })?;
     let world = Arc::clone(world);
@@ -232,7 +219,8 @@ fn redis_reads(connection: &MultiplexedConnection) -> Arc<Operation> {
         async move {
             let mut both = redis::pipe();
             both.cmd("HMGET").arg(&key).arg("data").arg("version").pttl(&key);
-            let _found: ((Vec<u8>, String), i64) = both.query_async(&mut connection).await?;
+            let _found: ((Vec<u8>, Option<String>), i64) =
+                both.query_async(&mut connection).await?;
             Ok(())
         }
     })
@@ -273,8 +261,9 @@ fn postgres_reads(client: &Arc<deadpool_postgres::Object>) -> Arc<Operation> {
         let client = Arc::clone(&client);
         async move {
             let get = client.prepare_cached(GET).await?;
-            let row = client.query_one(&get, &[&key]).await?;
-            let _found: (Vec<u8>, String) = (row.get(0), row.get(1));
+            // A slow machine has not written every key.
+            let row = client.query_opt(&get, &[&key]).await?;
+            let _found: Option<(Vec<u8>, String)> = row.map(|row| (row.get(0), row.get(1)));
             Ok(())
         }
     })
@@ -286,21 +275,6 @@ fn nats_publishes(client: async_nats::Client) -> Arc<Operation> {
         let stream = stream.clone();
         async move {
             drop(stream.publish(TOPIC, VALUE.into()).await?.await?);
-            Ok(())
-        }
-    })
-}
-
-/// Sends to the partitions round-robin, as the connector does. By default the client would fill one partition at a
-/// time.
-fn kafka_sends(producer: Producer) -> Arc<Operation> {
-    let producer = Arc::new(producer);
-    let turn = AtomicI32::new(0);
-    operation(move |_| {
-        let partition = turn.fetch_add(1, Relaxed) % PARTITIONS;
-        let producer = Arc::clone(&producer);
-        async move {
-            drop(producer.send(Record::new(TOPIC, VALUE).partition(partition)).await?);
             Ok(())
         }
     })

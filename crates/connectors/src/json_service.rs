@@ -1,10 +1,10 @@
-//! A small client for JSON over HTTP, for secret stores and schema registries.
+//! A small client for JSON over HTTP, for secret stores, schema registries and token endpoints.
 
 use crate::CONNECT_WITHIN;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri};
 use outrigger_calls::{
-    Base, CallError, ClientTls, OutboundClient, OutboundSettings, Timeouts, body,
+    Base, Body, CallError, ClientTls, OutboundClient, OutboundSettings, Timeouts, body,
 };
 use outrigger_kernel::{Deadline, World};
 use std::{sync::Arc, time::Duration};
@@ -53,12 +53,34 @@ impl JsonService {
     pub(crate) async fn get(
         &self,
         target: &str,
+        credentials: (HeaderName, &str),
+    ) -> Result<(StatusCode, Bytes), String> {
+        self.send(Request::new(body::empty()), target, credentials).await
+    }
+
+    /// Sends `POST target` with a URL-encoded form; otherwise as [`JsonService::get`].
+    #[cfg(feature = "kafka")]
+    pub(crate) async fn post_form(
+        &self,
+        target: &str,
+        credentials: (HeaderName, &str),
+        form: &str,
+    ) -> Result<(StatusCode, Bytes), String> {
+        let request = Request::post("/")
+            .header(http::header::CONTENT_TYPE, "application/x-www-form-urlencoded")
+            .body(body::full(Bytes::copy_from_slice(form.as_bytes())));
+        self.send(request.map_err(|error| error.to_string())?, target, credentials).await
+    }
+
+    async fn send(
+        &self,
+        mut request: Request<Body>,
+        target: &str,
         (name, token): (HeaderName, &str),
     ) -> Result<(StatusCode, Bytes), String> {
         let mut token = HeaderValue::from_str(token)
             .map_err(|_| "the token has characters that are not valid in a header")?;
         token.set_sensitive(true);
-        let mut request = Request::new(body::empty());
         *request.uri_mut() =
             target.parse::<Uri>().map_err(|_| format!("{target} is not a valid request path"))?;
         request.headers_mut().clone_from(&self.headers);

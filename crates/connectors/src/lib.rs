@@ -5,8 +5,9 @@
 //!
 //! Connectors connect lazily, so an unavailable system does not block start-up, and reconnect after a lost connection.
 //! Errors are reported within [`CONNECT_WITHIN`], with the cause and without secrets.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
+mod aws_signature;
 pub mod bindings;
 pub mod claim_check;
 pub mod configuration;
@@ -91,7 +92,7 @@ impl std::fmt::Debug for ConnectorContext {
 
 /// Installs the runtime's rustls crypto provider as the process default. The binary links two providers, and libraries that
 /// rely on the default would panic.
-#[cfg(any(feature = "redis", feature = "kafka", feature = "nats"))]
+#[cfg(any(feature = "redis", feature = "nats"))]
 fn install_crypto_provider() {
     // Fails if a provider is already installed.
     drop(rustls::crypto::aws_lc_rs::default_provider().install_default());

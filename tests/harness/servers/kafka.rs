@@ -1,12 +1,17 @@
 //! Kafka for tests: brokers that are controllers too, from the jars that `cargo xtask tools` fetches.
 //!
-//! Each broker listens in four ways: open, with a login ([`USER`], by PLAIN or SCRAM), with TLS, and with both. Its certificate
+//! Each broker listens in four ways: open, with a login ([`USER`], by PLAIN or SCRAM, or with an unsigned JWT), with TLS, and with both. Its certificate
 //! is for the name `localhost` only.
+
+mod admin;
 
 use super::Process;
 use crate::{Folder, ports, tools, wait};
 use anyhow::{Context, Result, ensure};
-use krafka::admin::{AclBinding, AclPatternType, CreateAclsOptions, CreateTopicsOptions, NewTopic};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 use std::{
     fs,
     path::PathBuf,
@@ -119,29 +124,31 @@ impl Kafka {
         self.wait_for(number)
     }
 
-    /// Makes a topic that all brokers have.
+    /// Stops a broker as an operator does: it hands its partitions over first.
     ///
     /// # Errors
-    /// If the brokers return an error.
-    pub async fn topic(&self, name: &str, partitions: i32) -> Result<()> {
-        let client = krafka::Kafka::builder(self.addresses(Listener::Open)).connect().await?;
-        let copies = i16::try_from(self.brokers.len())?;
-        let topic = NewTopic::new(name, partitions, copies)?;
-        let made = client.admin().create_topics([topic], CreateTopicsOptions::default()).await?;
-        Ok(made.into_values().collect::<krafka::Result<()>>()?)
+    /// When it does not stop in time.
+    pub fn stop(&mut self, number: usize) -> Result<()> {
+        let shell = self.brokers[number].process.as_ref().context("it does not run")?.0.id();
+        let children = fs::read_to_string(format!("/proc/{shell}/task/{shell}/children"))?;
+        let java: i32 = children.trim().parse()?;
+        kill(Pid::from_raw(java), Signal::SIGTERM)?;
+        // It stays a zombie, without a command line, until its shell waits for it.
+        let has_ended = || fs::read(format!("/proc/{java}/cmdline")).unwrap_or_default().is_empty();
+        wait::poll(START_TIMEOUT, || has_ended().then_some(())).context("Kafka does not stop")?;
+        self.kill(number);
+        Ok(())
     }
 
-    /// Lets [`GUEST`] write to `topic`.
+    /// Restarts the first broker with a new certificate, and with `password` for the login by PLAIN.
     ///
     /// # Errors
-    /// If the brokers return an error.
-    pub async fn let_guest_write(&self, topic: &str) -> Result<()> {
-        let client = krafka::Kafka::builder(self.addresses(Listener::Open)).connect().await?;
-        let mut acl = AclBinding::allow_write_topic(topic, format!("User:{GUEST}"));
-        // The protocol's `LITERAL`: the client's own has the number of `MATCH`.
-        acl.pattern_type = AclPatternType::from_i8(3);
-        let made = client.admin().create_acls(vec![acl], CreateAclsOptions::default()).await?;
-        Ok(made.into_iter().try_for_each(|(_, outcome)| outcome)?)
+    /// When it does not start in time.
+    pub fn rotate(&mut self, password: &str) -> Result<()> {
+        self.stop(0)?;
+        self.make_certificate(0)?;
+        self.brokers[0].folder.write("settings", &self.settings(0).replace(USER.1, password))?;
+        self.restart(0)
     }
 
     /// The certificate by which clients know the first broker, in PEM form.
@@ -160,13 +167,17 @@ impl Kafka {
         Ok(fs::read_to_string(self.brokers[0].folder.join("server.key"))?)
     }
 
-    fn prepare(&self, number: usize) -> Result<()> {
+    fn make_certificate(&self, number: usize) -> Result<()> {
         let folder = &self.brokers[number].folder;
         super::make_certificate(folder.path())?;
         let read = |name: &str| fs::read_to_string(folder.join(name));
         let pair = read("server.key")? + &read("server.crt")?;
-        folder.write("pair.pem", &pair)?;
-        let settings = folder.write("settings", &self.settings(number))?;
+        folder.write("pair.pem", &pair).map(drop)
+    }
+
+    fn prepare(&self, number: usize) -> Result<()> {
+        self.make_certificate(number)?;
+        let settings = self.brokers[number].folder.write("settings", &self.settings(number))?;
         let mut format = java("kafka.tools.StorageTool")?;
         format.args(["format", "-t", CLUSTER, "-c"]).arg(settings);
         for kind in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
@@ -193,7 +204,7 @@ impl Kafka {
         let protocols =
             each(&|i| format!("{}:{}", LISTENERS[i].0, LISTENERS[i].1), LISTENERS.len());
         let (copies, needed) = (self.brokers.len(), self.brokers.len().div_ceil(2));
-        let (user, password) = USER;
+        let user = USER.0;
         let path = |name: &str| folder.join(name).display().to_string();
         let mut lines = vec![
             "process.roles=broker,controller".to_owned(),
@@ -212,7 +223,8 @@ impl Kafka {
             "auto.create.topics.enable=false".to_owned(),
             "broker.session.timeout.ms=3000".to_owned(),
             "broker.heartbeat.interval.ms=500".to_owned(),
-            "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512".to_owned(),
+            "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER".to_owned(),
+            "transaction.state.log.num.partitions=1".to_owned(),
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
                 .to_owned(),
             format!("super.users=User:ANONYMOUS;User:{user};User:CN=localhost"),
@@ -228,17 +240,7 @@ impl Kafka {
         for log in ["transaction.state.log", "share.coordinator.state.topic"] {
             lines.push(format!("{log}.min.isr={needed}"));
         }
-        for listener in ["login", "both"] {
-            let module = "org.apache.kafka.common.security";
-            lines.push(format!(
-                "listener.name.{listener}.plain.sasl.jaas.config={module}.plain.PlainLoginModule required user_{user}=\"{password}\" user_{GUEST}=\"{password}\";"
-            ));
-            for hash in ["256", "512"] {
-                lines.push(format!(
-                    "listener.name.{listener}.scram-sha-{hash}.sasl.jaas.config={module}.scram.ScramLoginModule required;"
-                ));
-            }
-        }
+        lines.extend(logins());
         lines.join("\n")
     }
 
@@ -256,6 +258,26 @@ impl Kafka {
         let started = wait::poll(START_TIMEOUT, || read().contains(STARTED).then_some(()));
         started.with_context(|| format!("Kafka does not start:\n{}", read()))
     }
+}
+
+/// The settings of the listeners that have a login.
+fn logins() -> Vec<String> {
+    let ((user, password), mut lines) = (USER, Vec::new());
+    for listener in ["login", "both"] {
+        let module = "org.apache.kafka.common.security";
+        lines.push(format!(
+                "listener.name.{listener}.plain.sasl.jaas.config={module}.plain.PlainLoginModule required user_{user}=\"{password}\" user_{GUEST}=\"{password}\";"
+            ));
+        lines.push(format!(
+                "listener.name.{listener}.oauthbearer.sasl.jaas.config={module}.oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub=\"{user}\";"
+            ));
+        for hash in ["256", "512"] {
+            lines.push(format!(
+                    "listener.name.{listener}.scram-sha-{hash}.sasl.jaas.config={module}.scram.ScramLoginModule required;"
+                ));
+        }
+    }
+    lines
 }
 
 fn java(class: &str) -> Result<Command> {

@@ -1,8 +1,10 @@
 //! Blobs as objects behind the S3 protocol, with requests signed by AWS Signature Version 4.
 
 use super::STORE;
-use crate::{CONNECT_WITHIN, ConnectorContext};
-use aws_lc_rs::{digest, hmac};
+use crate::{
+    CONNECT_WITHIN, ConnectorContext,
+    aws_signature::{Signer, sha256, timestamp},
+};
 use bytes::Bytes;
 use http::{Method, Request, StatusCode, Uri, header::AUTHORIZATION};
 use outrigger_calls::{Base, OutboundClient, OutboundSettings, Timeouts, body};
@@ -81,12 +83,11 @@ impl Bucket {
         let path = format!("{}/{name}", self.prefix);
         let hashed = data.clone();
         let hash = tokio::task::spawn_blocking(move || sha256(&hashed)).await?;
-        let now = jiff::Timestamp::from_millisecond(self.world.wall().0.try_into()?)?;
-        let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
+        let time = timestamp(self.world.wall());
         let mut headers =
             vec![("host", &*self.host), ("x-amz-content-sha256", &hash), ("x-amz-date", &time)];
         headers.extend(self.session_token.as_deref().map(|token| ("x-amz-security-token", token)));
-        let authorization = self.signer.authorization(method, &path, &headers, &hash, &time);
+        let authorization = authorization(&self.signer, method, &path, &headers, &hash, &time);
         let mut request =
             Request::builder().method(method).uri(path).header(AUTHORIZATION, authorization);
         for (name, value) in headers {
@@ -130,52 +131,29 @@ fn locate(url: &str) -> Option<(Base, String, String)> {
     is_plain.then(|| (origin, host, path.to_owned()))
 }
 
-struct Signer {
-    access_key: String,
-    secret_key: String,
-    region: String,
-}
-
-impl Signer {
-    /// The `Authorization` header of a request without a query. `headers` are sorted and in lower case.
-    fn authorization(
-        &self,
-        method: &Method,
-        path: &str,
-        headers: &[(&str, &str)],
-        body_hash: &str,
-        time: &str,
-    ) -> String {
-        let Self { access_key, secret_key, region } = self;
-        let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
-        let lines: String =
-            headers.iter().flat_map(|(name, value)| [*name, ":", value, "\n"]).collect();
-        let canonical = format!("{method}\n{path}\n\n{lines}\n{names}\n{body_hash}");
-        let scope = format!("{}/{region}/s3/aws4_request", &time[..8]);
-        let to_sign =
-            format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", sha256(canonical.as_bytes()));
-        let mac = |key: Vec<u8>, text: &str| {
-            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes()).as_ref().to_vec()
-        };
-        let key = scope.split('/').fold(format!("AWS4{secret_key}").into_bytes(), mac);
-        let signature = hex(&mac(key, &to_sign));
-        format!(
-            "AWS4-HMAC-SHA256 Credential={access_key}/{scope},SignedHeaders={names},Signature={signature}"
-        )
-    }
-}
-
-fn sha256(data: &[u8]) -> String {
-    hex(digest::digest(&digest::SHA256, data).as_ref())
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+/// The `Authorization` header of a request without a query. `headers` are sorted and in lower case.
+fn authorization(
+    signer: &Signer,
+    method: &Method,
+    path: &str,
+    headers: &[(&str, &str)],
+    body_hash: &str,
+    time: &str,
+) -> String {
+    let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
+    let lines: String =
+        headers.iter().flat_map(|(name, value)| [*name, ":", value, "\n"]).collect();
+    let canonical = format!("{method}\n{path}\n\n{lines}\n{names}\n{body_hash}");
+    let (access_key, scope) = (&signer.access_key, signer.scope("s3", time));
+    let signature = signer.sign("s3", time, &canonical);
+    format!(
+        "AWS4-HMAC-SHA256 Credential={access_key}/{scope},SignedHeaders={names},Signature={signature}"
+    )
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Method, Signer, locate, sha256};
+    use super::{Method, Signer, authorization, locate, sha256};
 
     /// The example "GET Object" of Amazon's documentation.
     #[test]
@@ -192,7 +170,7 @@ mod tests {
             ("x-amz-content-sha256", &hash),
             ("x-amz-date", time),
         ];
-        let header = signer.authorization(&Method::GET, "/test.txt", &headers, &hash, time);
+        let header = authorization(&signer, &Method::GET, "/test.txt", &headers, &hash, time);
         assert!(
             header.ends_with("=f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41"),
             "{header}"

@@ -3,147 +3,153 @@
 //! A revoked partition is given up once the app has finished the messages that it has of it, and their offsets are committed.
 
 use super::{
-    offsets::{Epoch, OffsetTracker},
-    reader::{BACKOFF, NEW_TOPIC_TIMEOUT},
+    client::{Link, lock},
+    inbox::Inbox,
+    offsets::{OffsetTracker, PartitionId},
+    start::{self, Offsets},
 };
-use krafka::{
-    KrafkaError, Offset, PartitionId,
-    consumer::{
-        Consumer, ConsumerRebalanceListener, ConsumerRecord, OffsetAndMetadata, TopicPartition,
-    },
+use outrigger_kernel::Deadline;
+use rdkafka::{
+    ClientContext, TopicPartitionList,
+    config::RDKafkaLogLevel,
+    consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance},
+    error::{KafkaError, RDKafkaErrorCode as Code},
 };
-use outrigger_kernel::{Deadline, World, within};
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
-use tokio::sync::Notify;
 
 /// How long a revocation waits for the app. The member fetches nothing meanwhile.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A record, with the epoch in which it was fetched.
-pub(super) type Fetched = (Epoch, ConsumerRecord);
-
-/// A member's assignment and its offsets.
+/// A member's assignment. The client calls it, on the polling thread, for each rebalance.
 pub(super) struct Assignment {
-    world: Arc<dyn World>,
-    pub(super) topic: Box<str>,
-    offsets: Mutex<OffsetTracker>,
-    pub(super) consumer: OnceLock<Weak<Consumer>>,
-    pub(super) has_joined: AtomicBool,
-    /// Signals an acknowledgement.
-    pub(super) settled: Notify,
+    pub(super) link: Link,
+    pub(super) topic: String,
+    pub(super) inbox: Arc<Inbox>,
+    /// The result of [`start::ends`], until it is committed.
+    pub(super) ends: Mutex<Offsets>,
+    /// Set by each assignment.
+    pub(super) is_new: AtomicBool,
+    /// The partitions that are paused.
+    paused: Mutex<Option<TopicPartitionList>>,
+    /// Held during a commit, so that none is still on its way when a partition is given up.
+    committing: Mutex<()>,
 }
 
 impl Assignment {
-    pub(super) fn new(topic: &str, world: Arc<dyn World>) -> Self {
-        Self {
-            world,
-            topic: topic.into(),
-            offsets: Mutex::default(),
-            consumer: OnceLock::new(),
-            has_joined: AtomicBool::new(false),
-            settled: Notify::new(),
-        }
+    pub(super) fn new(link: Link, topic: String, inbox: Arc<Inbox>) -> Self {
+        let (ends, is_new, paused, committing) = Default::default();
+        Self { link, topic, inbox, ends, is_new, paused, committing }
     }
 
-    pub(super) fn offsets(&self) -> MutexGuard<'_, OffsetTracker> {
-        self.offsets.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Ends the member with an error.
+    pub(super) fn fail(&self, code: Code) {
+        let fault = self.link.fault(code);
+        self.inbox.update(|state| state.fault = state.fault.take().or(Some(fault)));
     }
 
-    pub(super) fn track(&self, records: Vec<ConsumerRecord>) -> Vec<Fetched> {
-        let mut offsets = self.offsets();
-        records.into_iter().map(|one| (offsets.track(one.partition, one.offset), one)).collect()
-    }
-
-    /// Commits the offsets that have advanced.
-    pub(super) async fn commit(&self, consumer: &Consumer) -> Result<(), KrafkaError> {
-        let uncommitted = self.offsets().uncommitted();
-        if !uncommitted.is_empty() {
-            self.commit_offsets(consumer, &uncommitted).await?;
-            self.offsets().mark_committed(&uncommitted);
-        }
-        Ok(())
-    }
-
-    async fn commit_offsets(
-        &self,
-        consumer: &Consumer,
-        positions: &[(PartitionId, Offset)],
-    ) -> Result<(), KrafkaError> {
-        let named = positions.iter().map(|(partition, offset)| {
-            (TopicPartition::new(&*self.topic, *partition), OffsetAndMetadata::new(*offset))
-        });
-        consumer.commit_offsets(named).await
-    }
-
-    /// Commits an initial offset for each partition of a new group, so that it misses nothing from now on, even if it reads nothing until
-    /// another member has the partition.
-    async fn commit_initial(&self, partitions: &[TopicPartition]) -> Result<(), KrafkaError> {
-        let Some(consumer) = self.consumer.get().and_then(Weak::upgrade) else { return Ok(()) };
-        let names = partitions.iter().map(|one| (one.topic(), one.partition()));
-        let known = consumer.committed(&names.collect::<Vec<_>>()).await?;
-        let mut positions = Vec::new();
-        for one in partitions {
-            if known.contains_key(&(one.topic().to_owned(), one.partition())) {
-                continue;
+    /// Commits the offsets that have advanced. After a failure they are still to be committed.
+    pub(super) fn commit(&self, consumer: &BaseConsumer<Self>) {
+        let _committing = lock(&self.committing);
+        let uncommitted = self.inbox.state().offsets.uncommitted();
+        let offsets = uncommitted.iter().map(|(partition, offset, _)| (*partition, *offset));
+        match start::commit(consumer, &self.topic, offsets) {
+            Ok(()) => self.inbox.state().offsets.mark_committed(&uncommitted),
+            Err(code @ (Code::TopicAuthorizationFailed | Code::GroupAuthorizationFailed)) => {
+                self.fail(code);
             }
-            // A new topic may have no leader yet.
-            let position = async {
-                loop {
-                    match consumer.position(one.topic(), one.partition()).await {
-                        Some(offset) => return offset,
-                        None => self.world.sleep(BACKOFF.0).await,
-                    }
-                }
-            };
-            let soon = Deadline::after(&*self.world, NEW_TOPIC_TIMEOUT);
-            positions
-                .extend(within(&*self.world, soon, position).await.map(|at| (one.partition(), at)));
+            Err(code) => tracing::debug!(topic = self.topic, %code, "offsets are not committed"),
         }
-        if positions.is_empty() { Ok(()) } else { self.commit_offsets(&consumer, &positions).await }
+    }
+
+    /// Stops fetching, or goes on with it. A pause discards what the client has fetched ahead.
+    pub(super) fn set_paused(&self, consumer: &BaseConsumer<Self>, is_paused: bool) {
+        let mut paused = lock(&self.paused);
+        let result = if !is_paused {
+            paused.take().map_or(Ok(()), |partitions| consumer.resume(&partitions))
+        } else if paused.is_none() {
+            consumer.assignment().and_then(|all| consumer.pause(paused.insert(all)))
+        } else {
+            Ok(())
+        };
+        if result.is_err() {
+            self.fail(Code::State);
+        }
+    }
+
+    fn assign(&self, consumer: &BaseConsumer<Self>, partitions: &[PartitionId]) {
+        if self.inbox.state().is_over() {
+            return;
+        }
+        let count = partitions.iter().max().map_or(0, |highest| highest + 1);
+        let mut ends = lock(&self.ends);
+        match start::commit_missing(consumer, &self.topic, count, &ends) {
+            Err(code) if !ends.is_empty() => return self.fail(code),
+            // Without an offset the client begins at the beginning, which is right for these.
+            Err(code) => {
+                tracing::debug!(topic = self.topic, %code, "no first offsets are committed")
+            }
+            Ok(()) => self.link.has_answered(),
+        }
+        ends.clear();
+        self.is_new.store(true, Ordering::Relaxed);
+        self.inbox.update(|state| state.is_ready = true);
+    }
+
+    fn revoke(&self, consumer: &BaseConsumer<Self>, partitions: &[PartitionId]) {
+        self.inbox.update(|state| partitions.iter().for_each(|one| state.offsets.close(*one)));
+        // Partitions that are lost have another owner already.
+        if !consumer.assignment_lost() {
+            if !self.wait_for_app(OffsetTracker::is_draining) {
+                tracing::warn!(
+                    topic = self.topic,
+                    "a partition is given up while the app handles a message of it, which may be repeated"
+                );
+            }
+            self.commit(consumer);
+        }
+        let _committing = lock(&self.committing);
+        self.inbox.update(|state| partitions.iter().for_each(|one| state.offsets.revoke(*one)));
+    }
+
+    /// Blocks while the app `is_busy`. Returns `false` if that takes too long.
+    pub(super) fn wait_for_app(&self, is_busy: fn(&OffsetTracker) -> bool) -> bool {
+        let world = &*self.link.world;
+        let due = Deadline::after(world, DRAIN_TIMEOUT);
+        while self.inbox.wait_while(|state| is_busy(&state.offsets) && !state.is_stopped) {
+            if due.expired(world.mono()) {
+                return false;
+            }
+        }
+        true
     }
 }
 
-/// Handles rebalances.
-pub(super) struct RebalanceListener(pub(super) Arc<Assignment>);
-
-impl ConsumerRebalanceListener for RebalanceListener {
-    async fn on_partitions_assigned(&self, partitions: &[TopicPartition]) {
-        if let Err(error) = self.0.commit_initial(partitions).await {
-            tracing::warn!(topic = &*self.0.topic, %error, "the initial offsets of a new group are not committed");
-        }
-        self.0.has_joined.store(true, Ordering::Release);
+impl ClientContext for Assignment {
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, line: &str) {
+        self.link.log(level, facility, line);
     }
 
-    async fn on_partitions_revoked(&self, partitions: &[TopicPartition]) {
-        partitions.iter().for_each(|one| self.0.offsets().close(one.partition()));
-        let world = &*self.0.world;
-        let drained = async {
-            while self.0.offsets().is_draining() {
-                world.sleep(BACKOFF.0).await;
-            }
+    /// The poll returns the same.
+    fn error(&self, _: KafkaError, _: &str) {}
+}
+
+impl ConsumerContext for Assignment {
+    fn pre_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
+        // A pause would outlast the assignment, and not cover new partitions.
+        self.set_paused(consumer, false);
+        let numbers = |list: &TopicPartitionList| -> Vec<PartitionId> {
+            list.elements().iter().map(|one| one.partition()).collect()
         };
-        if within(world, Deadline::after(world, DRAIN_TIMEOUT), drained).await.is_err() {
-            tracing::warn!(
-                topic = &*self.0.topic,
-                "a partition is given up while the app handles a message of it, which will be repeated"
-            );
+        match rebalance {
+            Rebalance::Assign(partitions) => self.assign(consumer, &numbers(partitions)),
+            Rebalance::Revoke(partitions) => self.revoke(consumer, &numbers(partitions)),
+            Rebalance::Error(_) => self.fail(Code::State),
         }
-        if let Some(consumer) = self.0.consumer.get().and_then(Weak::upgrade)
-            && let Err(error) = self.0.commit(&consumer).await
-        {
-            tracing::debug!(topic = &*self.0.topic, %error, "messages may be read again");
-        }
-        self.on_partitions_lost(partitions).await;
-    }
-
-    async fn on_partitions_lost(&self, partitions: &[TopicPartition]) {
-        let mut offsets = self.0.offsets();
-        partitions.iter().for_each(|one| offsets.revoke(one.partition()));
     }
 }

@@ -74,7 +74,7 @@ impl Output for Writer {
             let message = NewMessage { data, metadata, ..NewMessage::default() };
             let sending = async {
                 let record = record::outgoing(&self.cluster, &self.topic, message).await?;
-                self.cluster.send(vec![record]).await
+                self.cluster.send(&self.topic, &[record]).await
             };
             match within(&*self.cluster.context.world, due, sending).await {
                 Ok(Ok(())) => Ok(Response::default()),

@@ -46,7 +46,8 @@ impl ExternalBroker for KafkaBroker {
             for message in messages {
                 records.push(record::outgoing(&self.cluster, topic, message).await?);
             }
-            match within(&*self.cluster.context.world, due, self.cluster.send(records)).await {
+            let sending = self.cluster.send(topic, &records);
+            match within(&*self.cluster.context.world, due, sending).await {
                 Ok(sent) => sent,
                 Err(elapsed) => Err(PublishError::Unknown(elapsed.to_string())),
             }

@@ -1,157 +1,210 @@
 //! Kafka errors as messages with cause and remedy.
 
-use krafka::{KrafkaError, error::ErrorCode};
 use outrigger_events::PublishError;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 
-/// The errors that are about a message: its size, or for example a missing key in a compacted topic.
-const REFUSALS: [ErrorCode; 4] = [
-    ErrorCode::MessageTooLarge,
-    ErrorCode::RecordListTooLarge,
-    ErrorCode::InvalidRecord,
-    ErrorCode::InvalidTimestamp,
-];
+const TOPIC: &str =
+    "has no such topic: create it, or let the brokers do so (auto.create.topics.enable)";
 
-/// A request that failed. Its text names the brokers, the cause and the remedy, and no secret.
+/// A request that failed. Its text has the cause and the remedy, and no secret.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 pub(super) struct KafkaFault {
+    /// Worded to follow "Kafka at ADDRESS", until [`KafkaFault::at`] adds that.
     message: String,
-    /// Whether the client has to be replaced.
-    pub(super) is_fatal: bool,
+    pub(super) code: Code,
     /// Whether a message may have been written despite the error.
-    is_uncertain: bool,
-    /// Whether the topic does not take this message, but may take others.
-    is_refusal: bool,
+    pub(super) is_uncertain: bool,
 }
 
 impl KafkaFault {
-    /// Converts a client error into a message about `brokers`.
-    pub(super) fn of(brokers: &str, origin: &str, error: &KrafkaError) -> Self {
-        let is_uncertain = matches!(
-            error,
-            KrafkaError::DeliveryTimeout { possibly_written: true, .. }
-                | KrafkaError::OutOfOrderSequence { .. }
-                | KrafkaError::Closed { .. }
-        );
-        Self {
-            message: format!("Kafka at {brokers} {} {origin}", describe(error)),
-            is_fatal: error.is_fatal(),
-            is_uncertain,
-            is_refusal: match error {
-                KrafkaError::Broker { code, .. } => REFUSALS.contains(code),
-                other => other.to_string().contains("invalid partition given with record"),
-            },
-        }
+    /// The fault for an error of the client. `trouble` explains it if it only says that no broker has answered.
+    pub(super) fn of(code: Code, trouble: Option<Trouble>) -> Self {
+        let message = match (code, trouble) {
+            (Code::MessageTimedOut, trouble)
+                if trouble.as_ref().is_none_or(|trouble| !trouble.is_telling) =>
+            {
+                "has no working leader for the partition: a broker is down, overloaded or has a full disk, or too few \
+                 replicas are in sync; check its log, the space in its log.dirs and min.insync.replicas, or raise \
+                 deliveryTimeout"
+                    .to_owned()
+            }
+            (code, trouble) if is_silence(code) => trouble.map_or_else(
+                || "did not answer in time: check that the brokers run, and have space in their log.dirs".to_owned(),
+                |trouble| trouble.message,
+            ),
+            (code, _) => describe(code).map_or_else(|| format!("answered: {code}"), str::to_owned),
+        };
+        Self { message, code, is_uncertain: false }
     }
 
-    /// The error for brokers that did not respond in time.
-    pub(super) fn timeout(brokers: &str, origin: &str) -> Self {
-        let message = format!("Kafka at {brokers} did not answer in time {origin}");
-        Self { message, is_fatal: false, is_uncertain: false, is_refusal: false }
+    /// The fault for a client that could not be created.
+    pub(super) fn not_created(error: &KafkaError) -> Self {
+        let why = match error {
+            // Without the value, which may be a secret.
+            KafkaError::ClientConfig(_, _, name, _) => format!("{name} is out of range"),
+            other => other.to_string(),
+        };
+        Self::local(format!("cannot be used with these settings: {why}"))
+    }
+
+    pub(super) fn no_thread(error: &std::io::Error) -> Self {
+        Self::local(format!("cannot be used, since no thread can be started: {error}"))
+    }
+
+    pub(super) fn ended() -> Self {
+        Self::local("is not connected: the client has ended".to_owned())
+    }
+
+    fn local(message: String) -> Self {
+        Self { message, code: Code::Fail, is_uncertain: false }
+    }
+
+    /// The fault with the names of the brokers and of the component.
+    pub(super) fn at(self, brokers: &str, origin: &str) -> Self {
+        Self { message: format!("Kafka at {brokers} {} {origin}", self.message), ..self }
     }
 }
 
 impl From<KafkaFault> for PublishError {
     fn from(fault: KafkaFault) -> Self {
-        if fault.is_uncertain {
-            Self::Unknown(fault.message)
-        } else if fault.is_refusal {
-            Self::External(fault.message)
-        } else {
-            Self::Unavailable(fault.message)
+        match fault.code {
+            _ if fault.is_uncertain => Self::Unknown(fault.message),
+            // About this message: its size, or for example a missing key in a compacted topic.
+            Code::MessageSizeTooLarge
+            | Code::MessageBatchTooLarge
+            | Code::InvalidRecord
+            | Code::InvalidTimestamp
+            | Code::InvalidTopic
+            | Code::UnknownPartition => Self::External(fault.message),
+            _ => Self::Unavailable(fault.message),
         }
     }
 }
 
-/// Cause and remedy, to follow "Kafka at ADDRESS".
-fn describe(error: &KrafkaError) -> String {
-    let text = error.to_string();
-    let has = |part: &str| text.contains(part);
-    let known = match error {
-        KrafkaError::Broker { code, .. } => match code {
-            ErrorCode::SaslAuthenticationFailed => LOGIN,
-            // The cluster-level code: a user that may write to no topic gets no producer id.
-            ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed => {
-                "does not let this user use the topic: grant it with kafka-acls --topic"
-            }
-            ErrorCode::GroupAuthorizationFailed => {
-                "does not let this user read as this group: grant it with kafka-acls --group"
-            }
-            ErrorCode::UnknownTopicOrPartition => TOPIC,
-            ErrorCode::MessageTooLarge => {
-                "takes no message of that size: see max.message.bytes of the topic"
-            }
-            _ => return format!("answered: {text}"),
-        },
-        KrafkaError::UnknownTopic { .. } => TOPIC,
-        // The client retries these, and has the last error as text only.
-        KrafkaError::DeliveryTimeout { .. } if has("KafkaStorageException") => {
-            "cannot write to its disk: free space in its log.dirs, and restart it"
-        }
-        KrafkaError::DeliveryTimeout { .. } if has("NotEnoughReplicas") => {
-            "takes no writes while too few replicas are in sync: bring the missing brokers back, or lower min.insync.replicas"
-        }
-        KrafkaError::DeliveryTimeout { .. } => {
-            return format!(
-                "has no working leader for the partition ({text}): a broker is down, overloaded, or has a full disk; check \
-                 its log and the space in its log.dirs, or raise deliveryTimeout"
-            );
-        }
-        _ if has("NotValidForName") || has("not valid for name") => {
-            return format!(
-                "shows a certificate for another name: {text}; set brokers to names that it has"
-            );
-        }
-        _ if has("UnknownIssuer") || has("BadSignature") => {
-            "shows a certificate from an authority that is not trusted: set caCert"
-        }
-        _ if has("InvalidContentType") || has("corrupt message") || has("tls handshake eof") => {
-            "speaks no TLS at that address: set disableTls: true, or use its TLS port"
-        }
-        KrafkaError::Auth { .. } if has("SASL") || has("uthentication failed") => LOGIN,
-        _ if has("failed to lookup") || has("resolve") => {
-            "is not found: there is no host of that name; check brokers"
-        }
-        _ if has("refused") => {
-            "is not there: nothing listens at that address; start it, or check brokers"
-        }
-        KrafkaError::Timeout { .. } => {
-            "did not answer in time: check that the brokers run, and have space in their log.dirs"
-        }
-        _ => return format!("failed: {text}"),
-    };
-    known.to_owned()
+/// Whether an error only says that no answer has come.
+fn is_silence(code: Code) -> bool {
+    use Code::{AllBrokersDown, BrokerTransportFailure, MessageTimedOut, OperationTimedOut};
+    [AllBrokersDown, BrokerTransportFailure, MessageTimedOut, OperationTimedOut].contains(&code)
+        || [Code::TimedOutQueue, Code::WaitingForCoordinator].contains(&code)
 }
 
-const LOGIN: &str = "refuses the login: check saslUsername, saslPassword and saslMechanism";
-const TOPIC: &str =
-    "has no such topic: create it, or let the brokers do so (auto.create.topics.enable)";
+/// Cause and remedy.
+fn describe(code: Code) -> Option<&'static str> {
+    Some(match code {
+        // The cluster-level code: a user that may write to no topic gets no producer id.
+        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => {
+            "does not let this user use the topic: grant it with kafka-acls --topic"
+        }
+        Code::GroupAuthorizationFailed => {
+            "does not let this user read as this group: grant it with kafka-acls --group"
+        }
+        Code::UnknownTopicOrPartition | Code::UnknownTopic => TOPIC,
+        Code::UnknownPartition => "has no such partition in the topic: check partitionNumber",
+        Code::InvalidTopic => {
+            "takes no topic of that name: use up to 249 letters, digits, dots, hyphens and underscores"
+        }
+        Code::MessageSizeTooLarge => {
+            "takes no message of that size: see max.message.bytes of the topic"
+        }
+        Code::KafkaStorageError => {
+            "cannot write to its disk: free space in its log.dirs, and restart it"
+        }
+        Code::NotEnoughReplicas | Code::NotEnoughReplicasAfterAppend => {
+            "takes no writes while too few replicas are in sync: bring the missing brokers back, or lower min.insync.replicas"
+        }
+        Code::InconsistentGroupProtocol => {
+            "has members in this group with another rebalance strategy: give all the same consumerGroupRebalanceStrategy, \
+             or stop them first; a group that is shared with Dapr needs range or roundrobin, since Dapr's sticky is \
+             another protocol than the cooperative one that is used here"
+        }
+        Code::InvalidSessionTimeout => {
+            "refuses this sessionTimeout: keep it between group.min.session.timeout.ms and group.max.session.timeout.ms"
+        }
+        Code::QueueFull => "takes messages more slowly than they are published: try again later",
+        Code::BadMessage | Code::BadCompression => {
+            "has a damaged message in the topic: move the group past it with kafka-consumer-groups --reset-offsets"
+        }
+        _ => return None,
+    })
+}
+
+/// Why a connection has failed.
+#[derive(Clone, Debug)]
+pub(super) struct Trouble {
+    message: String,
+    /// Whether it points to a setting, rather than to a broker that is down.
+    pub(super) is_telling: bool,
+}
+
+impl Trouble {
+    /// Reads a line of the client's log, the only place where it gives the reason.
+    pub(super) fn of(line: &str) -> Self {
+        let has = |part: &str| line.contains(part);
+        let (message, is_telling) = if has("SASL OAUTHBEARER") || has("invalid_token") {
+            ("refuses the token: check the settings of authType, and what the brokers accept", true)
+        } else if has("SASL") && !has("security.protocol") {
+            ("refuses the login: check saslUsername, saslPassword and saslMechanism", true)
+        } else if has("certificate verify failed") {
+            (
+                "shows a certificate that is not trusted, has expired or is for another name: set caCert to the \
+                 certificate of its root authority, and brokers to names that it has",
+                true,
+            )
+        } else if has("alert") && (has("certificate") || has("unknown ca")) {
+            ("refuses the client's certificate: check clientCert and clientKey", true)
+        } else if has("PLAINTEXT broker") || has("wrong version number") {
+            ("speaks no TLS at that address: set disableTls: true, or use its TLS port", true)
+        } else if has("security.protocol") {
+            (
+                "closes the connection: it may need TLS or a login; check authType and disableTls",
+                true,
+            )
+        } else if has("Failed to resolve") {
+            ("is not found: there is no host of that name; check brokers", false)
+        } else if has("Connection refused") {
+            ("is not there: nothing listens at that address; start it, or check brokers", false)
+        } else {
+            return Self { message: format!("failed: {line}"), is_telling: false };
+        };
+        Self { message: message.to_owned(), is_telling }
+    }
+
+    pub(super) fn no_token(why: &str) -> Self {
+        Self { message: format!("needs a token for the login, but {why}"), is_telling: true }
+    }
+
+    pub(super) fn malformed_token() -> Self {
+        Self::no_token("the token or oidcExtensions have characters that SASL does not allow")
+    }
+}
 
 #[cfg(test)]
 mod tests {
-    use super::{KafkaFault, PublishError, describe};
-    use krafka::{KrafkaError, error::ErrorCode};
+    use super::{Code, KafkaFault, PublishError, Trouble};
 
     #[test]
     fn a_message_that_its_topic_does_not_take_is_a_refusal() {
-        let is_refusal = |code| {
-            PublishError::from(KafkaFault::of("", "", &KrafkaError::broker(code, ""))).is_refusal()
-        };
-        assert!(is_refusal(ErrorCode::MessageTooLarge) && is_refusal(ErrorCode::InvalidRecord));
-        assert!(!is_refusal(ErrorCode::NotEnoughReplicas));
+        let is_refusal = |code| PublishError::from(KafkaFault::of(code, None)).is_refusal();
+        assert!(is_refusal(Code::MessageSizeTooLarge) && is_refusal(Code::InvalidRecord));
+        // The second is for the other messages in the batch of an invalid one.
+        assert!(!is_refusal(Code::NotEnoughReplicas) && !is_refusal(Code::InvalidDifferentRecord));
+        let earlier =
+            KafkaFault { is_uncertain: true, ..KafkaFault::of(Code::InvalidRecord, None) };
+        assert!(matches!(earlier.into(), PublishError::Unknown(_)));
     }
 
     #[test]
-    fn a_delivery_timeout_names_the_remedy_for_its_last_error() {
-        for (code, remedy) in [
-            (ErrorCode::KafkaStorageException, "free space in its log.dirs"),
-            (ErrorCode::NotEnoughReplicas, "min.insync.replicas"),
-            (ErrorCode::NotEnoughReplicasAfterAppend, "min.insync.replicas"),
-            (ErrorCode::LeaderNotAvailable, "full disk"),
+    fn a_timeout_names_the_remedy_for_the_last_failure_of_a_connection() {
+        let refused = "Connect to ipv4#127.0.0.1:1 failed: Connection refused";
+        let login = "SASL authentication error: Authentication failed";
+        for (code, line, remedy) in [
+            (Code::MessageTimedOut, refused, "full disk"),
+            (Code::MessageTimedOut, login, "check saslUsername"),
+            (Code::BrokerTransportFailure, refused, "nothing listens"),
+            (Code::KafkaStorageError, login, "free space in its log.dirs"),
         ] {
-            let last = KrafkaError::Broker { code, message: String::new() };
-            let message = format!("not acknowledged; last error: {last}");
-            let text = describe(&KrafkaError::DeliveryTimeout { possibly_written: false, message });
+            let text = KafkaFault::of(code, Some(Trouble::of(line))).to_string();
             assert!(text.contains(remedy), "{text}");
         }
     }

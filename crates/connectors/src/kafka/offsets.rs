@@ -6,7 +6,6 @@
 //! Each assignment of a partition has its own epoch. So a message that was fetched before a revocation is recognised, even
 //! if the partition has come back since.
 
-use krafka::{Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The offsets of a reader's partitions.
@@ -17,11 +16,14 @@ pub(super) struct OffsetTracker {
 }
 
 pub(super) type Epoch = u32;
+pub(super) type PartitionId = i32;
+type Offset = i64;
 
 #[derive(Debug)]
 struct Partition {
-    /// `None` while the partition is being revoked.
-    epoch: Option<Epoch>,
+    epoch: Epoch,
+    /// Whether the partition is being revoked.
+    is_closed: bool,
     /// Those of `in_flight` that are being handled.
     begun: BTreeSet<Offset>,
     /// Delivered and not acknowledged.
@@ -44,7 +46,8 @@ impl OffsetTracker {
         let mut begin = || {
             self.last_epoch = self.last_epoch.wrapping_add(1);
             Partition {
-                epoch: Some(self.last_epoch),
+                epoch: self.last_epoch,
+                is_closed: false,
                 begun: BTreeSet::new(),
                 in_flight: BTreeSet::new(),
                 next: offset,
@@ -52,29 +55,23 @@ impl OffsetTracker {
             }
         };
         let state = self.partitions.entry(partition).or_insert_with(&mut begin);
-        if offset < state.committed {
-            // The topic was recreated, or the offset was reset.
+        if offset < state.next && offset <= state.committable() {
+            // The topic was recreated, or its log was truncated: none of the unacknowledged messages is in it any more.
             *state = begin();
         }
         state.in_flight.insert(offset);
         state.next = offset + 1;
-        state.epoch.unwrap_or_default()
+        state.epoch
     }
 
-    /// Whether a message is unacknowledged and its partition still assigned.
-    pub(super) fn is_in_flight(
-        &self,
-        partition: PartitionId,
-        offset: Offset,
-        epoch: Epoch,
-    ) -> bool {
-        let state = self.partitions.get(&partition);
-        state.is_some_and(|state| state.epoch == Some(epoch) && state.in_flight.contains(&offset))
+    /// Whether the messages of an epoch may still be handled.
+    pub(super) fn is_current(&self, partition: PartitionId, epoch: Epoch) -> bool {
+        self.partitions.get(&partition).is_some_and(|it| it.epoch == epoch && !it.is_closed)
     }
 
     /// A message is about to be handled; `false` if it must not be, because its epoch is over.
     pub(super) fn begin(&mut self, partition: PartitionId, offset: Offset, epoch: Epoch) -> bool {
-        let state = self.partitions.get_mut(&partition).filter(|state| state.epoch == Some(epoch));
+        let state = self.in_epoch(partition, epoch).filter(|state| !state.is_closed);
         state.map(|state| state.begun.insert(offset)).is_some()
     }
 
@@ -85,44 +82,41 @@ impl OffsetTracker {
         }
     }
 
-    /// No message is being handled any more.
-    pub(super) fn put_off_all(&mut self) {
-        self.partitions.values_mut().for_each(|state| state.begun.clear());
-    }
-
     /// Lets no further message of a partition begin.
     pub(super) fn close(&mut self, partition: PartitionId) {
         if let Some(state) = self.partitions.get_mut(&partition) {
-            state.epoch = None;
+            state.is_closed = true;
         }
     }
 
     /// Whether a message of a closed partition is still being handled.
     pub(super) fn is_draining(&self) -> bool {
-        self.partitions.values().any(|state| state.epoch.is_none() && !state.begun.is_empty())
+        self.partitions.values().any(|state| state.is_closed && !state.begun.is_empty())
     }
 
-    /// A message was acknowledged.
-    pub(super) fn settle(&mut self, partition: PartitionId, offset: Offset) {
-        if let Some(state) = self.partitions.get_mut(&partition) {
+    /// Whether any message is unacknowledged.
+    pub(super) fn has_in_flight(&self) -> bool {
+        self.partitions.values().any(|state| !state.in_flight.is_empty())
+    }
+
+    /// A message was acknowledged. In another epoch its offset may be that of another message.
+    pub(super) fn settle(&mut self, partition: PartitionId, offset: Offset, epoch: Epoch) {
+        if let Some(state) = self.in_epoch(partition, epoch) {
             state.in_flight.remove(&offset);
             state.begun.remove(&offset);
         }
     }
 
     /// The offsets that have advanced since the last commit.
-    pub(super) fn uncommitted(&self) -> Vec<(PartitionId, Offset)> {
-        let offsets = self.partitions.iter().map(|(partition, state)| (*partition, state));
-        offsets
-            .filter(|(_, state)| state.committable() > state.committed)
-            .map(|(partition, state)| (partition, state.committable()))
-            .collect()
+    pub(super) fn uncommitted(&self) -> Vec<(PartitionId, Offset, Epoch)> {
+        let advanced = self.partitions.iter().filter(|(_, it)| it.committable() > it.committed);
+        advanced.map(|(partition, state)| (*partition, state.committable(), state.epoch)).collect()
     }
 
     /// These offsets were committed.
-    pub(super) fn mark_committed(&mut self, offsets: &[(PartitionId, Offset)]) {
-        for (partition, offset) in offsets {
-            if let Some(state) = self.partitions.get_mut(partition) {
+    pub(super) fn mark_committed(&mut self, offsets: &[(PartitionId, Offset, Epoch)]) {
+        for (partition, offset, epoch) in offsets {
+            if let Some(state) = self.in_epoch(*partition, *epoch) {
                 state.committed = state.committed.max(*offset);
             }
         }
@@ -131,6 +125,10 @@ impl OffsetTracker {
     /// A partition was revoked.
     pub(super) fn revoke(&mut self, partition: PartitionId) {
         self.partitions.remove(&partition);
+    }
+
+    fn in_epoch(&mut self, partition: PartitionId, epoch: Epoch) -> Option<&mut Partition> {
+        self.partitions.get_mut(&partition).filter(|state| state.epoch == epoch)
     }
 }
 
@@ -149,15 +147,15 @@ mod tests {
     #[test]
     fn the_oldest_unacknowledged_offset_is_committed() {
         let mut tracker = tracker_with(5..9);
-        tracker.settle(0, 6);
-        tracker.settle(0, 7);
+        tracker.settle(0, 6, 1);
+        tracker.settle(0, 7, 1);
         assert_eq!(tracker.uncommitted(), []);
-        tracker.settle(0, 5);
-        assert_eq!(tracker.uncommitted(), [(0, 8)]);
-        tracker.mark_committed(&[(0, 8)]);
+        tracker.settle(0, 5, 1);
+        assert_eq!(tracker.uncommitted(), [(0, 8, 1)]);
+        tracker.mark_committed(&[(0, 8, 1)]);
         assert_eq!(tracker.uncommitted(), []);
-        tracker.settle(0, 8);
-        assert_eq!(tracker.uncommitted(), [(0, 9)]);
+        tracker.settle(0, 8, 1);
+        assert_eq!(tracker.uncommitted(), [(0, 9, 1)]);
     }
 
     #[test]
@@ -165,21 +163,21 @@ mod tests {
         let mut tracker = OffsetTracker::default();
         tracker.track(0, 3);
         tracker.track(0, 10);
-        tracker.settle(0, 3);
-        assert_eq!(tracker.uncommitted(), [(0, 10)]);
+        tracker.settle(0, 3, 1);
+        assert_eq!(tracker.uncommitted(), [(0, 10, 1)]);
     }
 
     #[test]
     fn a_revoked_partition_is_not_committed() {
         let mut tracker = tracker_with(0..2);
-        tracker.settle(0, 0);
+        tracker.settle(0, 0, 1);
         tracker.revoke(0);
-        assert!(!tracker.is_in_flight(0, 1, 1));
-        tracker.settle(0, 1);
+        assert!(!tracker.is_current(0, 1));
+        tracker.settle(0, 1, 1);
         assert_eq!(tracker.uncommitted(), []);
         // It is assigned again after another reader has advanced.
         tracker.track(0, 7);
-        tracker.settle(0, 1);
+        tracker.settle(0, 1, 1);
         assert_eq!(tracker.uncommitted(), []);
     }
 
@@ -191,21 +189,34 @@ mod tests {
         assert!(!tracker.begin(0, 3, 1));
         tracker.put_off(0, 1);
         assert!(tracker.is_draining());
-        tracker.settle(0, 0);
+        tracker.settle(0, 0, 1);
         assert!(!tracker.is_draining());
-        assert_eq!(tracker.uncommitted(), [(0, 1)]);
+        assert_eq!(tracker.uncommitted(), [(0, 1, 1)]);
         // The partition comes back: only what is fetched again counts.
         tracker.revoke(0);
         let epoch = tracker.track(0, 1);
-        assert!(!tracker.is_in_flight(0, 1, 1) && !tracker.begin(0, 1, 1));
+        assert!(!tracker.is_current(0, 1) && !tracker.begin(0, 1, 1));
         assert!(tracker.begin(0, 1, epoch));
     }
 
     #[test]
     fn a_recreated_topic_starts_over() {
-        let mut tracker = tracker_with(50..52);
-        tracker.track(0, 0);
-        tracker.settle(0, 0);
-        assert_eq!(tracker.uncommitted(), [(0, 1)]);
+        for old in [0..2, 50..52] {
+            let mut tracker = tracker_with(old);
+            let epoch = tracker.track(0, 0);
+            // Neither an acknowledgement nor a commit of the old topic counts for the new one.
+            tracker.settle(0, 0, 1);
+            tracker.mark_committed(&[(0, 51, 1)]);
+            assert_eq!(tracker.uncommitted(), []);
+            tracker.settle(0, 0, epoch);
+            assert_eq!(tracker.uncommitted(), [(0, 1, epoch)]);
+        }
+    }
+
+    #[test]
+    fn a_truncation_keeps_the_unacknowledged_messages_before_it() {
+        let mut tracker = tracker_with(5..9);
+        assert_eq!(tracker.track(0, 7), 1);
+        assert!(tracker.begin(0, 5, 1));
     }
 }

@@ -1,13 +1,15 @@
 //! Conversion between messages and Kafka records: value, key and headers.
 
-use super::{cluster::Cluster, options::Options, registry::SCHEMA_TYPE};
+use super::{
+    cluster::Cluster, native, offsets::PartitionId, options::Options, registry::SCHEMA_TYPE,
+};
 use bytes::Bytes;
-use krafka::{Record, consumer::ConsumerRecord};
 use outrigger_events::{
     NewMessage, PublishError, Receipt, Received, dead_letter,
     envelope::{self, Envelope},
 };
 use outrigger_kernel::Wall;
+use rdkafka::{Message, message::BorrowedMessage};
 use std::{collections::BTreeMap, fmt::Write, time::Duration};
 
 /// Metadata names of the record key, by precedence.
@@ -20,6 +22,17 @@ const EXPIRES: &str = "Outrigger-Expires";
 const LIFETIME: &str = "ttlInSeconds";
 /// The CloudEvents attribute with the partition key.
 const EVENT_KEY: &str = "partitionkey";
+/// What apps write and read for a record without a value.
+pub(super) const TOMBSTONE: &[u8] = b"null";
+
+/// A record to send.
+pub(super) struct Record {
+    /// `None` for a tombstone.
+    pub(super) value: Option<Bytes>,
+    pub(super) key: Option<String>,
+    pub(super) partition: Option<PartitionId>,
+    pub(super) headers: BTreeMap<String, String>,
+}
 
 /// The record for a message.
 pub(super) async fn outgoing(
@@ -42,16 +55,15 @@ pub(super) async fn outgoing(
     let value =
         match cluster.registry(entry(&metadata, SCHEMA_TYPE)).map_err(PublishError::Invalid)? {
             Some(registry) => Box::pin(registry.encode(topic, &data)).await?,
-            None => Some(data),
+            None => Some(data).filter(|data| data != TOMBSTONE),
         };
-    new(topic, value, key, metadata, &cluster.options).map_err(PublishError::Invalid)
+    new(value, key, metadata, &cluster.options).map_err(PublishError::Invalid)
 }
 
 fn new(
-    topic: &str,
     value: Option<Bytes>,
     key: Option<String>,
-    metadata: BTreeMap<String, String>,
+    mut metadata: BTreeMap<String, String>,
     options: &Options,
 ) -> Result<Record, String> {
     let size = value.as_ref().map_or(0, Bytes::len)
@@ -60,60 +72,51 @@ fn new(
         let max = options.message_bytes_max;
         return Err(format!("a message of {size} bytes is larger than maxMessageBytes ({max})"));
     }
-    let mut record = Record::new(topic, Bytes::new());
-    record.value = value;
-    if let Some(partition) = entry(&metadata, PARTITION) {
-        let number = partition.parse().ok().filter(|number| *number >= 0);
-        let wanted = || format!("{PARTITION} is a number from 0, not {partition:?}");
-        record = record.partition(number.ok_or_else(wanted)?);
-    }
-    if let Some(key) = key {
-        record = record.key(key);
-    }
-    for (name, text) in metadata {
-        if !options.excludes_header(&name) {
-            record = record.header(name, text);
-        }
-    }
-    Ok(record)
+    let partition = entry(&metadata, PARTITION).map(|text| {
+        let number = text.parse().ok().filter(|number| *number >= 0);
+        number.ok_or_else(|| format!("{PARTITION} is a number from 0, not {text:?}"))
+    });
+    let partition = partition.transpose()?;
+    metadata.retain(|name, _| !options.excludes_header(name));
+    Ok(Record { value, key, partition, headers: metadata })
 }
 
-/// The message of a record.
-pub(super) fn incoming(record: ConsumerRecord, options: &Options) -> Received {
-    let ConsumerRecord { topic, partition, offset, timestamp, key, value, headers, .. } = record;
-    let text = |bytes: &Bytes| {
+/// The message of a record, still without a receipt.
+pub(super) fn incoming(topic: &str, record: &BorrowedMessage<'_>, options: &Options) -> Received {
+    let timestamp = record.timestamp().to_millis().unwrap_or(-1);
+    let (partition, offset) = (record.partition().to_string(), record.offset().to_string());
+    let id = [&*partition, &*offset].join("-");
+    let text = |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
         if options.escapes_headers { escaped(&text) } else { text.into_owned() }
     };
-    let mut metadata = BTreeMap::from([
-        ("__offset".to_owned(), offset.to_string()),
-        ("__partition".to_owned(), partition.to_string()),
-        ("__timestamp".to_owned(), timestamp.to_string()),
-        ("__topic".to_owned(), topic.to_string()),
-    ]);
-    metadata.extend(key.as_ref().map(|key| ("__key".to_owned(), text(key))));
-    for (name, value) in headers {
-        if !options.excludes_header(&name) {
-            metadata.insert(name, value.as_ref().map(text).unwrap_or_default());
+    let mut metadata = BTreeMap::new();
+    metadata.extend(record.key().map(|key| ("__key".to_owned(), text(key))));
+    metadata.insert("__offset".to_owned(), offset);
+    metadata.insert("__partition".to_owned(), partition);
+    metadata.insert("__timestamp".to_owned(), timestamp.to_string());
+    metadata.insert("__topic".to_owned(), topic.to_owned());
+    native::each_header(record, |name, value| {
+        let name = String::from_utf8_lossy(name);
+        // The second describes the value as it was published; `Registry::decode` sets it again.
+        if !options.excludes_header(&name) && !name.eq_ignore_ascii_case(SCHEMA_TYPE) {
+            metadata.insert(name.into_owned(), text(value));
         }
-    }
-    // It describes the value as it was published; `Registry::decode` sets it again.
-    metadata.retain(|name, _| !name.eq_ignore_ascii_case(SCHEMA_TYPE));
-    let lane = u64::from(partition.unsigned_abs());
+    });
     let published_at = u64::try_from(timestamp).ok().map(Wall);
     let explicit = metadata.remove(EXPIRES).and_then(|at| at.parse().ok()).map(Wall);
     let lifetime = entry(&metadata, LIFETIME).and_then(|seconds| seconds.parse().ok());
     let lasts = lifetime.map(Duration::from_secs).zip(published_at);
     let expires_at = explicit.or_else(|| lasts.map(|(lifetime, at)| at.plus(lifetime)));
     Received {
-        receipt: Receipt { group: lane, number: offset.unsigned_abs() },
-        id: format!("{partition}-{offset}"),
-        data: value.unwrap_or_default(),
+        receipt: Receipt::default(),
+        id,
+        data: record.payload().map_or(Bytes::from_static(TOMBSTONE), Bytes::copy_from_slice),
         content_type: String::new(),
         metadata,
         published_at,
         expires_at,
-        lane: Some(lane),
+        lane: Some(u64::from(record.partition().unsigned_abs())),
         damage: None,
         redelivery: None,
     }
@@ -131,7 +134,7 @@ pub(super) fn entry<'a>(metadata: &'a BTreeMap<String, String>, name: &str) -> O
 }
 
 /// URL-encodes `text` as for a query string.
-fn escaped(text: &str) -> String {
+pub(super) fn escaped(text: &str) -> String {
     text.bytes().fold(String::with_capacity(text.len()), |mut all, byte| {
         match byte {
             b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {

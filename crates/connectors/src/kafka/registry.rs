@@ -2,7 +2,7 @@
 //!
 //! A value is a zero byte, the schema's id (4 bytes, big-endian) and the Avro datum. Apps see JSON; `null` is a tombstone.
 
-use super::{avro::Codec, options::time};
+use super::{avro::Codec, options::time, record::TOMBSTONE};
 use crate::{
     ConnectorContext,
     json_service::{JsonService, path},
@@ -19,7 +19,6 @@ use std::{sync::Arc, time::Duration};
 
 /// Metadata of a publish or a subscription: how values are encoded.
 pub(super) const SCHEMA_TYPE: &str = "valueSchemaType";
-const TOMBSTONE: &[u8] = b"null";
 /// Capacity of the schema cache.
 const CACHED_MAX: usize = 1_000;
 /// The registry's error codes for an unknown subject, version and schema.
@@ -101,7 +100,7 @@ impl Registry {
     /// Replaces the value of `message` by JSON, or marks the message as damaged. Fails if the registry is unavailable.
     pub(super) async fn decode(&self, message: &mut Received) -> Result<(), String> {
         let json = match message.data[..] {
-            [] => Ok(TOMBSTONE.to_vec()),
+            ref value if value.is_empty() || value == TOMBSTONE => Ok(TOMBSTONE.to_vec()),
             // Ids are signed, and registries answer a larger number with another error.
             [0, a @ ..0x80, b, c, d, ref datum @ ..] => {
                 let target = format!("/schemas/ids/{}", u32::from_be_bytes([a, b, c, d]));

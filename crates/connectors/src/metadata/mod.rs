@@ -4,6 +4,7 @@
 //! from them. The tables do not depend on Cargo features, since the embedded store can serve a type without its connector.
 
 mod blocks;
+mod kafka;
 mod local;
 mod nats;
 mod postgres;
@@ -18,6 +19,7 @@ use outrigger_resources::{MetadataKey, MetadataKeys, Support};
 const TABLES: &[&[Table]] = &[
     redis::TABLES,
     postgres::TABLES,
+    kafka::TABLES,
     nats::TABLES,
     services::TABLES,
     local::TABLES,

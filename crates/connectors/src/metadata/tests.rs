@@ -84,7 +84,7 @@ fn every_type_with_a_connector_has_a_table() {
         secrets::TYPES,
         bindings::TYPES,
     ];
-    for kind in types.concat().into_iter().filter(|kind| !kind.ends_with("kafka")) {
+    for kind in types.concat() {
         assert!(
             keys(kind, "v1", ServedBy::Connector).is_complete && page(Some(kind)).is_some(),
             "{kind}"

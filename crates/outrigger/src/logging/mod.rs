@@ -146,8 +146,8 @@ pub(crate) fn directives(level: &str) -> String {
         "outrigger_state",
         "dapr",
     ];
-    // The Kafka client and openraft warn on every connection attempt; our own crates report a failure once.
-    let others = format!("{libraries},krafka=error,openraft=off,{NOTICE}=info");
+    // openraft warns on every connection attempt; our own crates report a failure once.
+    let others = format!("{libraries},openraft=off,{NOTICE}=info");
     ours.iter().fold(others, |all, name| format!("{all},{name}={level}"))
 }
 

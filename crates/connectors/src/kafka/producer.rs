@@ -1,0 +1,198 @@
+//! The producer that all publishers of a component share.
+
+use super::{
+    client::{Link, TICK, code_of, find_topic, lock, on_thread},
+    fault::KafkaFault,
+    native,
+    partitioner::ByKey,
+    record::Record,
+};
+use futures_util::{FutureExt, future::Shared};
+use outrigger_kernel::{BoxFuture, Deadline};
+use rdkafka::{
+    ClientConfig, ClientContext,
+    config::RDKafkaLogLevel,
+    error::{KafkaError, RDKafkaErrorCode as Code},
+    message::{DeliveryResult, Header, OwnedHeaders},
+    producer::{BaseProducer, BaseRecord, Producer as _, ProducerContext},
+};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+use tokio::sync::oneshot;
+
+/// A producer is replaced after this many failed lookups of topics: the client never forgets a name.
+const FAILED_LOOKUPS_MAX: usize = 1_000;
+
+/// The error of a message, and whether it may have been written all the same.
+type Outcome = Result<(), (Code, bool)>;
+type Lookup = Shared<BoxFuture<'static, Result<(), KafkaFault>>>;
+
+/// A client, and a thread that takes its events.
+pub(super) struct Producer {
+    client: Arc<BaseProducer<Reports, ByKey>>,
+    /// The topics that exist or are being looked up.
+    topics: Mutex<BTreeMap<String, Lookup>>,
+    failed_lookups: AtomicUsize,
+}
+
+impl Producer {
+    /// Creates the client, which connects in the background.
+    pub(super) fn start(config: &ClientConfig, link: Link) -> Result<Self, KafkaFault> {
+        let created = config.create_with_context(Reports { link, partitioner: ByKey::default() });
+        let client: Arc<BaseProducer<Reports, ByKey>> =
+            Arc::new(created.map_err(|error| KafkaFault::not_created(&error))?);
+        let polled = Arc::clone(&client);
+        drop(on_thread("kafka producer", move || {
+            // This thread has the last reference, and so is the one that blocks in the drop.
+            while Arc::strong_count(&polled) > 1 {
+                polled.context().link.renew_token(polled.client());
+                polled.poll(TICK);
+            }
+            Ok(())
+        })?);
+        Ok(Self { client, topics: Mutex::default(), failed_lookups: AtomicUsize::new(0) })
+    }
+
+    /// Whether it has to be replaced.
+    pub(super) fn is_spent(&self) -> bool {
+        self.client.client().fatal_error().is_some()
+            || self.failed_lookups.load(Ordering::Relaxed) >= FAILED_LOOKUPS_MAX
+    }
+
+    /// Succeeds if any broker answers within `timeout`.
+    pub(super) async fn ping(self: Arc<Self>, timeout: Duration) -> Result<(), KafkaFault> {
+        let pinging = on_thread("kafka ping", move || {
+            native::ping(self.client.client(), timeout).map_err(|code| self.fault(code))?;
+            self.link().has_answered();
+            Ok(())
+        });
+        pinging?.await
+    }
+
+    /// Queues a record, after it has waited up to `patience` for a topic that is new to it. The future that it returns is ready
+    /// once the brokers have the record.
+    pub(super) async fn enqueue(
+        self: &Arc<Self>,
+        topic: &str,
+        record: &Record,
+        patience: Duration,
+    ) -> Result<oneshot::Receiver<Outcome>, KafkaFault> {
+        self.find(topic, patience)?.await?;
+        match self.try_enqueue(topic, record) {
+            // The client judges these by what it knew, and the topic may have changed since.
+            Err(Code::UnknownPartition | Code::UnknownTopic | Code::TopicAuthorizationFailed) => {
+                lock(&self.topics).remove(topic);
+                self.find(topic, patience)?.await?;
+                self.try_enqueue(topic, record)
+            }
+            queued => queued,
+        }
+        .map_err(|code| self.fault(code))
+    }
+
+    /// Waits for the outcome of a queued record.
+    pub(super) async fn written(
+        &self,
+        outcome: oneshot::Receiver<Outcome>,
+    ) -> Result<(), KafkaFault> {
+        outcome.await.unwrap_or(Err((Code::Fail, true))).map_err(|(code, is_uncertain)| {
+            let mut fault = self.fault(code);
+            fault.is_uncertain = is_uncertain;
+            fault
+        })
+    }
+
+    fn try_enqueue(
+        &self,
+        topic: &str,
+        record: &Record,
+    ) -> Result<oneshot::Receiver<Outcome>, Code> {
+        let (sender, receiver) = oneshot::channel();
+        let add = |headers: OwnedHeaders, (key, value): (&String, &String)| {
+            headers.insert(Header { key, value: Some(value) })
+        };
+        let count = record.headers.len();
+        let headers = || record.headers.iter().fold(OwnedHeaders::new_with_capacity(count), add);
+        let native = BaseRecord {
+            topic,
+            partition: record.partition,
+            payload: record.value.as_deref(),
+            key: record.key.as_deref(),
+            timestamp: None,
+            headers: (count > 0).then(headers),
+            delivery_opaque: Box::new(sender),
+        };
+        self.client.send(native).map(|()| receiver).map_err(|(error, _)| code_of(&error))
+    }
+
+    /// Looks a topic up, unless it is known. Without that, the messages for a missing topic would only time out.
+    fn find(self: &Arc<Self>, topic: &str, patience: Duration) -> Result<Lookup, KafkaFault> {
+        let mut topics = lock(&self.topics);
+        if let Some(lookup) = topics.get(topic) {
+            return Ok(lookup.clone());
+        }
+        let (this, name) = (Arc::clone(self), topic.to_owned());
+        let lookup = on_thread("kafka lookup", move || {
+            let world = &*this.link().world;
+            let found =
+                find_topic(this.client.client(), world, &name, Deadline::after(world, patience));
+            found.map(|_| this.link().has_answered()).map_err(|code| {
+                lock(&this.topics).remove(&name);
+                this.failed_lookups.fetch_add(1, Ordering::Relaxed);
+                this.fault(code)
+            })
+        });
+        Ok(topics.entry(topic.to_owned()).or_insert(lookup?.boxed().shared()).clone())
+    }
+
+    fn link(&self) -> &Link {
+        &self.client.context().link
+    }
+
+    fn fault(&self, code: Code) -> KafkaFault {
+        // A fatal error fails all messages with a code that does not say why.
+        let is_vague = [Code::Fatal, Code::PurgeQueue, Code::PurgeInflight].contains(&code);
+        let fatal = self.client.client().fatal_error().filter(|_| is_vague);
+        self.link().fault(fatal.map_or(code, |(cause, _)| cause))
+    }
+}
+
+/// What the client calls.
+struct Reports {
+    link: Link,
+    partitioner: ByKey,
+}
+
+impl ClientContext for Reports {
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, line: &str) {
+        self.link.log(level, facility, line);
+    }
+
+    /// The log has the same.
+    fn error(&self, _: KafkaError, _: &str) {}
+}
+
+impl ProducerContext<ByKey> for Reports {
+    type DeliveryOpaque = Box<oneshot::Sender<Outcome>>;
+
+    fn delivery(&self, result: &DeliveryResult<'_>, publisher: Self::DeliveryOpaque) {
+        let outcome = match result {
+            Ok(_) => {
+                self.link.has_answered();
+                Ok(())
+            }
+            Err((error, message)) => Err((code_of(error), native::may_be_written(message))),
+        };
+        let _gone = publisher.send(outcome);
+    }
+
+    fn get_custom_partitioner(&self) -> Option<&ByKey> {
+        Some(&self.partitioner)
+    }
+}

@@ -1,0 +1,249 @@
+//! Tokens for SASL/OAUTHBEARER: from an OIDC provider (client credentials, RFC 6749 section 4.4), or signed for Amazon MSK.
+
+use super::{
+    client::lock,
+    login::{SYSTEM_AUTHORITIES, authorities},
+};
+use crate::{
+    CONNECT_WITHIN, ConnectorContext,
+    aws_signature::{Signer, sha256, timestamp},
+    json_service::JsonService,
+};
+use base64::{
+    Engine,
+    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
+};
+use http::{Uri, header::AUTHORIZATION};
+use outrigger_calls::ClientTls;
+use outrigger_kernel::{Deadline, Mono, Wall, World, within};
+use outrigger_resources::{Issue, Settings};
+use serde_json::Value;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+/// The delay after a failure, and the shortest time between two requests.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The lifetime of a token for MSK, and of one whose provider does not say.
+const LIFETIME: Duration = Duration::from_secs(900);
+/// No token is taken to last longer.
+const LIFETIME_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// What a client logs in with.
+pub(super) struct Token {
+    pub(super) value: String,
+    pub(super) expires_at: Wall,
+    pub(super) extensions: BTreeMap<String, String>,
+}
+
+/// The token that the clients of a component share. It is renewed after half of its lifetime.
+pub(super) struct Tokens {
+    source: Source,
+    extensions: BTreeMap<String, String>,
+    world: Arc<dyn World>,
+    state: Mutex<State>,
+}
+
+enum Source {
+    Oidc { service: Box<JsonService>, target: String, authorization: String, form: String },
+    Aws { signer: Signer, session_token: Option<String> },
+}
+
+struct State {
+    token: Option<Arc<Token>>,
+    /// `None` during a renewal.
+    renew_at: Option<Mono>,
+    failure: Option<String>,
+}
+
+impl Tokens {
+    pub(super) fn oidc(
+        settings: &Settings<'_>,
+        context: &ConnectorContext,
+    ) -> Result<Arc<Self>, Issue> {
+        let malformed = || settings.malformed("oidcTokenEndpoint", "an address with https://");
+        let endpoint = settings.required("oidcTokenEndpoint")?.trim();
+        let (origin, target) = split_endpoint(endpoint).ok_or_else(malformed)?;
+        let tls = match authorities(settings)? {
+            _ if settings.switch("skipVerify")? == Some(true) => Some(ClientTls::unchecked(None)),
+            own => own.map(|own| {
+                ClientTls::from_pem(Some((own + &SYSTEM_AUTHORITIES).as_bytes()), None, None)
+            }),
+        };
+        let tls = tls.transpose().map_err(|why| settings.unusable("caCert", &why.to_string()))?;
+        let service = JsonService::new(&origin, tls, &context.world);
+        let service = Box::new(service.map_err(|_| malformed())?);
+        let id = escaped(settings.required("oidcClientID")?);
+        let secret = escaped(settings.required("oidcClientSecret")?);
+        let authorization = format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")));
+        let scopes = settings.text("oidcScopes").unwrap_or("openid").replace(',', " ");
+        let form = format!("grant_type=client_credentials&scope={}", escaped(&scopes));
+        let extensions = serde_json::from_str(settings.text("oidcExtensions").unwrap_or("{}"))
+            .map_err(|_| settings.malformed("oidcExtensions", "a JSON object of strings"))?;
+        Ok(Self::new(Source::Oidc { service, target, authorization, form }, extensions, context))
+    }
+
+    pub(super) fn aws(
+        settings: &Settings<'_>,
+        context: &ConnectorContext,
+    ) -> Result<Arc<Self>, Issue> {
+        let either = |new, old| settings.text(new).or(settings.text(old)).map(str::to_owned);
+        if either("assumeRoleArn", "awsIamRoleArn").is_some() {
+            let wanted = "to be left out: this build signs in with accessKey and secretKey, or with those of the environment";
+            return Err(settings.malformed("assumeRoleArn", wanted));
+        }
+        let region = match either("region", "awsRegion") {
+            Some(region) => region,
+            None => settings.required("region")?.to_owned(),
+        };
+        let variable = |name| std::env::var(name).ok();
+        let keys = either("accessKey", "awsAccessKey").zip(either("secretKey", "awsSecretKey"));
+        let (keys, session_token) = match keys {
+            Some(keys) => (Some(keys), either("sessionToken", "awsSessionToken")),
+            None => (
+                variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY")),
+                variable("AWS_SESSION_TOKEN"),
+            ),
+        };
+        let (access_key, secret_key) = keys.unwrap_or_default();
+        let signer = Signer { access_key, secret_key, region };
+        Ok(Self::new(Source::Aws { signer, session_token }, BTreeMap::new(), context))
+    }
+
+    fn new(
+        source: Source,
+        extensions: BTreeMap<String, String>,
+        context: &ConnectorContext,
+    ) -> Arc<Self> {
+        let state = State { token: None, renew_at: Some(context.world.mono()), failure: None };
+        Arc::new(Self {
+            source,
+            extensions,
+            world: Arc::clone(&context.world),
+            state: state.into(),
+        })
+    }
+
+    /// The newest token, unless it has expired. Starts a renewal in the background if one is due.
+    pub(super) fn latest(self: &Arc<Self>) -> Option<Arc<Token>> {
+        let mut state = lock(&self.state);
+        if state.renew_at.take_if(|at| *at <= self.world.mono()).is_some() {
+            drop(self.world.spawn("kafka token", Box::pin(Arc::clone(self).renew())));
+        }
+        state.token.clone().filter(|token| token.expires_at > self.world.wall())
+    }
+
+    /// Why there is no valid token.
+    pub(super) fn failure(&self) -> Option<String> {
+        let state = lock(&self.state);
+        let is_valid = state.token.as_ref().is_some_and(|one| one.expires_at > self.world.wall());
+        let pending = || "the provider has not answered: check oidcTokenEndpoint".to_owned();
+        (!is_valid).then(|| state.failure.clone().unwrap_or_else(pending))
+    }
+
+    async fn renew(self: Arc<Self>) {
+        let (world, asked_at) = (&*self.world, self.world.wall());
+        let fetched = within(world, Deadline::after(world, CONNECT_WITHIN * 2), self.fetch()).await;
+        let mut state = lock(&self.state);
+        let mut delay = RETRY_DELAY;
+        state.failure = match fetched {
+            Ok(Ok((value, lifetime))) => {
+                let (expires_at, extensions) = (asked_at.plus(lifetime), self.extensions.clone());
+                state.token = Some(Arc::new(Token { value, expires_at, extensions }));
+                delay = delay.max(lifetime / 2);
+                None
+            }
+            Ok(Err(why)) => Some(why),
+            Err(_) => None,
+        };
+        state.renew_at = Some(world.mono().plus(delay));
+    }
+
+    /// A new token and its lifetime.
+    async fn fetch(&self) -> Result<(String, Duration), String> {
+        match &self.source {
+            Source::Aws { signer, .. } if signer.access_key.is_empty() => Err(
+                "there are no credentials: set accessKey and secretKey, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+                    .to_owned(),
+            ),
+            Source::Aws { signer, session_token } => {
+                let time = timestamp(self.world.wall());
+                let url = signed_url(signer, session_token.as_deref(), &time);
+                Ok((URL_SAFE_NO_PAD.encode(url + "&User-Agent=outrigger"), LIFETIME))
+            }
+            Source::Oidc { service, target, authorization, form } => {
+                let answer = service.post_form(target, (AUTHORIZATION, authorization), form).await;
+                let (status, body) =
+                    answer.map_err(|why| format!("oidcTokenEndpoint cannot be reached: {why}"))?;
+                let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+                let token = body["access_token"].as_str().filter(|_| status.is_success());
+                let token = token.ok_or_else(|| {
+                    format!("oidcTokenEndpoint answered {status} without one: check oidcClientID, oidcClientSecret and oidcScopes")
+                })?;
+                // Some providers send the number as a string.
+                let seconds = &body["expires_in"];
+                let seconds = seconds.as_u64().or_else(|| seconds.as_str()?.parse().ok());
+                let lifetime = seconds.filter(|seconds| *seconds > 0).map(Duration::from_secs);
+                Ok((token.to_owned(), lifetime.unwrap_or(LIFETIME).min(LIFETIME_MAX)))
+            }
+        }
+    }
+}
+
+/// Origin and request target of a token endpoint, if a secret may be sent to it: over TLS, or on this machine.
+fn split_endpoint(url: &str) -> Option<(String, String)> {
+    let uri: Uri = url.parse().ok()?;
+    let is_local = matches!(uri.host()?, "localhost" | "127.0.0.1" | "[::1]");
+    let scheme = uri.scheme_str().filter(|it| *it == "https" || (*it == "http" && is_local))?;
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    Some((format!("{scheme}://{}", uri.authority()?), format!("{}{query}", uri.path())))
+}
+
+/// What MSK takes as proof of an identity: a presigned request for the action `kafka-cluster:Connect`.
+fn signed_url(signer: &Signer, session_token: Option<&str>, time: &str) -> String {
+    const SERVICE: &str = "kafka-cluster";
+    let host = format!("kafka.{}.amazonaws.com", signer.region);
+    let credential = escaped(&format!("{}/{}", signer.access_key, signer.scope(SERVICE, time)));
+    let session = session_token.map(|token| format!("&X-Amz-Security-Token={}", escaped(token)));
+    // Sorted by name.
+    let query = format!(
+        "Action=kafka-cluster%3AConnect&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={credential}\
+         &X-Amz-Date={time}&X-Amz-Expires={}{}&X-Amz-SignedHeaders=host",
+        LIFETIME.as_secs(),
+        session.unwrap_or_default(),
+    );
+    let canonical = format!("GET\n/\n{query}\nhost:{host}\n\nhost\n{}", sha256(b""));
+    format!("https://{host}/?{query}&X-Amz-Signature={}", signer.sign(SERVICE, time, &canonical))
+}
+
+/// `text` with all but the unreserved characters percent-encoded.
+fn escaped(text: &str) -> String {
+    super::record::escaped(text).replace('+', "%20")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Signer, signed_url, split_endpoint};
+
+    /// The signature is what Amazon's `aws-msk-iam-sasl-signer-python` 1.0.2 makes of the same input.
+    #[test]
+    fn a_token_for_msk_is_signed_as_amazon_signs_it() {
+        let [access_key, secret_key, region] =
+            ["example", "secret/key", "eu-west-1"].map(str::to_owned);
+        let signer = Signer { access_key, secret_key, region };
+        let url = signed_url(&signer, Some("a b/c+d="), "20130524T000000Z");
+        let signature = "19bab3f84e430cfbf79a210618434c3baca24f0e45c050d71be5a0828c107296";
+        assert!(url.starts_with("https://kafka.eu-west-1.amazonaws.com/?Action="), "{url}");
+        assert!(url.ends_with(&format!("&X-Amz-Signature={signature}")), "{url}");
+    }
+
+    #[test]
+    fn a_secret_leaves_the_machine_only_over_tls() {
+        let split = split_endpoint("https://id.example:8443/oauth/token?v=2").unwrap();
+        assert_eq!((&*split.0, &*split.1), ("https://id.example:8443", "/oauth/token?v=2"));
+        assert_eq!(split_endpoint("http://localhost:1").unwrap().1, "/");
+        assert_eq!(split_endpoint("http://id.example/token"), None);
+    }
+}
