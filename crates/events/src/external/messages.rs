@@ -15,7 +15,7 @@
 //! delivered twice.
 
 use super::{Receipt, Received};
-use outrigger_kernel::Mono;
+use outrigger_kernel::{Mono, Wall};
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
     sync::Arc,
@@ -58,6 +58,7 @@ struct ReceivedLane {
 /// The state of an unsettled message.
 struct Known {
     receipt: Receipt,
+    published_at: Option<Wall>,
     lane: LaneId,
     state: State,
     /// How many readers were lost since it was read.
@@ -96,6 +97,10 @@ impl Messages {
         self.count += 1;
         let id: Arc<str> = match &*message.id {
             "" => format!("#{}", self.count).into(),
+            // A topic that was deleted and created again gives the same ids to other messages.
+            id if self.known.get(id).is_some_and(|it| it.published_at != message.published_at) => {
+                format!("{id}@{}", message.published_at.map_or(0, |at| at.0)).into()
+            }
             id => id.into(),
         };
         let mut failed = 0;
@@ -119,8 +124,8 @@ impl Messages {
             }
             None => {
                 let lane = message.lane.map_or(LaneId::Own(self.count), LaneId::Shared);
-                let receipt = message.receipt;
-                let known = Known { receipt, lane, state: State::Held, losses: 0 };
+                let Received { receipt, published_at, .. } = message;
+                let known = Known { receipt, published_at, lane, state: State::Held, losses: 0 };
                 self.known.insert(Arc::clone(&id), known);
                 self.lanes.entry(lane).or_default().unsettled.push_back(Arc::clone(&id));
                 lane
@@ -330,5 +335,20 @@ impl Messages {
         } else if lane.unsettled.is_empty() {
             self.lanes.remove(&id);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Messages, Mono, Received, Wall};
+
+    #[test]
+    fn a_message_with_the_id_of_an_older_one_is_not_taken_for_a_repetition() {
+        let mut messages = Messages::default();
+        for at in [1, 1, 2, 2] {
+            let (id, published_at) = ("0-0".to_owned(), Some(Wall(at)));
+            messages.read(Received { id, published_at, ..Received::default() }, Mono(0));
+        }
+        assert_eq!(messages.available(), 2);
     }
 }
