@@ -6,7 +6,7 @@ use futures_util::{FutureExt, future::try_join_all};
 use outrigger_connectors::postgres::Server;
 use outrigger_engine_postgres::{Connect, OpenError, Postgres as Engine, Replication, Standby};
 use outrigger_engine_remote::{Opened, Shared};
-use outrigger_kernel::{TokioWorld, Wall, World};
+use outrigger_kernel::{Deadline, TokioWorld, Wall, World, within};
 use outrigger_keyspace::{
     CommitError, CommitId, KeyRange, KeySpace, Level, Transaction, Write, conformance::Suite,
 };
@@ -311,5 +311,18 @@ async fn another_process_reads_a_snapshot_while_commits_go_on() -> Result<()> {
     let snapshot = follower.snapshot(Level::AtLeast(add(&engine).await?)).await?;
     add(&engine).await?;
     ensure!(snapshot.get(b"n").await?.is_some_and(|it| it.revision <= snapshot.revision()));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_that_has_failed_is_not_tried_for_every_connection() -> Result<()> {
+    let failing = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let connect = at(&[failing.local_addr()?.port(), Postgres::shared()?.port])?;
+    let closing = std::thread::spawn(move || failing.accept().map(|_| failing));
+    drop(connect().await?);
+    // It accepts connections now, and never answers.
+    let _silent = closing.join().ok().context("a panic")??;
+    let (world, soon) = (TokioWorld::new(), std::time::Duration::from_secs(20));
+    drop(within(&*world, Deadline::after(&*world, soon), connect()).await??);
     Ok(())
 }
