@@ -361,6 +361,11 @@ impl Ledger {
         self.cursor_dirty || self.changes.as_ref().is_some_and(|changes| changes.any(room))
     }
 
+    /// Has the cursor committed although it is unchanged.
+    pub(crate) fn touch(&mut self) {
+        self.cursor_dirty = true;
+    }
+
     /// Whether messages wait for the next commit.
     pub(crate) fn is_awaited(&self) -> bool {
         self.changes.as_ref().is_some_and(|changes| changes.awaited)

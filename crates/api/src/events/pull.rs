@@ -189,7 +189,8 @@ async fn receive(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let wait = wait.max(WAIT_MIN);
     let until = x.deadline_after(Some(wait)).earliest(Deadline::after(&*x.host.world, wait));
     let receiving = x.host.pullers.stopping.run_until_cancelled(puller.receive(max, lease, until));
-    let Some(pulled) = receiving.await else {
+    let is_stopping = || x.host.pullers.stopping.is_cancelled();
+    let Some(pulled) = receiving.await.filter(|pulled| pulled.is_ok() || !is_stopping()) else {
         x.host.world.sleep(wait.min(WAIT_STOPPING)).await;
         return json(&json!({ "events": [] }));
     };

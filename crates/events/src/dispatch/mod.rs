@@ -212,6 +212,10 @@ impl Dispatcher {
                 revision = self.notices.changed(), if self.notices_read => {
                     self.seen = self.seen.max(revision);
                     self.notices_read = false;
+                    // It may be the challenge of a process that cannot reach this one.
+                    if self.consumers.any_active() || !self.in_flight.is_empty() {
+                        self.ledger.touch();
+                    }
                 }
                 revision = self.urgent.changed(), if self.searched => {
                     self.seen = self.seen.max(revision);

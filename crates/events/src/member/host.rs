@@ -9,7 +9,7 @@ use crate::{
     consumers::{Consumer, Delivery, Verdict},
     subscription::{Left, SubscriptionHandle},
 };
-use futures_util::{SinkExt, Stream, StreamExt};
+use futures_util::{FutureExt, SinkExt, Stream, StreamExt};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use std::{
     collections::HashMap,
@@ -53,6 +53,13 @@ pub async fn serve_member(
     let (broker, process) = (find(&join.broker), join.process.clone());
     let others =
         broker.as_ref().and_then(|it| Some((it.shared.peers.clone()?, it.shared.space.clone())));
+    // It would lose its messages in a moment. Without an answer it does not take the group over either.
+    if others
+        .as_ref()
+        .is_some_and(|(peers, _)| peers.until_silent(&process).now_or_never().is_some())
+    {
+        return;
+    }
     let lost = async {
         let Some((peers, space)) = others else { return pending().await };
         until_lost(&*peers, &space, &process).await;

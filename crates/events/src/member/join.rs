@@ -2,13 +2,16 @@
 //! back.
 
 use super::{
-    Connection, Held, Peers, until_lost,
+    Connection, Held, Peers,
+    challenge::challenge,
+    until_lost,
     wire::{Deliver, Frame, Frames, Join, Verdicts, framed},
 };
 use crate::{
     consumers::{Subscriber, Verdict},
     dispatch::deliveries::{Command, commands},
     subscription::{Left, SubscriptionHandle},
+    tables::GroupKeys,
 };
 use futures_util::{FutureExt, SinkExt, StreamExt, future::select, stream::FuturesUnordered};
 use outrigger_kernel::{Deadline, World, within};
@@ -42,15 +45,24 @@ pub(crate) async fn join(
     space: &Space,
 ) -> Result<SubscriptionHandle, Refused> {
     let (world, holder) = (space.world(), (Arc::clone(peers), space.clone(), held.owner.clone()));
-    let mut lost = Box::pin(async move { until_lost(&*holder.0, &holder.1, &holder.2).await });
+    let lost = Box::pin(async move { until_lost(&*holder.0, &holder.1, &holder.2).await });
     let unclear = |error: io::Error| Refused::Unclear(error.to_string());
+    let group = GroupKeys::new(broker, &subscriber.options.topic, &subscriber.options.group);
     let joined = async {
-        let connection = peers.connect(&held.owner).await.map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
-                Refused::NotThere(error.to_string())
+        let connection = match peers.connect(&held.owner).await {
+            Ok(connection) => connection,
+            Err(error) => {
+                return Err(match error.kind() {
+                    io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
+                        Refused::NotThere(error.to_string())
+                    }
+                    io::ErrorKind::HostUnreachable => {
+                        challenge(space, &group, "it cannot be reached").await
+                    }
+                    _ => unclear(error),
+                });
             }
-            _ => unclear(error),
-        })?;
+        };
         let mut frames = framed(connection);
         let join =
             Join::new((peers.own(), broker), &subscriber.options, subscriber.delivery_timeout);
@@ -64,10 +76,12 @@ pub(crate) async fn join(
     let deadline = Deadline::after(&**world, JOINED_WITHIN);
     let frames = tokio::select! {
         biased;
+        () = peers.until_silent(&held.owner) => {
+            return Err(challenge(space, &group, "it is silent").await);
+        }
         joined = within(&**world, deadline, joined) => {
             joined.map_err(|elapsed| Refused::Unclear(elapsed.to_string()))??
         }
-        () = &mut lost => return Err(Refused::NotThere("it is silent".to_owned())),
     };
     let (send, inbox) = commands();
     let serving = serve(frames, Arc::clone(&subscriber), inbox, Arc::clone(world));

@@ -9,11 +9,13 @@
 //! The process that holds the group's claim distributes the messages, so each goes to one consumer and the store sees
 //! no more writes than with one process. A connection is one subscription: when it breaks, the dispatcher requeues the
 //! consumer's messages without counting the attempt, and the other process reads the claim again. If the holder is
-//! gone, that process writes its own claim and dispatches. A process that stays silent counts as gone, at both ends.
+//! gone, that process writes its own claim and dispatches. A process that stays silent counts as gone, at both ends;
+//! but it keeps its claim as long as it answers through the store (`challenge.rs`).
 //!
 //! Which process is gone is for [`Peers`] to find out. A mistake there costs a second delivery and no more: two
 //! dispatchers cannot both commit (`dispatch/start.rs`).
 
+mod challenge;
 mod host;
 mod join;
 #[cfg(test)]
@@ -47,7 +49,7 @@ pub trait Peers: Send + Sync + 'static {
     fn own(&self) -> &str;
 
     /// Connects to the process `name`, which passes its end to [`serve_member()`]. An error of the kind `NotFound` or
-    /// `ConnectionRefused` means that the process no longer exists.
+    /// `ConnectionRefused` means that the process no longer exists, and `HostUnreachable` that it seems so.
     fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>>;
 
     /// Completes while the process `name` has been silent for several seconds. Its connections may still be open.

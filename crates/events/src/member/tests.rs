@@ -304,3 +304,16 @@ async fn a_member_that_was_paused_ends_its_subscription() {
     tokio::time::advance(Duration::from_secs(7)).await;
     assert!(within(&*machine.world, soon(), two.ended()).await.is_ok());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_dispatcher_that_only_the_store_reaches_keeps_its_group_while_it_can_deliver() {
+    let machine = Machine::new();
+    let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
+    let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
+    machine.isolate("a");
+    let refused = b.subscribe(options(), acks("b", &log)).await.unwrap_err();
+    assert!(refused.to_string().contains("still uses the store"), "{refused}");
+    one.pause();
+    let _two = b.subscribe(options(), acks("b", &log)).await.unwrap();
+    assert!(dispatches(&b).await);
+}

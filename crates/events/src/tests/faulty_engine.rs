@@ -4,7 +4,7 @@ use super::Setup;
 use outrigger_kernel::{BoxFuture, World};
 use outrigger_keyspace::{
     CommitError, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Space, Status,
-    Transaction, Watch, memory::Memory,
+    Transaction, Watch,
 };
 use outrigger_sim::SimWorld;
 use std::{
@@ -31,16 +31,18 @@ pub(super) enum Fault {
 
 /// The memory engine, with faults.
 pub(super) struct FaultyEngine {
-    engine: Arc<Memory>,
+    engine: Arc<dyn KeySpace>,
     world: Arc<SimWorld>,
     fault: Mutex<Fault>,
 }
 
 impl FaultyEngine {
     pub(super) fn over(setup: &Setup) -> Arc<Self> {
-        let fault = Mutex::new(Fault::None);
-        let (engine, world) = (Arc::clone(&setup.engine), Arc::clone(&setup.world));
-        Arc::new(Self { engine, world, fault })
+        Self::new(Arc::clone(&setup.engine) as _, Arc::clone(&setup.world))
+    }
+
+    pub(super) fn new(engine: Arc<dyn KeySpace>, world: Arc<SimWorld>) -> Arc<Self> {
+        Arc::new(Self { engine, world, fault: Mutex::new(Fault::None) })
     }
 
     pub(super) fn space(self: &Arc<Self>, setup: &Setup) -> Space {

@@ -1,6 +1,7 @@
 //! Processes that share a space, with a broker of one name in each. A connection is a pipe in memory; a crash is the end of a
 //! process's broker and of all its connections.
 
+use super::faulty_engine::{Fault, FaultyEngine};
 use crate::{Broker, BrokerSettings, Connection, NewMessage, Peers, serve_member};
 use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World};
 use outrigger_keyspace::{KeySpace, Space, memory::Memory};
@@ -26,6 +27,7 @@ pub(crate) struct Machine {
 
 struct Process {
     broker: Arc<Broker>,
+    engine: Arc<FaultyEngine>,
     connections: Vec<TaskHandle>,
     /// The links between the two ends of each connection.
     wires: Vec<TaskHandle>,
@@ -49,11 +51,12 @@ impl Machine {
 
     /// Starts a process; no two may have the same name.
     pub(crate) fn start(&self, name: &str) -> Arc<Broker> {
-        let space = Space::new(Arc::clone(&self.engine), Arc::clone(&self.world) as _);
+        let engine = FaultyEngine::new(Arc::clone(&self.engine), Arc::clone(&self.world));
+        let space = Space::new(Arc::clone(&engine) as _, Arc::clone(&self.world) as _);
         let peers = MachinePeers { own: name.to_owned(), machine: self.me.clone() };
         let broker = Broker::open_among(space, "b", self.settings.clone(), Arc::new(peers));
         let (connections, wires) = (Vec::new(), Vec::new());
-        let process = Process { broker: Arc::clone(&broker), connections, wires };
+        let process = Process { broker: Arc::clone(&broker), engine, connections, wires };
         self.processes.lock().unwrap().insert(name.to_owned(), process);
         broker
     }
@@ -64,8 +67,14 @@ impl Machine {
         process.connections.into_iter().for_each(TaskHandle::abort);
     }
 
-    /// Freezes a process: its connections stay open, and the others find it silent.
+    /// Freezes a process: it is isolated, and its commits hang.
     pub(crate) fn freeze(&self, name: &'static str) {
+        self.processes.lock().unwrap()[name].engine.set(Fault::Slow(Duration::from_secs(86_400)));
+        self.isolate(name);
+    }
+
+    /// Cuts a process off from the others, but not from the store: its connections stay open, and they find it silent.
+    pub(crate) fn isolate(&self, name: &'static str) {
         self.frozen.send_replace(name);
     }
 

@@ -274,7 +274,7 @@ impl StartedRuntime {
             self.node.finish_calls(Deadline::after(&*world, left(0) / 2)).await;
         }
         self.processes.stop(left(500)).await;
-        self.node.stop_serving().await;
+        self.node.stop_serving(Deadline::after(&*world, left(3_000))).await;
         self.node.finish_publishing(Deadline::after(&*world, left(1_000))).await;
         self.node.flush_spans(left(1_000)).await;
         self.node.close_store(left(1_000)).await;

@@ -186,6 +186,10 @@ impl Node {
     /// # Errors
     /// When the folder is a cluster node that cannot start. Other nodes depend on it, whatever the apps here need.
     pub(crate) async fn open_store(&self) -> Result<(), Failure> {
+        if self.settings.identity.enabled == Some(true) {
+            // An app can subscribe before other hosts are served.
+            self.engines.peers().iter().for_each(|peers| peers.expect_hosts());
+        }
         self.engines.prepare().await;
         self.report_folder_role();
         let is_node = self.settings.cluster.asks_for_node()
@@ -476,10 +480,13 @@ impl Node {
         apps.into_iter().for_each(|app| self.ports.reserve(app));
     }
 
-    /// Closes all listeners, once requests under way have ended.
-    pub(crate) async fn stop_serving(&self) {
+    /// Closes all listeners, once requests under way have ended or `deadline` has passed.
+    pub(crate) async fn stop_serving(&self, deadline: Deadline) {
         let sidecars = self.sidecars().clone();
-        join_all(sidecars.iter().map(|one| one.close())).await;
+        let closed = join_all(sidecars.iter().map(|one| one.close()));
+        if outrigger_kernel::within(&*self.world, deadline, closed).await.is_err() {
+            tracing::warn!("requests have not ended within the grace period, and are cut");
+        }
         if let Some(identities) = self.identities.get() {
             self.directory.set_peer_connector(None);
             identities.close().await;

@@ -220,6 +220,11 @@ impl Heartbeats {
             }
         }
         changes.iter().for_each(|change| self.log_change(change));
+        // A node without a majority still reaches the others. It must look silent, so that its work passes on.
+        let store = self.node().and_then(|node| node.engines.durable().ok().flatten());
+        if self.sockets.remote().is_some() && store.is_some_and(|store| store.is_away()) {
+            return;
+        }
         for (process, heartbeat) in heartbeats {
             let Ok(path) = self.sockets.heartbeats_of(&process) else { continue };
             // A process that does not read just misses the heartbeat. A socket that refuses it has no process.

@@ -161,8 +161,14 @@ impl PeerProcesses {
         space: Space,
         stop: CancellationToken,
     ) -> StoreRequests {
+        self.expect_hosts();
         let server = StoreServer::new(folder, Served::Single(space), Arc::clone(&self.world), stop);
         StoreRequests::new(move |request| Box::pin(Arc::clone(&server).handle(request)))
+    }
+
+    /// Says that a process without a socket here may be one of another host that is about to attach.
+    pub(super) fn expect_hosts(&self) {
+        self.subscriptions.expect_hosts();
     }
 
     /// The transport between brokers of different processes; `None` if this process has no sockets.

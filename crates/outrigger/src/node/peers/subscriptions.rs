@@ -17,7 +17,10 @@ use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use std::{
     collections::HashMap,
     io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 use tokio::{
@@ -41,12 +44,13 @@ pub(super) struct Subscriptions {
     sockets: Arc<PeerSockets>,
     /// By number: the streams that this process serves, each with the way to give it a new connection.
     served: Arc<Mutex<HashMap<u64, mpsc::Sender<UnixStream>>>>,
+    serves_hosts: Arc<AtomicBool>,
     world: Arc<dyn World>,
 }
 
 impl Subscriptions {
     pub(super) fn new(sockets: Arc<PeerSockets>, world: Arc<dyn World>) -> Self {
-        Self { sockets, served: Arc::default(), world }
+        Self { sockets, served: Arc::default(), serves_hosts: Arc::default(), world }
     }
 
     async fn open(&self, process: &str) -> io::Result<Box<dyn Connection>> {
@@ -181,6 +185,15 @@ impl Subscriptions {
         }
     }
 
+    /// Says that processes of other hosts may attach to this one.
+    pub(super) fn expect_hosts(&self) {
+        self.serves_hosts.store(true, Relaxed);
+    }
+
+    fn has_hosts(&self) -> bool {
+        self.sockets.remote().is_some() || self.serves_hosts.load(Relaxed)
+    }
+
     fn served(&self) -> MutexGuard<'_, HashMap<u64, mpsc::Sender<UnixStream>>> {
         self.served.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -199,9 +212,9 @@ impl Peers for Subscriptions {
     fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         Box::pin(async move {
             match self.open(name).await {
-                // A proxy socket outlives its remote process.
-                Err(_) if self.sockets.remote().is_some() && self.sockets.is_gone(name).await => {
-                    Err(io::ErrorKind::ConnectionRefused.into())
+                // One of another host is also missing while it attaches, or when only the way to it is cut.
+                Err(_) if self.has_hosts() && self.sockets.is_gone(name).await => {
+                    Err(io::ErrorKind::HostUnreachable.into())
                 }
                 opened => opened,
             }
