@@ -119,3 +119,31 @@ async fn lists_and_columns_are_those_of_daprs_driver() {
     let proxied = open(&format!("postgres://postgres@127.0.0.1:{port}/{database}"), "exec");
     assert_eq!(query(&proxied, "SELECT 2 = ANY($1)", "[[2]]").await, json!([[true]]));
 }
+
+#[tokio::test]
+async fn no_session_state_outlives_a_request() {
+    let (_, url) = Postgres::shared().unwrap().database().unwrap();
+    let binding = open(&url, "");
+    let session = "SELECT pg_backend_pid(), current_user, current_setting('search_path'),
+        current_setting('transaction_read_only'), to_regclass('pg_temp.t') IS NULL,
+        (SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())";
+    let clean = query(&binding, session, "").await;
+    for (sql, succeeds) in [
+        ("SET search_path = other", true),
+        ("SET ROLE pg_monitor", true),
+        ("SELECT set_config('default_transaction_read_only', 'on', false)", true),
+        ("CREATE TEMP TABLE t ()", true),
+        ("SELECT pg_advisory_lock(1); SELECT 1 / 0", false),
+    ] {
+        assert_eq!(invoke(&binding, "exec", sql, "").await.is_ok(), succeeds, "{sql}");
+        assert_eq!(query(&binding, session, "").await, clean, "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn floats_that_json_lacks_are_text() {
+    let (_, url) = Postgres::shared().unwrap().database().unwrap();
+    let sql = "SELECT 'Infinity'::float8, 'NaN'::float4, '{-Infinity, 1.5, NULL}'::float8[]";
+    let rows = query(&open(&url, ""), sql, "").await;
+    assert_eq!(rows, json!([["Infinity", "NaN", ["-Infinity", 1.5, null]]]));
+}

@@ -51,6 +51,9 @@ pub enum BindingError {
     /// The external system refused the operation, or its outcome is unknown.
     #[error("{0}")]
     Failed(String),
+    /// The operation may have taken effect. It is retried only if it [is repeatable](Output::is_repeatable).
+    #[error("the outcome is unknown: {0}")]
+    Unknown(String),
     /// The system refused, and returned metadata with the reason.
     #[error("{reason}")]
     Refused {
@@ -65,6 +68,11 @@ pub enum BindingError {
 pub trait Output: Send + Sync + 'static {
     /// The supported operations, such as `create`.
     fn operations(&self) -> Vec<&'static str>;
+
+    /// Whether a retry policy may repeat `request` after an attempt whose outcome is unknown.
+    fn is_repeatable(&self, _request: &Request) -> bool {
+        true
+    }
 
     /// Performs an operation, with the deadline `due`.
     ///

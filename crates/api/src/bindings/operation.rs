@@ -11,6 +11,7 @@ use http::{HeaderName, HeaderValue};
 use outrigger_bindings::{BindingError, Input, Metadata, Output, Request, Response};
 use outrigger_kernel::Deadline;
 use outrigger_resilience::Class;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 /// A binding component.
@@ -95,10 +96,20 @@ pub(super) async fn invoke(
     add_trace(&mut request.metadata, trace);
     let (started, operation) = (host.world.mono(), request.operation.clone());
     let once = component.outbound.is_idle();
+    let (is_repeatable, is_unanswered) = (output.is_repeatable(&request), &AtomicBool::new(false));
     let attempt = |due| {
         let request = if once { std::mem::take(&mut request) } else { request.clone() };
-        output.invoke(request, due)
+        async move {
+            // The policy's timeout drops an attempt, and then retries.
+            if is_unanswered.swap(true, Ordering::Relaxed) && !is_repeatable {
+                return Err(BindingError::Unknown("the attempt timed out".to_owned()));
+            }
+            let result = output.invoke(request, due).await;
+            is_unanswered.store(false, Ordering::Relaxed);
+            result
+        }
     };
+    let class = if is_repeatable { class } else { class_of_unrepeatable };
     let result = component.outbound.run(host, ("Binding", name), deadline, class, attempt).await;
     let took = host.world.mono().since(started);
     host.metrics.output_binding_called(
@@ -150,6 +161,15 @@ fn class<T>(result: &Result<T, BindingError>) -> Class {
             status.map_or(Class::Failure, Class::Http)
         }
         // A retry policy on a binding applies to every failure.
-        Err(BindingError::Unavailable(_) | BindingError::Failed(_)) => Class::Failure,
+        Err(BindingError::Unavailable(_) | BindingError::Failed(_) | BindingError::Unknown(_)) => {
+            Class::Failure
+        }
+    }
+}
+
+fn class_of_unrepeatable<T>(result: &Result<T, BindingError>) -> Class {
+    match result {
+        Err(BindingError::Unknown(_)) => Class::Permanent,
+        result => class(result),
     }
 }

@@ -4,7 +4,7 @@
 //! reads each as the type that it needs there.
 //!
 //! Each request stands alone. A connection that one leaves in a transaction is closed, since the statements of later
-//! requests would join that transaction and be lost with it.
+//! requests would join that transaction and be lost with it. On any other, the session is reset.
 
 use super::{client::PostgresClient, columns, fault::PostgresFault, lease::Lease};
 use crate::ConnectorContext;
@@ -23,6 +23,10 @@ use tokio_postgres::{
 const IS_OPEN: &str = "SELECT transaction_timestamp() <> statement_timestamp()";
 /// Whether the open transaction has changed anything.
 const HAS_CHANGES: &str = "SELECT txid_current_if_assigned() IS NOT NULL";
+
+/// `DISCARD ALL`, but for the prepared statements, some of which are the driver's.
+const RESET: &str = "CLOSE ALL; SET SESSION AUTHORIZATION DEFAULT; RESET ALL; UNLISTEN *; \
+    SELECT pg_catalog.pg_advisory_unlock_all(); DISCARD TEMP; DISCARD SEQUENCES";
 
 /// The output binding that runs an app's SQL statements.
 #[derive(Debug)]
@@ -46,6 +50,21 @@ impl SqlBinding {
         due: Deadline,
     ) -> Result<(u64, Option<Json>), BindingError> {
         let mut lease = self.0.lease(due).await.map_err(binding_error)?;
+        let outcome = self.run_on(&mut lease, (sql, is_query), values).await;
+        lease.is_suspect |= has_word(sql, &["prepare"]);
+        // Behind a proxy that pools transactions, the reset would reach the session of another client.
+        if !lease.is_suspect && self.0.prepares() {
+            lease.is_suspect = lease.batch(RESET).await.is_err();
+        }
+        outcome
+    }
+
+    async fn run_on(
+        &self,
+        lease: &mut Lease,
+        (sql, is_query): (&str, bool),
+        values: Vec<Json>,
+    ) -> Result<(u64, Option<Json>), BindingError> {
         // The driver looks up the types of unusual columns. In the middle of a long answer it would wait for ever.
         let describes = values.iter().any(|value| matches!(value, Json::Array(_)))
             || (is_query && self.0.prepares());
@@ -55,14 +74,13 @@ impl SqlBinding {
             values.into_iter().enumerate().map(|(at, value)| Text::of(value, types.get(at)));
         let values: Vec<Text> = values.collect();
         // No other word opens a transaction.
-        let may_begin = sql
-            .split(|letter: char| !letter.is_ascii_alphabetic())
-            .any(|word| word.eq_ignore_ascii_case("begin") || word.eq_ignore_ascii_case("start"));
+        let may_begin = has_word(sql, &["begin", "start"]);
         lease.is_suspect = may_begin;
+        // The types of a query that was not described are looked up after it.
+        lease.commits_early = has_word(sql, &["commit", "end", "call"]) || (is_query && !describes);
         let running = lease.run(async |object| {
             if is_query {
-                let rows = object.query_typed(sql, &typed(&values)).await?;
-                Ok((0, Some(columns::table(object, &rows).await?)))
+                Ok((0, Some(object.query_typed(sql, &typed(&values)).await?)))
             } else if values.is_empty() {
                 // Without values there can be several statements.
                 let messages = object.simple_query(sql).await?;
@@ -71,20 +89,21 @@ impl SqlBinding {
                 Ok((object.execute_typed(sql, &typed(&values)).await?, None))
             }
         });
-        let outcome = running.await.map_err(binding_error)?;
-        if may_begin {
-            self.check_transaction(&mut lease).await?;
+        let (count, rows) = running.await.map_err(binding_error)?;
+        let mut table = None;
+        if let Some(rows) = rows {
+            let decoded = lease.run(async |object| columns::table(object, &rows).await).await;
+            table = Some(decoded.map_err(|fault| BindingError::Unknown(fault.to_string()))?);
         }
-        Ok(outcome)
+        if may_begin {
+            self.check_transaction(lease).await?;
+        }
+        Ok((count, table))
     }
 
     /// Clears the suspicion of a connection without a transaction, and fails if one holds changes.
     async fn check_transaction(&self, lease: &mut Lease) -> Result<(), BindingError> {
-        let unknown = |fault| {
-            BindingError::Failed(format!(
-                "whether the statements were committed is not known: {fault}"
-            ))
-        };
+        let unknown = |fault: PostgresFault| BindingError::Unknown(fault.to_string());
         if !lease.holds(IS_OPEN).await.map_err(unknown)? {
             lease.is_suspect = false;
             return Ok(());
@@ -155,6 +174,10 @@ impl Output for SqlBinding {
         vec!["exec", "query", "close"]
     }
 
+    fn is_repeatable(&self, _: &Request) -> bool {
+        false
+    }
+
     fn invoke(
         &self,
         request: Request,
@@ -167,9 +190,15 @@ impl Output for SqlBinding {
 fn binding_error(fault: PostgresFault) -> BindingError {
     let message = fault.to_string();
     match fault.code() {
-        None if !fault.is_uncertain() => BindingError::Unavailable(message),
-        _ => BindingError::Failed(message),
+        _ if fault.is_uncertain() => BindingError::Unknown(message),
+        None => BindingError::Unavailable(message),
+        Some(_) => BindingError::Failed(message),
     }
+}
+
+fn has_word(sql: &str, wanted: &[&str]) -> bool {
+    let mut words = sql.split(|letter: char| !letter.is_ascii_alphabetic());
+    words.any(|word| wanted.iter().any(|one| word.eq_ignore_ascii_case(one)))
 }
 
 fn complete(message: &SimpleQueryMessage) -> Option<u64> {

@@ -11,6 +11,7 @@
 //! There is no background task: the next statement reconnects, and a failed connect is cached for a moment.
 
 use super::{
+    cancel::Abandoned,
     fault::{PostgresFault, READ_ONLY},
     lease::Lease,
     target::PostgresTarget,
@@ -62,6 +63,7 @@ struct PostgresClientInner {
     failure: Mutex<Option<(Mono, PostgresFault)>>,
     /// Whether the component is known to write.
     writes: AtomicBool,
+    abandoned: Abandoned,
 }
 
 /// A statement with the types of its values.
@@ -102,6 +104,7 @@ impl PostgresClient {
             reader,
             failure,
             writes: AtomicBool::default(),
+            abandoned: Abandoned::default(),
         })))
     }
 
@@ -159,6 +162,10 @@ impl PostgresClient {
         self.0.pool.retain(|_, _| false);
     }
 
+    pub(super) fn abandoned(&self) -> &Abandoned {
+        &self.0.abandoned
+    }
+
     pub(super) fn target(&self) -> &PostgresTarget {
         &self.0.target
     }
@@ -197,11 +204,14 @@ impl PostgresClient {
         let (PostgresClientInner { target, context, .. }, due) = (&*self.0, self.due());
         let object = self.reader(due).await?;
         let reading = rows(target.prepares, &object, &object.statement_cache, sql, values);
-        let result = within(&*context.world, due, reading).await.map_err(|_| {
+        let Ok(result) = within(&*context.world, due, reading).await else {
             // The next read uses another connection.
             *self.shared() = None;
-            PostgresFault::timeout(target, "did not answer in time", false)
-        })?;
+            if let Some(object) = Arc::into_inner(object) {
+                self.abandon(object, None);
+            }
+            return Err(PostgresFault::timeout(target, "did not answer in time", false));
+        };
         result.map_err(|error| PostgresFault::of(target, &error))
     }
 
@@ -263,7 +273,11 @@ impl PostgresClient {
             return Err(fault.clone());
         }
         let timeout = || PostgresFault::timeout(target, "did not answer in time", false);
-        let got = within(&*context.world, due, pool.get()).await.map_err(|_| timeout())?;
+        let getting = async {
+            self.0.abandoned.ended().await;
+            pool.get().await
+        };
+        let got = within(&*context.world, due, getting).await.map_err(|_| timeout())?;
         let fault = match got {
             Ok(object) => {
                 return Ok(Lease::new(self.clone(), object, due.earliest(self.due())));

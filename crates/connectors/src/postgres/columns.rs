@@ -120,8 +120,8 @@ fn scalar(kind: &Type, raw: &[u8]) -> Result<Json, Failure> {
         Type::INT4 => i32::from_sql(kind, raw)?.into(),
         Type::INT8 => i64::from_sql(kind, raw)?.into(),
         Type::OID | Type::XID | Type::CID => u32::from_sql(kind, raw)?.into(),
-        Type::FLOAT4 => f32::from_sql(kind, raw)?.into(),
-        Type::FLOAT8 => f64::from_sql(kind, raw)?.into(),
+        Type::FLOAT4 => finite(f32::from_sql(kind, raw)?.into())?,
+        Type::FLOAT8 => finite(f64::from_sql(kind, raw)?.into())?,
         Type::NUMERIC => return Ok(numeric(raw).ok_or(MALFORMED)?),
         Type::JSON | Type::JSONB => return Ok(types::Json::from_sql(kind, raw)?.0),
         Type::BYTEA => STANDARD.encode(raw).into(),
@@ -139,6 +139,11 @@ fn scalar(kind: &Type, raw: &[u8]) -> Result<Json, Failure> {
         _ if matches!(kind.kind(), Kind::Enum(_)) => std::str::from_utf8(raw)?.into(),
         _ => return Err("the type has no JSON form".into()),
     }))
+}
+
+/// Fails for infinity and NaN, which JSON has as null, so that they come back as text.
+fn finite(number: Value) -> Result<Value, Failure> {
+    if number.is_null() { Err("the number is not finite".into()) } else { Ok(number) }
 }
 
 /// An interval, with the fields that Dapr's driver has for it.

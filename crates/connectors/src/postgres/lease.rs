@@ -6,11 +6,11 @@ use super::{
 };
 use deadpool_postgres::Object;
 use outrigger_kernel::{Deadline, within};
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 use tokio_postgres::{Error, Row, SimpleQueryMessage, error::SqlState, types::Type};
 
-/// A connection checked out by one task. If it is dropped with a statement in flight it is closed, so that no other task
-/// waits behind that statement.
+/// A connection checked out by one task. If it is dropped with a statement in flight, that is cancelled and the connection
+/// closed.
 pub(super) struct Lease {
     client: PostgresClient,
     object: Option<Object>,
@@ -20,11 +20,21 @@ pub(super) struct Lease {
     open: bool,
     /// Whether the connection may be in a state that no other task expects, so that it is closed when this is dropped.
     pub(super) is_suspect: bool,
+    /// Whether a part of the work may be committed before the rest, so that cancelling it need not undo all.
+    pub(super) commits_early: bool,
 }
 
 impl Lease {
     pub(super) fn new(client: PostgresClient, object: Object, due: Deadline) -> Self {
-        Self { client, object: Some(object), due, busy: false, open: false, is_suspect: false }
+        Self {
+            client,
+            object: Some(object),
+            due,
+            busy: false,
+            open: false,
+            is_suspect: false,
+            commits_early: false,
+        }
     }
 
     pub(super) fn into_object(mut self) -> Option<Object> {
@@ -120,7 +130,7 @@ impl Lease {
         }
     }
 
-    /// Runs `work` on the connection until it finishes or the deadline passes.
+    /// Runs `work` on the connection until it finishes. When the deadline passes, it is cancelled at the server.
     pub(super) async fn run<T>(
         &mut self,
         work: impl AsyncFnOnce(&mut Object) -> Result<T, Error>,
@@ -131,9 +141,21 @@ impl Lease {
         };
         self.busy = true;
         let due = if self.open { self.client.due() } else { self.due };
-        let result = within(&*context.world, due, work(object)).await;
-        let result =
-            result.map_err(|_| PostgresFault::timeout(target, "did not answer in time", true))?;
+        let token = object.cancel_token();
+        let mut working = pin!(work(object));
+        let Ok(result) = within(&*context.world, due, &mut working).await else {
+            let ended = Box::pin(self.client.cancel(&token, working)).await;
+            (self.busy, self.is_suspect) = (false, true);
+            // Success is not believed: the server also reports it when its wait for a synchronous standby is cancelled.
+            let is_undone = !self.commits_early
+                && matches!(ended, Some(Err(error)) if !PostgresFault::of(target, &error).is_uncertain());
+            let what = if is_undone {
+                "did not answer in time, and the statement was cancelled"
+            } else {
+                "did not answer in time"
+            };
+            return Err(PostgresFault::timeout(target, what, !is_undone));
+        };
         self.busy = false;
         result.map_err(|error| {
             let is_read_only = error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION);
@@ -149,8 +171,11 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        if self.busy || self.open || self.is_suspect {
-            drop(self.object.take().map(Object::take));
+        let Some(object) = self.object.take() else { return };
+        if self.busy {
+            self.client.abandon(object, Some(self.client.abandoned().add()));
+        } else if self.open || self.is_suspect {
+            drop(Object::take(object));
         }
     }
 }

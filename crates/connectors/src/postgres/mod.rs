@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `target.rs`, `tls.rs` | the settings by which a component names its server |
 //! | `client.rs`, `lease.rs` | a pool of connections, and statements on them |
+//! | `cancel.rs` | the end of statements that time out or are abandoned |
 //! | `fault.rs` | error messages |
 //! | `state.rs`, `tables.rs` | state stores, in the tables that Dapr makes |
 //! | `configuration.rs` | configuration, in a table of the user's own |
@@ -12,6 +13,7 @@
 //! | `server.rs` | connections for the store in PostgreSQL |
 
 mod binding;
+mod cancel;
 mod client;
 mod columns;
 mod configuration;

@@ -70,13 +70,17 @@ impl Output for RedisBinding {
         vec!["create", "get", "delete", "increment"]
     }
 
+    fn is_repeatable(&self, request: &Request) -> bool {
+        request.operation != "increment"
+    }
+
     fn invoke(
         &self,
         request: Request,
         due: Deadline,
     ) -> BoxFuture<'_, Result<Response, BindingError>> {
         Box::pin(async move {
-            let timed_out = || BindingError::Failed("Redis did not answer in time".to_owned());
+            let timed_out = || BindingError::Unknown("Redis did not answer in time".to_owned());
             within(&*self.world, due, self.execute(&request))
                 .await
                 .unwrap_or_else(|_| Err(timed_out()))
@@ -87,6 +91,12 @@ impl Output for RedisBinding {
 impl From<RedisFault> for BindingError {
     fn from(fault: RedisFault) -> Self {
         let message = fault.to_string();
-        if fault.is_transient() { Self::Unavailable(message) } else { Self::Failed(message) }
+        if fault.is_uncertain() {
+            Self::Unknown(message)
+        } else if fault.is_transient() {
+            Self::Unavailable(message)
+        } else {
+            Self::Failed(message)
+        }
     }
 }
