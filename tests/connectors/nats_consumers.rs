@@ -9,6 +9,7 @@ use outrigger_events::{SubscribeOptions, Verdict};
 use outrigger_kernel::World;
 use outrigger_resilience::{Backoff, Retry};
 use outrigger_tests::{servers::Nats, wait::Stopwatch};
+use serde_json::json;
 use std::{sync::Arc, time::Duration};
 
 fn address(stream: &str) -> String {
@@ -77,4 +78,57 @@ async fn a_stream_that_is_created_again_repeats_no_id() {
         Nats::shared().unwrap().ask("STREAM.DELETE.again", "").unwrap();
     }
     assert_ne!(ids[0], ids[1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_keeps_what_the_component_does_not_name() {
+    let (url, server) = (address("tuned"), Nats::shared().unwrap());
+    let mut config = json!({
+        "durable_name": "own", "filter_subject": "tuned.a", "ack_policy": "explicit", "deliver_policy": "new",
+        "description": "by hand", "max_ack_pending": 1, "max_deliver": 7, "ack_wait": 120_000_000_000_u64,
+        "max_batch": 2, "max_expires": 1_000_000_000, "mem_storage": true,
+    });
+    let request = json!({ "stream_name": "tuned", "config": config }).to_string();
+    server.ask("CONSUMER.DURABLE.CREATE.tuned.own", &request).unwrap();
+    let broker =
+        connector_with(&[("natsURL", &url), ("durableName", "own"), ("maxAckPending", "5")]);
+    let reader = broker.read("tuned.a", "app", "m").await.unwrap();
+    config["max_ack_pending"] = 5.into();
+    let found = server.ask("CONSUMER.INFO.tuned.own", "").unwrap();
+    for (name, value) in config.as_object().unwrap() {
+        assert_eq!(&found["config"][name], value, "{name}");
+    }
+    broker.publish("tuned.a", vec![message("x")], due()).await.unwrap();
+    assert_eq!(reader.next(64).await.unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscription_follows_its_subject_to_another_stream() {
+    let (url, server) = (address("left"), Nats::shared().unwrap());
+    let broker = open("pubsub.jetstream", &[("natsURL", &url), ("deliverPolicy", "new")]);
+    let recorder = Recorder::new(0, |_| Verdict::Ack);
+    let options = SubscribeOptions::new("left.a", "g");
+    let _handle = broker.subscribe(options, Arc::clone(&recorder) as _).await.unwrap();
+    broker.publish("left.a", vec![message("before")], due()).await.unwrap();
+    server.ask("STREAM.UPDATE.left", r#"{"name": "left", "subjects": ["left.b"]}"#).unwrap();
+    server.ask("STREAM.CREATE.entered", r#"{"name": "entered", "subjects": ["left.a"]}"#).unwrap();
+    broker.publish("left.a", vec![message("after")], due()).await.unwrap();
+    assert_eq!(recorder.received(2).await.unwrap(), ["before", "after"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_of_a_stream_that_is_created_again_is_new() {
+    let (url, server) = (address("anew"), Nats::shared().unwrap());
+    let broker = connector_with(&[("natsURL", &url), ("deliverPolicy", "new")]);
+    let pending_after_read = async || {
+        broker.publish("anew.a", vec![message("x")], due()).await.unwrap();
+        broker.read("anew.a", "g", "m").await.unwrap();
+        server.ask("CONSUMER.INFO.anew.anew=2Ea@g", "").unwrap()["num_pending"].clone()
+    };
+    assert_eq!(pending_after_read().await, 0);
+    server.ask("CONSUMER.DELETE.anew.anew=2Ea@g", "").unwrap();
+    assert_eq!(pending_after_read().await, 0, "the stream is the same");
+    server.ask("STREAM.DELETE.anew", "").unwrap();
+    server.make_stream("anew").unwrap();
+    assert_eq!(pending_after_read().await, 1);
 }

@@ -1,5 +1,6 @@
 //! NATS with JetStream.
 
+mod consumer;
 mod message;
 mod permissions;
 mod pubsub;

@@ -5,6 +5,7 @@
 //! that name, as Dapr creates them, is read as it is.
 
 use super::{
+    consumer::{Known, existing, update},
     message::{header_bytes, headers, outbound},
     permissions::{Violation, concerns_consumer},
     reader::{JetStreamReader, Source, Terms},
@@ -17,13 +18,19 @@ use async_nats::{
         self, ErrorCode,
         consumer::{self, AckPolicy, Consumer, DeliverPolicy, pull, push},
         context::{GetStreamByNameErrorKind, PublishErrorKind},
-        stream::ConsumerErrorKind,
+        stream::{ConsumerErrorKind, Stream},
     },
 };
 use outrigger_events::{ExternalBroker, NewMessage, PublishError, Reader, SubscribeError};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings, spellings};
-use std::{error::Error, num::NonZeroU64, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    error::Error,
+    num::NonZeroU64,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 /// Maximum number of unacknowledged publishes in a bulk publish.
 const BATCH_MAX: usize = 500;
@@ -41,7 +48,9 @@ pub(crate) struct JetStream {
     stream: Option<String>,
     /// The consumer that the component names, and the group that it is for.
     durable: Option<(String, String)>,
-    consumer: pull::Config,
+    consumer: consumer::Config,
+    /// The consumers that have been read, by name.
+    known: Mutex<BTreeMap<String, Known>>,
     parallel: bool,
     /// The bits a second that a reader takes at most. The server limits only push consumers.
     rate: Option<NonZeroU64>,
@@ -68,7 +77,7 @@ impl JetStream {
         let backoff = settings.text("backOff").unwrap_or_default().split(',');
         let backoff: Result<_, _> =
             backoff.filter(|one| !one.trim().is_empty()).map(|one| time("backOff", one)).collect();
-        let mut consumer = pull::Config {
+        let mut consumer = consumer::Config {
             deliver_policy: deliver_policy(settings)?,
             ack_policy: AckPolicy::Explicit,
             ack_wait: settings
@@ -82,7 +91,7 @@ impl JetStream {
                 .unwrap_or_default(),
             memory_storage: settings.switch("memoryStorage")?.unwrap_or_default(),
             backoff: backoff?,
-            ..pull::Config::default()
+            ..consumer::Config::default()
         };
         // The server refuses more delays than there are redeliveries.
         if let Ok(deliveries @ 1..) = usize::try_from(consumer.max_deliver) {
@@ -95,6 +104,7 @@ impl JetStream {
             stream: settings.text("streamName").map(str::to_owned),
             durable: settings.text("durableName").map(|name| (name.to_owned(), group.to_owned())),
             consumer,
+            known: Mutex::default(),
             parallel,
             rate,
         })
@@ -191,71 +201,82 @@ impl JetStream {
         })
     }
 
+    fn known(&self) -> MutexGuard<'_, BTreeMap<String, Known>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Binds to the consumer, and creates it if it is missing.
     async fn source(
         &self,
         connection: &NatsConnection,
         topic: &str,
         group: &str,
-    ) -> Result<(Source, consumer::Config), String> {
+    ) -> Result<(Source, consumer::Info), String> {
         let (stream, name) = (self.stream(connection, topic).await?, self.name(topic, group));
-        let to_error = |error: &(dyn Error + 'static), code: Option<ErrorCode>| match code {
-            Some(ErrorCode::STREAM_NOT_FOUND) => {
-                format!("there is no stream {stream} (streamName); {}", no_stream(topic))
-            }
-            _ => format!("the consumer {name} of the stream {stream}: {}", error_text(error)),
-        };
-        let handle = connection
-            .jetstream
-            .get_stream_no_info(&stream)
-            .await
-            .map_err(|error| error_text(&error))?;
-        let found: Result<Consumer<consumer::Config>, _> = handle.get_consumer(&name).await;
-        if let Ok(found) = &found {
-            let config = &found.cached_info().config;
-            if config.filter_subject != topic {
-                let reads = &config.filter_subject;
+        let handle = connection.jetstream.get_stream_no_info(&stream).await;
+        let handle = handle.map_err(|error| error_text(&error))?;
+        let which = format!("the consumer {name} of the stream {stream}");
+        match existing(&handle, &name).await.map_err(|why| format!("{which}: {why}"))? {
+            None => self.create(&handle, (&stream, &name), topic).await?,
+            Some(found) if found.config.filter_subject != topic => {
+                let reads = &found.config.filter_subject;
                 return Err(format!(
-                    "the consumer {name} of the stream {stream} reads the subject {reads:?}: one durableName serves one topic; leave \
-                     it out to have a consumer for each"
+                    "{which} reads the subject {reads:?}: one durableName serves one topic; leave it out to have a consumer for each"
                 ));
             }
-            if config.deliver_subject.is_some() {
+            Some(found) if found.config.deliver_subject.is_some() => {
                 let pushed: Consumer<push::Config> =
                     handle.get_consumer(&name).await.map_err(|error| error_text(&*error))?;
                 let messages = pushed.messages().await.map_err(|error| error_text(&error))?;
-                return Ok((Source::Push(Box::new(messages)), config.clone()));
+                return Ok((Source::Push(Box::new(messages)), found));
             }
+            Some(found) if found.config.ack_policy != AckPolicy::Explicit => {
+                return Err(format!(
+                    "{which} does not acknowledge each event by itself: delete it, or choose another durableName"
+                ));
+            }
+            Some(found) if found.config.headers_only => {
+                return Err(format!(
+                    "{which} delivers headers without payloads: change it, or choose another durableName"
+                ));
+            }
+            Some(found) => update(&handle, &found, &self.consumer, &self.server.origin).await?,
         }
-        let config = pull::Config {
-            durable_name: Some(name.clone()),
+        let consumer: Consumer<pull::Config> =
+            handle.get_consumer(&name).await.map_err(|error| error_text(&*error))?;
+        let info = consumer.cached_info().clone();
+        Ok((Source::Pull { consumer: Box::new(consumer), batch: None }, info))
+    }
+
+    async fn create(
+        &self,
+        handle: &Stream<()>,
+        (stream, name): (&str, &str),
+        topic: &str,
+    ) -> Result<(), String> {
+        let mut config = consumer::Config {
+            durable_name: Some(name.to_owned()),
             filter_subject: topic.to_owned(),
             ..self.consumer.clone()
         };
-        let consumer = match handle.create_consumer(config).await {
-            Ok(created) => created,
-            Err(error) => match error.kind() {
-                // Some settings of a consumer cannot be changed, such as where it began.
-                ConsumerErrorKind::JetStream(cause)
-                    if found.is_ok() && cause.to_string().contains("can not be updated") =>
-                {
-                    let origin = &self.server.origin;
-                    tracing::warn!("the consumer {name} keeps its settings: {cause} {origin}");
-                    handle.get_consumer(&name).await.map_err(|error| error_text(&*error))?
-                }
-                ConsumerErrorKind::JetStream(cause) => {
-                    return Err(to_error(&error, Some(cause.error_code())));
-                }
-                _ => return Err(to_error(&error, None)),
-            },
-        };
-        let config = consumer.cached_info().config.clone();
-        if config.ack_policy != AckPolicy::Explicit {
-            return Err(format!(
-                "the consumer {name} of the stream {stream} does not acknowledge each event by itself: delete it, or choose another durableName"
-            ));
+        let known = self.known().get(name).cloned();
+        if let Some(known) = known
+            && !matches!(
+                config.deliver_policy,
+                DeliverPolicy::All | DeliverPolicy::ByStartTime { .. }
+            )
+            && known.is_replaced_by(handle).await?
+        {
+            config.deliver_policy = DeliverPolicy::All;
         }
-        Ok((Source::Pull { consumer: Box::new(consumer), batch: None }, config))
+        handle.create_consumer(config).await.map(drop).map_err(|error| match error.kind() {
+            ConsumerErrorKind::JetStream(cause)
+                if cause.error_code() == ErrorCode::STREAM_NOT_FOUND =>
+            {
+                format!("there is no stream {stream} (streamName); {}", no_stream(topic))
+            }
+            _ => format!("the consumer {name} of the stream {stream}: {}", error_text(&error)),
+        })
     }
 }
 
@@ -322,17 +343,22 @@ impl ExternalBroker for JetStream {
             disconnects.mark_unchanged();
             let (name, permissions) = (self.name(topic, group), connection.permissions.clone());
             let publishes_to = |subject: &str| {
-                concerns_consumer(subject, &name) || subject.ends_with(".STREAM.NAMES")
+                concerns_consumer(subject, &name)
+                    || subject.ends_with(".STREAM.NAMES")
+                    || subject.contains(".STREAM.INFO.")
             };
             let source =
                 permissions.guard(publishes_to, self.source(connection, topic, group)).await;
             let source = source.unwrap_or_else(|violation| Err(violation.to_string()));
-            let (source, config) =
+            let (source, info) =
                 source.map_err(|why| SubscribeError::External(self.server.with_origin(&why)))?;
-            let terms = Terms::of(&config, !self.consumer.ack_wait.is_zero(), self.rate);
+            let terms = Terms::of(&info.config, !self.consumer.ack_wait.is_zero(), self.rate);
             let server = Arc::clone(&self.server);
+            let known = Known::of(&info, connection);
+            self.known().insert(name.clone(), known.clone());
             let member =
-                JetStreamReader::new(source, disconnects, terms, name, permissions, server);
+                JetStreamReader::new(source, disconnects, terms, name, permissions, server)
+                    .following(self.stream.is_none().then_some(known));
             Ok(Arc::new(member) as Arc<dyn Reader>)
         })
     }
@@ -350,6 +376,7 @@ impl ExternalBroker for JetStream {
                 .get_stream_no_info(stream)
                 .await
                 .map_err(|error| error_text(&error))?;
+            self.known().remove(&self.name(topic, group));
             let deleted = stream.delete_consumer(&self.name(topic, group)).await;
             deleted.map(drop).map_err(|error| error_text(&error))
         })

@@ -1,6 +1,7 @@
 //! A member of a group: reads from a JetStream consumer and acknowledges messages.
 
 use super::{
+    consumer::Known,
     message::EXPIRES,
     permissions::{Permissions, concerns_consumer},
     pubsub::error_text,
@@ -58,8 +59,8 @@ impl Source {
                     Some(pending) => pending,
                     None => match consumer
                         .batch()
-                        .max_messages(max)
-                        .expires(PULL_EXPIRY)
+                        .max_messages(max.min(batch_max(&consumer.cached_info().config)))
+                        .expires(expiry(&consumer.cached_info().config))
                         .messages()
                         .await
                     {
@@ -84,6 +85,16 @@ impl Source {
             Self::Pull { batch, .. } => batch.as_mut()?.next().now_or_never()??.ok(),
         }
     }
+}
+
+/// The most messages that the consumer allows a request to ask for.
+fn batch_max(config: &consumer::Config) -> usize {
+    usize::try_from(config.max_batch).ok().filter(|max| *max > 0).unwrap_or(usize::MAX)
+}
+
+/// How long a request waits, within what the consumer allows.
+fn expiry(config: &consumer::Config) -> Duration {
+    if config.max_expires.is_zero() { PULL_EXPIRY } else { config.max_expires.min(PULL_EXPIRY) }
 }
 
 /// What a consumer's settings mean for its readers.
@@ -139,6 +150,8 @@ pub(super) struct JetStreamReader {
     name: String,
     permissions: Permissions,
     server: Arc<NatsServer>,
+    /// The consumer, if its stream was found by the subject.
+    followed: Option<Known>,
 }
 
 impl JetStreamReader {
@@ -152,7 +165,12 @@ impl JetStreamReader {
         server: Arc<NatsServer>,
     ) -> Self {
         let source = tokio::sync::Mutex::new((source, disconnects, Mono(0)));
-        Self { source, ackers: Mutex::default(), terms, name, permissions, server }
+        Self { source, ackers: Mutex::default(), terms, name, permissions, server, followed: None }
+    }
+
+    /// Fails, so that a new reader is opened, when the subject of `consumer` has gone to another stream.
+    pub(super) fn following(self, consumer: Option<Known>) -> Self {
+        Self { followed: consumer, ..self }
     }
 
     /// Runs a request to the consumer, unless the server denies it.
@@ -229,12 +247,20 @@ impl Reader for JetStreamReader {
             if rate.is_some() {
                 world.sleep(allowed_at.since(world.mono())).await;
             }
+            let is_pushed = matches!(source, Source::Push(_));
             let first = tokio::select! {
                 biased;
                 // The server drops pull requests with the connection.
                 _ = disconnects.changed() => return Err("the connection was lost".to_owned()),
                 next = self.permitted(source.next(max)) => next?,
+                () = world.sleep(PULL_EXPIRY), if is_pushed => None,
             };
+            if first.is_none()
+                && let Some(followed) = &self.followed
+                && let Some(stream) = followed.moved_to().await
+            {
+                return Err(format!("the subject has moved to the stream {stream}"));
+            }
             let mut received = Vec::new();
             let mut next = first;
             while let Some(message) = next {
