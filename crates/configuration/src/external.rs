@@ -213,7 +213,10 @@ impl ExternalFollower {
         let requested = if to_read.is_empty() { &self.keys } else { to_read };
         let found = match self.store.get(requested).await {
             // No keys were named, and all keys together are too large to cache.
-            Err(GetError::AnswerTooLarge) if requested.is_empty() => BTreeMap::new(),
+            Err(GetError::AnswerTooLarge) if requested.is_empty() => {
+                self.to_read = None;
+                return Ok(BTreeMap::new());
+            }
             found => found?,
         };
         let compared: BTreeSet<String> = match requested.is_empty() {

@@ -23,9 +23,9 @@ pub(super) const TABLES: &[Table] = &[
 const STREAMS: &[MetadataKey] = &[
     used(
         "processingTimeout",
-        "after which time an event that another consumer has read is taken over; 60s",
+        "after which time an event that another consumer has read is taken over; 60s, also for 0",
     ),
-    used("redeliverInterval", "how often such events are looked for; 15s"),
+    used("redeliverInterval", "how often such events are looked for; 15s, also for 0"),
     used("queueDepth", "how many events are read at a time; 100"),
     used("concurrency", "how many events the app handles at a time; 10"),
     used("maxLenApprox streamTTL", "the length or the age at which a stream is trimmed"),

@@ -19,11 +19,12 @@ use super::{
 };
 use crate::ConnectorContext;
 use arc_swap::ArcSwapOption;
+use futures_util::future::try_join_all;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, within};
 use outrigger_resources::{Issue, Settings};
 use redis::{
     AsyncConnectionConfig, Cmd, ErrorKind, FromRedisValue, Pipeline, PushInfo, PushKind,
-    RedisError, RedisResult, ScriptInvocation,
+    RedisError, RedisResult, ScriptInvocation, Value,
     aio::PubSub,
     cluster_routing::{Route, RoutingInfo, SingleNodeRoutingInfo, SlotAddr},
 };
@@ -167,12 +168,17 @@ impl RedisClient {
         }
     }
 
-    /// Runs a read-only pipeline, and retries once if the connection is lost. In a cluster, all keys must be in one
-    /// slot.
+    /// Runs a read-only pipeline, and retries once if the connection is lost.
     ///
     /// # Errors
     /// If the connection fails or the server returns an error.
     pub async fn read_all<T: FromRedisValue>(&self, commands: &Pipeline) -> Result<T, RedisFault> {
+        if self.is_cluster() {
+            // While a slot migrates, its new owner serves only one command for each redirection.
+            let replies = try_join_all(commands.cmd_iter().map(|one| self.read(one))).await?;
+            let replies = T::from_redis_value(Value::Array(replies));
+            return replies.map_err(|error| self.explain(&error.into()).for_read());
+        }
         match self.write_all(commands).await {
             Err(fault) if fault.is_uncertain() => {
                 self.write_all(commands).await.map_err(RedisFault::for_read)

@@ -1,12 +1,13 @@
 //! Configuration in Redis, stored as by Dapr's component: plain strings, `VALUE` or `VALUE||VERSION`.
 //!
 //! Changes arrive as keyspace notifications, which are enabled on first use. A cluster node notifies only of its own
-//! keys, so a cluster is polled.
+//! keys, so a cluster is polled. `FLUSHDB` and `SWAPDB` notify of nothing, and notifications can be turned off, so the
+//! keys are also read at intervals.
 
 use super::{RedisClient, RedisFault, state::escape_glob};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_configuration::{ExternalStore, ExternalWatch, GetError, Version, limits};
-use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use redis::{
     aio::{PubSubSink, PubSubStream},
     cmd,
@@ -19,13 +20,17 @@ const SEPARATOR: &str = "||";
 const READS_AT_ONCE: usize = 64;
 /// Maximum number of keys when a whole store is read.
 const KEYS_MAX: usize = 100_000;
-/// Ping interval of an idle connection, and poll interval of a cluster.
-const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// How often a listener checks its connection and the server's notifications, and reads the keys that it names.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a listener to all keys reads them.
+const SCAN_INTERVAL: Duration = Duration::from_secs(60);
+const PING_WITHIN: Duration = Duration::from_secs(10);
 const CLUSTER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Which notifications are needed: of keys (K), generic commands, strings, expired and evicted keys.
 const NOTIFICATIONS: &str = "Kg$xe";
 
 /// A configuration store in Redis.
+#[derive(Clone)]
 pub(crate) struct RedisConfiguration {
     client: RedisClient,
     world: Arc<dyn World>,
@@ -89,30 +94,28 @@ impl RedisConfiguration {
         Ok(found)
     }
 
-    /// Adds our flags to `notify-keyspace-events`. Where `CONFIG` is denied, an operator may have set them.
-    async fn enable_notifications(&self) {
-        let reply = self.client.read(cmd("CONFIG").arg("GET").arg("notify-keyspace-events")).await;
-        let current = reply.map(|(_, flags): (String, String)| flags);
-        let has = |flags: &str, flag| flags.contains(flag) || (flag != 'K' && flags.contains('A'));
-        let outcome = match current {
-            Ok(flags) if NOTIFICATIONS.chars().all(|flag| has(&flags, flag)) => Ok(()),
-            Ok(flags) => {
-                let mut set = cmd("CONFIG");
-                set.arg("SET").arg("notify-keyspace-events").arg(flags + NOTIFICATIONS);
-                self.client.write(&set).await
-            }
-            Err(fault) => Err(fault),
-        };
-        if let Err(fault) = outcome {
-            tracing::warn!(
-                %fault,
-                "configuration changes are received only if notify-keyspace-events has {NOTIFICATIONS}"
-            );
+    /// Adds our flags to `notify-keyspace-events`, and returns whether any was missing.
+    async fn enable_notifications(&self) -> Result<bool, RedisFault> {
+        let (_, flags): (String, String) =
+            self.client.read(cmd("CONFIG").arg("GET").arg("notify-keyspace-events")).await?;
+        let has = |flag| flags.contains(flag) || (flag != 'K' && flags.contains('A'));
+        if NOTIFICATIONS.chars().all(has) {
+            return Ok(false);
         }
+        let mut set = cmd("CONFIG");
+        set.arg("SET").arg("notify-keyspace-events").arg(flags + NOTIFICATIONS);
+        self.client.write(&set).await.map(|()| true)
     }
 
     async fn listen(&self, keys: &[String]) -> Result<KeyspaceListener, RedisFault> {
-        self.enable_notifications().await;
+        let enabled = self.enable_notifications().await;
+        // Where `CONFIG` is denied, an operator may have set the flags.
+        if let Err(fault) = &enabled {
+            tracing::warn!(
+                %fault,
+                "configuration changes are received at once only if notify-keyspace-events has {NOTIFICATIONS}"
+            );
+        }
         let prefix = format!("__keyspace@{}__:", self.client.database());
         let switched = self.client.switched();
         let (mut sink, stream) = self.client.pubsub().await?.split();
@@ -124,8 +127,16 @@ impl RedisConfiguration {
             sink.subscribe(&channels[..]).await
         };
         subscribed.map_err(|error| self.client.explain(&error))?;
-        let (client, world) = (self.client.clone(), Arc::clone(&self.world));
-        Ok(KeyspaceListener { sink, stream, prefix, client, world })
+        let now = self.world.mono();
+        Ok(KeyspaceListener {
+            sink,
+            stream,
+            prefix,
+            store: self.clone(),
+            may_configure: enabled.is_ok(),
+            check_at: now.plus(CHECK_INTERVAL),
+            scan_at: keys.is_empty().then(|| now.plus(SCAN_INTERVAL)),
+        })
     }
 }
 
@@ -162,30 +173,54 @@ struct KeyspaceListener {
     stream: stream::TakeUntil<PubSubStream, BoxFuture<'static, ()>>,
     /// The prefix of all channel names.
     prefix: String,
-    client: RedisClient,
-    world: Arc<dyn World>,
+    store: RedisConfiguration,
+    may_configure: bool,
+    check_at: Mono,
+    /// When to read all keys, if none is named.
+    scan_at: Option<Mono>,
+}
+
+impl KeyspaceListener {
+    /// Checks the connection and the notifications, and returns whether the keys are to be read.
+    async fn check(&mut self) -> Result<bool, GetError> {
+        let world = &*self.store.world;
+        let due = Deadline::after(world, PING_WITHIN);
+        if !matches!(within(world, due, self.sink.ping::<redis::Value>()).await, Ok(Ok(_))) {
+            return Err(self.store.client.lost().into());
+        }
+        let was_off = self.may_configure && self.store.enable_notifications().await?;
+        if was_off {
+            tracing::warn!(
+                "notify-keyspace-events lacked flags of {NOTIFICATIONS}, which are set again"
+            );
+        }
+        let now = world.mono();
+        self.check_at = now.plus(CHECK_INTERVAL);
+        let is_due = was_off || self.scan_at.is_none_or(|at| at <= now);
+        if is_due {
+            self.scan_at = self.scan_at.map(|_| now.plus(SCAN_INTERVAL));
+        }
+        Ok(is_due)
+    }
 }
 
 impl ExternalWatch for KeyspaceListener {
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>> {
         Box::pin(async move {
             loop {
-                let due = Deadline::after(&*self.world, PING_INTERVAL);
-                match within(&*self.world, due, self.stream.next()).await {
+                if self.check_at <= self.store.world.mono() && self.check().await? {
+                    return Ok(Vec::new());
+                }
+                match within(&*self.store.world, Deadline(self.check_at), self.stream.next()).await
+                {
                     Ok(Some(message)) => {
                         let key = message.get_channel_name().strip_prefix(&self.prefix);
                         if let Some(key) = key {
                             return Ok(vec![key.to_owned()]);
                         }
                     }
-                    Ok(None) => return Err(self.client.lost().into()),
-                    Err(_) => {
-                        let due = Deadline::after(&*self.world, PING_INTERVAL);
-                        let reply = within(&*self.world, due, self.sink.ping::<redis::Value>());
-                        if !matches!(reply.await, Ok(Ok(_))) {
-                            return Err(self.client.lost().into());
-                        }
-                    }
+                    Ok(None) => return Err(self.store.client.lost().into()),
+                    Err(_) => {}
                 }
             }
         })

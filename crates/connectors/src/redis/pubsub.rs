@@ -5,7 +5,8 @@
 //! subscribers is a consumer group of the stream, and begins at its first entry.
 //!
 //! An unacknowledged entry stays pending with its consumer. Others claim it once it has been idle for `processingTimeout`;
-//! they check every `redeliverInterval`.
+//! they check every `redeliverInterval`. A consumer that runs keeps its entries from becoming idle, so only those of a
+//! departed one are claimed, and that cannot be turned off.
 
 use super::{Connection, RedisClient, RedisFault};
 use crate::ConnectorContext;
@@ -15,7 +16,7 @@ use outrigger_events::{
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World};
 use outrigger_keyspace::StoreFault;
 use outrigger_resources::{Issue, Settings, spellings};
-use redis::{Cmd, FromRedisValue, Pipeline, RedisResult, Script, Value, cmd};
+use redis::{Arg, Cmd, FromRedisValue, Pipeline, RedisResult, Script, Value, cmd};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Mutex;
 
@@ -44,6 +45,16 @@ const REMOVE: &str = r"
         redis.call(unpack(claim))
     end";
 
+/// Runs commands, each of which follows its number of words. Unlike a transaction, a script is redirected while its slot
+/// migrates.
+const EACH: &str = r"
+    local at = 1
+    while at <= #ARGV do
+        local last = at + tonumber(ARGV[at])
+        redis.call(unpack(ARGV, at + 1, last))
+        at = last + 1
+    end";
+
 /// A broker whose topics are Redis streams.
 pub(crate) struct Streams {
     client: RedisClient,
@@ -55,7 +66,7 @@ pub(crate) struct Streams {
 #[derive(Clone, Debug)]
 struct StreamOptions {
     /// Idle time after which entries are claimed, and the interval of that check.
-    redelivery: Option<(Duration, Duration)>,
+    redelivery: (Duration, Duration),
     /// Maximum number of entries read at once.
     queue_depth: usize,
     concurrency: u32,
@@ -70,6 +81,7 @@ impl Streams {
         let time = |name, default| match settings.text(name) {
             None => Ok(default),
             Some(text) => match spellings::duration_or(text, Duration::from_millis(1)) {
+                Ok(Duration::ZERO) => Ok(default),
                 Ok(time) if time <= TIME_MAX => Ok(time),
                 _ => Err(settings.malformed(name, "a time, such as 60s")),
             },
@@ -79,7 +91,7 @@ impl Streams {
         let depth = settings.integer("queueDepth", 1..=100_000)?.unwrap_or(100);
         let concurrency = settings.integer("concurrency", 1..=10_000)?.unwrap_or(10);
         let options = StreamOptions {
-            redelivery: (!every.is_zero() && !after.is_zero()).then_some((after, every)),
+            redelivery: (after, every),
             queue_depth: usize::try_from(depth).unwrap_or(usize::MAX),
             concurrency: u32::try_from(concurrency).unwrap_or(u32::MAX),
             max_len: settings.integer("maxLenApprox", 0..=i64::MAX)?.filter(|length| *length > 0),
@@ -126,6 +138,18 @@ impl ExternalBroker for Streams {
         Box::pin(async move {
             let published: Result<Value, RedisFault> = if let [message] = &messages[..] {
                 self.client.write(&self.append(topic, message)).await
+            } else if self.client.is_cluster() {
+                let mut all = cmd("EVAL");
+                all.arg(EACH).arg(1).arg(topic);
+                for add in messages.iter().map(|message| self.append(topic, message)) {
+                    all.arg(add.args_iter().len());
+                    for word in add.args_iter() {
+                        if let Arg::Simple(word) = word {
+                            all.arg(word);
+                        }
+                    }
+                }
+                self.client.write(&all).await
             } else {
                 let mut all = Pipeline::with_capacity(messages.len());
                 all.atomic();
@@ -295,9 +319,8 @@ impl StreamReader {
                 return Ok(messages);
             }
         }
-        if let Some((after, every)) = self.options.redelivery
-            && *claim_at <= self.world.mono()
-        {
+        let (after, every) = self.options.redelivery;
+        if *claim_at <= self.world.mono() {
             let claimed = self.claim(connection, after, max).await?;
             if !claimed.is_empty() {
                 return Ok(claimed);
@@ -366,13 +389,13 @@ impl Reader for StreamReader {
     }
 
     fn lease(&self) -> Option<Duration> {
-        self.options.redelivery.map(|(after, _)| after / 3)
+        Some(self.options.redelivery.0 / 3)
     }
 
     fn give_back(&self, _: Vec<Receipt>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             *self.state.lock().await = None;
-            let idle = self.options.redelivery.map_or(Duration::ZERO, |(after, _)| after);
+            let (idle, _) = self.options.redelivery;
             let remove = Script::new(REMOVE);
             let mut remove = remove.key(&self.topic);
             remove.arg(&self.group).arg(&self.name).arg(idle.as_millis().to_string());

@@ -1,0 +1,83 @@
+//! Redis with what an operator sets or does: times of zero, a slot that migrates, and a flush.
+
+use crate::{
+    component::{component, due, world},
+    pubsub::{self, message},
+    state::{self, existing, set},
+};
+use outrigger_configuration::AnyStore;
+use outrigger_kernel::{Deadline, within};
+use outrigger_state::Set;
+use outrigger_tests::servers::Redis;
+use std::time::Duration;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn times_of_zero_leave_no_event_pending() {
+    let server = Redis::start(&[]).unwrap();
+    let address = server.address();
+    let entries =
+        [("redisHost", &*address), ("processingTimeout", "0"), ("redeliverInterval", "0")];
+    let opened = component("pubsub.redis", &entries, |settings, means| {
+        outrigger_connectors::pubsub::open("pubsub.redis", settings, means)
+    });
+    let broker = opened.unwrap().unwrap();
+    broker.publish("t", vec![message("a")], due()).await.unwrap();
+    let stopped = broker.read("t", "g", "stopped").await.unwrap();
+    let first = stopped.next(1).await.unwrap().remove(0);
+    stopped.give_back(vec![first.receipt]).await;
+    let crashed = broker.read("t", "g", "crashed").await.unwrap();
+    assert_eq!(crashed.next(1).await.unwrap().len(), 1);
+    server.cli(&["XCLAIM", "t", "g", "crashed", "0", &first.id, "IDLE", "60000"]).unwrap();
+    let last = broker.read("t", "g", "last").await.unwrap();
+    assert_eq!(last.next(1).await.unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slot_is_served_while_it_migrates() {
+    let servers = Redis::cluster().unwrap();
+    let entries = [("redisHost", &*servers[0].address()), ("redisType", "cluster")];
+    let (store, broker) =
+        (state::open("state.redis", &entries), pubsub::open("pubsub.redis", &entries));
+    for key in ["{b}moved", "{b}stays"] {
+        set(&store, Set::new(key, "1")).await.unwrap();
+    }
+    // The first server has the slot of `b`.
+    let (source, target) = (&servers[0], &servers[1]);
+    let id = |server: &Redis| server.cli(&["CLUSTER", "MYID"]).unwrap();
+    target.cli(&["CLUSTER", "SETSLOT", "3300", "IMPORTING", &id(source)]).unwrap();
+    source.cli(&["CLUSTER", "SETSLOT", "3300", "MIGRATING", &id(target)]).unwrap();
+    let port = target.port.to_string();
+    assert_eq!(
+        source.cli(&["MIGRATE", "127.0.0.1", &port, "{b}moved", "0", "5000"]).unwrap(),
+        "OK"
+    );
+    for key in ["{b}moved", "{b}stays"] {
+        assert_eq!(existing(&store, key).await.unwrap().data, "1");
+    }
+    assert_eq!(store.get("{b}absent").await.unwrap(), None);
+    broker.publish("{b}topic", vec![message("x"), message("y")], due()).await.unwrap();
+    assert_eq!(source.cli(&["-c", "XLEN", "{b}topic"]).unwrap(), "2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn configuration_is_followed_without_notifications() {
+    let server = Redis::start(&[]).unwrap();
+    server.cli(&["SET", "flushed", "1"]).unwrap();
+    let entries = [("redisHost", &*server.address())];
+    let opened = component("configuration.redis", &entries, |settings, means| {
+        outrigger_connectors::configuration::open("configuration.redis", settings, means)
+    });
+    let store = AnyStore::External { store: opened.unwrap().unwrap(), world: world() };
+    let mut follower = store.follow(&["flushed".to_owned(), "set".to_owned()]).await.unwrap();
+    server.cli(&["CONFIG", "SET", "notify-keyspace-events", "Ex"]).unwrap();
+    server.cli(&["FLUSHDB"]).unwrap();
+    server.cli(&["SET", "set", "2"]).unwrap();
+    let (world, patience) = (world(), Duration::from_secs(30));
+    let changed =
+        within(&*world, Deadline::after(&*world, patience), follower.changed()).await.unwrap();
+    assert_eq!(
+        (changed["flushed"].value.as_deref(), changed["set"].value.as_deref()),
+        (None, Some("2"))
+    );
+    assert!(server.cli(&["CONFIG", "GET", "notify-keyspace-events"]).unwrap().contains('K'));
+}
