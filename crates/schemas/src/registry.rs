@@ -325,11 +325,19 @@ impl Registry {
     /// # Errors
     /// When the store cannot be read.
     pub async fn list(&self) -> Result<Vec<(String, u32, u32)>, SchemaError> {
+        self.list_with(false).await
+    }
+
+    /// As [`Registry::list`]; with `deleted`, also the deleted versions.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn list_with(&self, deleted: bool) -> Result<Vec<(String, u32, u32)>, SchemaError> {
         let snapshot = self.space.snapshot(Read::Linearizable).await?;
         let (mut scan, mut found) =
             (Scan::new(&*snapshot, &VERSIONS, VERSIONS.range(&())), Vec::new());
         while let Some(Row { key: (subject, number), value, .. }) = scan.next().await? {
-            if !value.is_deleted {
+            if deleted || !value.is_deleted {
                 found.push((subject, number, value.id));
             }
         }

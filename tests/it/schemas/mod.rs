@@ -201,3 +201,37 @@ fn the_page_on_schemas_is_true() -> Result<()> {
     ensure!(output.status.success(), "{said}");
     Ok(())
 }
+
+#[test]
+fn lists_have_pages_and_rules_are_refused() -> Result<()> {
+    let node = Start::sidecar("shop").components().ready()?;
+    let add = |subject: &str, body: Value| {
+        node.post(&format!("{REGISTRY}/subjects/{subject}/versions"), &body)
+    };
+    for (subject, text) in [("a", "\"int\""), ("a", "\"long\""), ("b", "\"int\""), ("c", "\"int\"")]
+    {
+        assert_eq!(
+            add(subject, json!({ "schema": text, "ruleSet": { "domainRules": [] } }))?.status,
+            200
+        );
+    }
+    let rules = json!({ "domainRules": [{ "name": "pii", "type": "ENCRYPT" }] });
+    assert_eq!(add("d", json!({ "schema": "\"int\"", "ruleSet": rules }))?.status, 422);
+    assert_eq!(node.send("DELETE", &format!("{REGISTRY}/subjects/b"), &[], b"")?.status, 200);
+    let version = |subject, version, id, text| json!({ "subject": subject, "version": version, "id": id, "schema": text });
+    for (path, expected) in [
+        ("subjects?limit=-1", json!(["a", "c"])),
+        ("subjects?deleted=true&offset=1&limit=1", json!(["b"])),
+        ("subjects/a/versions?offset=1", json!([2])),
+        ("subjects/b/versions?deleted=true", json!([1])),
+        ("schemas/ids/1/subjects?deleted=true&limit=2", json!(["a", "b"])),
+        (
+            "schemas?latestOnly=true",
+            json!([version("a", 2, 2, "\"long\""), version("c", 1, 1, "\"int\"")]),
+        ),
+        ("schemas?subjectPrefix=b&deleted=true", json!([version("b", 1, 1, "\"int\"")])),
+    ] {
+        assert_eq!(node.get(&format!("{REGISTRY}/{path}"))?.json(), expected, "{path}");
+    }
+    Ok(())
+}

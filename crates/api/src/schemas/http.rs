@@ -1,6 +1,6 @@
 //! HTTP routes of the schema registry, with the paths, responses and error codes of Confluent's.
 
-use super::{asyncapi, request};
+use super::{asyncapi, lists, request};
 use crate::{
     errors::{Fault, catalogue},
     host::Host,
@@ -24,7 +24,7 @@ pub(crate) static ROUTES: &[Route] = &[
         Box::pin(async { json(&json!({})) })
     }),
     app_route(GET, ALPHA1, "schema-registry/subjects", "ListSchemaSubjects", |x, _| {
-        Box::pin(subjects(x))
+        Box::pin(lists::subjects(x))
     }),
     app_route(POST, ALPHA1, "schema-registry/subjects/{subject}", "FindSchema", |x, body| {
         Box::pin(find(x, body))
@@ -41,7 +41,7 @@ pub(crate) static ROUTES: &[Route] = &[
         ALPHA1,
         "schema-registry/subjects/{subject}/versions",
         "ListSchemaVersions",
-        |x, _| Box::pin(versions(x)),
+        |x, _| Box::pin(lists::versions(x)),
     ),
     app_route(
         POST,
@@ -78,6 +78,9 @@ pub(crate) static ROUTES: &[Route] = &[
         "DeleteSchemaVersion",
         |x, _| Box::pin(delete(x)),
     ),
+    app_route(GET, ALPHA1, "schema-registry/schemas", "ListSchemas", |x, _| {
+        Box::pin(lists::schemas(x))
+    }),
     app_route(GET, ALPHA1, "schema-registry/schemas/types", "ListSchemaTypes", |_, _| {
         Box::pin(async { json(&json!(["JSON", "PROTOBUF", "AVRO"])) })
     }),
@@ -124,10 +127,12 @@ any_case! {
     /// `PUT config`.
     ConfigBody<'a> {
         level: String = "compatibility",
+        default_rules: Value = "defaultRuleSet",
+        override_rules: Value = "overrideRuleSet",
     }
 }
 
-fn find_registry(host: &Host) -> Result<&Registry, Fault> {
+pub(super) fn find_registry(host: &Host) -> Result<&Registry, Fault> {
     let schemas = host.schemas.get().map(|checker| checker.registry());
     schemas.ok_or_else(|| Fault::new(&catalogue::SCHEMA_STORE, "there is no store for schemas"))
 }
@@ -176,7 +181,7 @@ async fn formatted(
 }
 
 /// Whether the query sets `name`. Python's client writes `True`.
-fn is_set(x: &Exchange<'_>, name: &str) -> bool {
+pub(super) fn is_set(x: &Exchange<'_>, name: &str) -> bool {
     x.query.get(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
@@ -193,7 +198,7 @@ fn to_json(schema: &Schema) -> Value {
     out
 }
 
-fn registered(found: &Registered) -> Value {
+pub(super) fn registered(found: &Registered) -> Value {
     let mut out = to_json(&found.schema);
     out["subject"] = found.subject.as_str().into();
     out["version"] = found.version.into();
@@ -202,17 +207,6 @@ fn registered(found: &Registered) -> Value {
         out["upcast"] = found.upcast.as_str().into();
     }
     out
-}
-
-async fn subjects(x: &Exchange<'_>) -> Result<Reply, Fault> {
-    let prefix = x.query.get("subjectPrefix").unwrap_or_default();
-    let all = find_registry(x.host)?.list().await;
-    answer(all.map(|all| {
-        let mut names: Vec<String> = all.into_iter().map(|(subject, ..)| subject).collect();
-        names.dedup();
-        names.retain(|name| name.starts_with(&*prefix));
-        names.into()
-    }))
 }
 
 async fn find(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
@@ -234,11 +228,6 @@ async fn register(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         Err(error) => Err(error),
     };
     answer(id.map(|id| json!({ "id": id })))
-}
-
-async fn versions(x: &Exchange<'_>) -> Result<Reply, Fault> {
-    let [subject, _] = x.names()?;
-    answer(find_registry(x.host)?.versions(&subject).await.map(Value::from))
 }
 
 /// The version that the path names.
@@ -300,16 +289,16 @@ async fn by_id(x: &Exchange<'_>) -> Result<Reply, Fault> {
         Err(error) => return answer(Err(error)),
     };
     let users = async || {
-        let all = registry.list().await?;
-        Ok(all.into_iter().filter(|(.., one)| *one == id).collect::<Vec<_>>())
+        let all = registry.list_with(is_set(x, "deleted")).await?;
+        Ok(lists::page(x, all.into_iter().filter(|(.., one)| *one == id).collect()))
     };
     answer(match &*part {
         "" => formatted(x, registry, schema).await.map(|schema| to_json(&schema)),
         "schema" => formatted(x, registry, schema).await.map(|schema| text(&schema)),
-        "subjects" => users().await.map(|users| users.into_iter().map(|user| user.0).collect()),
+        "subjects" => users().await.map(|users| users.map(|user| user.0).collect()),
         "versions" => users().await.map(|users| {
             let user = |(subject, version, _)| json!({ "subject": subject, "version": version });
-            users.into_iter().map(user).collect()
+            users.map(user).collect()
         }),
         _ => Err(SchemaError::NoSchema),
     })
@@ -338,6 +327,11 @@ async fn set_level(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [subject, _] = x.names()?;
     let body = x.read(body).await?;
     let asked: ConfigBody<'_> = parse(&body)?;
+    for rules in [&asked.default_rules, &asked.override_rules] {
+        if let Err(why) = request::refuse_rules(rules.as_ref()) {
+            return refuse(StatusCode::UNPROCESSABLE_ENTITY, 42201, &why);
+        }
+    }
     let level: Compatibility = match asked.level.unwrap_or_default().parse() {
         Ok(level) => level,
         Err(why) => return refuse(StatusCode::UNPROCESSABLE_ENTITY, 42203, &why),

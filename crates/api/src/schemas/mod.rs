@@ -5,6 +5,7 @@
 mod asyncapi;
 mod check;
 mod http;
+mod lists;
 mod request;
 mod upcast;
 

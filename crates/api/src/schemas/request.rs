@@ -15,6 +15,7 @@ any_case! {
         kind: String = "schemaType",
         references: Value = "references",
         upcast: String = "upcast",
+        rules: Value = "ruleSet",
     }
 }
 
@@ -33,7 +34,18 @@ pub(super) fn new_schema(body: &[u8]) -> Result<Result<NewSchema, SchemaError>, 
     Ok(read(asked?).map_err(SchemaError::Invalid))
 }
 
+/// Fails for a rule set that has a rule: a client would rely on it, for example to encrypt a field.
+pub(super) fn refuse_rules(set: Option<&Value>) -> Result<(), String> {
+    let is_empty = |rules: &Value| rules.is_null() || rules.as_array().is_some_and(Vec::is_empty);
+    match set {
+        None | Some(Value::Null) => Ok(()),
+        Some(Value::Object(kinds)) if kinds.values().all(is_empty) => Ok(()),
+        Some(_) => Err("rules are not supported: leave the rule set out".to_owned()),
+    }
+}
+
 fn read(asked: SchemaBody<'_>) -> Result<NewSchema, String> {
+    refuse_rules(asked.rules.as_ref())?;
     let text = match asked.text {
         Some(Value::String(text)) => text,
         Some(_) => {

@@ -131,3 +131,15 @@ fn a_damaged_descriptor_causes_no_panic() {
         }
     }
 }
+
+#[test]
+fn the_package_must_stay() {
+    let file = |package: &str| {
+        let text = format!("syntax = 'proto3'; {package} message A {{}}");
+        Parsed::parse(Kind::Protobuf, &text, &[]).unwrap()
+    };
+    assert_eq!(file("package a;").reads(&file("package a;")), Ok(()));
+    for other in ["package b;", ""] {
+        assert!(file(other).reads(&file("package a;")).unwrap_err().contains("package"));
+    }
+}

@@ -89,6 +89,10 @@ impl Protobuf {
     }
 
     pub(super) fn reads(&self, written: &Self) -> Result<(), String> {
+        let (was, is) = (written.0.package_name(), self.0.package_name());
+        if was != is {
+            return Err(format!("the package {was:?} has become {is:?}"));
+        }
         let here: HashMap<_, _> =
             self.messages().into_iter().map(|new| (within_file(&new), new)).collect();
         let mut open = Vec::new();
@@ -134,7 +138,7 @@ fn is_malformed_map(message: &MessageDescriptor) -> bool {
     message.is_map_entry() && !fields.is_some_and(|(key, value)| is_entry(key, value))
 }
 
-/// The name of a message without its package, which may change.
+/// The name of a message without its package.
 fn within_file(message: &MessageDescriptor) -> String {
     let (name, package) = (message.full_name(), message.package_name());
     name.strip_prefix(package).unwrap_or(name).trim_start_matches('.').to_owned()
