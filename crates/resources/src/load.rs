@@ -240,6 +240,8 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
             return Vec::new();
         }
     };
+    // Files that were joined have a byte order mark where each began.
+    let text = text.replace("\n\u{feff}", "\n");
     let mut unset = BTreeSet::new();
     let mut expand = |text: &str, position: Position| {
         let env = env.filter(|_| text.contains('$'))?;

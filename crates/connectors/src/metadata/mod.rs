@@ -66,13 +66,17 @@ pub fn keys(type_name: &str, version: &str, served: ServedBy) -> MetadataKeys {
     found
 }
 
-/// The tables of a type in Markdown, or all tables. `None` for a type that has no table of its own.
+/// The tables of a type, which may end in a version such as `/v2`, in Markdown, or all tables. `None` for a type that has no table of its own.
 #[must_use]
 pub fn page(type_name: Option<&str>) -> Option<String> {
     let tables = || TABLES.iter().copied().flatten();
     let Some(type_name) = type_name else { return Some(tables().map(Table::render).collect()) };
-    tables().find(|table| table.names(type_name, None))?;
-    let own = tables().filter(|one| one.names(type_name, None) || one.covers_block_of(type_name));
+    let (type_name, version) = type_name
+        .split_once('/')
+        .map_or((type_name, None), |(name, version)| (name, Some(version)));
+    tables().find(|table| table.names(type_name, version))?;
+    let own =
+        tables().filter(|one| one.names(type_name, version) || one.covers_block_of(type_name));
     Some(own.map(Table::render).collect())
 }
 

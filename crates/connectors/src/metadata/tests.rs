@@ -91,6 +91,8 @@ fn every_type_with_a_connector_has_a_table() {
         );
     }
     assert_eq!(page(Some("OUTR-0004")), None);
+    let first = page(Some("state.postgresql/v1")).unwrap();
+    assert!(first.contains("version 1") && !first.contains("version 2"), "{first}");
     for key in TABLES.iter().copied().flatten().flat_map(|table| table.keys) {
         assert!(key.names.split(' ').all(|name| !name.is_empty()), "{key:?}");
         assert!(key.support == Support::Used || !key.about.contains('|'), "{key:?}");

@@ -198,3 +198,15 @@ fn a_misspelt_access_restriction_rejects_the_document() {
                      spec: {type: state.redis}\nscope: [a]\n";
     assert_eq!(crate::parse(Path::new("c"), component.as_bytes()).1[0].code, "OUTR-0146");
 }
+
+#[test]
+fn files_with_byte_order_marks_can_be_joined() {
+    let file = |name: &str| {
+        format!(
+            "\u{feff}apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: {name}}}\nspec: {{type: state.in-memory, version: v1}}\n"
+        )
+    };
+    let (resources, _, issues) =
+        parse("joined.yaml", [file("a"), file("b")].join("---\n").as_bytes());
+    assert!(resources.len() == 2 && issues.is_empty(), "{issues:?}");
+}
