@@ -370,6 +370,26 @@ fn the_dispatcher_stops_and_the_handlers_of_others_run_once() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn the_events_of_an_app_that_is_away_go_to_its_other_instance_until_it_returns() -> Result<()> {
+    let data = Folder::new("sharing-away")?;
+    let (dies, works) = (App::subscriber("pubsub", &["t"])?, App::subscriber("pubsub", &["t"])?);
+    let (port, start) =
+        (dies.port, |app: &App| sidecar("worker", &data).app_port(app.port).ready());
+    let (first, mut second) = (start(&dies)?, start(&works)?);
+    let publish = |id: u64| first.post("/v1.0/publish/pubsub/t", &json!(id)).map(drop);
+    eventually("both work", || publish(0).ok().filter(|()| !dies.bodies("/on/t").is_empty()));
+    drop(dies);
+    (1..=10).try_for_each(publish)?;
+    let has = |app: &App, id: u64| app.bodies("/on/t").iter().any(|event| event["data"] == id);
+    eventually("all events", || (1..=10).all(|id| has(&works, id)).then_some(()));
+    second.stop()?;
+    publish(11)?;
+    let back = App::start_on(port, |_| Reply::verdict("SUCCESS"))?;
+    eventually("its return", || has(&back, 11).then_some(()));
+    Ok(())
+}
+
 /// The writes that were acknowledged to the load.
 #[derive(Default)]
 struct Ledger {

@@ -12,9 +12,11 @@
 //! Unless the policy has a timeout, the app may take any time while its connection stays open.
 //!
 //! An open circuit breaker and an unreachable app are no failed attempts: the [`Caller`] waits them out within the
-//! delivery. Waiting messages fill the subscription's in-flight limit, so no new deliveries start meanwhile.
+//! delivery. Waiting messages fill the subscription's in-flight limit, so no new deliveries start meanwhile. If the app stays
+//! away, they [give way](Absence) to its other instances.
 
 use super::{
+    absence::Absence,
     event::{Event, EventReader, attach},
     listeners::Listeners,
     stream::StreamingSubscriptions,
@@ -193,6 +195,8 @@ pub(super) struct Context {
     failure_logged_at: Mutex<Option<Mono>>,
     /// Cancelled when the subscription is leaving: from then on an unreachable app is not waited for.
     pub(super) leaving: CancellationToken,
+    /// `None` where released events would not go to another instance.
+    pub(super) absence: Option<Absence>,
 }
 
 impl Context {
@@ -225,6 +229,7 @@ impl Context {
             watch,
             failure_logged_at: Mutex::default(),
             leaving: CancellationToken::new(),
+            absence: None,
         })
     }
 
@@ -275,13 +280,19 @@ impl Context {
         let all = |reason: &str| vec![Verdict::retry(reason); events.len()];
         let mut span = self.begin(events);
         let headers = &if T::HAS_HEADERS { self.headers(&span, events) } else { HeaderMap::new() };
-        let mut is_repeat = false;
+        let (mut is_repeat, away_since) = (false, &OnceLock::new());
         let attempt = |_| {
             // The wait for the app is not part of the request's duration.
             if std::mem::replace(&mut is_repeat, true) {
                 span.started = Started::now(world);
             }
-            async move { self.attempt(transport, events, headers, due).await.map_err(Away) }
+            async move {
+                self.attempt(transport, events, headers, due).await.or_else(|why| {
+                    let waited = world.mono().since(*away_since.get_or_init(|| world.mono()));
+                    let gives_way = self.absence.as_ref().is_some_and(|it| it.gives_way(waited));
+                    gives_way.then(|| vec![Verdict::Release; events.len()]).ok_or(Away(why))
+                })
+            }
         };
         // A failure is never retried at once, since the group redelivers.
         let class = |verdicts: &Vec<Verdict>| {

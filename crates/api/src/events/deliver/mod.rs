@@ -29,6 +29,7 @@
 //!
 //! Nothing is queued here except deliveries in flight.
 
+mod absence;
 mod delivery;
 mod discovery;
 mod event;

@@ -12,6 +12,7 @@
 //! one is opened again before the old one leaves, so that there is no gap, and the old one may finish its deliveries.
 
 use super::{
+    absence::Absence,
     delivery::{AppConsumer, Context, DeliveryTarget, TopicConsumer},
     discovery,
     grpc_app::GrpcApp,
@@ -23,7 +24,7 @@ use super::{
 use crate::events::PubsubComponent;
 use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_calls::{AppChannel, Health};
-use outrigger_events::{Consumer, Left, SubscribeError, SubscriptionHandle};
+use outrigger_events::{AnyBroker, Consumer, Left, SubscribeError, SubscriptionHandle};
 use outrigger_kernel::{BoxFuture, Deadline, Kind, Problem, within};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,7 +32,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 /// How long a replaced or removed subscription may finish its deliveries.
@@ -63,6 +64,10 @@ struct App {
     listens: bool,
     /// The wait for its port to open.
     waiting: Option<BoxFuture<'static, ()>>,
+    /// Notified by a delivery that has given up waiting for it.
+    is_away: Arc<Notify>,
+    /// From then on, the wait for its port to open again.
+    returning: Option<BoxFuture<'static, ()>>,
     was_healthy: bool,
     /// Its programmatic subscriptions; `None` until discovery has ended.
     programmatic: Option<Vec<Arc<Subscription>>>,
@@ -122,6 +127,8 @@ impl Reconciler {
                 () = changed(&mut desired.health) => {}
                 () = finished(&mut self.retry_timer) => {}
                 () = finished(&mut self.app.waiting) => self.app.listens = true,
+                () = finished(&mut self.app.returning) => {}
+                () = self.app.is_away.notified() => self.await_return(),
                 wanted = finished(&mut self.app.asking) => self.app.set_programmatic(wanted),
                 () = drive(&mut self.leaving) => {}
                 () = any_ended(&self.serving) => self.drop_ended().await,
@@ -154,12 +161,21 @@ impl Reconciler {
         self.end_unwanted(&wanted, desired);
         let held_back = desired.paused || !healthy;
         for served in self.serving.values() {
-            if held_back { served.handle.pause() } else { served.handle.resume() }
+            let gives_way = self.app.returning.is_some() && is_embedded(&served.component);
+            if held_back || gives_way { served.handle.pause() } else { served.handle.resume() }
         }
         let failed = !held_back && self.serve(&wanted, desired, &channel).await;
         self.retry_timer = failed.then(|| self.shared.target.world.sleep(RETRY_PAUSE));
         self.list(&wanted, "the app is unhealthy or paused");
         !failed && (held_back || self.app.asking.is_none())
+    }
+
+    fn await_return(&mut self) {
+        if let (None, Some(channel)) = (&self.app.returning, self.shared.target.app.clone()) {
+            tracing::warn!("the app is away; its events wait for it, or go to its other instances");
+            self.app.returning =
+                Some(Box::pin(async move { discovery::listening(&channel).await }));
+        }
     }
 
     /// Starts discovery once the app listens and is healthy, and again when it has recovered.
@@ -283,14 +299,16 @@ impl Reconciler {
     ) -> BoxFuture<'static, (Key, Result<ActiveSubscription, Refusal>)> {
         let (subscription, component) = (Arc::clone(subscription), component.cloned());
         let (channel, target) = (Arc::clone(channel), self.shared.target.clone());
-        let streams = Arc::clone(&self.shared.streams);
+        let (streams, noticed) = (Arc::clone(&self.shared.streams), Arc::clone(&self.app.is_away));
         Box::pin(async move {
             let world = Arc::clone(&target.world);
-            let (component, context) =
+            let (component, mut context) =
                 match check(&subscription, component, target.clone(), &channel) {
                     Ok(checked) => checked,
                     Err(problem) => return (key, Err(Refusal { problem, transient: false })),
                 };
+            let absence = Absence { noticed, streams: Arc::clone(&streams), key: key.clone() };
+            context.absence = is_embedded(&component).then_some(absence);
             let leaving = context.leaving.clone();
             let route: Arc<dyn Consumer> = if channel.target().protocol.is_grpc() {
                 Arc::new(AppConsumer { context, transport: GrpcApp::new(channel) })
@@ -408,6 +426,10 @@ fn report(left: Left) {
         let messages = left.abandoned;
         tracing::warn!(messages, "messages that the app did not finish will be delivered again");
     }
+}
+
+fn is_embedded(component: &PubsubComponent) -> bool {
+    matches!(component.broker, AnyBroker::Embedded(_))
 }
 
 /// Leaves the group first, so that returned messages do not count as failed; then cancels the waits for an unreachable
