@@ -316,12 +316,11 @@ async fn another_process_reads_a_snapshot_while_commits_go_on() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_that_has_failed_is_not_tried_for_every_connection() -> Result<()> {
-    let failing = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let failing = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let connect = at(&[failing.local_addr()?.port(), Postgres::shared()?.port])?;
-    let closing = std::thread::spawn(move || failing.accept().map(|_| failing));
-    drop(connect().await?);
-    // It accepts connections now, and never answers.
-    let _silent = closing.join().ok().context("a panic")??;
+    let (connected, ()) = tokio::join!(connect(), failing.accept().map(drop));
+    drop(connected?);
+    // From here on, it takes connections and never answers.
     let (world, soon) = (TokioWorld::new(), std::time::Duration::from_secs(20));
     drop(within(&*world, Deadline::after(&*world, soon), connect()).await??);
     Ok(())
