@@ -103,7 +103,8 @@ async fn errors_name_cause_and_remedy() {
     let unknown = format!("{}:9092", unknown_host());
     let closed = format!("127.0.0.1:{}", ports::free());
     let wrong = [
-        (guest.clone(), "kafka-acls --topic"),
+        // Either the topic or the group is refused first.
+        (guest.clone(), "grant it with kafka-acls"),
         (password("PLAIN"), "check saslUsername"),
         (password("SHA-256"), "check saslUsername"),
         (certificate(&other_name), "another name"),

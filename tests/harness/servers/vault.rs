@@ -24,7 +24,14 @@ impl Vault {
     /// # Errors
     /// When it cannot be started.
     pub fn start() -> Result<Self> {
-        let (port, folder) = (ports::free(), Folder::new("vault")?);
+        // Vault also listens on the next port.
+        let port = loop {
+            let (port, next) = (ports::free(), ports::free());
+            if next == port + 1 {
+                break port;
+            }
+        };
+        let folder = Folder::new("vault")?;
         let mut command = Command::new(tools::vault()?);
         command.args(["server", "-dev", "-dev-no-store-token"]);
         command.arg(format!("-dev-root-token-id={}", Self::TOKEN));
