@@ -3,6 +3,7 @@
 //!
 //! `OUTRIGGER_OUTAGES` selects a long form: all faults of the `leader`, a `follower` or an `app`'s host, ten minutes without the
 //! `store`, or a rolling `restart`. That is an upgrade if `OUTRIGGER_OLD_BIN` names the binary to begin with.
+//! `OUTRIGGER_FAULTS` lists the faults of a role, as in `Deaf,Unreachable`.
 
 mod workload;
 
@@ -25,6 +26,8 @@ use std::{
 use workload::{APP_PORT, APPS, Instance, Ledger, PATIENCE, PORTS};
 
 const RECOVERED_WITHIN: Duration = Duration::from_secs(15);
+/// How much of each runtime's log a failure shows.
+const LOG_LINES: usize = 200;
 const NODES: &str = "node0:50002,node1:50002,node2:50002";
 /// The apps share their state and their lock.
 const COMPONENTS: &str = "\
@@ -195,8 +198,8 @@ impl<'a> System<'a> {
         match role {
             Role::Leader => leader,
             Role::Follower => (leader + 1) % 3,
-            // In turn, since one instance of each app dispatches its events.
-            Role::App => 3 + self.ledger.now().as_secs() as usize % 4,
+            // Any of them, since one instance of each app dispatches its events.
+            Role::App => 3 + self.ledger.now().subsec_micros() as usize % 4,
         }
     }
 
@@ -278,7 +281,7 @@ impl<'a> System<'a> {
             format!(
                 "--- {}\n{}\n",
                 host.machine.name,
-                lines[lines.len().saturating_sub(12)..].join("\n")
+                lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
             )
         };
         self.hosts.iter().map(tail).collect()
@@ -341,6 +344,10 @@ fn every_block_outlasts_faults_of_machines_and_networks() -> Result<()> {
                 return system.lose_store(Duration::from_secs(12));
             }
         };
-        FAULTS.iter().try_for_each(|fault| system.outlast(role, *fault, Duration::from_secs(20)))
+        let names = std::env::var("OUTRIGGER_FAULTS").ok();
+        let named = |name| FAULTS.into_iter().find(|fault| format!("{fault:?}") == name);
+        let faults = names.as_ref().map_or(Some(FAULTS.to_vec()), |it| it.split(',').map(named).collect());
+        let faults = faults.with_context(|| format!("the faults are {FAULTS:?}"))?;
+        faults.into_iter().try_for_each(|fault| system.outlast(role, fault, Duration::from_secs(20)))
     })
 }
