@@ -13,12 +13,26 @@ const LEASE: Duration = Duration::from_secs(5);
 pub(super) type Confirmed = Option<(Mono, bool)>;
 
 impl Dispatcher {
+    /// Commits the cursor, which keeps the group here, as soon as this dispatcher can deliver. Until then it may lose the group.
+    pub(super) fn answer_challenge(&mut self) {
+        if !self.is_challenged {
+            return;
+        }
+        if self.consumers.any_active() || !self.in_flight.is_empty() {
+            self.is_challenged = false;
+            self.ledger.touch();
+        } else {
+            self.confirmed_at = None;
+        }
+    }
+
     /// Decides whether deliveries may start, and reads the claim if messages need that.
     pub(super) fn check_lease(&mut self) {
         let (shared, now) = (&self.start.shared, self.now());
-        self.has_lease = shared.peers.is_none() || now.since(self.confirmed_at) < LEASE;
+        let is_recent = self.confirmed_at.is_some_and(|at| now.since(at) < LEASE);
+        self.has_lease = shared.peers.is_none() || is_recent;
         let has_work = self.ledger.waiting() > 0 || !self.caught_up || self.reading.is_some();
-        if self.has_lease || !has_work || self.confirming.is_some() {
+        if self.has_lease || !has_work || self.is_challenged || self.confirming.is_some() {
             return;
         }
         let (space, claimed) = (shared.space.clone(), self.claimed.clone());
@@ -34,7 +48,7 @@ impl Dispatcher {
 
     pub(super) fn on_confirmed(&mut self, confirmed: Confirmed) {
         match confirmed {
-            Some((at, true)) => self.confirmed_at = self.confirmed_at.max(at),
+            Some((at, true)) => self.confirmed_at = self.confirmed_at.max(Some(at)),
             Some((_, false)) => self.superseded = true,
             None => {}
         }

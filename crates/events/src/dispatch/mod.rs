@@ -105,8 +105,10 @@ struct Dispatcher {
     group_keys: GroupKeys,
     claimed: Claimed,
     /// When the last request was sent that found the claim unchanged, and whether that is recent enough.
-    confirmed_at: Mono,
+    confirmed_at: Option<Mono>,
     has_lease: bool,
+    /// Whether a change of the notices, which may be the challenge of another process, awaits its answer.
+    is_challenged: bool,
     confirming: Running<lease::Confirmed>,
     ledger: Ledger,
     consumers: Consumers,
@@ -175,6 +177,7 @@ impl Dispatcher {
             if let Some(due) = self.ledger.next_due() {
                 self.start_load(due);
             }
+            self.answer_challenge();
             self.check_lease();
             self.start_deliveries();
             self.start_page();
@@ -212,10 +215,7 @@ impl Dispatcher {
                 revision = self.notices.changed(), if self.notices_read => {
                     self.seen = self.seen.max(revision);
                     self.notices_read = false;
-                    // It may be the challenge of a process that cannot reach this one.
-                    if self.consumers.any_active() || !self.in_flight.is_empty() {
-                        self.ledger.touch();
-                    }
+                    self.is_challenged = true;
                 }
                 revision = self.urgent.changed(), if self.searched => {
                     self.seen = self.seen.max(revision);

@@ -317,3 +317,24 @@ async fn a_dispatcher_that_only_the_store_reaches_keeps_its_group_while_it_can_d
     let _two = b.subscribe(options(), acks("b", &log)).await.unwrap();
     assert!(dispatches(&b).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_challenged_dispatcher_that_resumes_delivers_only_if_it_keeps_its_group() {
+    // It resumes while the challenge is open, and just after it has lost.
+    for (resumes_ms, keeps) in [(1_000, true), (3_000, false)] {
+        let machine = Machine::new();
+        let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
+        let hangs = |name| reader(name, &log, |_| Box::pin(std::future::pending()));
+        let one = a.subscribe(options(), hangs("a")).await.unwrap();
+        one.pause();
+        machine.publish(&a, 0..1).await;
+        machine.isolate("a");
+        let (two, ()) = tokio::join!(b.subscribe(options(), hangs("b")), async {
+            machine.world.sleep(Duration::from_millis(resumes_ms)).await;
+            one.resume();
+        });
+        machine.world.sleep(Duration::from_secs(5)).await;
+        assert_eq!(two.is_err(), keeps);
+        assert_eq!([log.count("a"), log.count("b")], if keeps { [1, 0] } else { [0, 1] });
+    }
+}

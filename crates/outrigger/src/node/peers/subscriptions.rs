@@ -210,10 +210,15 @@ impl Peers for Subscriptions {
     }
 
     fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
+        use io::ErrorKind::{ConnectionRefused, NotFound};
         Box::pin(async move {
             match self.open(name).await {
                 // One of another host is also missing while it attaches, or when only the way to it is cut.
-                Err(_) if self.has_hosts() && self.sockets.is_gone(name).await => {
+                Err(error)
+                    if self.has_hosts()
+                        && (matches!(error.kind(), NotFound | ConnectionRefused)
+                            || self.sockets.is_gone(name).await) =>
+                {
                     Err(io::ErrorKind::HostUnreachable.into())
                 }
                 opened => opened,
