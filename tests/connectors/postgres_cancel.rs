@@ -39,7 +39,7 @@ async fn a_write_that_is_given_up_does_not_commit_later() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn through_pgbouncer_a_statement_is_cancelled_or_its_outcome_is_unknown() {
+async fn a_statement_is_cancelled_through_pgbouncer() {
     let server = Postgres::shared().unwrap();
     let (database, _) = server.database().unwrap();
     let (_pgbouncer, port) = server.pgbouncer().unwrap();
@@ -49,9 +49,8 @@ async fn through_pgbouncer_a_statement_is_cancelled_or_its_outcome_is_unknown() 
     let metadata = [("sql".to_owned(), "select pg_sleep(60)".to_owned())].into();
     let request = Request { operation: "exec".to_owned(), metadata, ..Request::default() };
     let error = binding.invoke(request, due()).await.unwrap_err().to_string();
-    let is_cancelled =
-        error.contains("was cancelled") && server.sql(&database, SLEEPING).unwrap() == "0";
-    assert!(is_cancelled || error.contains("the outcome is unknown"), "{error}");
+    assert!(error.contains("was cancelled"), "{error}");
+    assert_eq!(server.sql(&database, SLEEPING).unwrap(), "0");
 }
 
 #[test]

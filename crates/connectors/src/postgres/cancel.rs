@@ -1,8 +1,9 @@
 //! Cancels statements at the server. Closing the connection is not enough: a statement that waits for a lock goes on, and
 //! commits when it gets it.
 
-use super::client::PostgresClient;
+use super::{cancel_request, client::PostgresClient};
 use deadpool_postgres::Object;
+use futures_util::future::join_all;
 use outrigger_kernel::{Deadline, within};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -50,15 +51,25 @@ impl PostgresClient {
         work: impl Future<Output = T>,
     ) -> Option<T> {
         let world = &*self.context().world;
-        let requests = async {
+        let target = self.target();
+        // The token does not tell which server it is for. The others do not know its key, and ignore it.
+        let patient = cancel_request::servers(&target.config).map(|server| async move {
             loop {
-                let tls = MakeRustlsConnect::new(self.target().tls.clone());
+                cancel_request::send(token, &server, &target.tls).await;
+                world.sleep(CANCEL_INTERVAL).await;
+            }
+        });
+        // The driver knows the address, also when the server's name has come to stand for another.
+        let direct = async {
+            loop {
+                world.sleep(CANCEL_INTERVAL * 2).await;
+                let tls = MakeRustlsConnect::new(target.tls.clone());
                 if let Err(error) = token.cancel_query(tls).await {
                     tracing::debug!(%error, "a statement could not be cancelled");
                 }
-                world.sleep(CANCEL_INTERVAL).await;
             }
         };
+        let requests = Box::pin(async { tokio::join!(join_all(patient), direct).1 });
         let ending = async {
             tokio::select! {
                 biased;

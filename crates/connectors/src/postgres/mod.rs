@@ -14,6 +14,7 @@
 
 mod binding;
 mod cancel;
+mod cancel_request;
 mod client;
 mod columns;
 mod configuration;
