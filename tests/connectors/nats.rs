@@ -57,7 +57,7 @@ async fn certificates_are_checked() {
     let url = format!("tls://localhost:{}", server.port);
     let strange = failure(&[("natsURL", &url)]).await;
     assert!(strange.contains("does not trust") && strange.contains("SSL_CERT_FILE"), "{strange}");
-    // A process reads once which authorities it trusts.
+    // The trusted authorities are named in the environment of a process.
     let by_address = url.replace("localhost", "127.0.0.1");
     let mut start = Start::sidecar("shop").environment("SSL_CERT_FILE", certificate);
     for (name, url) in [("named", &url), ("misnamed", &by_address)] {

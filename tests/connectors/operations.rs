@@ -1,6 +1,7 @@
 //! What operators do to live systems, with the system's usual client beside the connector: the connector loses, doubles
 //! and reorders no more than that does. Here are the operations that all brokers have. The ignored tests are long forms.
 
+mod certificates;
 mod nats;
 mod postgres;
 mod redis;
