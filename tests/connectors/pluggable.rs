@@ -69,8 +69,39 @@ fn state() -> Result<()> {
     let removed = node.send("DELETE", "/v1.0/state/store/b", &[], b"")?;
     ensure!(removed.status == 204 && node.get("/v1.0/state/store/b")?.status == 204);
     let text = value(&node, "/v1.0/metadata")?["components"][0]["capabilities"].to_string();
-    ensure!(text.contains("ETAG") && text.contains("TRANSACTIONAL"), "{text}");
+    ensure!(text == r#"["ETAG","TRANSACTIONAL"]"#, "{text}");
     ensure!(program.count("StateStore store place=here") == 1, "{:?}", program.calls());
+    Ok(())
+}
+
+#[test]
+fn a_store_gets_the_metadata_of_requests() -> Result<()> {
+    let sockets = Folder::new("plugged")?;
+    let program = Program::start(&sockets.join("mine.sock"))?;
+    let node = start(&sockets).resource("c.yaml", &component("state.mine", "store", "")).ready()?;
+    let (before, store) = (program.calls().len(), "/v1.0/state/store");
+    let item = |key, ttl| json!({ "key": key, "value": 1, "metadata": { "TtlInSeconds": ttl } });
+    node.post(&format!("{store}?metadata.p=1"), &json!([item("a", "60"), item("b", "-1")]))?;
+    node.get(&format!("{store}/a?metadata.p=2&consistency=strong"))?;
+    node.post(&format!("{store}/bulk"), &json!({ "keys": ["a", "b"], "metadata": { "p": "3" } }))?;
+    node.send("DELETE", &format!("{store}/a?metadata.p=4"), &[], b"")?;
+    let delete = json!({ "operation": "delete", "request": { "key": "b" } });
+    let steps = json!({ "operations": [delete, delete], "metadata": { "p": "5" } });
+    node.post(&format!("{store}/transaction"), &steps)?;
+    // Metadata is copied for each key, so its total is bounded.
+    let large = json!({ "p": "x".repeat(1 << 20) });
+    for (path, body) in [
+        ("bulk", json!({ "keys": vec!["a"; 40], "metadata": large })),
+        ("transaction", json!({ "operations": vec![delete; 40], "metadata": large })),
+    ] {
+        let refused = node.post(&format!("{store}/{path}"), &body)?;
+        ensure!(refused.status == 400 && refused.text().contains("less metadata"), "{refused:?}");
+    }
+    assert_eq!(
+        program.calls()[before..].join(", "),
+        "set p=1 ttlInSeconds=60, set p=1 ttlInSeconds=-1, strong get p=2, get p=3, get p=3, delete p=4, \
+         transact p=5, delete p=5, delete p=5"
+    );
     Ok(())
 }
 

@@ -25,7 +25,7 @@ pub fn open(
     context: &ConnectorContext,
 ) -> Result<Option<Arc<dyn ExternalStore>>, Issue> {
     if let Some(link) = &context.plugged {
-        return Ok(Some(Arc::new(PluggableStore(Arc::clone(link)))));
+        return Ok(Some(Arc::new(PluggableStore::new(Arc::clone(link)))));
     }
     Ok(match type_name.to_ascii_lowercase().as_str() {
         #[cfg(feature = "redis")]

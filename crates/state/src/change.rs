@@ -10,7 +10,7 @@
 //! The same table holds for sets and deletes. An empty etag counts as none.
 
 use bytes::Bytes;
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 /// One change of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +76,8 @@ pub struct Set {
     pub ttl: Ttl,
     /// Whether the request asks for strong consistency: a store with asynchronous replicas then waits for them.
     pub is_strong: bool,
+    /// The app's metadata, for a store that [takes it](crate::ExternalStore::for_request).
+    pub metadata: BTreeMap<String, String>,
 }
 
 impl Set {
@@ -118,6 +120,8 @@ pub struct Delete {
     pub concurrency: Concurrency,
     /// Whether the request asks for strong consistency: a store with asynchronous replicas then waits for them.
     pub is_strong: bool,
+    /// The app's metadata, for a store that [takes it](crate::ExternalStore::for_request).
+    pub metadata: BTreeMap<String, String>,
 }
 
 impl Delete {

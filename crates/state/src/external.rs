@@ -2,6 +2,7 @@
 
 use crate::{ApplyError, Change, GetError, Item, Listing};
 use outrigger_kernel::{BoxFuture, Deadline};
+use std::{collections::BTreeMap, sync::Arc};
 
 /// An external state store. Keys are physical: they include the [`KeyPrefix`](crate::KeyPrefix).
 ///
@@ -53,6 +54,16 @@ pub trait ExternalStore: Send + Sync + 'static {
         after: Option<&'a str>,
         limit: usize,
     ) -> BoxFuture<'a, Result<Listing, GetError>>;
+
+    /// The store for one request, whose reads and transactions carry the app's `metadata`, and whose reads are strongly
+    /// consistent if `is_strong`. `None` if the system has no use for metadata.
+    fn for_request(
+        &self,
+        _metadata: &BTreeMap<String, String>,
+        _is_strong: bool,
+    ) -> Option<Arc<dyn ExternalStore>> {
+        None
+    }
 
     /// Its capabilities, as the metadata API names them, such as `ETAG` and `TRANSACTIONAL`.
     fn capabilities(&self) -> &'static [&'static str];

@@ -55,6 +55,14 @@ impl CallLog {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Records the metadata of a call, if it has any.
+    fn metadata(&self, call: &str, metadata: &BTreeMap<String, String>) {
+        let entries = metadata.iter().map(|(name, value)| format!(" {name}={value}"));
+        self.lines().extend(
+            (!metadata.is_empty()).then(|| format!("{call}{}", String::from_iter(entries))),
+        );
+    }
+
     /// Records the settings of a component, and rejects `place=nowhere`.
     fn settings<T>(
         &self,
@@ -177,10 +185,11 @@ impl Store {
         let mut values = self.values.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut next, mut count) = values.clone();
         for step in steps {
-            let (key, etag) = match &step {
-                Step::Set(set) => (&set.key, &set.etag),
-                Step::Delete(delete) => (&delete.key, &delete.etag),
+            let (call, key, etag, metadata) = match &step {
+                Step::Set(set) => ("set", &set.key, &set.etag, &set.metadata),
+                Step::Delete(delete) => ("delete", &delete.key, &delete.etag, &delete.metadata),
             };
+            self.log.metadata(call, metadata);
             if key.ends_with("damaged") {
                 return Err(own_status());
             }
@@ -200,9 +209,13 @@ impl Store {
         Ok(())
     }
 
-    fn value(&self, key: &str) -> (Bytes, Option<pb::Etag>) {
+    fn value(&self, request: &pb::GetRequest) -> (Bytes, Option<pb::Etag>) {
+        self.log.metadata(
+            if request.consistency == 2 { "strong get" } else { "get" },
+            &request.metadata,
+        );
         let values = self.values.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = values.0.get(key).cloned();
+        let found = values.0.get(&request.key).cloned();
         let etag = found.as_ref().map(|(_, etag)| pb::Etag { value: etag.to_string() });
         (found.unwrap_or_default().0, etag)
     }
@@ -250,14 +263,18 @@ impl StateStore for Store {
     ) -> RpcResult<pb::FeaturesResponse> {
         let is_plain =
             request.metadata().get("x-component-instance").is_some_and(|it| it == "plain");
-        features(if is_plain { &["ETAG"] } else { &["ETAG", "TRANSACTIONAL"] })
+        features(if is_plain {
+            &["ETAG"]
+        } else {
+            &["ETAG", "TRANSACTIONAL", "DELETE_WITH_PREFIX", "QUERY_API"]
+        })
     }
 
     async fn get(&self, request: Request<pb::GetRequest>) -> RpcResult<pb::GetResponse> {
         if request.get_ref().key.ends_with("damaged") {
             return Err(own_status());
         }
-        let (data, etag) = self.value(&request.get_ref().key);
+        let (data, etag) = self.value(request.get_ref());
         Ok(Response::new(pb::GetResponse { data, etag, ..Default::default() }))
     }
 
@@ -276,7 +293,7 @@ impl StateStore for Store {
         request: Request<pb::BulkGetRequest>,
     ) -> RpcResult<pb::BulkGetResponse> {
         let item = |message: pb::GetRequest| {
-            let (data, etag) = self.value(&message.key);
+            let (data, etag) = self.value(&message);
             pb::BulkStateItem { key: message.key, data, etag, ..Default::default() }
         };
         // Not in request order: the protocol promises none.
@@ -315,6 +332,7 @@ impl TransactionalStateStore for Store {
         &self,
         request: Request<pb::TransactionalStateRequest>,
     ) -> RpcResult<pb::TransactionalStateResponse> {
+        self.log.metadata("transact", &request.get_ref().metadata);
         let steps = request.into_inner().operations.into_iter().filter_map(|one| one.request);
         self.apply(steps.collect())?;
         done()

@@ -43,8 +43,9 @@ async fn get(x: Call, request: Request<pb::GetStateRequest>) -> Answer<pb::GetSt
         StateConsistency::ConsistencyEventual => Some("eventual"),
         StateConsistency::ConsistencyStrong => Some("strong"),
     };
-    let store =
-        find(&x.host, &request.store_name)?.with_consistency(consistency, headers.as_ref())?;
+    let store = find(&x.host, &request.store_name)?
+        .with_consistency(consistency, headers.as_ref())?
+        .with_metadata(&request.metadata);
     let item = store.get(&request.key, x.deadline).await?;
     Ok(respond(
         &store,
@@ -61,8 +62,9 @@ async fn get_many(
 ) -> Answer<pb::GetBulkStateResponse> {
     let (headers, _, request) = request.into_parts();
     let consistency = consistency_in(&request.metadata);
-    let store =
-        find(&x.host, &request.store_name)?.with_consistency(consistency, headers.as_ref())?;
+    let store = find(&x.host, &request.store_name)?
+        .with_consistency(consistency, headers.as_ref())?
+        .with_metadata(&request.metadata);
     let found = store.get_many(&request.keys, x.deadline).await?;
     let items = request.keys.into_iter().zip(found).map(|(key, item)| match item {
         Err(fault) => {
@@ -124,7 +126,7 @@ async fn delete_many(x: Call, request: Request<pb::DeleteBulkStateRequest>) -> A
 async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
     let request = request.into_inner();
-    let store = find(&x.host, &request.store_name)?;
+    let store = find(&x.host, &request.store_name)?.with_metadata(&request.metadata);
     let mut changes = Transaction::new(&store);
     for step in request.operations {
         let item = step.request.ok_or_else(|| malformed("an operation has no request"))?;

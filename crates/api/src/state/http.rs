@@ -66,7 +66,7 @@ any_case! {
         keys: Vec<String> = "keys",
         /// Only type-checked: the keys are always read from one snapshot.
         _parallelism: i64 = "parallelism",
-        _metadata: Metadata = "metadata",
+        metadata: Metadata = "metadata",
     }
 }
 
@@ -89,7 +89,8 @@ any_case! {
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [store, key] = x.name_and_key()?;
     let store = find(x.host, &store)?
-        .with_consistency(x.query.get("consistency").as_deref(), &x.parts.headers)?;
+        .with_consistency(x.query.get("consistency").as_deref(), &x.parts.headers)?
+        .with_metadata(&x.metadata());
     let Some(item) = store.get(&key, x.deadline).await? else {
         return Ok(with_revision(empty(), &store));
     };
@@ -165,6 +166,7 @@ async fn transact(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let transaction: TransactionBody<'_> = parse(&body)?;
     let Metadata(mut metadata) = transaction.metadata.unwrap_or_default();
     metadata.extend(x.metadata());
+    let store = store.with_metadata(&metadata);
     let mut changes = Transaction::new(&store);
     for step in transaction.operations.unwrap_or_default() {
         let is_upsert = operation::is_upsert(step.operation.as_deref().unwrap_or_default())?;
@@ -188,6 +190,9 @@ async fn get_many(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let store = store.with_consistency(x.query.get("consistency").as_deref(), &x.parts.headers)?;
     let body = x.read(body).await?;
     let request: BulkGet<'_> = parse(&body)?;
+    let Metadata(mut metadata) = request.metadata.unwrap_or_default();
+    metadata.extend(x.metadata());
+    let store = store.with_metadata(&metadata);
     let keys = request.keys.unwrap_or_default();
     let items = store.get_many(&keys, x.deadline).await?;
     let rows = keys.iter().zip(&items).map(|(key, item)| BulkItem::new(key, item));

@@ -34,11 +34,15 @@ impl Transaction<'_> {
         };
         let (store, key) = (self.store, format!("inbox:{id}"));
         let ttl = entry(names::INBOX_TTL).unwrap_or(DEFAULT_TTL).to_owned();
+        // A store may place a key by its metadata, and the marker is read with the transaction's.
+        let mut own = metadata.clone();
+        own.retain(|name, _| !name.eq_ignore_ascii_case(names::TTL_IN_SECONDS));
+        own.insert(names::TTL_IN_SECONDS.to_owned(), ttl);
         let write_options = WriteOptions {
             etag: None,
             is_strong: false,
             concurrency: Some(Concurrency::FirstWrite),
-            metadata: BTreeMap::from([(names::TTL_IN_SECONDS.to_owned(), ttl)]),
+            metadata: own,
         };
         let json = Some(names::JSON.to_owned());
         self.changes.push(store.set(&key, Bytes::from_static(b"true"), json, write_options)?);

@@ -27,7 +27,7 @@ use std::{
     fmt::{self, Display},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
 };
 use tonic::Code;
@@ -36,6 +36,10 @@ use tonic::Code;
 pub const CAPABILITIES: &[&str] = &["ETAG", "TRANSACTIONAL", "TTL"];
 /// Most fences of one request.
 const FENCES_MAX: usize = 8;
+/// Most bytes of metadata that one request passes to a store. Each key gets a copy of the request's.
+const METADATA_BYTES_MAX: usize = 32 << 20;
+/// What an entry of metadata takes besides its text.
+const METADATA_ENTRY_BYTES: usize = 64;
 
 /// A state store.
 pub struct StateComponent {
@@ -69,6 +73,14 @@ pub(super) struct StateStore<'a> {
     oldest: Option<u64>,
     /// The revision that was read or written; 0 for none.
     revision: AtomicU64,
+    /// Whether a read asks for strong consistency.
+    is_strong: bool,
+    /// The store with the request's metadata, if it takes metadata.
+    for_request: Option<AnyStore>,
+    /// The size of the request's metadata.
+    request_bytes: usize,
+    /// The size of all metadata for the store so far.
+    passed_bytes: AtomicUsize,
 }
 
 /// The options of a change, besides key and value.
@@ -100,7 +112,21 @@ pub(super) fn find<'a>(host: &'a Host, name: &str) -> Result<StateStore<'a>, Fau
     let component =
         components::find(&host.components.load(), |all| &all.state, "state", name, entries);
     let component = component.map_err(|fault| fault.with("appID", &*host.app_id))?;
-    Ok(StateStore { host, component, oldest: None, revision: AtomicU64::new(0) })
+    let store = StateStore {
+        host,
+        component,
+        oldest: None,
+        revision: AtomicU64::new(0),
+        is_strong: false,
+        for_request: None,
+        request_bytes: 0,
+        passed_bytes: AtomicUsize::new(0),
+    };
+    Ok(store.with_metadata(&BTreeMap::new()))
+}
+
+fn size(metadata: &BTreeMap<String, String>) -> usize {
+    metadata.iter().map(|(name, value)| name.len() + value.len() + METADATA_ENTRY_BYTES).sum()
 }
 
 /// Whether `consistency` is `strong`; rejects anything but that and `eventual`.
@@ -148,7 +174,7 @@ impl StateStore<'_> {
         consistency: Option<&str>,
         headers: &HeaderMap,
     ) -> Result<Self, Fault> {
-        check_consistency(consistency)?;
+        let is_strong = check_consistency(consistency)?;
         let seen = headers.get(names::REVISION).filter(|value| !value.is_empty()).map(|value| {
             let revision = value.to_str().ok().and_then(|text| text.trim().parse().ok());
             revision.ok_or_else(|| {
@@ -163,7 +189,39 @@ impl StateStore<'_> {
             (Some("eventual"), None) => Some(0),
             (_, seen) => seen,
         };
-        Ok(Self { oldest, ..self })
+        Ok(Self { oldest, is_strong, ..self })
+    }
+
+    /// Passes the metadata of a read or a transaction, and the consistency set before, to a store that takes them.
+    pub(super) fn with_metadata(self, metadata: &BTreeMap<String, String>) -> Self {
+        let AnyStore::External(store) = &self.component.store else { return self };
+        let Some(store) = store.for_request(metadata, self.is_strong) else { return self };
+        Self { for_request: Some(AnyStore::External(store)), request_bytes: size(metadata), ..self }
+    }
+
+    fn store(&self) -> &AnyStore {
+        self.for_request.as_ref().unwrap_or(&self.component.store)
+    }
+
+    /// The metadata of a change if the store takes it, else none.
+    fn passed(
+        &self,
+        metadata: BTreeMap<String, String>,
+    ) -> Result<BTreeMap<String, String>, Fault> {
+        if self.for_request.is_none() {
+            return Ok(BTreeMap::new());
+        }
+        self.count_metadata(size(&metadata)).map(|()| metadata)
+    }
+
+    fn count_metadata(&self, bytes: usize) -> Result<(), Fault> {
+        let before = self.passed_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if before.saturating_add(bytes) > METADATA_BYTES_MAX {
+            return Err(malformed(&format!(
+                "the metadata of all keys together has more than {METADATA_BYTES_MAX} bytes: send fewer keys, or less metadata"
+            )));
+        }
+        Ok(())
     }
 
     /// The revision that was read or written, if the store has revisions.
@@ -203,7 +261,7 @@ impl StateStore<'_> {
         deadline: Deadline,
     ) -> Result<Option<Item>, Fault> {
         let physical = [self.physical(key)?];
-        let reading = |_| self.component.store.read(&physical, self.oldest);
+        let reading = |_| self.store().read(&physical, self.oldest);
         let result = self.run("get", deadline, read_class, reading).await;
         Ok(self.read(result, &catalogue::STATE_GET, &format!("get {key} from"))?.pop().flatten())
     }
@@ -214,8 +272,9 @@ impl StateStore<'_> {
         keys: &[String],
         deadline: Deadline,
     ) -> Result<Vec<Result<Option<Item>, Fault>>, Fault> {
+        self.count_metadata(self.request_bytes.saturating_mul(keys.len()))?;
         let physical = keys.iter().map(|key| self.physical(key)).collect::<Result<Vec<_>, _>>()?;
-        let reading = |_| self.component.store.read(&physical, self.oldest);
+        let reading = |_| self.store().read(&physical, self.oldest);
         let result = self.run("bulk_get", deadline, read_class, reading).await;
         let items = self.read(result, &catalogue::STATE_BULK_GET, "get keys from")?;
         Ok(keys.iter().zip(items).map(|(key, item)| self.decrypt(key, item)).collect())
@@ -235,7 +294,7 @@ impl StateStore<'_> {
         key: &str,
         data: Bytes,
         content_type: Option<String>,
-        write_options: WriteOptions,
+        mut write_options: WriteOptions,
     ) -> Result<Change, Fault> {
         let is_ttl =
             |(name, _): &(&String, &String)| name.eq_ignore_ascii_case(names::TTL_IN_SECONDS);
@@ -246,15 +305,30 @@ impl StateStore<'_> {
                 .map_or(Ttl::Never, Ttl::After),
         };
         let is_strong = write_options.is_strong;
+        let metadata = self.passed(std::mem::take(&mut write_options.metadata))?;
         let (key, (etag, concurrency)) = (self.physical(key)?, write_options.condition());
-        Ok(Change::Set(Set { key, data, content_type, etag, concurrency, ttl, is_strong }))
+        Ok(Change::Set(Set {
+            key,
+            data,
+            content_type,
+            etag,
+            concurrency,
+            ttl,
+            is_strong,
+            metadata,
+        }))
     }
 
     /// The change that removes a key.
-    pub(super) fn delete(&self, key: &str, write_options: WriteOptions) -> Result<Change, Fault> {
+    pub(super) fn delete(
+        &self,
+        key: &str,
+        mut write_options: WriteOptions,
+    ) -> Result<Change, Fault> {
         let is_strong = write_options.is_strong;
+        let metadata = self.passed(std::mem::take(&mut write_options.metadata))?;
         let (key, (etag, concurrency)) = (self.physical(key)?, write_options.condition());
-        Ok(Change::Delete(Delete { key, etag, concurrency, is_strong }))
+        Ok(Change::Delete(Delete { key, etag, concurrency, is_strong, metadata }))
     }
 
     /// Applies the changes atomically, and only if all `fences` hold.
@@ -280,7 +354,7 @@ impl StateStore<'_> {
         if changes.is_empty() {
             return Ok(());
         }
-        let store = &self.component.store;
+        let store = self.store();
         if kind.0 == TRANSACT.0 && !store.is_transactional() {
             let name = &self.component.name;
             let message = format!("state store {name} doesn't support transactions");

@@ -192,7 +192,7 @@ impl Link {
         self.offer.services.contains(&service)
     }
 
-    /// The features that the component reported on the first connection.
+    /// The features that the component reported on the first connection, without those that are not served.
     pub(super) fn features(&self) -> &'static [&'static str] {
         self.features.get().copied().unwrap_or_default()
     }
@@ -259,6 +259,12 @@ impl Link {
                 }
             }
         }
+        features.retain(|feature| match feature.as_str() {
+            // Without the service, its changes would be applied one by one.
+            "TRANSACTIONAL" => self.has(TRANSACTIONS),
+            "ACTOR" | "DELETE_WITH_PREFIX" | "KEYS_LIKE" | "QUERY_API" => false,
+            _ => true,
+        });
         self.features.get_or_init(|| intern(features));
         Ok(channel)
     }

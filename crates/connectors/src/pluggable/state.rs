@@ -37,33 +37,47 @@ const TTL: &str = "ttlInSeconds";
 const EXPIRES_AT: &str = "ttlExpireTime";
 
 /// A state store behind a socket.
-pub(crate) struct PluggableStore(pub(crate) Arc<Link>);
+pub(crate) struct PluggableStore {
+    link: Arc<Link>,
+    /// The metadata of reads and transactions.
+    metadata: BTreeMap<String, String>,
+    /// Whether reads ask for strong consistency.
+    is_strong: bool,
+}
 
 fn client(channel: Channel) -> StateStoreClient<Channel> {
     StateStoreClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 impl PluggableStore {
+    pub(crate) fn new(link: Arc<Link>) -> Self {
+        Self { link, metadata: BTreeMap::new(), is_strong: false }
+    }
+
+    fn get_request(&self, key: &str) -> pb::GetRequest {
+        let (metadata, consistency) = (self.metadata.clone(), consistency(self.is_strong));
+        pb::GetRequest { key: key.to_owned(), metadata, consistency }
+    }
+
     /// Whether the component has the transaction service and reports the feature for this store.
     fn has_transactions(&self) -> bool {
-        self.0.has(TRANSACTIONS) && self.0.features().contains(&"TRANSACTIONAL")
+        self.link.has(TRANSACTIONS) && self.link.features().contains(&"TRANSACTIONAL")
     }
 
     async fn one(&self, key: &str) -> Result<Option<Item>, CallFailure> {
-        let request = pb::GetRequest { key: key.to_owned(), ..pb::GetRequest::default() };
+        let request = self.get_request(key);
         let due = self.read_deadline();
         let work = |channel| async move { client(channel).get(request).await };
-        let found = self.0.call(due, work).await?;
+        let found = self.link.call(due, work).await?;
         Ok(item(found.data, found.etag, found.content_type, &found.metadata))
     }
 
     async fn get_bulk(&self, keys: &[String]) -> Result<Vec<Option<Item>>, CallFailure> {
-        let items =
-            keys.iter().map(|key| pb::GetRequest { key: key.clone(), ..Default::default() });
+        let items = keys.iter().map(|key| self.get_request(key));
         let request = pb::BulkGetRequest { items: items.collect(), options: None };
         let work = |channel| async move { client(channel).bulk_get(request).await };
         let mut found = HashMap::with_capacity(keys.len());
-        for one in self.0.call(self.read_deadline(), work).await?.items {
+        for one in self.link.call(self.read_deadline(), work).await?.items {
             if !one.error.is_empty() {
                 return Err(CallFailure::Unreachable(format!("{}: {}", one.key, one.error)));
             }
@@ -73,7 +87,7 @@ impl PluggableStore {
     }
 
     fn read_deadline(&self) -> Deadline {
-        Deadline::after(&**self.0.world(), READ_TIMEOUT)
+        Deadline::after(&**self.link.world(), READ_TIMEOUT)
     }
 
     async fn transact(&self, changes: Vec<Change>, due: Deadline) -> Result<(), ApplyError> {
@@ -88,12 +102,12 @@ impl PluggableStore {
         let operations = steps.map(|step| pb::TransactionalStateOperation { request: Some(step) });
         let request = pb::TransactionalStateRequest {
             operations: operations.collect(),
-            metadata: BTreeMap::new(),
+            metadata: self.metadata.clone(),
         };
         let work = |channel| async move {
             TransactionalStateStoreClient::new(channel).transact(request).await
         };
-        let result = self.0.call(due, work).await.map(drop);
+        let result = self.link.call(due, work).await.map(drop);
         result.map_err(|failed| apply_error(&failed, suspect, false))
     }
 
@@ -113,13 +127,13 @@ impl PluggableStore {
         }
         let result = if deletes.is_empty() {
             let request = pb::BulkSetRequest { items: sets, options: None };
-            self.0
+            self.link
                 .call(due, |channel| async move { client(channel).bulk_set(request).await })
                 .await
                 .map(drop)
         } else if sets.is_empty() {
             let request = pb::BulkDeleteRequest { items: deletes, options: None };
-            self.0
+            self.link
                 .call(due, |channel| async move { client(channel).bulk_delete(request).await })
                 .await
                 .map(drop)
@@ -141,12 +155,12 @@ impl PluggableStore {
                 Change::Set(set) => {
                     let request = set_request(set);
                     let work = |channel| async move { client(channel).set(request).await };
-                    self.0.call(due, work).await.map(drop)
+                    self.link.call(due, work).await.map(drop)
                 }
                 Change::Delete(delete) => {
                     let request = delete_request(delete);
                     let work = |channel| async move { client(channel).delete(request).await };
-                    self.0.call(due, work).await.map(drop)
+                    self.link.call(due, work).await.map(drop)
                 }
             };
             result.map_err(|failed| apply_error(&failed, suspect, partly))?;
@@ -201,8 +215,16 @@ impl ExternalStore for PluggableStore {
         Box::pin(async { Err(GetError::Store(StoreFault::Unavailable(why))) })
     }
 
+    fn for_request(
+        &self,
+        metadata: &BTreeMap<String, String>,
+        is_strong: bool,
+    ) -> Option<Arc<dyn ExternalStore>> {
+        Some(Arc::new(Self { link: Arc::clone(&self.link), metadata: metadata.clone(), is_strong }))
+    }
+
     fn capabilities(&self) -> &'static [&'static str] {
-        self.0.features()
+        self.link.features()
     }
 }
 
@@ -291,28 +313,37 @@ fn options(
         Concurrency::LastWrite if etag.is_some() => StateConcurrency::ConcurrencyUnspecified,
         Concurrency::LastWrite => StateConcurrency::ConcurrencyLastWrite,
     };
+    Some(pb::StateOptions { concurrency: concurrency.into(), consistency: consistency(is_strong) })
+}
+
+fn consistency(is_strong: bool) -> i32 {
     let consistency = if is_strong {
         StateConsistency::ConsistencyStrong
     } else {
         StateConsistency::ConsistencyUnspecified
     };
-    Some(pb::StateOptions { concurrency: concurrency.into(), consistency: consistency.into() })
+    consistency.into()
 }
 
 fn set_request(set: Set) -> pb::SetRequest {
     let options = options(set.concurrency, set.etag.as_deref(), set.is_strong);
+    let mut metadata = set.metadata;
+    let count = metadata.len();
+    metadata.retain(|name, _| !name.eq_ignore_ascii_case(TTL));
     let ttl = match set.ttl {
         // Rounded up to whole seconds.
         Ttl::After(ttl) if !ttl.is_zero() => {
-            Some(ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0))
+            Some((ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0)).to_string())
         }
-        _ => None,
+        // An app that asks for no expiry overrides the store's own default.
+        _ => (metadata.len() < count).then(|| "-1".to_owned()),
     };
+    metadata.extend(ttl.map(|ttl| (TTL.to_owned(), ttl)));
     pb::SetRequest {
         key: set.key,
         value: set.data,
         etag: set.etag.map(|value| pb::Etag { value }),
-        metadata: ttl.map(|ttl| (TTL.to_owned(), ttl.to_string())).into_iter().collect(),
+        metadata,
         options,
         content_type: set.content_type.unwrap_or_default(),
     }
@@ -323,7 +354,7 @@ fn delete_request(delete: Delete) -> pb::DeleteRequest {
     pb::DeleteRequest {
         key: delete.key,
         etag: delete.etag.map(|value| pb::Etag { value }),
-        metadata: BTreeMap::new(),
+        metadata: delete.metadata,
         options,
     }
 }

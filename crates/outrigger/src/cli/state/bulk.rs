@@ -55,7 +55,7 @@ pub(super) fn rewrite(entry: &Listed, found: Option<&Item>, world: &dyn World) -
         etag: found.map(|found| found.etag.clone()),
         concurrency: Concurrency::FirstWrite,
         ttl: left.map_or(Ttl::Never, Ttl::After),
-        is_strong: false,
+        ..Set::default()
     }))
 }
 
