@@ -143,3 +143,15 @@ fn the_package_must_stay() {
         assert!(file(other).reads(&file("package a;")).unwrap_err().contains("package"));
     }
 }
+
+#[test]
+fn messages_may_change_places_and_the_first_validates() {
+    let file = |messages: [&str; 2]| {
+        let text = format!("syntax = 'proto3'; {}", messages.concat());
+        Parsed::parse(Kind::Protobuf, &text, &[]).unwrap()
+    };
+    let (a, b) = ("message A { int32 a = 1; }", "message B { string b = 1; }");
+    assert_eq!(file([b, a]).reads(&file([a, b])), Ok(()));
+    let event = serde_json::json!({ "a": 1 });
+    assert!(file([a, b]).check(&event).is_ok() && file([b, a]).check(&event).is_err());
+}
