@@ -98,6 +98,9 @@ fn a_request_in_the_wrong_form_is_told_the_cause() -> Result<()> {
             node.send("POST", &format!("{REGISTRY}/subjects/s/versions"), &[], body.as_bytes())?;
         ensure!(answer.status == 422 && answer.text().contains(cause), "{body}: {answer:?}");
     }
+    let latin = b"{\"type\": \"record\", \"name\": \"A\", \"doc\": \"Z\xfcrich\", \"fields\": []}";
+    let answer = node.send("POST", &format!("{REGISTRY}/subjects/s/versions"), &[], latin)?;
+    ensure!(answer.text().contains("a schema file as it is"), "{answer:?}");
     Ok(())
 }
 

@@ -23,7 +23,8 @@ any_case! {
 pub(super) fn new_schema(body: &[u8]) -> Result<Result<NewSchema, SchemaError>, Fault> {
     let asked = parse::<SchemaBody<'_>>(body);
     if !asked.as_ref().is_ok_and(|asked| asked.text.is_some())
-        && let Some(kind) = spellings::text(body).ok().and_then(|text| Kind::of(&text))
+        && let Some(kind) =
+            Kind::of(&spellings::text(body).unwrap_or_else(|_| String::from_utf8_lossy(body)))
     {
         return Ok(Err(SchemaError::Invalid(format!(
             "the request is a schema file as it is: send {{\"schemaType\": \"{}\", \"schema\": ...}} \
