@@ -160,7 +160,9 @@ fn has_expired(envelope: &Envelope, delivery: &Delivery, now: Wall) -> bool {
 }
 
 fn parse(json: &Bytes) -> Result<(Bytes, Envelope), Verdict> {
-    let envelope = Envelope::parse(json).map_err(|error| {
+    // A tombstone of Kafka is delivered as it is, like an event without attributes.
+    let members = if json == "null" { b"{}" } else { &json[..] };
+    let envelope = Envelope::parse(members).map_err(|error| {
         let raw = names::RAW_PAYLOAD;
         let remedy = "for messages without an envelope, the subscription's metadata needs";
         Verdict::drop(format!("{error}; {remedy} {raw}: \"true\""))
@@ -254,6 +256,13 @@ mod tests {
         let rule = Rule { condition: "event.type == 'big'".to_owned(), path: "/big".to_owned() };
         one.rules.push(rule);
         one
+    }
+
+    #[test]
+    fn a_tombstone_is_delivered_as_null() {
+        let reader = EventReader::new(&subscription(), true).unwrap();
+        let event = reader.open(delivery("null"), Wall(0)).unwrap();
+        assert_eq!((&event.json[..], &*event.path), (&b"null"[..], "/rest"));
     }
 
     #[test]
