@@ -106,7 +106,7 @@ async fn keys_and_headers_match_dapr() {
     server.topic("headers", 4).await.unwrap();
     let broker = open_broker(server);
     let reader = broker.read("headers", "headers", "m").await.unwrap();
-    let keyed = message("one", &[("partitionKey", "a"), ("color", "blue")]);
+    let keyed = message("one", &[("partitionKey", "a"), ("color", "blue"), ("__offset", "999")]);
     let text = r#"{"id":"1","partitionkey":"b"}"#;
     let content_type = "application/cloudevents+json".to_owned();
     let event = NewMessage { content_type, ..message(text, &[]) };
@@ -156,6 +156,59 @@ async fn a_group_resumes_at_the_oldest_unacknowledged_message() {
     let next = broker.read("gaps", "gaps", "m").await.unwrap();
     let texts: Vec<Bytes> = read(&*next, 3).await.into_iter().map(|one| one.data).collect();
     assert_eq!(texts, ["2", "3", "4"]);
+}
+
+#[tokio::test]
+async fn a_partition_that_is_stuck_under_a_backlog_does_not_hold_up_another() {
+    let server = server();
+    server.topic("stuck", 2).await.unwrap();
+    let (broker, reader) = (open_broker(server), reader_with("stuck", &[]).await.unwrap());
+    let publish = async |text: Bytes, partition, count| {
+        let messages = vec![message(text, &[("partitionNumber", partition)]); count];
+        broker.publish("stuck", messages, due()).await.unwrap();
+    };
+    publish(vec![0; 900_000].into(), "0", 45).await;
+    publish("other".into(), "1", 1).await;
+    // As a subscription does, this reads while it has less than 32 MiB.
+    let mut held: Vec<Received> = Vec::new();
+    while held.iter().all(|one| one.data != "other") || held.len() < 15 {
+        held.extend(soon("a message", reader.next(100)).await.unwrap());
+    }
+    assert_eq!(held.len(), 15);
+    reader.settle(held.iter().map(|one| one.receipt).collect()).await.unwrap();
+    // The pause has skipped and repeated nothing.
+    let rest = read(&*reader, 31).await;
+    assert!(rest.iter().map(|one| one.receipt.number).eq(14..45));
+}
+
+#[tokio::test]
+async fn a_recreated_topic_does_not_inherit_the_offsets_of_a_backlog() {
+    let (server, topic) = (server(), "inherited");
+    let publish = async |text: &'static str| {
+        server.topic(topic, 1).await.unwrap();
+        open_broker(server).publish(topic, vec![message(text, &[]); 5], due()).await.unwrap();
+    };
+    publish("old").await;
+    let reader = reader_with(topic, &[("initialOffset", "oldest")]).await.unwrap();
+    let mut held = Vec::new();
+    while held.len() < 5 {
+        held.extend(soon("a message", reader.next(5)).await.unwrap());
+    }
+    server.delete(topic).await.unwrap();
+    publish("new").await;
+    reader.settle(held.iter().map(|one| one.receipt).collect()).await.unwrap();
+    reader.give_back(Vec::new()).await;
+    let quick = ("clientConnectionTopicMetadataRefreshInterval", "200ms");
+    let entries = [("initialOffset", "oldest"), quick];
+    let reader = reader_with(topic, &entries).await.unwrap();
+    assert_eq!(texts(&*reader, 5).await, ["new"; 5]);
+
+    // The new topic ends where the reader is, so no fetch fails.
+    server.delete(topic).await.unwrap();
+    publish("third").await;
+    let error = soon("the end of the reader", reader.next(5)).await.unwrap_err();
+    assert!(error.contains("created it again"), "{error}");
+    assert_eq!(texts(&*reader_with(topic, &entries).await.unwrap(), 5).await, ["third"; 5]);
 }
 
 #[tokio::test]

@@ -107,6 +107,12 @@ pub trait Reader: Send + Sync + 'static {
     /// The system's error message. The reader is then discarded, and a new one is opened after a backoff.
     fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>>;
 
+    /// Whether the reader owns its lanes, and itself limits the unsettled messages of each. It is then read regardless of
+    /// how many messages wait, since the next ones may be of a lane that has none.
+    fn limits_lanes(&self) -> bool {
+        false
+    }
+
     /// Announces an attempt to handle a message; [`Reader::settle`] or [`Reader::put_off`] follows. Until then a system
     /// that moves lanes between members can hold the lane back.
     ///

@@ -4,20 +4,22 @@
 
 use super::{
     client::{Link, lock},
-    inbox::Inbox,
-    offsets::{OffsetTracker, PartitionId},
+    fault::RECREATED,
+    inbox::{Inbox, State},
+    offsets::PartitionId,
+    origin::Origin,
     start::{self, Offsets},
 };
 use outrigger_kernel::Deadline;
 use rdkafka::{
-    ClientContext, TopicPartitionList,
+    ClientContext, Offset, TopicPartitionList,
     config::RDKafkaLogLevel,
     consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance},
     error::{KafkaError, RDKafkaErrorCode as Code},
 };
 use std::{
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -35,16 +37,16 @@ pub(super) struct Assignment {
     pub(super) ends: Mutex<Offsets>,
     /// Set by each assignment.
     pub(super) is_new: AtomicBool,
-    /// The partitions that are paused.
-    paused: Mutex<Option<TopicPartitionList>>,
+    /// Set before the member joins.
+    pub(super) origin: OnceLock<Origin>,
     /// Held during a commit, so that none is still on its way when a partition is given up.
     committing: Mutex<()>,
 }
 
 impl Assignment {
     pub(super) fn new(link: Link, topic: String, inbox: Arc<Inbox>) -> Self {
-        let (ends, is_new, paused, committing) = Default::default();
-        Self { link, topic, inbox, ends, is_new, paused, committing }
+        let (ends, is_new, origin, committing) = Default::default();
+        Self { link, topic, inbox, ends, is_new, origin, committing }
     }
 
     /// Ends the member with an error.
@@ -55,10 +57,11 @@ impl Assignment {
 
     /// Commits the offsets that have advanced. After a failure they are still to be committed.
     pub(super) fn commit(&self, consumer: &BaseConsumer<Self>) {
+        let Some(origin) = self.origin.get().filter(|_| !self.is_outdated()) else { return };
         let _committing = lock(&self.committing);
         let uncommitted = self.inbox.state().offsets.uncommitted();
         let offsets = uncommitted.iter().map(|(partition, offset, _)| (*partition, *offset));
-        match start::commit(consumer, &self.topic, offsets) {
+        match start::commit(consumer, &self.topic, origin, offsets) {
             Ok(()) => self.inbox.state().offsets.mark_committed(&uncommitted),
             Err(code @ (Code::TopicAuthorizationFailed | Code::GroupAuthorizationFailed)) => {
                 self.fail(code);
@@ -67,45 +70,98 @@ impl Assignment {
         }
     }
 
-    /// Stops fetching, or goes on with it. A pause discards what the client has fetched ahead.
-    pub(super) fn set_paused(&self, consumer: &BaseConsumer<Self>, is_paused: bool) {
-        let mut paused = lock(&self.paused);
-        let result = if !is_paused {
-            paused.take().map_or(Ok(()), |partitions| consumer.resume(&partitions))
-        } else if paused.is_none() {
-            consumer.assignment().and_then(|all| consumer.pause(paused.insert(all)))
-        } else {
-            Ok(())
-        };
-        if result.is_err() {
+    /// Ends the member if its topic has been deleted and created again.
+    pub(super) fn check_topic(&self, consumer: &BaseConsumer<Self>) {
+        if self.origin.get().is_some_and(|it| it.is_replaced(consumer.client(), &self.topic)) {
+            self.fail(RECREATED);
+        }
+    }
+
+    fn is_outdated(&self) -> bool {
+        self.inbox.state().fault.as_ref().is_some_and(|fault| fault.code == RECREATED)
+    }
+
+    /// Stops fetching `partitions`, or goes on with it. A pause discards what the client has fetched ahead of them.
+    pub(super) fn set_paused(
+        &self,
+        consumer: &BaseConsumer<Self>,
+        partitions: &[PartitionId],
+        is_paused: bool,
+    ) {
+        if partitions.is_empty() {
+            return;
+        }
+        let mut list = TopicPartitionList::new();
+        for partition in partitions {
+            list.add_partition(&self.topic, *partition);
+        }
+        if if is_paused { consumer.pause(&list) } else { consumer.resume(&list) }.is_err() {
             self.fail(Code::State);
         }
     }
 
-    fn assign(&self, consumer: &BaseConsumer<Self>, partitions: &[PartitionId]) {
-        if self.inbox.state().is_over() {
-            return;
+    fn assign(&self, consumer: &BaseConsumer<Self>, assigned: &TopicPartitionList) {
+        if !self.inbox.state().is_over() {
+            self.check_topic(consumer);
         }
-        let count = partitions.iter().max().map_or(0, |highest| highest + 1);
-        let mut ends = lock(&self.ends);
-        match start::commit_missing(consumer, &self.topic, count, &ends) {
-            Err(code) if !ends.is_empty() => return self.fail(code),
-            // Without an offset the client begins at the beginning, which is right for these.
-            Err(code) => {
-                tracing::debug!(topic = self.topic, %code, "no first offsets are committed")
+        let Some(origin) = self.origin.get().filter(|_| !self.inbox.state().is_over()) else {
+            return;
+        };
+        if let Err(code) = self.position(consumer, origin, assigned) {
+            return self.fail(code);
+        }
+        self.is_new.store(true, Ordering::Relaxed);
+        self.inbox.update(|state| {
+            numbers(assigned).into_iter().for_each(|one| state.backlog.assign(one));
+            state.is_ready = true;
+        });
+    }
+
+    /// Sees to it that the `assigned` partitions begin where they should.
+    fn position(
+        &self,
+        consumer: &BaseConsumer<Self>,
+        origin: &Origin,
+        assigned: &TopicPartitionList,
+    ) -> Result<(), Code> {
+        let (topic, mut ends) = (&*self.topic, lock(&self.ends));
+        let highest = numbers(assigned).into_iter().chain(ends.keys().copied()).max();
+        let count = highest.map_or(0, |highest| highest + 1);
+        let (mut committed, disowned) = start::stored(consumer, topic, count, origin)?;
+        for mut one in assigned.elements() {
+            let partition = one.partition();
+            if disowned.contains(&partition) {
+                tracing::warn!(
+                    topic,
+                    partition,
+                    "the group's offset is of an earlier topic; reading from the beginning"
+                );
+                committed.remove(&partition);
+                ends.remove(&partition);
+                // This holds even if the commit fails.
+                one.set_offset(Offset::Offset(0)).map_err(|_| Code::State)?;
             }
+        }
+        match start::commit_missing(consumer, topic, origin, count, &committed, &ends) {
+            Err(code) if !ends.is_empty() => return Err(code),
+            // Without an offset the client begins at the beginning, which is right for these.
+            Err(code) => tracing::debug!(topic, %code, "no first offsets are committed"),
             Ok(()) => self.link.has_answered(),
         }
         ends.clear();
-        self.is_new.store(true, Ordering::Relaxed);
-        self.inbox.update(|state| state.is_ready = true);
+        Ok(())
     }
 
     fn revoke(&self, consumer: &BaseConsumer<Self>, partitions: &[PartitionId]) {
-        self.inbox.update(|state| partitions.iter().for_each(|one| state.offsets.close(*one)));
+        self.inbox.update(|state| {
+            for partition in partitions {
+                state.backlog.revoke(*partition);
+                state.offsets.close(*partition);
+            }
+        });
         // Partitions that are lost have another owner already.
         if !consumer.assignment_lost() {
-            if !self.wait_for_app(OffsetTracker::is_draining) {
+            if !self.wait_for_app(|state| state.offsets.is_draining()) {
                 tracing::warn!(
                     topic = self.topic,
                     "a partition is given up while the app handles a message of it, which may be repeated"
@@ -118,16 +174,20 @@ impl Assignment {
     }
 
     /// Blocks while the app `is_busy`. Returns `false` if that takes too long.
-    pub(super) fn wait_for_app(&self, is_busy: fn(&OffsetTracker) -> bool) -> bool {
+    pub(super) fn wait_for_app(&self, is_busy: fn(&State) -> bool) -> bool {
         let world = &*self.link.world;
         let due = Deadline::after(world, DRAIN_TIMEOUT);
-        while self.inbox.wait_while(|state| is_busy(&state.offsets) && !state.is_stopped) {
+        while self.inbox.wait_while(|state| is_busy(state) && !state.is_stopped) {
             if due.expired(world.mono()) {
                 return false;
             }
         }
         true
     }
+}
+
+fn numbers(list: &TopicPartitionList) -> Vec<PartitionId> {
+    list.elements().iter().map(|one| one.partition()).collect()
 }
 
 impl ClientContext for Assignment {
@@ -141,13 +201,11 @@ impl ClientContext for Assignment {
 
 impl ConsumerContext for Assignment {
     fn pre_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
-        // A pause would outlast the assignment, and not cover new partitions.
-        self.set_paused(consumer, false);
-        let numbers = |list: &TopicPartitionList| -> Vec<PartitionId> {
-            list.elements().iter().map(|one| one.partition()).collect()
-        };
+        // A pause would outlast the assignment.
+        let paused = self.inbox.state().backlog.resume_all();
+        self.set_paused(consumer, &paused, false);
         match rebalance {
-            Rebalance::Assign(partitions) => self.assign(consumer, &numbers(partitions)),
+            Rebalance::Assign(partitions) => self.assign(consumer, partitions),
             Rebalance::Revoke(partitions) => self.revoke(consumer, &numbers(partitions)),
             Rebalance::Error(_) => self.fail(Code::State),
         }

@@ -26,10 +26,10 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of messages read at once. The app handles one message of each partition at a time.
 const READ_MAX: usize = 100;
-/// No more is read while the unhandled messages take this much memory.
-const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// What a message is taken to need beside its data.
-const MESSAGE_OVERHEAD: usize = 1024;
+/// No more is read while the unhandled messages take this much memory. The reader keeps those of its partitions below that.
+const HELD_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// What a message is taken to need at least.
+const MESSAGE_BYTES_MIN: usize = 1024;
 
 /// The binding that a component describes.
 pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Binding, Issue> {
@@ -129,7 +129,7 @@ impl Topics {
         // The messages that wait, for each partition that has one in `handling`.
         let mut lanes: BTreeMap<Option<u64>, VecDeque<Received>> = BTreeMap::new();
         let (mut handling, mut held) = (FuturesUnordered::new(), 0);
-        let weight = |message: &Received| message.data.len() + MESSAGE_OVERHEAD;
+        let weight = |message: &Received| message.data.len().max(MESSAGE_BYTES_MIN);
         let handle = |message: Received| async move {
             (message.lane, weight(&message), self.handle(message, reader, handler).await)
         };

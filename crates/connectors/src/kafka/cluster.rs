@@ -92,15 +92,16 @@ impl Cluster {
         let mut queued = Vec::with_capacity(records.len());
         for record in records {
             match producer.enqueue(topic, record, patience).await {
-                Ok(outcome) => queued.push(outcome),
+                Ok(outcome) => queued.push((record, outcome)),
                 Err(fault) => {
                     faults.push(fault);
                     break;
                 }
             }
         }
-        for (outcome, is_published) in queued.into_iter().zip(&mut published) {
-            *is_published = producer.written(outcome).await.map_err(|f| faults.push(f)).is_ok();
+        for ((record, outcome), is_published) in queued.into_iter().zip(&mut published) {
+            *is_published =
+                producer.written(record, outcome).await.map_err(|f| faults.push(f)).is_ok();
         }
         let errors = faults.into_iter().map(|fault| PublishError::from(self.locate(fault)));
         let is_certain = |error: &PublishError| !matches!(error, PublishError::Unknown(_));

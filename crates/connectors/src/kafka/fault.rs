@@ -1,10 +1,13 @@
 //! Kafka errors as messages with cause and remedy.
 
+use super::offsets::PartitionId;
 use outrigger_events::PublishError;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 
 const TOPIC: &str =
     "has no such topic: create it, or let the brokers do so (auto.create.topics.enable)";
+/// The code for a topic that has been deleted and created again.
+pub(super) const RECREATED: Code = Code::UnknownTopicId;
 
 /// A request that failed. Its text has the cause and the remedy, and no secret.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -82,6 +85,12 @@ impl From<KafkaFault> for PublishError {
     }
 }
 
+/// The code for a record that has failed. Unless its publisher has chosen it, a partition is missing only because the topic
+/// had more when the client chose it.
+pub(super) fn of_record(code: Code, chosen: Option<PartitionId>) -> Code {
+    if code == Code::UnknownPartition && chosen.is_none() { RECREATED } else { code }
+}
+
 /// Whether an error only says that no answer has come.
 fn is_silence(code: Code) -> bool {
     use Code::{AllBrokersDown, BrokerTransportFailure, MessageTimedOut, OperationTimedOut};
@@ -101,6 +110,9 @@ fn describe(code: Code) -> Option<&'static str> {
         }
         Code::UnknownTopicOrPartition | Code::UnknownTopic => TOPIC,
         Code::UnknownPartition => "has no such partition in the topic: check partitionNumber",
+        RECREATED => {
+            "has deleted the topic and created it again: the next attempt uses the new one"
+        }
         Code::InvalidTopic => {
             "takes no topic of that name: use up to 249 letters, digits, dots, hyphens and underscores"
         }
@@ -181,7 +193,7 @@ impl Trouble {
 
 #[cfg(test)]
 mod tests {
-    use super::{Code, KafkaFault, PublishError, Trouble};
+    use super::{Code, KafkaFault, PublishError, Trouble, of_record};
 
     #[test]
     fn a_message_that_its_topic_does_not_take_is_a_refusal() {
@@ -192,6 +204,16 @@ mod tests {
         let earlier =
             KafkaFault { is_uncertain: true, ..KafkaFault::of(Code::InvalidRecord, None) };
         assert!(matches!(earlier.into(), PublishError::Unknown(_)));
+    }
+
+    #[test]
+    fn a_missing_partition_is_a_refusal_only_if_the_publisher_chose_it() {
+        for chosen in [None, Some(2)] {
+            let error =
+                PublishError::from(KafkaFault::of(of_record(Code::UnknownPartition, chosen), None));
+            assert_eq!(error.is_refusal(), chosen.is_some());
+            assert_eq!(error.to_string().contains("partitionNumber"), chosen.is_some());
+        }
     }
 
     #[test]

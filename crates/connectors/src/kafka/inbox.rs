@@ -1,39 +1,40 @@
-//! What a reader shares with the threads of its member: the messages that wait for the app, and their offsets.
+//! What a reader shares with the threads of its member: the records that wait for the app, and their offsets.
 
 use super::{
+    backlog::Backlog,
     client::{TICK, lock},
     fault::KafkaFault,
     offsets::{Epoch, OffsetTracker, PartitionId},
+    record::Fetched,
 };
-use outrigger_events::{Receipt, Received};
+use outrigger_events::Receipt;
 use std::{
-    collections::VecDeque,
     sync::{Condvar, Mutex, MutexGuard},
+    time::Duration,
 };
 use tokio::sync::Notify;
 
-/// The inbox is full at this weight: about 2,000 small messages.
-const WEIGHT_FULL: usize = 2 * 1024 * 1024;
-/// What a message is taken to need beside its data and metadata.
-const MESSAGE_OVERHEAD: usize = 768;
+/// A reader that takes this many bytes of a partition within a [`TICK`] is worth waiting for.
+const STEP: usize = 256 * 1024;
 
 #[derive(Default)]
 pub(super) struct Inbox {
     state: Mutex<State>,
-    /// Wakes the reader: there are messages, or the member has joined or failed.
+    /// Wakes the reader: there are records that it may take, or the member has joined or failed.
     pub(super) changed: Notify,
     /// Wakes the polling thread: there is room, a message has been handled during a revocation, or the reader has stopped.
     progress: Condvar,
-    /// Wakes the committing thread.
+    /// Wakes the other threads.
     ending: Condvar,
 }
 
 #[derive(Default)]
 pub(super) struct State {
+    pub(super) backlog: Backlog,
+    /// The messages that the reader has taken.
     pub(super) offsets: OffsetTracker,
-    /// Messages with their weights.
-    waiting: VecDeque<(Received, usize)>,
-    weight: usize,
+    /// The polling thread waits for this partition to fall to this weight.
+    awaited: Option<(PartitionId, usize)>,
     /// Whether the group has offsets for the topic, or is busy with a rebalance.
     pub(super) is_ready: bool,
     pub(super) is_stopped: bool,
@@ -41,14 +42,6 @@ pub(super) struct State {
 }
 
 impl State {
-    pub(super) fn is_full(&self) -> bool {
-        self.weight >= WEIGHT_FULL
-    }
-
-    pub(super) fn is_overfull(&self) -> bool {
-        self.weight >= 2 * WEIGHT_FULL
-    }
-
     /// Whether the member is to leave its group.
     pub(super) fn is_over(&self) -> bool {
         self.is_stopped || self.fault.is_some()
@@ -68,13 +61,16 @@ impl Inbox {
         self.changed.notify_one();
     }
 
-    /// Changes the offsets, and wakes a revocation that waits for that.
+    /// Changes the offsets, and wakes a revocation or a reader that waits for that.
     pub(super) fn handled(&self, change: impl FnOnce(&mut OffsetTracker)) {
         let mut state = self.state();
         let was_draining = state.offsets.is_draining();
         change(&mut state.offsets);
         if was_draining {
             self.progress.notify_all();
+        }
+        if !state.backlog.is_empty() {
+            self.changed.notify_one();
         }
     }
 
@@ -84,53 +80,57 @@ impl Inbox {
         waited.is_ok_and(|(_, result)| result.timed_out())
     }
 
-    /// Blocks for one [`TICK`]. Returns `false`, at once, if the member is over.
-    pub(super) fn sleep(&self) -> bool {
-        let slept = self.ending.wait_timeout_while(self.state(), TICK, |state| !state.is_over());
+    /// If a partition has become full, blocks until the reader has taken a [`STEP`] of it. Returns `false` if it is too slow.
+    pub(super) fn wait_for_room(&self) -> bool {
+        let mut state = self.state();
+        let Some(partition) = state.backlog.overflowing() else { return true };
+        state.awaited = Some((partition, state.backlog.weight_of(partition).saturating_sub(STEP)));
+        drop(state);
+        !self.wait_while(|state| state.awaited.is_some() && !state.is_over())
+    }
+
+    /// Blocks for `time`. Returns `false`, at once, if the member is over.
+    pub(super) fn sleep(&self, time: Duration) -> bool {
+        let slept = self.ending.wait_timeout_while(self.state(), time, |state| !state.is_over());
         slept.is_ok_and(|(_, result)| result.timed_out())
     }
 
-    /// Adds a message, without waking the reader. Returns whether there is room for more.
-    pub(super) fn push(&self, partition: PartitionId, offset: i64, mut message: Received) -> bool {
-        let metadata = message.metadata.iter().map(|(name, value)| name.len() + value.len());
-        let weight = message.data.len() + metadata.sum::<usize>() + MESSAGE_OVERHEAD;
+    /// Adds records, and wakes the reader.
+    pub(super) fn push(&self, records: Vec<Fetched>) {
         let mut state = self.state();
-        let epoch = state.offsets.track(partition, offset);
-        let group = u64::from(epoch) << Epoch::BITS | u64::from(partition.unsigned_abs());
-        message.receipt = Receipt { group, number: offset.unsigned_abs() };
-        state.weight += weight;
-        state.waiting.push_back((message, weight));
-        !state.is_full()
+        records.into_iter().for_each(|record| state.backlog.push(record));
+        drop(state);
+        self.changed.notify_one();
     }
 
-    /// Takes up to `max` messages, and drops those of revoked partitions.
+    /// See [`Backlog::take`].
     ///
     /// # Errors
     /// Why the member has failed.
-    pub(super) fn take(&self, max: usize) -> Result<Vec<Received>, KafkaFault> {
-        let mut state = self.state();
+    pub(super) fn take(
+        &self,
+        max: usize,
+        growth: usize,
+    ) -> Result<Vec<(Fetched, Epoch)>, KafkaFault> {
+        let state = &mut *self.state();
         if state.is_over() {
             return Err(state.fault.clone().unwrap_or_else(KafkaFault::ended));
         }
-        let was_full = state.is_full();
-        let mut taken = Vec::with_capacity(max.min(state.waiting.len()));
-        while taken.len() < max
-            && let Some((message, weight)) = state.waiting.pop_front()
-        {
-            state.weight -= weight;
-            let (partition, _, epoch) = position(message.receipt);
-            if state.offsets.is_current(partition, epoch) {
-                taken.push(message);
-            }
-        }
-        if was_full && !state.is_full() {
+        let taken = state.backlog.take(max, growth, &mut state.offsets);
+        if state.awaited.take_if(|(one, goal)| state.backlog.weight_of(*one) <= *goal).is_some() {
             self.progress.notify_all();
         }
         Ok(taken)
     }
 }
 
-/// What a receipt stands for. Its group has the epoch in the upper half, and the partition in the lower.
+/// The receipt of a record. Its group has the epoch in the upper half, and the partition in the lower.
+pub(super) fn receipt(record: &Fetched, epoch: Epoch) -> Receipt {
+    let group = u64::from(epoch) << Epoch::BITS | u64::from(record.partition.unsigned_abs());
+    Receipt { group, number: record.offset.unsigned_abs() }
+}
+
+/// What a receipt stands for.
 pub(super) fn position(Receipt { group, number }: Receipt) -> (PartitionId, i64, Epoch) {
     ((group as u32).cast_signed(), number.cast_signed(), (group >> Epoch::BITS) as Epoch)
 }

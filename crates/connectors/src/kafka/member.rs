@@ -1,7 +1,8 @@
-//! A member of a consumer group, from finding its topic to leaving the group. One thread polls, and one commits.
+//! A member of a consumer group, from finding its topic to leaving the group. One thread polls, one commits, and one
+//! watches the id of the topic.
 //!
 //! Kafka revokes the partitions of a member that does not poll in time. So the thread polls whether or not the app keeps up:
-//! slowly while the inbox is full, and with the partitions paused once it has twice as much.
+//! it pauses each partition whose [backlog](super::backlog) is full.
 //!
 //! The subscriptions of an app are members of one group, and all are interrupted when one joins or leaves. So a member joins
 //! only once it has found its topic, and stays through all errors that can pass.
@@ -10,15 +11,16 @@ use super::{
     assignment::Assignment,
     client::{Link, TICK, code_of, find_topic, lock},
     cluster::{Cluster, History},
-    fault::KafkaFault,
+    fault::{KafkaFault, RECREATED},
     inbox::Inbox,
-    offsets::{OffsetTracker, PartitionId},
-    record, start,
+    offsets::PartitionId,
+    origin::Origin,
+    record::Fetched,
+    start,
 };
 use crate::CONNECT_WITHIN;
 use outrigger_kernel::Deadline;
 use rdkafka::{
-    Message,
     consumer::{BaseConsumer, Consumer},
     error::{KafkaError, RDKafkaErrorCode as Code},
 };
@@ -32,8 +34,12 @@ use std::{
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a subscription stays out of its group after it has failed as a member.
 const REJOIN_DELAY: Duration = Duration::from_secs(15);
-/// Most messages that are added to the inbox before the reader is woken.
-const BATCH_MAX: usize = 256;
+/// Most records, and about the most bytes, that are added to the inbox at once.
+const BATCH_MAX: (usize, usize) = (256, 64 * 1024);
+/// After the reader was waited for in vain, full partitions are paused at once for this long.
+const IMPATIENT_FOR: Duration = Duration::from_secs(1);
+/// The longest time between two looks at the id of the topic.
+const WATCH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The errors that end a member. After one about a damaged message, the client would go on behind it.
 const LASTING: [Code; 10] = [
@@ -67,12 +73,15 @@ pub(super) fn run(cluster: &Cluster, topic: String, group: String, inbox: &Arc<I
     };
     let member = Member { cluster, key: &key, consumer: &consumer, assignment: consumer.context() };
     thread::scope(|scope| {
-        let committing = thread::Builder::new().name("kafka commits".into());
-        if let Err(error) = committing.spawn_scoped(scope, || member.commit()) {
+        // Also after a panic, or the other threads would never end.
+        let _stop = Stop(inbox);
+        let named = |name: &str| thread::Builder::new().name(name.into());
+        let started = named("kafka commits").spawn_scoped(scope, || member.commit());
+        let started =
+            started.and_then(|_| named("kafka topic").spawn_scoped(scope, || member.watch()));
+        if let Err(error) = started {
             return fail(KafkaFault::no_thread(&error));
         }
-        // Also after a panic, or the other thread would never end.
-        let _stop = Stop(inbox);
         match member.subscribe(history.has_begun) {
             Ok(count) => member.read(count),
             Err(code) => member.assignment.fail(member.reason(code)),
@@ -109,15 +118,21 @@ impl Member<'_> {
         })?;
         let skips = !self.cluster.options.from_oldest && !has_begun;
         let due = Deadline::after(world, CONNECT_WITHIN);
-        *lock(&self.assignment.ends) = loop {
-            match start::ends(self.consumer, topic, count, skips) {
+        let (origin, ends) = loop {
+            // In this order: an offset must not have the id of a later topic.
+            let found = Origin::ask(self.consumer.client(), topic).and_then(|origin| {
+                start::ends(self.consumer, topic, count, &origin, skips).map(|ends| (origin, ends))
+            });
+            match found {
                 // A new topic may have no leader yet, and a new cluster no coordinator.
                 Err(code) if !LASTING.contains(&code) && !due.expired(world.mono()) => {
                     thread::sleep(TICK);
                 }
-                ends => break ends?,
+                found => break found?,
             }
         };
+        self.assignment.origin.get_or_init(|| origin);
+        *lock(&self.assignment.ends) = ends;
         if !self.assignment.inbox.state().is_over() {
             self.consumer.subscribe(&[topic]).map_err(|error| code_of(&error))?;
         }
@@ -126,7 +141,7 @@ impl Member<'_> {
 
     /// Why a call has failed before the member has joined. The call itself may only have timed out; the events say more.
     fn reason(&self, code: Code) -> Code {
-        let events = std::iter::from_fn(|| self.consumer.poll(TICK / 10)).take(BATCH_MAX);
+        let events = std::iter::from_fn(|| self.consumer.poll(TICK / 10)).take(BATCH_MAX.0);
         let errors = events.filter_map(Result::err).map(|error| code_of(&error));
         errors.fold(code, |reason, next| if LASTING.contains(&next) { next } else { reason })
     }
@@ -134,12 +149,10 @@ impl Member<'_> {
     fn read(&self, mut partition_count: PartitionId) {
         let (inbox, world) = (&*self.assignment.inbox, &*self.cluster.context.world);
         let mut joining = Some(Deadline::after(world, JOIN_TIMEOUT));
-        let mut has_begun = false;
+        let (mut has_begun, mut patient_from) = (false, world.mono());
         loop {
-            let is_full = inbox.wait_while(|state| state.is_full() && !state.is_over());
             let state = inbox.state();
-            let (is_over, is_overfull, is_ready) =
-                (state.is_over(), state.is_overfull(), state.is_ready);
+            let (is_over, is_ready) = (state.is_over(), state.is_ready);
             drop(state);
             if is_ready && !has_begun && lock(&self.assignment.ends).is_empty() {
                 has_begun = true;
@@ -154,12 +167,20 @@ impl Member<'_> {
             if self.assignment.is_new.swap(false, Ordering::Relaxed) {
                 self.follow_partitions(&mut partition_count);
             }
-            if is_overfull || !is_full {
-                self.assignment.set_paused(self.consumer, is_overfull);
+            // What a pause discards is fetched twice, so a quick reader is waited for. A slow one would hold up all partitions.
+            if patient_from <= world.mono() && !inbox.wait_for_room() {
+                patient_from = world.mono().plus(IMPATIENT_FOR);
             }
-            self.fetch(if is_full { Duration::from_millis(1) } else { TICK });
+            let mut state = inbox.state();
+            let (full, roomy) = (state.backlog.pause(), state.backlog.resume());
+            let bytes_max = BATCH_MAX.1.min(state.backlog.share() / 4);
+            drop(state);
+            self.assignment.set_paused(self.consumer, &full, true);
+            self.assignment.set_paused(self.consumer, &roomy, false);
+            self.fetch(bytes_max);
         }
-        let failure = inbox.state().fault.clone().map(|fault| (world.mono(), fault));
+        let fault = inbox.state().fault.clone().filter(|fault| fault.code != RECREATED);
+        let failure = fault.map(|fault| (world.mono(), fault));
         self.remember(|history| history.failure = failure);
     }
 
@@ -187,26 +208,34 @@ impl Member<'_> {
         }
     }
 
-    /// Waits for an event of the client, and moves the messages that it has into the inbox while there is room.
-    fn fetch(&self, mut wait: Duration) {
-        let (inbox, mut has_pushed) = (&*self.assignment.inbox, false);
-        for _ in 0..BATCH_MAX {
-            let record = match self.consumer.poll(std::mem::take(&mut wait)) {
-                Some(Ok(record)) => record,
-                Some(Err(error)) => {
-                    self.note(&error);
-                    break;
+    /// Waits for an event of the client, and moves a batch of the records that it has into the inbox.
+    fn fetch(&self, bytes_max: usize) {
+        let inbox = &*self.assignment.inbox;
+        let (mut records, mut bytes, mut wait, mut error) = (Vec::new(), 0, TICK, None);
+        while records.len() < BATCH_MAX.0 && bytes <= bytes_max && error.is_none() {
+            match self.consumer.poll(std::mem::take(&mut wait)) {
+                Some(Ok(record)) => {
+                    let record = Fetched::copy(&record);
+                    bytes += record.weight;
+                    records.push(record);
                 }
+                Some(Err(failure)) => error = Some(failure),
+                // Also after each rebalance, so no record outlasts the assignment that it was fetched in.
                 None => break,
-            };
-            has_pushed = true;
-            let message = record::incoming(&self.key.0, &record, &self.cluster.options);
-            if !inbox.push(record.partition(), record.offset(), message) {
-                break;
             }
         }
-        if has_pushed {
-            inbox.changed.notify_one();
+        if !records.is_empty() {
+            let state = inbox.state();
+            let starts_over = records.iter().any(|record| state.backlog.starts_over(record));
+            drop(state);
+            if starts_over {
+                // If they are of a new topic, the next member would deliver them again.
+                self.assignment.check_topic(self.consumer);
+            }
+            inbox.push(records);
+        }
+        if let Some(error) = error {
+            self.note(&error);
         }
     }
 
@@ -214,8 +243,8 @@ impl Member<'_> {
         let (code, topic) = (code_of(error), &*self.key.0);
         if matches!(code, Code::BadMessage | Code::BadCompression) {
             // So that the group's offset comes to point at the damaged message.
-            self.assignment.inbox.changed.notify_one();
-            self.assignment.wait_for_app(OffsetTracker::has_in_flight);
+            self.assignment
+                .wait_for_app(|state| !state.backlog.is_empty() || state.offsets.has_in_flight());
         }
         if LASTING.contains(&code) || matches!(error, KafkaError::MessageConsumptionFatal(_)) {
             self.assignment.fail(code);
@@ -230,11 +259,19 @@ impl Member<'_> {
     fn commit(&self) {
         loop {
             self.assignment.link.renew_token(self.consumer.client());
-            let is_last = !self.assignment.inbox.sleep();
+            let is_last = !self.assignment.inbox.sleep(TICK);
             self.assignment.commit(self.consumer);
             if is_last {
                 return;
             }
+        }
+    }
+
+    /// Notices a new topic of the same name, even if the client reads on in it without an error.
+    fn watch(&self) {
+        let interval = WATCH_INTERVAL.min(self.cluster.options.metadata_interval);
+        while self.assignment.inbox.sleep(interval) {
+            self.assignment.check_topic(self.consumer);
         }
     }
 

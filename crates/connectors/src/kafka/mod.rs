@@ -14,6 +14,7 @@
 
 mod assignment;
 mod avro;
+mod backlog;
 mod binding;
 mod broker;
 mod client;
@@ -25,6 +26,7 @@ mod member;
 mod native;
 mod offsets;
 mod options;
+mod origin;
 mod partitioner;
 mod producer;
 mod reader;

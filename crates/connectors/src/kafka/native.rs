@@ -3,7 +3,7 @@
 
 use super::token::Token;
 use rdkafka::{
-    ClientContext,
+    ClientContext, TopicPartitionList,
     bindings::{self as c, rd_kafka_msg_status_t::RD_KAFKA_MSG_STATUS_NOT_PERSISTED},
     client::Client,
     message::BorrowedMessage,
@@ -57,6 +57,77 @@ pub(super) fn ping(
         c::rd_kafka_metadata_destroy(metadata);
     }
     Ok(())
+}
+
+/// Asks `broker` for the id of `topic`; `None` if it has no topic ids.
+pub(super) fn topic_id(
+    client: &Client<impl ClientContext>,
+    broker: i32,
+    topic: &str,
+    timeout: Duration,
+) -> Result<Option<String>, RDKafkaErrorCode> {
+    let name = CString::new(topic).map_err(|_| RDKafkaErrorCode::InvalidTopic)?;
+    let (mut names, timeout) =
+        ([name.as_ptr()], timeout.as_millis().try_into().unwrap_or(i32::MAX));
+    let mut error: [c_char; 64] = [0; 64];
+    // SAFETY: the client is alive, and the arrays have the lengths that are given. The request copies the name and the
+    // options, and keeps its own reference to the queue. All that is created here, and the event, is freed once.
+    unsafe {
+        let client = client.native_ptr();
+        let kind = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS;
+        let options = c::rd_kafka_AdminOptions_new(client, kind);
+        c::rd_kafka_AdminOptions_set_request_timeout(
+            options,
+            timeout,
+            error.as_mut_ptr(),
+            error.len(),
+        );
+        c::rd_kafka_AdminOptions_set_broker(options, broker, error.as_mut_ptr(), error.len());
+        let topics = c::rd_kafka_TopicCollection_of_topic_names(names.as_mut_ptr(), names.len());
+        let queue = c::rd_kafka_queue_new(client);
+        c::rd_kafka_DescribeTopics(client, topics, options, queue);
+        let event = c::rd_kafka_queue_poll(queue, timeout.saturating_mul(2));
+        let mut id = Err(RDKafkaErrorCode::OperationTimedOut);
+        if !event.is_null() {
+            id = described_id(event);
+            c::rd_kafka_event_destroy(event);
+        }
+        c::rd_kafka_queue_destroy(queue);
+        c::rd_kafka_TopicCollection_destroy(topics);
+        c::rd_kafka_AdminOptions_destroy(options);
+        id
+    }
+}
+
+/// # Safety
+/// `event` is alive, and the answer to `DescribeTopics`.
+unsafe fn described_id(
+    event: *mut c::rd_kafka_event_t,
+) -> Result<Option<String>, RDKafkaErrorCode> {
+    // SAFETY: the event owns all that these calls return. The array has `count` descriptions, each with an id; their errors
+    // may be null.
+    let (high, low) = unsafe {
+        result(c::rd_kafka_event_error(event))?;
+        let (answer, mut count) = (c::rd_kafka_event_DescribeTopics_result(event), 0);
+        let topics = c::rd_kafka_DescribeTopics_result_topics(answer, &raw mut count);
+        if count == 0 {
+            return Err(RDKafkaErrorCode::UnknownTopicOrPartition);
+        }
+        result(c::rd_kafka_error_code(c::rd_kafka_TopicDescription_error(*topics)))?;
+        let id = c::rd_kafka_TopicDescription_topic_id(*topics);
+        (c::rd_kafka_Uuid_most_significant_bits(id), c::rd_kafka_Uuid_least_significant_bits(id))
+    };
+    Ok(((high, low) != (0, 0)).then(|| format!("{high:016x}{low:016x}")))
+}
+
+/// The metadata of each offset in `list`. Any client chooses these bytes, so they need not be UTF-8.
+pub(super) fn offset_labels(list: &TopicPartitionList) -> impl Iterator<Item = &[u8]> {
+    // SAFETY: the list is alive while it is borrowed, and has `count` elements. Their metadata are null or have their size.
+    (0..list.count()).map(|index| unsafe {
+        let one = &*(*list.ptr()).elems.add(index);
+        let bytes = one.metadata.cast::<u8>().cast_const();
+        if bytes.is_null() { &[][..] } else { slice::from_raw_parts(bytes, one.metadata_size) }
+    })
 }
 
 /// Whether a message whose delivery has failed may be in its topic all the same.

@@ -6,7 +6,7 @@
 //! Each assignment of a partition has its own epoch. So a message that was fetched before a revocation is recognised, even
 //! if the partition has come back since.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 
 /// The offsets of a reader's partitions.
 #[derive(Debug, Default)]
@@ -24,32 +24,72 @@ struct Partition {
     epoch: Epoch,
     /// Whether the partition is being revoked.
     is_closed: bool,
-    /// Those of `in_flight` that are being handled.
-    begun: BTreeSet<Offset>,
-    /// Delivered and not acknowledged.
-    in_flight: BTreeSet<Offset>,
+    /// The delivered messages from the oldest unacknowledged one on, by offset.
+    in_flight: VecDeque<Entry>,
+    /// How many of them are being handled.
+    begun: usize,
+    /// The sum of their weights.
+    weight: usize,
     /// The offset after the last delivered message.
     next: Offset,
     /// Last committed offset.
     committed: Offset,
 }
 
+#[derive(Debug)]
+struct Entry {
+    offset: Offset,
+    weight: usize,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Waiting,
+    Begun,
+    Settled,
+}
+
 impl Partition {
     fn committable(&self) -> Offset {
-        self.in_flight.first().copied().unwrap_or(self.next)
+        self.in_flight.front().map_or(self.next, |entry| entry.offset)
+    }
+
+    /// The index of the first message at or after `offset`.
+    fn index_of(&self, offset: Offset) -> usize {
+        // Offsets seldom have gaps.
+        let guess = usize::try_from(offset - self.committable()).unwrap_or_default();
+        match self.in_flight.get(guess) {
+            Some(entry) if entry.offset == offset => guess,
+            _ => self.in_flight.partition_point(|entry| entry.offset < offset),
+        }
+    }
+
+    /// Moves a message to `stage`, unless it is settled.
+    fn set(&mut self, offset: Offset, stage: Stage) {
+        let index = self.index_of(offset);
+        if let Some(entry) = self.in_flight.get_mut(index)
+            && entry.offset == offset
+            && entry.stage != Stage::Settled
+        {
+            self.begun += usize::from(stage == Stage::Begun);
+            self.begun -= usize::from(entry.stage == Stage::Begun);
+            entry.stage = stage;
+        }
     }
 }
 
 impl OffsetTracker {
-    /// A message was read. Returns the epoch of its partition.
-    pub(super) fn track(&mut self, partition: PartitionId, offset: Offset) -> Epoch {
+    /// A message was read, which takes `weight` bytes. Returns the epoch of its partition.
+    pub(super) fn track(&mut self, partition: PartitionId, offset: Offset, weight: usize) -> Epoch {
         let mut begin = || {
             self.last_epoch = self.last_epoch.wrapping_add(1);
             Partition {
                 epoch: self.last_epoch,
                 is_closed: false,
-                begun: BTreeSet::new(),
-                in_flight: BTreeSet::new(),
+                in_flight: VecDeque::new(),
+                begun: 0,
+                weight: 0,
                 next: offset,
                 committed: offset,
             }
@@ -59,26 +99,41 @@ impl OffsetTracker {
             // The topic was recreated, or its log was truncated: none of the unacknowledged messages is in it any more.
             *state = begin();
         }
-        state.in_flight.insert(offset);
+        while let Some(truncated) = state.in_flight.pop_back_if(|entry| entry.offset >= offset) {
+            state.begun -= usize::from(truncated.stage == Stage::Begun);
+            state.weight -= truncated.weight;
+        }
+        state.in_flight.push_back(Entry { offset, weight, stage: Stage::Waiting });
+        state.weight += weight;
         state.next = offset + 1;
         state.epoch
     }
 
-    /// Whether the messages of an epoch may still be handled.
-    pub(super) fn is_current(&self, partition: PartitionId, epoch: Epoch) -> bool {
-        self.partitions.get(&partition).is_some_and(|it| it.epoch == epoch && !it.is_closed)
+    /// The bytes of all messages that hold an offset back, or wait behind one that does.
+    pub(super) fn weight(&self) -> usize {
+        self.partitions.values().map(|state| state.weight).sum()
+    }
+
+    /// The same for one partition.
+    pub(super) fn weight_of(&self, partition: PartitionId) -> usize {
+        self.partitions.get(&partition).map_or(0, |state| state.weight)
     }
 
     /// A message is about to be handled; `false` if it must not be, because its epoch is over.
     pub(super) fn begin(&mut self, partition: PartitionId, offset: Offset, epoch: Epoch) -> bool {
         let state = self.in_epoch(partition, epoch).filter(|state| !state.is_closed);
-        state.map(|state| state.begun.insert(offset)).is_some()
+        state.map(|state| state.set(offset, Stage::Begun)).is_some()
     }
 
     /// The messages from `offset` on are not being handled any more.
     pub(super) fn put_off(&mut self, partition: PartitionId, offset: Offset) {
-        if let Some(state) = self.partitions.get_mut(&partition) {
-            state.begun.retain(|begun| *begun < offset);
+        let Some(state) = self.partitions.get_mut(&partition).filter(|it| it.begun > 0) else {
+            return;
+        };
+        let later = state.in_flight.range_mut(state.index_of(offset)..);
+        for entry in later.filter(|entry| entry.stage == Stage::Begun) {
+            entry.stage = Stage::Waiting;
+            state.begun -= 1;
         }
     }
 
@@ -91,7 +146,7 @@ impl OffsetTracker {
 
     /// Whether a message of a closed partition is still being handled.
     pub(super) fn is_draining(&self) -> bool {
-        self.partitions.values().any(|state| state.is_closed && !state.begun.is_empty())
+        self.partitions.values().any(|state| state.is_closed && state.begun > 0)
     }
 
     /// Whether any message is unacknowledged.
@@ -102,8 +157,13 @@ impl OffsetTracker {
     /// A message was acknowledged. In another epoch its offset may be that of another message.
     pub(super) fn settle(&mut self, partition: PartitionId, offset: Offset, epoch: Epoch) {
         if let Some(state) = self.in_epoch(partition, epoch) {
-            state.in_flight.remove(&offset);
-            state.begun.remove(&offset);
+            state.set(offset, Stage::Settled);
+            while let Some(entry) = state.in_flight.pop_front_if(|it| it.stage == Stage::Settled) {
+                state.weight -= entry.weight;
+            }
+            if state.in_flight.is_empty() {
+                state.in_flight.shrink_to(64);
+            }
         }
     }
 
@@ -139,7 +199,7 @@ mod tests {
     fn tracker_with(offsets: std::ops::Range<i64>) -> OffsetTracker {
         let mut tracker = OffsetTracker::default();
         for offset in offsets {
-            tracker.track(0, offset);
+            tracker.track(0, offset, 1);
         }
         tracker
     }
@@ -161,8 +221,8 @@ mod tests {
     #[test]
     fn gaps_in_offsets_do_not_block_the_commit() {
         let mut tracker = OffsetTracker::default();
-        tracker.track(0, 3);
-        tracker.track(0, 10);
+        tracker.track(0, 3, 1);
+        tracker.track(0, 10, 1);
         tracker.settle(0, 3, 1);
         assert_eq!(tracker.uncommitted(), [(0, 10, 1)]);
     }
@@ -172,11 +232,11 @@ mod tests {
         let mut tracker = tracker_with(0..2);
         tracker.settle(0, 0, 1);
         tracker.revoke(0);
-        assert!(!tracker.is_current(0, 1));
+        assert!(!tracker.begin(0, 1, 1));
         tracker.settle(0, 1, 1);
         assert_eq!(tracker.uncommitted(), []);
         // It is assigned again after another reader has advanced.
-        tracker.track(0, 7);
+        tracker.track(0, 7, 1);
         tracker.settle(0, 1, 1);
         assert_eq!(tracker.uncommitted(), []);
     }
@@ -194,8 +254,8 @@ mod tests {
         assert_eq!(tracker.uncommitted(), [(0, 1, 1)]);
         // The partition comes back: only what is fetched again counts.
         tracker.revoke(0);
-        let epoch = tracker.track(0, 1);
-        assert!(!tracker.is_current(0, 1) && !tracker.begin(0, 1, 1));
+        let epoch = tracker.track(0, 1, 1);
+        assert!(!tracker.begin(0, 1, 1));
         assert!(tracker.begin(0, 1, epoch));
     }
 
@@ -203,7 +263,7 @@ mod tests {
     fn a_recreated_topic_starts_over() {
         for old in [0..2, 50..52] {
             let mut tracker = tracker_with(old);
-            let epoch = tracker.track(0, 0);
+            let epoch = tracker.track(0, 0, 1);
             // Neither an acknowledgement nor a commit of the old topic counts for the new one.
             tracker.settle(0, 0, 1);
             tracker.mark_committed(&[(0, 51, 1)]);
@@ -216,7 +276,9 @@ mod tests {
     #[test]
     fn a_truncation_keeps_the_unacknowledged_messages_before_it() {
         let mut tracker = tracker_with(5..9);
-        assert_eq!(tracker.track(0, 7), 1);
+        assert_eq!(tracker.track(0, 7, 1), 1);
         assert!(tracker.begin(0, 5, 1));
+        (5..8).for_each(|offset| tracker.settle(0, offset, 1));
+        assert_eq!((tracker.uncommitted(), tracker.weight()), (vec![(0, 8, 1)], 0));
     }
 }

@@ -9,8 +9,11 @@ use std::time::Duration;
 
 /// Upper bound of all durations.
 const TIME_MAX: Duration = Duration::from_secs(24 * 3_600);
-/// The client's upper bound of the intervals of a group and of metadata.
+/// The client's upper bound of the intervals of a group.
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
+/// The client keeps metadata for three intervals, and counts that time in 31 bits of microseconds. After an overflow it takes
+/// every topic for missing.
+const METADATA_INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// The client's upper bound of the size of a response.
 const FETCHED_BYTES_MAX: usize = 100_000_000;
 /// The client's upper bound of the size of a request.
@@ -35,6 +38,8 @@ pub(super) struct Options {
     pub(super) escapes_headers: bool,
     /// Header names that are neither sent nor passed to the app.
     pub(super) excluded_headers: Option<Regex>,
+    /// How often the metadata of topics are refreshed.
+    pub(super) metadata_interval: Duration,
     client_id: String,
     compression: &'static str,
     isolation: &'static str,
@@ -43,7 +48,6 @@ pub(super) struct Options {
     partition_bytes_max: usize,
     session_timeout: Duration,
     heartbeat_interval: Duration,
-    metadata_interval: Duration,
 }
 
 impl Options {
@@ -92,7 +96,8 @@ impl Options {
             partition_bytes_max: size("consumerFetchDefault", MIB)?.min(FETCHED_BYTES_MAX),
             session_timeout: interval("sessionTimeout", 10)?,
             heartbeat_interval: interval("heartbeatInterval", 3)?,
-            metadata_interval: interval("clientConnectionTopicMetadataRefreshInterval", 30)?,
+            metadata_interval: interval("clientConnectionTopicMetadataRefreshInterval", 30)?
+                .min(METADATA_INTERVAL_MAX),
         })
     }
 

@@ -2,7 +2,7 @@
 
 use super::{
     client::{Link, TICK, code_of, find_topic, lock, on_thread},
-    fault::KafkaFault,
+    fault::{KafkaFault, of_record},
     native,
     partitioner::ByKey,
     record::Record,
@@ -93,16 +93,17 @@ impl Producer {
             }
             queued => queued,
         }
-        .map_err(|code| self.fault(code))
+        .map_err(|code| self.fault(of_record(code, record.partition)))
     }
 
     /// Waits for the outcome of a queued record.
     pub(super) async fn written(
         &self,
+        record: &Record,
         outcome: oneshot::Receiver<Outcome>,
     ) -> Result<(), KafkaFault> {
         outcome.await.unwrap_or(Err((Code::Fail, true))).map_err(|(code, is_uncertain)| {
-            let mut fault = self.fault(code);
+            let mut fault = self.fault(of_record(code, record.partition));
             fault.is_uncertain = is_uncertain;
             fault
         })

@@ -4,8 +4,8 @@ use super::{
     client::on_thread,
     cluster::Cluster,
     fault::KafkaFault,
-    inbox::{Inbox, position},
-    member,
+    inbox::{Inbox, position, receipt},
+    member, record,
     registry::Registry,
 };
 use futures_util::{FutureExt, future::Shared};
@@ -17,6 +17,8 @@ use std::{sync::Arc, time::Duration};
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before an unavailable schema registry is asked again.
 const REGISTRY_DELAY: Duration = Duration::from_secs(1);
+/// How many times its size a value is taken to have as JSON.
+const AVRO_GROWTH: usize = 4;
 
 /// Joins `group` and reads `topic`; with a `registry`, values are decoded.
 pub(super) async fn open(
@@ -32,9 +34,15 @@ pub(super) async fn open(
         Ok(())
     });
     let left = running.map_err(|fault| cluster.locate(fault))?.map(drop).boxed().shared();
-    let reader = KafkaReader { cluster: Arc::clone(cluster), inbox, registry, left };
+    let reader = KafkaReader {
+        cluster: Arc::clone(cluster),
+        topic: topic.to_owned(),
+        inbox,
+        registry,
+        left,
+    };
     loop {
-        reader.inbox.take(0).map_err(|fault| cluster.locate(fault))?;
+        reader.inbox.take(0, 1).map_err(|fault| cluster.locate(fault))?;
         if reader.inbox.state().is_ready {
             return Ok(reader);
         }
@@ -45,6 +53,7 @@ pub(super) async fn open(
 /// The reader of one member. Dropping it ends the member.
 pub(super) struct KafkaReader {
     cluster: Arc<Cluster>,
+    topic: String,
     inbox: Arc<Inbox>,
     registry: Option<Arc<Registry>>,
     /// Ready once the member has committed its offsets and left.
@@ -67,14 +76,20 @@ impl KafkaReader {
 impl Reader for KafkaReader {
     fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
         Box::pin(async move {
-            let mut messages = loop {
-                let taken = self.inbox.take(max);
+            let growth = if self.registry.is_some() { AVRO_GROWTH } else { 1 };
+            let records = loop {
+                let taken = self.inbox.take(max, growth);
                 let taken = taken.map_err(|fault| self.cluster.locate(fault).to_string())?;
                 if !taken.is_empty() {
                     break taken;
                 }
                 self.inbox.changed.notified().await;
             };
+            let messages = records.into_iter().map(|(record, epoch)| {
+                let receipt = receipt(&record, epoch);
+                record::incoming(&self.topic, record, receipt, &self.cluster.options)
+            });
+            let mut messages: Vec<Received> = messages.collect();
             if let Some(registry) = &self.registry {
                 for message in &mut messages {
                     Box::pin(self.decode(registry, message)).await;
@@ -82,6 +97,10 @@ impl Reader for KafkaReader {
             }
             Ok(messages)
         })
+    }
+
+    fn limits_lanes(&self) -> bool {
+        true
     }
 
     fn begin(&self, receipt: Receipt) -> bool {

@@ -25,6 +25,50 @@ const EVENT_KEY: &str = "partitionkey";
 /// What apps write and read for a record without a value.
 pub(super) const TOMBSTONE: &[u8] = b"null";
 
+/// The metadata that say where and when a record was written.
+const PLACE: [&str; 4] = ["__offset", "__partition", "__timestamp", "__topic"];
+/// What a header is taken to need beside its name and value.
+const HEADER_OVERHEAD: usize = 64;
+
+/// A record that was fetched. It becomes a message, which is several times as large, only when the reader takes it.
+pub(super) struct Fetched {
+    pub(super) partition: PartitionId,
+    pub(super) offset: i64,
+    /// The bytes that it takes.
+    pub(super) weight: usize,
+    timestamp: i64,
+    value: Bytes,
+    key: Option<Box<[u8]>>,
+    headers: Vec<[Box<[u8]>; 2]>,
+}
+
+impl Fetched {
+    pub(super) fn copy(record: &BorrowedMessage<'_>) -> Self {
+        let value = record.payload().map_or(Bytes::from_static(TOMBSTONE), Bytes::copy_from_slice);
+        let mut weight = size_of::<Self>() + value.len() + record.key_len();
+        let mut headers = Vec::new();
+        native::each_header(record, |name, value| {
+            weight += HEADER_OVERHEAD + name.len() + value.len();
+            headers.push([name.into(), value.into()]);
+        });
+        Self {
+            partition: record.partition(),
+            offset: record.offset(),
+            weight,
+            timestamp: record.timestamp().to_millis().unwrap_or(-1),
+            value,
+            key: record.key().map(Box::from),
+            headers,
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn empty(partition: PartitionId, offset: i64, weight: usize) -> Self {
+        let (timestamp, value, key, headers) = Default::default();
+        Self { partition, offset, weight, timestamp, value, key, headers }
+    }
+}
+
 /// A record to send.
 pub(super) struct Record {
     /// `None` for a tombstone.
@@ -81,45 +125,54 @@ fn new(
     Ok(Record { value, key, partition, headers: metadata })
 }
 
-/// The message of a record, still without a receipt.
-pub(super) fn incoming(topic: &str, record: &BorrowedMessage<'_>, options: &Options) -> Received {
-    let timestamp = record.timestamp().to_millis().unwrap_or(-1);
-    let (partition, offset) = (record.partition().to_string(), record.offset().to_string());
+/// The message of a record.
+pub(super) fn incoming(
+    topic: &str,
+    record: Fetched,
+    receipt: Receipt,
+    options: &Options,
+) -> Received {
+    let Fetched { timestamp, .. } = record;
+    let (partition, offset) = (record.partition.to_string(), record.offset.to_string());
     let id = [&*partition, &*offset].join("-");
-    let text = |bytes: &[u8]| {
-        let text = String::from_utf8_lossy(bytes);
-        if options.escapes_headers { escaped(&text) } else { text.into_owned() }
+    let text = |bytes: Box<[u8]>| {
+        let text = lossy(bytes);
+        if options.escapes_headers { escaped(&text) } else { text }
     };
     let mut metadata = BTreeMap::new();
-    metadata.extend(record.key().map(|key| ("__key".to_owned(), text(key))));
-    metadata.insert("__offset".to_owned(), offset);
-    metadata.insert("__partition".to_owned(), partition);
-    metadata.insert("__timestamp".to_owned(), timestamp.to_string());
-    metadata.insert("__topic".to_owned(), topic.to_owned());
-    native::each_header(record, |name, value| {
-        let name = String::from_utf8_lossy(name);
-        // The second describes the value as it was published; `Registry::decode` sets it again.
-        if !options.excludes_header(&name) && !name.eq_ignore_ascii_case(SCHEMA_TYPE) {
-            metadata.insert(name.into_owned(), text(value));
+    for [name, value] in record.headers {
+        let name = lossy(name);
+        // The schema type describes the value as it was published; `Registry::decode` sets it again.
+        let is_ours = PLACE.iter().chain([&SCHEMA_TYPE]).any(|own| name.eq_ignore_ascii_case(own));
+        if !is_ours && !options.excludes_header(&name) {
+            metadata.insert(name, text(value));
         }
-    });
+    }
+    metadata.extend(record.key.map(|key| ("__key".to_owned(), text(key))));
+    let place = [offset, partition, timestamp.to_string(), topic.to_owned()];
+    metadata.extend(PLACE.map(str::to_owned).into_iter().zip(place));
     let published_at = u64::try_from(timestamp).ok().map(Wall);
     let explicit = metadata.remove(EXPIRES).and_then(|at| at.parse().ok()).map(Wall);
     let lifetime = entry(&metadata, LIFETIME).and_then(|seconds| seconds.parse().ok());
     let lasts = lifetime.map(Duration::from_secs).zip(published_at);
     let expires_at = explicit.or_else(|| lasts.map(|(lifetime, at)| at.plus(lifetime)));
     Received {
-        receipt: Receipt::default(),
+        receipt,
         id,
-        data: record.payload().map_or(Bytes::from_static(TOMBSTONE), Bytes::copy_from_slice),
+        data: record.value,
         content_type: String::new(),
         metadata,
         published_at,
         expires_at,
-        lane: Some(u64::from(record.partition().unsigned_abs())),
+        lane: Some(u64::from(record.partition.unsigned_abs())),
         damage: None,
         redelivery: None,
     }
+}
+
+fn lossy(bytes: Box<[u8]>) -> String {
+    String::from_utf8(bytes.into())
+        .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())
 }
 
 impl Options {

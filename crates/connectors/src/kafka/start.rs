@@ -9,8 +9,11 @@
 //! | for no partition of the topic | is older than the group | as `initialOffset` says |
 //! | for a higher partition | was never read by a client that commits only what it has read | as `initialOffset` says |
 //! | for lower partitions only | was added | at its beginning |
+//!
+//! An offset of [an earlier topic](super::origin) of the same name shows that the group is older than all partitions. Those with
+//! such an offset, or with none, are read from their beginning.
 
-use super::{client::code_of, offsets::PartitionId};
+use super::{client::code_of, native, offsets::PartitionId, origin::Origin};
 use rdkafka::{
     Offset, TopicPartitionList,
     consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext},
@@ -29,40 +32,58 @@ pub(super) fn ends(
     consumer: &BaseConsumer<impl ConsumerContext>,
     topic: &str,
     count: PartitionId,
+    origin: &Origin,
     skips: bool,
 ) -> Result<Offsets, Code> {
-    let committed = committed(consumer, topic, count)?;
-    let older = older_than_group(&committed, count).filter(|_| skips);
+    let (committed, disowned) = stored(consumer, topic, count, origin)?;
+    let older = older_than_group(&committed, count).filter(|_| skips && disowned.is_empty());
     look_up(consumer, topic, older, Offset::End)
 }
 
-/// Commits an offset for each of the first `count` partitions that has none: the one in `ends`, or else its beginning. The
-/// group then misses nothing, even if it reads nothing until another member has the partition.
-pub(super) fn commit_missing(
+/// The offsets that the group has for the first `count` partitions, and those partitions whose offsets `origin` disowns.
+pub(super) fn stored(
     consumer: &BaseConsumer<impl ConsumerContext>,
     topic: &str,
     count: PartitionId,
+    origin: &Origin,
+) -> Result<(Offsets, Vec<PartitionId>), Code> {
+    let list = committed(consumer, topic, count)?;
+    let labelled = list.elements().into_iter().zip(native::offset_labels(&list));
+    let disowned = labelled.filter(|(_, label)| origin.disowns(label));
+    Ok((offsets_in(&list)?, disowned.map(|(one, _)| one.partition()).collect()))
+}
+
+/// Commits an offset for each of the first `count` partitions that has none in `committed`: the one in `ends`, or else its
+/// beginning. The group then misses nothing, even if it reads nothing until another member has the partition.
+pub(super) fn commit_missing(
+    consumer: &BaseConsumer<impl ConsumerContext>,
+    topic: &str,
+    origin: &Origin,
+    count: PartitionId,
+    committed: &Offsets,
     ends: &Offsets,
 ) -> Result<(), Code> {
-    let count = count.max(ends.last_key_value().map_or(0, |(last, _)| last + 1));
-    let committed = committed(consumer, topic, count)?;
     let missing = || (0..count).filter(|partition| !committed.contains_key(partition));
     let added = missing().filter(|partition| !ends.contains_key(partition));
     // A new partition may have no leader yet. If zero is too low, the client goes on to the beginning.
     let beginnings = look_up(consumer, topic, added, Offset::Beginning).unwrap_or_default();
     let start = |partition| ends.get(&partition).or(beginnings.get(&partition)).copied();
-    commit(consumer, topic, missing().map(|one| (one, start(one).unwrap_or_default())))
+    commit(consumer, topic, origin, missing().map(|one| (one, start(one).unwrap_or_default())))
 }
 
 /// Commits offsets, and waits for the answer.
 pub(super) fn commit(
     consumer: &BaseConsumer<impl ConsumerContext>,
     topic: &str,
+    origin: &Origin,
     offsets: impl Iterator<Item = (PartitionId, i64)>,
 ) -> Result<(), Code> {
     let list = list(topic, offsets.map(|(partition, at)| (partition, Offset::Offset(at))))?;
     if list.count() == 0 {
         return Ok(());
+    }
+    if let Some(label) = origin.label() {
+        list.elements().iter_mut().for_each(|one| one.set_metadata(&label));
     }
     consumer.commit(&list, CommitMode::Sync).map_err(|error| code_of(&error))
 }
@@ -76,12 +97,12 @@ fn committed(
     consumer: &BaseConsumer<impl ConsumerContext>,
     topic: &str,
     count: PartitionId,
-) -> Result<Offsets, Code> {
+) -> Result<TopicPartitionList, Code> {
     let all = list(topic, (0..count).map(|partition| (partition, Offset::Invalid)))?;
     if all.count() == 0 {
-        return Ok(Offsets::new());
+        return Ok(all);
     }
-    offsets_in(&consumer.committed_offsets(all, TIMEOUT).map_err(|error| code_of(&error))?)
+    consumer.committed_offsets(all, TIMEOUT).map_err(|error| code_of(&error))
 }
 
 /// The offsets that the beginning or the end of `partitions` have.

@@ -17,6 +17,9 @@ use std::{
 };
 use tokio::sync::watch;
 
+/// A broker with this many lanes has readers that own them.
+const OWNED_LANES: u64 = 4;
+
 /// The messages of a topic, and their state in its one group.
 #[derive(Default)]
 struct Topic {
@@ -173,6 +176,10 @@ impl Reader for Hand {
         })
     }
 
+    fn limits_lanes(&self) -> bool {
+        self.log.lanes == OWNED_LANES
+    }
+
     fn begin(&self, receipt: Receipt) -> bool {
         let topics = self.log.topics.lock().unwrap();
         let holder = topics[&self.topic].held.get(&usize::try_from(receipt.number).unwrap());
@@ -277,6 +284,27 @@ async fn nothing_of_a_revoked_lane_starts_until_it_is_read_again() {
     assert_eq!(recorder.texts(), ["0", "0", "1", "2"]);
     assert!(handle.stop(LONG).await.settled);
     assert_eq!(log.settled("t"), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_that_limits_its_lanes_is_read_while_others_wait() {
+    let setup = Setup::new();
+    let log = Log::new(&setup, OWNED_LANES);
+    let broker = external(&log);
+    publish(&setup, &broker, &numbers(40)).await;
+    let narrow = SubscribeOptions { max_in_flight: 1, ..options("t", "g") };
+    let _handle = broker.subscribe(narrow, Arc::new(Stuck)).await.unwrap();
+    setup.pass(Duration::from_secs(1)).await;
+    assert_eq!(log.topics.lock().unwrap()["t"].held.len(), 40);
+}
+
+/// A consumer that never answers.
+struct Stuck;
+
+impl crate::Consumer for Stuck {
+    fn deliver(&self, _: Vec<crate::Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
+        Box::pin(std::future::pending())
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -223,6 +223,7 @@ impl Driver {
         let in_flight_limit = self.subscriber.in_flight_limit();
         let ahead = self.in_flight_count + self.messages.available();
         let room = (in_flight_limit + in_flight_limit / 2).saturating_sub(ahead).min(READ_MAX);
+        let room = if reader.limits_lanes() { READ_MAX } else { room };
         if room > 0 {
             let reader = Arc::clone(reader);
             self.reading = Some(Box::pin(async move { reader.next(room).await }));
