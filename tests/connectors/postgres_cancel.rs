@@ -5,6 +5,7 @@ use crate::{
     postgres_node,
     state::{existing, open, set},
 };
+use futures_util::future::join_all;
 use outrigger_bindings::{Output, Request};
 use outrigger_connectors::postgres::SqlBinding;
 use outrigger_state::Set;
@@ -46,11 +47,18 @@ async fn a_statement_is_cancelled_through_pgbouncer() {
     let url = format!("postgres://postgres@127.0.0.1:{port}/{database}");
     let entries = [("url", &*url), ("timeout", "1s"), ("queryExecMode", "exec")];
     let binding = component("bindings.postgresql", &entries, SqlBinding::open).unwrap();
-    let metadata = [("sql".to_owned(), "select pg_sleep(60)".to_owned())].into();
-    let request = Request { operation: "exec".to_owned(), metadata, ..Request::default() };
-    let error = binding.invoke(request, due()).await.unwrap_err().to_string();
-    assert!(error.contains("was cancelled"), "{error}");
+    let exec = |text: &str| {
+        let metadata = [("sql".to_owned(), text.to_owned())].into();
+        binding
+            .invoke(Request { operation: "exec".to_owned(), metadata, ..Request::default() }, due())
+    };
+    for outcome in join_all((0..4).map(|_| exec("select pg_sleep(60)"))).await {
+        let error = outcome.unwrap_err().to_string();
+        assert!(error.contains("was cancelled"), "{error}");
+    }
     assert_eq!(server.sql(&database, SLEEPING).unwrap(), "0");
+    // PgBouncer 1.18 exits if the connection of a request to cancel closes early.
+    exec("select 1").await.unwrap();
 }
 
 #[test]

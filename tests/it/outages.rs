@@ -346,8 +346,11 @@ fn every_block_outlasts_faults_of_machines_and_networks() -> Result<()> {
         };
         let names = std::env::var("OUTRIGGER_FAULTS").ok();
         let named = |name| FAULTS.into_iter().find(|fault| format!("{fault:?}") == name);
-        let faults = names.as_ref().map_or(Some(FAULTS.to_vec()), |it| it.split(',').map(named).collect());
+        let faults =
+            names.as_ref().map_or(Some(FAULTS.to_vec()), |it| it.split(',').map(named).collect());
         let faults = faults.with_context(|| format!("the faults are {FAULTS:?}"))?;
-        faults.into_iter().try_for_each(|fault| system.outlast(role, fault, Duration::from_secs(20)))
+        faults
+            .into_iter()
+            .try_for_each(|fault| system.outlast(role, fault, Duration::from_secs(20)))
     })
 }

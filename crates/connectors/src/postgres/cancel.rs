@@ -3,15 +3,16 @@
 
 use super::{cancel_request, client::PostgresClient};
 use deadpool_postgres::Object;
-use futures_util::future::join_all;
 use outrigger_kernel::{Deadline, within};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_postgres::CancelToken;
-use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_util::sync::CancellationToken;
 
 /// How long the end of a cancelled statement is awaited.
 const CANCEL_WITHIN: Duration = Duration::from_secs(2);
+/// How long a request to cancel may take: longer than PgBouncer's default `cancel_wait_timeout`.
+const REQUEST_WITHIN: Duration = Duration::from_secs(12);
 /// A request to cancel is repeated, since the server ignores one that arrives between two statements.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -50,34 +51,26 @@ impl PostgresClient {
         token: &CancelToken,
         work: impl Future<Output = T>,
     ) -> Option<T> {
-        let world = &*self.context().world;
-        let target = self.target();
+        let ended = CancellationToken::new();
         // The token does not tell which server it is for. The others do not know its key, and ignore it.
-        let patient = cancel_request::servers(&target.config).map(|server| async move {
-            loop {
-                cancel_request::send(token, &server, &target.tls).await;
-                world.sleep(CANCEL_INTERVAL).await;
-            }
-        });
-        // The driver knows the address, also when the server's name has come to stand for another.
-        let direct = async {
-            loop {
-                world.sleep(CANCEL_INTERVAL * 2).await;
-                let tls = MakeRustlsConnect::new(target.tls.clone());
-                if let Err(error) = token.cancel_query(tls).await {
-                    tracing::debug!(%error, "a statement could not be cancelled");
+        for server in cancel_request::servers(&self.target().config) {
+            let (client, token, ended) = (self.clone(), token.clone(), ended.clone());
+            // A task, since a request outlives the statement: PgBouncer 1.18 exits if its connection closes early.
+            let requests = async move {
+                let world = &*client.context().world;
+                while !ended.is_cancelled() {
+                    let request = cancel_request::send(&token, &server, &client.target().tls);
+                    let due = Deadline::after(world, REQUEST_WITHIN);
+                    if within(world, due, Box::pin(request)).await.is_err() {
+                        tracing::debug!("a request to cancel has timed out");
+                    }
+                    ended.run_until_cancelled(world.sleep(CANCEL_INTERVAL)).await;
                 }
-            }
-        };
-        let requests = Box::pin(async { tokio::join!(join_all(patient), direct).1 });
-        let ending = async {
-            tokio::select! {
-                biased;
-                outcome = work => outcome,
-                never = requests => never,
-            }
-        };
-        within(world, Deadline::after(world, CANCEL_WITHIN), ending).await.ok()
+            };
+            drop(self.context().world.spawn("PostgreSQL request to cancel", Box::pin(requests)));
+        }
+        let (world, _ending) = (&*self.context().world, ended.drop_guard());
+        within(world, Deadline::after(world, CANCEL_WITHIN), work).await.ok()
     }
 
     /// Cancels the statements that nobody waits for any more, and closes their connection.
