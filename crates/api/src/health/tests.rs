@@ -109,6 +109,23 @@ async fn a_failover_is_no_outage() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_store_that_keeps_answering_slowly_is_shown_but_still_waited_for() {
+    let host = host(Settings::default());
+    let (link, space) = Interruptible::open(Arc::clone(&host.world));
+    watch(&host, &space);
+    for _ in 0..20 {
+        link.interrupt(Some(Interruption::Hangs));
+        host.world.sleep(Duration::from_millis(1_500)).await;
+        link.interrupt(None);
+        host.world.sleep(Duration::from_millis(1)).await;
+    }
+    let (status, outages) = after(&host, 0).await;
+    assert!(status == 503 && outages[0]["cause"].to_string().contains("above 400 ms"), "{outages}");
+    assert!(!space.is_away());
+    assert_eq!(after(&host, 1).await.0, 204);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_full_store_is_shown_until_it_has_room_even_without_more_writes() {
     let host = host(Settings::default());
     let (link, space) = Interruptible::open(Arc::clone(&host.world));

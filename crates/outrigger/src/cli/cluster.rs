@@ -155,9 +155,10 @@ async fn token(
 fn show(survey: &Survey, file: &ClusterFile, format: OutputFormat) -> Outcome {
     output::rows(format, &COLUMNS, &survey.rows());
     if survey.0.iter().all(|node| node.member.address != file.address) {
-        output::note(
-            "this folder's node is not a member; if it was removed, `outrigger cluster rejoin` lets it join again",
-        );
+        output::note(&format!(
+            "this folder's node is not a member at {}. If it has moved, make sure that its old address no longer reaches it; if it was removed, `outrigger cluster rejoin` lets it join again",
+            file.address
+        ));
     }
     survey.leader().map(|_| ExitCode::SUCCESS).ok_or_else(no_leader)
 }

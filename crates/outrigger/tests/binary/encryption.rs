@@ -1,6 +1,7 @@
 //! Encrypted state: keys from a secret store, their rotation by a reload, and copies.
 
 use crate::harness::{Sandbox, get, http, set, stderr, stdout};
+use serde_json::json;
 use std::path::Path;
 
 const FLAGS: [&str; 4] = ["--resources-path", "resources", "--data-dir", "data"];
@@ -81,4 +82,38 @@ fn keys_rotate_while_the_runtime_runs_and_a_copy_is_encrypted_anew() {
     assert!(![&*old, &*new, "hush"].iter().any(|key| log.contains(key)), "{log}");
     let data = sandbox.path().join("data");
     assert!(holds(&data, "||old") && !holds(&data, "card-"));
+}
+
+#[test]
+fn many_values_are_encrypted_anew_while_the_app_changes_them() {
+    const KEYS: usize = 500;
+    let sandbox = Sandbox::new();
+    let (old, new) = ("a1".repeat(16), "b2".repeat(32));
+    sandbox.file("keys.json", &format!(r#"{{"old": "{old}", "new": "{new}"}}"#));
+    sandbox.file("resources/keys.yaml", SECRETS);
+    declare(&sandbox, "statestore", &["old"]);
+    let (mut running, port) = sandbox.sidecar(&FLAGS);
+    let items: Vec<_> = (0..KEYS).map(|n| json!({ "key": format!("k{n}"), "value": 0 })).collect();
+    assert_eq!(http(port, "POST", "/v1.0/state/statestore", &json!(items).to_string()).status, 204);
+    declare(&sandbox, "statestore", &["new", "old"]);
+    running.until("component statestore changed");
+
+    let mut expected = vec![0; KEYS];
+    std::thread::scope(|scope| {
+        let arguments = [&["state", "reencrypt", "statestore", "--app-id", "app"], &FLAGS[..]];
+        let sandbox = &sandbox;
+        let command = scope.spawn(move || sandbox.output(&arguments.concat()));
+        for n in (0..KEYS).step_by(7).cycle().take_while(|_| !command.is_finished()) {
+            expected[n] += 1;
+            assert_eq!(set(port, &format!("k{n}"), &expected[n].to_string()), 204);
+        }
+        let done = command.join().unwrap();
+        assert!(stdout(&done).contains(&format!(" of {KEYS} ")), "{}", stderr(&done));
+    });
+
+    declare(&sandbox, "statestore", &["new"]);
+    running.until("component statestore changed");
+    for (n, value) in expected.iter().enumerate() {
+        assert_eq!(get(port, &format!("k{n}")), value.to_string());
+    }
 }
