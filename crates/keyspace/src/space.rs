@@ -123,6 +123,7 @@ impl Space {
     }
 
     async fn commit(&self, transaction: Transaction) -> Result<Committed, CommitError> {
+        self.availability.expect_answer(&*self.world);
         let result = self.engine.commit(transaction).await;
         self.availability.observe(&result);
         result

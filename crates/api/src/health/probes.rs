@@ -7,7 +7,7 @@ use super::outages::{Dependency, Kind, Outages, State};
 use crate::{Components, host::Host, metrics::Metrics};
 use futures_util::future::{join, join_all, select_ok};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
-use outrigger_keyspace::{ReadError, Space};
+use outrigger_keyspace::{CommitError, ReadError, Space};
 use outrigger_resources::type_catalog::HostPort;
 use std::{
     fmt,
@@ -35,6 +35,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 const SLOW: Duration = Duration::from_millis(400);
 /// This many slow answers in a row are an outage.
 const SLOW_ANSWERS: u32 = 4;
+/// After this time without an answer to its commits, the store is probed with a write; also the timeout of that.
+const WRITE_PATIENCE: Duration = Duration::from_secs(2);
 /// How much longer a probe waits. Clients discard a dead connection only when their own timeout expires.
 const PROBE_MAX: Duration = Duration::from_secs(25);
 
@@ -132,7 +134,7 @@ pub fn watch_store(
     }
 }
 
-/// Reads from the store. Also fails if it is slow again and again, which `slow_answers` counts.
+/// Reads from the store. Also fails if it takes no writes, or is slow again and again, which `slow_answers` counts.
 async fn ping_store(space: &Space, slow_answers: &AtomicU32) -> Result<(), String> {
     let (began, before) = (space.world().mono(), slow_answers.swap(0, Relaxed));
     space.ping().await.map_err(|error| match error {
@@ -143,10 +145,23 @@ async fn ping_store(space: &Space, slow_answers: &AtomicU32) -> Result<(), Strin
     let count = if took > SLOW { before.saturating_add(1) } else { 0 };
     slow_answers.store(count, Relaxed);
     if count < SLOW_ANSWERS {
-        return Ok(());
+        return check_writes(space).await;
     }
     let (took, most) = (took.as_millis(), SLOW.as_millis());
     Err(format!("a read takes {took} ms, and jobs and workflows may stop above {most} ms"))
+}
+
+/// Fails if the store answers no commits, as a read-only database does, or one that waits for its standby.
+async fn check_writes(space: &Space) -> Result<(), String> {
+    if space.unanswered_for() < WRITE_PATIENCE {
+        return Ok(());
+    }
+    let (world, what) = (&**space.world(), "it answers reads, but takes no writes");
+    match within(world, Deadline::after(world, WRITE_PATIENCE), space.probe_room()).await {
+        Ok(Ok(()) | Err(CommitError::Full(_))) => Ok(()),
+        Ok(Err(error)) => Err(format!("{what}: {error}")),
+        Err(_) => Err(what.to_owned()),
+    }
 }
 
 /// Makes the listed components of `host` those of `components`.

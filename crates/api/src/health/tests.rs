@@ -5,6 +5,7 @@ use crate::{
     CallPolicies, Components, Host, HostParts, Settings, Surface, handle, metrics::Metrics,
     trace::NoTelemetry,
 };
+use futures_util::FutureExt;
 use http::Request;
 use outrigger_calls::{CallPolicy, Directory, Invoker, OutboundClient, OutboundSettings, body};
 use outrigger_kernel::World;
@@ -122,6 +123,21 @@ async fn a_store_that_keeps_answering_slowly_is_shown_but_still_waited_for() {
     let (status, outages) = after(&host, 0).await;
     assert!(status == 503 && outages[0]["cause"].to_string().contains("above 400 ms"), "{outages}");
     assert!(!space.is_away());
+    assert_eq!(after(&host, 1).await.0, 204);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_takes_no_writes_is_shown_after_one_was_tried() {
+    let host = host(Settings::default());
+    let (link, space) = Interruptible::open(Arc::clone(&host.world));
+    watch(&host, &space);
+    link.hold_commits(true);
+    assert_eq!(after(&host, 10).await.0, 204);
+    let put = Write::Put { key: "k".into(), value: "v".into(), expires_at: None };
+    assert!(space.write(vec![put]).now_or_never().is_none());
+    let (status, outages) = after(&host, 9).await;
+    assert!(status == 503 && outages[0]["cause"].to_string().contains("no writes"), "{outages}");
+    link.hold_commits(false);
     assert_eq!(after(&host, 1).await.0, 204);
 }
 

@@ -24,6 +24,7 @@ pub struct Interruptible {
     engine: Arc<Memory>,
     world: Arc<dyn World>,
     interruption: watch::Sender<Option<Interruption>>,
+    holds_commits: watch::Sender<bool>,
 }
 
 impl Interruptible {
@@ -31,13 +32,20 @@ impl Interruptible {
     #[must_use]
     pub fn open(world: Arc<dyn World>) -> (Arc<Self>, Space) {
         let (engine, interruption) = (Memory::new(Arc::clone(&world)), watch::Sender::default());
-        let store = Arc::new(Self { engine, world: Arc::clone(&world), interruption });
+        let holds_commits = watch::Sender::new(false);
+        let store =
+            Arc::new(Self { engine, world: Arc::clone(&world), interruption, holds_commits });
         (Arc::clone(&store), Space::new(store, world))
     }
 
     /// Begins an interruption, or ends it.
     pub fn interrupt(&self, how: Option<Interruption>) {
         self.interruption.send_replace(how);
+    }
+
+    /// Makes commits wait while reads go on, or ends that.
+    pub fn hold_commits(&self, holds: bool) {
+        self.holds_commits.send_replace(holds);
     }
 
     /// The same data without interruptions, as another process may reach it.
@@ -64,6 +72,7 @@ impl KeySpace for Interruptible {
 
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
         Box::pin(async move {
+            drop(self.holds_commits.subscribe().wait_for(|holds| !holds).await);
             match self.reach().await {
                 Some(Interruption::Full) => Err(CommitError::Full("no room".to_owned())),
                 Some(_) => Err(CommitError::Unavailable("refused".to_owned())),

@@ -1,4 +1,4 @@
-//! What the clones of a [`Space`] know about their store: whether it is away, and whether it refuses writes for lack of room.
+//! What the clones of a [`Space`] know about their store: whether it is away, answers no commits, or refuses them for lack of room.
 //!
 //! Work that has a last known value to go on with asks here, so that only the first request of an outage waits. While
 //! the store counts as away, one task reads from it until it answers. Otherwise nothing runs.
@@ -6,11 +6,11 @@
 use super::Space;
 use crate::{CommitError, Committed, Level, ReadError, Write};
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, Mono, within};
+use outrigger_kernel::{Deadline, Mono, World, within};
 use std::{
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
     time::Duration,
 };
@@ -29,12 +29,23 @@ pub(super) struct Availability {
     is_away: AtomicBool,
     /// The start and the latest cause of the last absence.
     absence: Mutex<Option<(Mono, ReadError)>>,
+    /// When the first commit began after which none was answered, in nanoseconds; 0 if there is none.
+    unanswered_since: AtomicU64,
     /// The reason of the last commit that was refused for lack of room.
     refusals: watch::Sender<String>,
 }
 
 impl Availability {
+    pub(super) fn expect_answer(&self, world: &dyn World) {
+        if self.unanswered_since.load(SeqCst) == 0 {
+            self.unanswered_since.store(world.mono().0.max(1), SeqCst);
+        }
+    }
+
     pub(super) fn observe(&self, result: &Result<Committed, CommitError>) {
+        if !matches!(result, Err(CommitError::Unavailable(_) | CommitError::Unknown(_))) {
+            self.unanswered_since.store(0, SeqCst);
+        }
         match result {
             // A read that follows the commit must see it.
             Ok(_) if self.is_away.load(SeqCst) => self.is_away.store(false, SeqCst),
@@ -59,6 +70,15 @@ impl Space {
     #[must_use]
     pub fn is_away(&self) -> bool {
         self.availability.is_away.load(SeqCst)
+    }
+
+    /// For how long commits have been sent without an answer to any. A commit that its caller gave up counts too.
+    #[must_use]
+    pub fn unanswered_for(&self) -> Duration {
+        match self.availability.unanswered_since.load(SeqCst) {
+            0 => Duration::ZERO,
+            since => self.world.mono().since(Mono(since)),
+        }
     }
 
     /// Fails at once if the store has been away for longer than a failover takes.
