@@ -69,7 +69,7 @@ pub use fallback::{
 pub use fault_injection::{FaultInjection, FaultSettings};
 pub use http_client::{
     BodyError, DeferredWaker, IDLE_DEFAULT, LazyTimer, REPLAY_BYTES_MAX, STREAM_IDLE_DEFAULT,
-    Timeouts, strip_hop_by_hop,
+    Timeouts, resolve, strip_hop_by_hop,
 };
 pub use invoke::{
     AccessList, BadPath, CallOptions, CallPolicy, Caller, CanonicalPath, FAILURES, Forwarding,

@@ -15,12 +15,13 @@ use rustls::{ClientConfig, ServerConfig, pki_types::ServerName};
 use std::{
     collections::HashMap,
     io::{self, IoSlice},
+    net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    net::TcpStream,
+    net::{TcpStream, lookup_host},
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
@@ -82,9 +83,13 @@ async fn write(stream: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> io::Re
 
 type Connection = Box<TlsStream<TcpStream>>;
 
+/// Finds the addresses of a node's `host:port`.
+pub type Resolve = for<'a> fn(&'a str, &'a dyn World) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
+
 /// A [`Transport`] over a pool of connections.
 #[derive(Clone)]
 pub struct Client {
+    resolve: Resolve,
     connector: TlsConnector,
     idle: Arc<Mutex<HashMap<String, Vec<Connection>>>>,
     world: Arc<dyn World>,
@@ -94,7 +99,15 @@ impl Client {
     /// A client with the settings of [`configs`].
     #[must_use]
     pub fn new(config: ClientConfig, world: Arc<dyn World>) -> Self {
-        Self { connector: Arc::new(config).into(), idle: Arc::default(), world }
+        let resolve: Resolve =
+            |address, _| Box::pin(async move { Ok(lookup_host(address).await?.collect()) });
+        Self { resolve, connector: Arc::new(config).into(), idle: Arc::default(), world }
+    }
+
+    /// This client with another resolver than the system's.
+    #[must_use]
+    pub fn resolving_with(self, resolve: Resolve) -> Self {
+        Self { resolve, ..self }
     }
 
     fn idle(&self) -> MutexGuard<'_, HashMap<String, Vec<Connection>>> {
@@ -138,7 +151,8 @@ impl Client {
     }
 
     async fn handshake(&self, address: &str) -> io::Result<Connection> {
-        let stream = TcpStream::connect(address).await?;
+        let addresses = (self.resolve)(address, &*self.world).await?;
+        let stream = TcpStream::connect(&*addresses).await?;
         stream.set_nodelay(true)?;
         let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
         self.connector.connect(name, stream).await.map(Box::new).map_err(|error| {

@@ -118,11 +118,8 @@ impl Host {
         timeout: Duration,
         world: &Arc<dyn World>,
     ) -> io::Result<Vec<SocketAddr>> {
-        if let Ok(address) = self.name.parse::<IpAddr>() {
-            return Ok(vec![SocketAddr::new(address, self.port)]);
-        }
-        let Some(dns) = &self.dns else {
-            return Ok(tokio::net::lookup_host((&*self.name, self.port)).await?.collect());
+        let Some(dns) = self.dns.as_ref().filter(|_| self.name.parse::<IpAddr>().is_err()) else {
+            return super::resolve(&self.name, self.port, &**world).await;
         };
         let known = self.known.get_or_init(|| {
             let source = Arc::new(DnsSource::hosts(dns.clone(), &self.name, self.port));

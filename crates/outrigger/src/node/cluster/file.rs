@@ -1,7 +1,7 @@
 //! The file `cluster.json`, which marks a data folder as a cluster node and has all that is needed to start or contact
 //! it.
 
-use crate::settings::cluster::{ClusterSettings, PORT, Secret};
+use crate::settings::cluster::{ClusterSettings, PORT, Secret, host_and_port};
 use outrigger_engine_raft::tls;
 use outrigger_identity::SealKey;
 use outrigger_kernel::World;
@@ -119,8 +119,15 @@ impl ClusterFile {
     }
 
     pub(crate) fn client(&self, world: Arc<dyn World>) -> io::Result<tls::Client> {
-        Ok(tls::Client::new(self.credentials().for_nodes()?.0, world))
+        let client = tls::Client::new(self.credentials().for_nodes()?.0, world);
+        Ok(client.resolving_with(|address, world| Box::pin(resolve(address, world))))
     }
+}
+
+/// The addresses of `host:port`; while the name server is away, the last known ones.
+pub(crate) async fn resolve(address: &str, world: &dyn World) -> io::Result<Vec<SocketAddr>> {
+    let (host, port) = host_and_port(address);
+    outrigger_calls::resolve(&host, port, world).await
 }
 
 /// The address from which this machine reaches `other`. Nothing is sent.

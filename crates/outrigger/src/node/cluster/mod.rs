@@ -8,7 +8,7 @@
 mod file;
 mod port;
 
-pub(crate) use file::{ClusterFile, own_ip};
+pub(crate) use file::{ClusterFile, own_ip, resolve};
 
 use super::peers::{Served, StoreServer};
 use crate::settings::cluster::ClusterSettings;

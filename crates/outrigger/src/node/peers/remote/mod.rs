@@ -34,7 +34,7 @@ use super::{
     sockets::{Open, PeerSockets},
 };
 use crate::{
-    node::cluster::{ClusterFile, own_ip},
+    node::cluster::{ClusterFile, own_ip, resolve},
     settings::{cluster::host_and_port, node::StoreHost},
 };
 use absence::Absence;
@@ -268,8 +268,7 @@ impl RemoteStore {
         let path = format!("attach/{}", own.own);
         let response =
             self.hosts.send(&host, Method::POST, &path, streams::queued(outgoing_queue)).await?;
-        let addresses = tokio::net::lookup_host(host.clone()).await;
-        let own_ip = addresses.ok().and_then(|mut all| all.find_map(own_ip));
+        let own_ip = resolve(&host, &*self.world).await.into_iter().flatten().find_map(own_ip);
         let attachment =
             Arc::new(Attachment { host, own_ip, outgoing, detached: self.stop.child_token() });
         for _ in 0..ACCEPTING {
