@@ -219,6 +219,21 @@ async fn a_holder_that_stalls_in_a_transaction_is_replaced() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_whose_claim_expired_while_the_server_stalled_may_renew_it() -> Result<()> {
+    let connect = schema(Postgres::shared()?)?;
+    open(&connect, "one").await?.close().await;
+    let (holder, driver) = connect().await?;
+    drop(TokioWorld::new().spawn("holder", driver));
+    let renews = "begin; update outrigger_head set until_ms = 1; select pg_sleep(0.5); commit;
+        select pg_sleep(0.02); update outrigger_head set until_ms = 1e15";
+    holder.batch_execute("update outrigger_head set until_ms = 1").await?;
+    let (renewed, opened) = tokio::join!(holder.batch_execute(renews), open(&connect, "two"));
+    renewed?;
+    ensure!(matches!(opened, Err(OpenError::InUse { .. })));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_to_a_synchronous_standby_loses_nothing() -> Result<()> {
     let mut primary = Postgres::start()?;
     let mut standby = primary.standby()?;

@@ -99,7 +99,11 @@ impl Committer {
         loop {
             if pending.is_empty() {
                 let due = self.sequencer.next_due().map(|due| due.since(self.now()));
-                let idle_for = due.unwrap_or(Duration::MAX).min(CLAIM_TTL / 3);
+                // After a slow commit the claim is renewed at once, but after a failed one there is a pause.
+                let age =
+                    self.client.as_ref().map(|_| self.shared.world.mono().since(self.renewed));
+                let renewal = (CLAIM_TTL / 3).saturating_sub(age.unwrap_or_default());
+                let idle_for = due.unwrap_or(Duration::MAX).min(renewal);
                 tokio::select! {
                     count = requests.recv_many(&mut pending, BATCH_COMMITS_MAX) => {
                         if count == 0 {

@@ -8,8 +8,11 @@ use crate::{
 use bytes::Bytes;
 use outrigger_kernel::{Wall, World};
 use outrigger_keyspace::{CommitId, Committed, sequencer::Sequencer};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use tokio_postgres::{Client, Error, Row, error::SqlState, types::Type};
+
+/// A claim also expires while the server is away, or waits for its standby. Then its holder has this long to renew it.
+const HEAD_START: Duration = Duration::from_millis(500);
 
 /// Why the database cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -106,7 +109,14 @@ pub(crate) async fn hold(
     let (timeline, gap) = (timeline(&client).await?, signed(schema::REVISION_GAP));
     let values: [Parameter<'_>; 3] =
         [(&name, Type::TEXT), (&timeline, Type::TEXT), (&gap, Type::INT8)];
-    let row = match claim(&client, schema::ACQUIRE_CLAIM, &values).await {
+    let acquired = async {
+        let Some(over) = claim(&client, schema::HAS_EXPIRED, &[]).await? else { return Ok(None) };
+        if over.get(0) {
+            world.sleep(HEAD_START).await;
+        }
+        claim(&client, schema::ACQUIRE_CLAIM, &values).await
+    };
+    let row = match acquired.await {
         Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => None,
         claimed => claimed?,
     };

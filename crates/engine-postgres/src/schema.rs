@@ -54,6 +54,10 @@ pub(crate) async fn has_table(client: &Client, name: &str) -> Result<bool, Error
 /// The WAL timeline. It changes when a standby is promoted, which may lack the last commits.
 pub(crate) const TIMELINE: &str = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 
+/// Has a row if the claim is over, which says whether it has expired rather than been released.
+pub(crate) const HAS_EXPIRED: &str = "
+SELECT until_ms > 0 FROM outrigger_head WHERE until_ms < (extract(epoch FROM clock_timestamp()) * 1000)::bigint FOR UPDATE";
+
 /// Claims the database. After a timeline change, which may have lost commits, revisions skip far beyond all
 /// acknowledged ones, so that none is used twice.
 pub(crate) const ACQUIRE_CLAIM: &str = "
