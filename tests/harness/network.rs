@@ -57,6 +57,25 @@ fn ip(lines: &[&str]) -> Result<()> {
     Ok(())
 }
 
+/// Runs `test` on a thread with its own mounts and its own loopback, where all ports are free. It is passed over where this
+/// user may not create namespaces.
+///
+/// # Errors
+/// Those of `test`, and when the loopback cannot be set up.
+pub fn alone(test: impl FnOnce() -> Result<()> + Send) -> Result<()> {
+    on_new_thread(|| {
+        match unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS) {
+            Err(Errno::EPERM) => {
+                eprintln!("passed over: this user may not create network namespaces");
+                return Ok(());
+            }
+            unshared => unshared?,
+        }
+        ip(&["link set lo up"])?;
+        test()
+    })
+}
+
 impl Network {
     /// Runs `test` with a new network. It is passed over where this user may not create namespaces.
     ///
@@ -65,14 +84,7 @@ impl Network {
     pub fn run(test: impl FnOnce(&Self) -> Result<()> + Send) -> Result<()> {
         let folder = Folder::new("network")?;
         let names = folder.write("hosts", "")?;
-        on_new_thread(|| {
-            match unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS) {
-                Err(Errno::EPERM) => {
-                    eprintln!("passed over: this user may not create network namespaces");
-                    return Ok(());
-                }
-                unshared => unshared?,
-            }
+        alone(|| {
             mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE)?;
             mount(Some(&names), "/etc/hosts", NONE, MsFlags::MS_BIND, NONE)?;
             ip(&["link add br0 type bridge", "link set dev br0 up"])?;

@@ -1,37 +1,145 @@
-//! Runs the documentation's examples unchanged.
+//! Types the `sh` blocks of the README, the first page and the concept pages, as a new user would. Each page has a home
+//! folder and a network of its own, because the samples use fixed ports.
+//!
+//! Every command must succeed, and so must every request of `curl`. A line that ends in `# prints TEXT` must print that
+//! text, and one that ends in `# refused: TEXT` must fail with it. A page whose prose names [`RUNTIME`] gets that runtime.
+//! A comment on the line before a block, which readers do not see, says what else a reader would do:
+//!
+//! | `<!-- test: ... -->` | the block |
+//! |---|---|
+//! | `terminal` | replaces what runs in the first terminal; the next block waits until its runtime is ready |
+//! | `repeat` | is typed again until it succeeds, because it shows the result of background work |
+//! | `file NAME` | is saved under that name |
+//! | `skip, REASON` | cannot run here |
 
-use anyhow::{Context, Result, ensure};
-use outrigger_tests::{Folder, Start, eventually, ports, tools};
-use serde_json::json;
-use std::{ffi::OsStr, fs};
+use anyhow::{Context, Result, bail, ensure};
+use nix::{
+    sys::signal::{Signal, killpg},
+    unistd::Pid,
+};
+use outrigger_tests::{
+    Folder, http, network, tools,
+    wait::{SOON, poll},
+};
+use std::{
+    env, fs,
+    os::unix::{fs::symlink, process::CommandExt},
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    thread,
+};
 
-/// The first fenced block of a language.
-fn block(page: &str, language: &str) -> Result<String> {
-    let text = fs::read_to_string(tools::root().join(page))?;
-    let opening = format!("```{language}\n");
-    let start = text.find(&opening).with_context(|| format!("{page} has no {language} block"))?;
-    let code = &text[start + opening.len()..];
-    let length = code.find("```").context("a block without an end")?;
-    Ok(code[..length].to_owned())
-}
+const RUNTIME: &str = "outrigger run -- sleep infinity";
+
+/// Variables last from block to block, and no process outlasts its block. Like a terminal's shell, this one waits for
+/// its command after a signal.
+const PRELUDE: &str = "\
+exec >>~/screen 2>&1; . ~/variables
+trap : TERM; trap 'export -p >~/variables; kill 0; wait' EXIT
+set -aev -o pipefail
+";
 
 #[test]
-fn the_app_of_the_first_page_works() -> Result<()> {
-    let folder = Folder::new("first-page")?;
-    folder.write("app.py", &block("docs/start.md", "python")?)?;
-    let python = tools::python()?;
-    let command = [python.as_os_str(), OsStr::new("app.py")];
-    // Without component files, so with the default components.
-    let node =
-        Start::run("shop", &command).app_port(ports::free()).within(folder.path()).ready()?;
-    let published = node.post("/v1.0/publish/pubsub/orders", &json!({ "id": 7 }))?;
-    ensure!(published.status == 204, "publishing answered {}", published.status);
-    eventually("the order in the store", || {
-        node.get("/v1.0/state/statestore/order-7")
-            .ok()
-            .filter(|answer| answer.json() == json!({ "id": 7 }))
+fn the_samples_work_as_typed() -> Result<()> {
+    let root = tools::root();
+    let mut pages = vec![root.join("README.md"), root.join("docs/start.md")];
+    for entry in fs::read_dir(root.join("docs/concepts"))? {
+        pages.push(entry?.path());
+    }
+    let failures: Vec<String> = thread::scope(|scope| {
+        let start = |page| scope.spawn(move || network::alone(|| read(page)));
+        let readers: Vec<_> = pages.iter().map(PathBuf::as_path).map(start).collect();
+        let results = readers.into_iter().map(|reader| reader.join().expect("no reader panics"));
+        results.filter_map(Result::err).map(|error| format!("{error:#}")).collect()
     });
-    let answer = node.post("/v1.0/invoke/shop/method/hello", &json!({ "n": 1 }))?;
-    ensure!(answer.json() == json!({ "you said": { "n": 1 } }), "{answer:?}");
+    ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
     Ok(())
+}
+
+/// Follows a page in a new home folder. A failure shows the screen.
+fn read(page: &Path) -> Result<()> {
+    let home = Folder::new("reader")?;
+    home.write(".curlrc", "fail-with-body\nno-progress-meter\n")?;
+    home.write("variables", "")?;
+    fs::create_dir(home.join("work"))?;
+    symlink(fs::canonicalize(tools::binary()?)?, home.join("outrigger"))?;
+    follow(&fs::read_to_string(page)?, &home).with_context(|| {
+        let screen = fs::read_to_string(home.join("screen")).unwrap_or_default();
+        format!("{}:\n{screen}", page.display())
+    })
+}
+
+fn follow(page: &str, home: &Folder) -> Result<()> {
+    let mut terminal = None;
+    let mut parts = page.split("\n```");
+    while let (Some(prose), Some(block)) = (parts.next(), parts.next()) {
+        if prose.replace('\n', " ").contains(RUNTIME) {
+            restart(&mut terminal, RUNTIME, home)?;
+        }
+        let (language, code) = block.split_once('\n').context("an empty block")?;
+        let mark = prose.lines().last().and_then(|line| line.strip_prefix("<!-- test: "));
+        let words: Vec<&str> = mark.unwrap_or_default().split_whitespace().collect();
+        let succeeds = || Shell::start(code, home).is_ok_and(Shell::succeeds);
+        match words[..] {
+            [] => ensure!(language != "sh" || succeeds(), "the last command failed"),
+            ["terminal", _] => restart(&mut terminal, code, home)?,
+            ["repeat", _] => poll(SOON, || succeeds().then_some(())).context("it never worked")?,
+            ["file", name, _] => fs::write(home.join("work").join(name), code)?,
+            ["skip,", ..] => {}
+            _ => bail!("unknown mark: {words:?}"),
+        }
+    }
+    Ok(())
+}
+
+fn restart(terminal: &mut Option<Shell>, code: &str, home: &Folder) -> Result<()> {
+    *terminal = None;
+    *terminal = Some(Shell::start(code, home)?);
+    let health = || http::Connection::open(3500)?.request("GET", "/v1.0/healthz", &[], b"");
+    poll(SOON, || health().ok().filter(|answer| answer.status == 204)).context("never ready")?;
+    Ok(())
+}
+
+/// A line, followed by the check that its comment asks for.
+fn checked(line: &str) -> String {
+    let (typed, failure, text) =
+        match (line.split_once("# prints "), line.split_once("# refused: ")) {
+            (Some((typed, text)), _) => (typed, "", text),
+            (_, Some((typed, text))) => (typed, "&& exit 1", text),
+            _ => return format!("{line}\n"),
+        };
+    format!("{typed} 2>&1 | tee ~/said {failure}; grep -qF -- '{text}' ~/said\n")
+}
+
+/// A block that runs in a process group of its own, which is stopped when this is dropped.
+struct Shell(Child);
+
+impl Shell {
+    fn start(code: &str, home: &Folder) -> Result<Self> {
+        let python = tools::python()?.with_file_name("");
+        let path = format!("{}:{}:{}", home.path().display(), python.display(), env::var("PATH")?);
+        let child = Command::new("bash")
+            .args(["-c", &(PRELUDE.to_owned() + &code.lines().map(checked).collect::<String>())])
+            .env_clear()
+            .env("HOME", home.path())
+            .env("PATH", path)
+            .current_dir(home.join("work"))
+            .stdin(Stdio::null())
+            .process_group(0)
+            .spawn()?;
+        Ok(Self(child))
+    }
+
+    fn succeeds(mut self) -> bool {
+        poll(SOON, || self.0.try_wait().ok().flatten()).is_some_and(|status| status.success())
+    }
+}
+
+impl Drop for Shell {
+    fn drop(&mut self) {
+        if let Ok(None) = self.0.try_wait() {
+            let _ = killpg(Pid::from_raw(self.0.id().cast_signed()), Signal::SIGTERM);
+            drop(self.0.wait());
+        }
+    }
 }

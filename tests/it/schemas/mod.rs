@@ -1,13 +1,13 @@
-//! The schema registry as people use it: with Confluent's serializers, the command line and the manual.
+//! The schema registry as people use it: with Confluent's serializers and the command line.
 
 mod apache;
 mod pairs;
 
-use crate::commands::{command, run, stdout_of};
+use crate::commands::{run, stdout_of};
 use anyhow::{Result, ensure};
 use outrigger_tests::{Start, servers::Redis, tools};
 use serde_json::{Value, json};
-use std::{fs, process::Command, thread, time::Duration};
+use std::{fs, thread, time::Duration};
 
 const REGISTRY: &str = "/v1.0-alpha1/schema-registry";
 
@@ -170,38 +170,6 @@ fn of_a_delete_and_a_new_reference_at_once_one_succeeds() -> Result<()> {
         let statuses = [deleted?.status, added?.status];
         ensure!(matches!(statuses, [200, 422] | [422, 200]), "{statuses:?}");
     }
-    Ok(())
-}
-
-/// Types every shell block of the page. A line that ends in `# refused: CODE` must fail with that code, and one that ends
-/// in `# prints TEXT` must print it.
-#[test]
-fn the_page_on_schemas_is_true() -> Result<()> {
-    let node = Start::sidecar("shop").ready()?;
-    let page = fs::read_to_string(tools::root().join("docs/concepts/schemas.md"))?;
-    let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
-    let mut script =
-        format!("set -e\noutrigger() {{ '{}' \"$@\"; }}\n", tools::binary()?.display());
-    for line in blocks.collect::<String>().replace("3500", &node.ports.http.to_string()).lines() {
-        script += &match (line.split_once("# refused: "), line.split_once("# prints ")) {
-            (Some((typed, code)), _) => {
-                format!("if {typed} 2>said; then exit 9; fi; grep -F '{code}' said\n")
-            }
-            (_, Some((typed, text))) => format!("{typed} | grep -F '{text}'\n"),
-            _ => format!("{line}\n"),
-        };
-    }
-    // The README's event is still accepted afterwards.
-    script += "outrigger publish pubsub orders '{\"id\": 7}'";
-    let terminal = command(&node, &[])?;
-    let variables = terminal.get_envs().filter_map(|(name, value)| Some((name, value?)));
-    let output = Command::new("sh")
-        .args(["-xc", &script])
-        .envs(variables)
-        .current_dir(node.home.path())
-        .output()?;
-    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{said}");
     Ok(())
 }
 
