@@ -72,6 +72,42 @@ async fn sentinels_that_are_gone_or_stale_are_passed_over() {
     assert_eq!(primary.cli(&["HGET", "a", "data"]).unwrap(), "2");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_silent_node_of_a_cluster_is_passed_over_and_its_successor_is_found() {
+    let servers = Redis::cluster().unwrap();
+    let hosts = Vec::from_iter(servers.iter().map(Redis::address)).join(",");
+    let entries = [
+        ("redisHost", &*hosts),
+        ("redisType", "cluster"),
+        ("readTimeout", "1s"),
+        ("writeTimeout", "1s"),
+        ("dialTimeout", "2s"),
+    ];
+    let running = open("state.redis", &entries);
+    set(&running, Set::new("b", "1")).await.unwrap();
+    let info = servers[0].cli(&["INFO", "server"]).unwrap();
+    let pid = info.lines().find_map(|line| line.strip_prefix("process_id:")?.trim().parse().ok());
+    let silent = Pid::from_raw(pid.unwrap());
+    kill(silent, Signal::SIGSTOP).unwrap();
+    let successor = servers[1].cli(&["CLUSTER", "MYID"]).unwrap();
+    for server in &servers[1..] {
+        server.cli(&["CONFIG", "SET", "cluster-require-full-coverage", "no"]).unwrap();
+        server.cli(&["CLUSTER", "SETSLOT", "3300", "NODE", &successor]).unwrap();
+    }
+    let saves = async |store| {
+        for _ in 0..20 {
+            if set(&store, Set::new("b", "2")).await.is_ok() {
+                return true;
+            }
+        }
+        false
+    };
+    let saved = tokio::join!(saves(running), saves(open("state.redis", &entries)));
+    kill(silent, Signal::SIGKILL).unwrap();
+    assert_eq!(saved, (true, true));
+    assert_eq!(servers[1].cli(&["HGET", "b", "data"]).unwrap(), "2");
+}
+
 #[tokio::test]
 #[ignore = "needs a JSON module for Valkey, whose file OUTRIGGER_REDIS_JSON names"]
 async fn documents_of_dapr_keep_their_etags_and_stay_documents() {

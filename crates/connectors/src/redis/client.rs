@@ -8,9 +8,10 @@
 //! | channels and key space notifications | [`RedisClient::pubsub`] |
 //!
 //! Commands are pipelined. The next command reconnects, and a failed connect is cached for a moment. With sentinels, a
-//! connection also ends when they name another primary.
+//! connection also ends when they name another primary. That to a [cluster](super::cluster) is replaced in the background.
 
 use super::{
+    cluster::KnownNodes,
     connection::Connection,
     fault::RedisFault,
     replication::is_read_only,
@@ -52,9 +53,10 @@ struct RedisClientInner {
     context: ConnectorContext,
     shared: ArcSwapOption<Shared>,
     /// Single flight for connecting, with the cached failure and its expiry.
-    connecting: Mutex<Option<(Mono, RedisFault)>>,
+    connecting: Arc<Mutex<Option<(Mono, RedisFault)>>>,
     connections: AtomicU64,
     sentinels: Option<Arc<Sentinels>>,
+    cluster_nodes: KnownNodes,
     /// Whether the component is known to write.
     writes: AtomicBool,
 }
@@ -94,9 +96,10 @@ impl RedisClient {
             target,
             context: context.clone(),
             shared: ArcSwapOption::empty(),
-            connecting: Mutex::default(),
+            connecting: Arc::default(),
             connections: AtomicU64::default(),
             sentinels,
+            cluster_nodes: KnownNodes::default(),
             writes: AtomicBool::default(),
         }))
     }
@@ -270,7 +273,7 @@ impl RedisClient {
     /// If connecting fails.
     pub async fn pubsub(&self) -> Result<PubSub, RedisFault> {
         let connecting = async {
-            let client = self.0.target.client(self.0.primary().await?.as_ref())?;
+            let client = self.0.target.client(self.0.server().await?.as_ref())?;
             with_resp2(&client)?.get_async_pubsub().await
         };
         self.connect_until(self.due(), connecting).await
@@ -374,8 +377,31 @@ impl RedisClient {
         }
         if !self.is_cluster() && (lost || moved) {
             self.0.forget(shared.number);
+        } else if lost || error.kind() == ErrorKind::ClusterConnectionNotFound {
+            self.replace(shared.number);
         }
         RedisFault::of(&self.0.target, error)
+    }
+
+    /// Replaces the connection `number` to a cluster, which serves the other shards meanwhile.
+    fn replace(&self, number: u64) {
+        let Ok(single_flight) = Arc::clone(&self.0.connecting).try_lock_owned() else { return };
+        if self.0.current().is_none_or(|current| current.number != number) {
+            return;
+        }
+        let client = self.clone();
+        let replacing = async move {
+            let inner = &*client.0;
+            let connecting = inner.connect(inner.target.response_timeout, None);
+            if let Ok((connection, primary)) = client.connect_until(client.due(), connecting).await
+            {
+                let number = inner.connections.fetch_add(1, Ordering::Relaxed);
+                inner.shared.store(Some(Arc::new(Shared { number, connection, primary })));
+            }
+            inner.context.world.sleep(FAILURE_TTL).await;
+            drop(single_flight);
+        };
+        drop(self.0.context.world.spawn("Redis Cluster", Box::pin(replacing)));
     }
 }
 
@@ -389,10 +415,13 @@ impl RedisClientInner {
             .then_some(shared)
     }
 
-    /// The primary, if there are sentinels to name it.
-    async fn primary(&self) -> RedisResult<Option<Address>> {
+    /// The primary that the sentinels name, or a node of the cluster that answers.
+    async fn server(&self) -> RedisResult<Option<Address>> {
         match &self.sentinels {
             Some(sentinels) => Box::pin(sentinels.primary()).await.map(Some),
+            None if self.target.kind == Kind::Cluster => {
+                Box::pin(self.cluster_nodes.first(&self.target)).await.map(Some)
+            }
             None => Ok(None),
         }
     }
@@ -403,11 +432,11 @@ impl RedisClientInner {
         response_timeout: Option<Duration>,
         shared: Option<(&RedisClient, u64)>,
     ) -> RedisResult<Connected> {
-        if self.target.kind == Kind::Cluster {
-            let cluster = self.target.cluster(response_timeout)?;
+        let primary = self.server().await?;
+        if let (Kind::Cluster, Some(seed)) = (&self.target.kind, &primary) {
+            let cluster = self.target.cluster(seed, response_timeout)?;
             return Ok((Connection::Cluster(cluster.get_async_connection().await?), None));
         }
-        let primary = self.primary().await?;
         let client = self.target.client(primary.as_ref())?;
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(None)

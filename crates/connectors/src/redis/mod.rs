@@ -4,6 +4,7 @@
 
 mod binding;
 pub mod client;
+mod cluster;
 mod configuration;
 mod connection;
 mod fault;

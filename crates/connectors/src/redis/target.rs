@@ -156,15 +156,19 @@ impl RedisTarget {
         }
     }
 
-    /// A client for all nodes of a cluster.
-    pub(super) fn cluster(&self, response_timeout: Option<Duration>) -> RedisResult<ClusterClient> {
-        let mut builder =
-            ClusterClientBuilder::new(self.addresses.iter().map(|one| self.node(one)))
-                .tcp_settings(tcp())
-                .retries(self.retries)
-                .connection_timeout(self.connect_timeout)
-                .response_timeout(response_timeout.unwrap_or(TIME_MAX))
-                .overall_response_timeout(response_timeout);
+    /// A client for all nodes of the cluster that `seed` belongs to.
+    pub(super) fn cluster(
+        &self,
+        seed: &Address,
+        response_timeout: Option<Duration>,
+    ) -> RedisResult<ClusterClient> {
+        let mut builder = ClusterClientBuilder::new([self.node(seed)])
+            .tcp_settings(tcp())
+            .retries(self.retries)
+            // Connecting must succeed in time although one node is silent.
+            .connection_timeout(self.connect_timeout / 2)
+            .response_timeout(response_timeout.unwrap_or(TIME_MAX))
+            .overall_response_timeout(response_timeout);
         if let Some(user) = &self.user {
             builder = builder.username(user);
         }
