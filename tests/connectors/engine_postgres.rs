@@ -6,14 +6,14 @@ use futures_util::{FutureExt, future::try_join_all};
 use outrigger_connectors::postgres::Server;
 use outrigger_engine_postgres::{Connect, OpenError, Postgres as Engine, Replication, Standby};
 use outrigger_engine_remote::{Opened, Shared};
-use outrigger_kernel::{Deadline, TokioWorld, Wall, World, within};
+use outrigger_kernel::{TokioWorld, Wall, World};
 use outrigger_keyspace::{
     CommitError, CommitId, KeyRange, KeySpace, Level, Transaction, Write, conformance::Suite,
 };
 use outrigger_tests::{Start, eventually, servers::Postgres};
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, AtomicU32, Ordering},
+    atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering},
 };
 
 /// Connections to a new schema.
@@ -27,7 +27,8 @@ fn schema(server: &Postgres) -> Result<Connect> {
 
 fn to(url: &str) -> Result<Connect> {
     let server = Server::read(url).map_err(anyhow::Error::msg)?;
-    Ok(Arc::new(move || server.connect()))
+    let world: Arc<dyn World> = TokioWorld::new();
+    Ok(Arc::new(move || server.connect(&world)))
 }
 
 async fn open(connect: &Connect, name: &str) -> Result<Arc<Engine>, OpenError> {
@@ -274,7 +275,9 @@ async fn a_failover_to_a_synchronous_standby_loses_nothing() -> Result<()> {
         standby.sql("postgres", "select pg_promote()").map(drop)
     })
     .await?;
-    assert_eq!(state().await?, Replication { standby: Standby::NotRequired, lost_commits: 0 });
+    let intact =
+        Replication { standby: Standby::NotRequired, lost_commits: 0, may_have_lost: false };
+    assert_eq!(state().await?, intact);
     Ok(())
 }
 
@@ -314,6 +317,32 @@ async fn commits_lost_by_an_asynchronous_standby_are_counted() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_commits_are_counted_although_another_holder_comes_first() -> Result<()> {
+    let (mut primary, world) = (Postgres::start()?, TokioWorld::new());
+    let port = Arc::new(AtomicU16::new(primary.port));
+    let leads_to = Arc::clone(&port);
+    let connect: Connect = Arc::new(move || at(&[leads_to.load(Ordering::Relaxed)]).unwrap()());
+    let old = open(&connect, "old").await?;
+    let mut standby = primary.standby()?;
+    until(&primary, "select count(*) = 1 from pg_stat_replication");
+    standby.kill();
+    until(&primary, "select count(*) = 0 from pg_stat_replication");
+    try_join_all((0..7).map(|_| add(&old))).await?;
+    primary.kill();
+    standby.restart()?;
+    standby.sql("postgres", "select pg_promote()")?;
+    standby.sql("postgres", "update outrigger_head set until_ms = 0")?;
+
+    let promoted = at(&[standby.port])?;
+    let _new = open(&promoted, "new").await?;
+    ensure!(Replication::read(&promoted, &*world).await?.may_have_lost);
+    port.store(standby.port, Ordering::Relaxed);
+    old.failure().await;
+    assert_eq!(Replication::read(&promoted, &*world).await?.lost_commits, 7);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_process_reads_a_snapshot_while_commits_go_on() -> Result<()> {
     let engine = open(&schema(Postgres::shared()?)?, "one").await?;
     let (folder, held) = (outrigger_tests::Folder::new("shared")?, Arc::clone(&engine));
@@ -330,13 +359,16 @@ async fn another_process_reads_a_snapshot_while_commits_go_on() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_host_that_has_failed_is_not_tried_for_every_connection() -> Result<()> {
-    let failing = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-    let connect = at(&[failing.local_addr()?.port(), Postgres::shared()?.port])?;
-    let (connected, ()) = tokio::join!(connect(), failing.accept().map(drop));
-    drop(connected?);
-    // From here on, it takes connections and never answers.
-    let (world, soon) = (TokioWorld::new(), std::time::Duration::from_secs(20));
-    drop(within(&*world, Deadline::after(&*world, soon), connect()).await??);
+async fn a_silent_host_is_passed_over_and_not_tried_for_every_connection() -> Result<()> {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
+    silent.set_nonblocking(true)?;
+    let (first, second) = (silent.local_addr()?, Postgres::shared()?.port);
+    let connect = to(&format!(
+        "postgres://postgres@{first},localhost:{second}/postgres?sslmode=disable&connect_timeout=2"
+    ))?;
+    drop(connect().await?);
+    ensure!(std::iter::from_fn(|| silent.accept().ok()).count() > 0);
+    drop(connect().await?);
+    ensure!(silent.accept().is_err());
     Ok(())
 }

@@ -52,6 +52,8 @@ pub(crate) struct Committer {
     /// The batch that was sent and not confirmed. It is only ever resent unchanged, since the first copy may still
     /// arrive.
     in_doubt: Option<Decided>,
+    /// The revision at which this holder began.
+    first_revision: u64,
     /// The last commit in the database.
     last: Committed,
     renewed: Mono,
@@ -87,6 +89,7 @@ impl Committer {
             sequencer,
             is_stale: false,
             in_doubt: None,
+            first_revision: last.revision,
             last,
             renewed,
             shared,
@@ -255,9 +258,11 @@ impl Committer {
         // As a write, this waits for a transaction still in progress, and until a synchronous standby has the state it
         // reads.
         let claim: [Parameter<'_>; 2] = [(&self.epoch, Type::INT8), (&self.name, Type::TEXT)];
-        let head = holder::claim(&client, schema::RECLAIM, &claim)
-            .await?
-            .ok_or(AttemptFailure::Replaced)?;
+        let Some(head) = holder::claim(&client, schema::RECLAIM, &claim).await? else {
+            replication::report_loss_to_successor(&client, self.first_revision..self.last.revision)
+                .await;
+            return Err(AttemptFailure::Replaced);
+        };
         let (found, timeline) = (unsigned(head.get(0)), holder::timeline(&client).await?);
         if found < self.last.revision {
             replication::report_loss(&client, found, self.last.revision).await;

@@ -3,6 +3,7 @@
 use crate::{
     Connect, Standby,
     connection::{self, message_of},
+    replication::report_failover,
     schema::{self, Parameter, ms, signed, unsigned},
 };
 use bytes::Bytes;
@@ -124,12 +125,10 @@ pub(crate) async fn hold(
     if let Some(warning) = warning {
         tracing::warn!("{warning}");
     }
-    if !last_timeline.is_empty() && last_timeline != timeline {
-        tracing::warn!(
-            "PostgreSQL has failed over while no runtime held it; whether commits were lost is unknown"
-        );
-    }
     let last = Committed { revision: unsigned(row.get(1)), time: Wall(unsigned(row.get(2))) };
+    if !last_timeline.is_empty() && last_timeline != timeline {
+        report_failover(&client, last.revision.saturating_sub(schema::REVISION_GAP)).await;
+    }
     let sequencer = sequencer(&client, last, &**world).await?;
     Ok(Held { client, epoch: row.get(0), last, has_long: row.get(3), sequencer })
 }

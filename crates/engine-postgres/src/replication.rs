@@ -2,10 +2,11 @@
 
 use crate::{
     Connect, OpenError, connection,
-    schema::{self, unsigned},
+    schema::{self, Parameter, signed, unsigned},
 };
 use outrigger_kernel::World;
-use tokio_postgres::{Client, Error};
+use std::ops::Range;
+use tokio_postgres::{Client, Error, types::Type};
 
 /// Whether commits reach a standby before they are acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +53,8 @@ pub struct Replication {
     pub standby: Standby,
     /// Acknowledged commits that the database has lost in the last seven days.
     pub lost_commits: u64,
+    /// Whether it has failed over in that time while its holder changed, so that more may be lost.
+    pub may_have_lost: bool,
 }
 
 impl Replication {
@@ -61,11 +64,12 @@ impl Replication {
     /// If the server is unreachable, or returns an error.
     pub async fn read(connect: &Connect, world: &dyn World) -> Result<Self, OpenError> {
         let client = connection::open(connect, world).await?;
-        let mut lost_commits = 0;
+        let (mut lost_commits, mut may_have_lost) = (0, false);
         if schema::has_table(&client, "outrigger_loss").await? {
-            lost_commits = unsigned(client.query_typed_one(schema::LOST, &[]).await?.get(0));
+            let row = client.query_typed_one(schema::LOST, &[]).await?;
+            (lost_commits, may_have_lost) = (unsigned(row.get(0)), row.get(1));
         }
-        Ok(Self { standby: Standby::of(&client).await?, lost_commits })
+        Ok(Self { standby: Standby::of(&client).await?, lost_commits, may_have_lost })
     }
 }
 
@@ -77,8 +81,31 @@ pub(crate) async fn report_loss(client: &Client, found: u64, acknowledged: u64) 
         lost_commits,
         "PostgreSQL has lost acknowledged commits, as after a failover to an asynchronous standby"
     );
-    if let Err(error) = client.batch_execute(&schema::record_loss(acknowledged, lost_commits)).await
+    record(client, acknowledged, lost_commits).await;
+}
+
+/// Logs and records that a new holder has `found` the database at this revision, and on another timeline than the last one.
+pub(crate) async fn report_failover(client: &Client, found: u64) {
+    tracing::warn!(
+        "PostgreSQL has failed over while no runtime held it; whether commits were lost is unknown"
+    );
+    record(client, found, 0).await;
+}
+
+/// On a holder that was replaced, and has acknowledged the revisions `own`: reports those that its successor did not find.
+pub(crate) async fn report_loss_to_successor(client: &Client, own: Range<u64>) {
+    let values: [Parameter<'_>; 2] =
+        [(&signed(own.start), Type::INT8), (&signed(own.end), Type::INT8)];
+    // Without a failover there may be no table.
+    if let Ok(row) = client.query_typed_one(schema::FOUND_AFTER_FAILOVER, &values).await
+        && let Ok(found) = row.try_get(0)
     {
+        report_loss(client, unsigned(found), own.end).await;
+    }
+}
+
+async fn record(client: &Client, revision: u64, commits: u64) {
+    if let Err(error) = client.batch_execute(&schema::record_loss(revision, commits)).await {
         tracing::warn!(
             error = connection::message_of(&error),
             "the loss is not recorded in the database"

@@ -6,7 +6,7 @@
 //! | `outrigger_entry` | the map |
 //! | `outrigger_long_entry` | entries whose keys are too long for an index |
 //! | `outrigger_names` | the ids of the commits of the last minute, a row for each transaction |
-//! | `outrigger_loss` | a row for each time that acknowledged commits were lost; made with the first |
+//! | `outrigger_loss` | a row for each time that acknowledged commits were lost, or with 0 commits may have been; made with the first |
 //!
 //! No statement is prepared by name and no setting outlives its transaction, so that poolers in transaction mode work.
 
@@ -96,7 +96,12 @@ pub(crate) fn record_loss(revision: u64, commits: u64) -> String {
     )
 }
 
-pub(crate) const LOST: &str = "SELECT coalesce(sum(commits), 0)::bigint FROM outrigger_loss WHERE noticed > now() - interval '7 days'";
+pub(crate) const LOST: &str = "
+SELECT coalesce(sum(commits), 0)::bigint, coalesce(bool_or(commits = 0), false) FROM outrigger_loss
+WHERE noticed > now() - interval '7 days'";
+
+/// The revision between `$1` and `$2` at which a new holder found the database after a failover.
+pub(crate) const FOUND_AFTER_FAILOVER: &str = "SELECT min(revision) FROM outrigger_loss WHERE commits = 0 AND revision >= $1 AND revision < $2";
 
 pub(crate) const IS_FREE: &str = "
 SELECT until_ms < (extract(epoch FROM clock_timestamp()) * 1000)::bigint

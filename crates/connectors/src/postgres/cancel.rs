@@ -70,7 +70,9 @@ impl PostgresClient {
             drop(self.context().world.spawn("PostgreSQL request to cancel", Box::pin(requests)));
         }
         let (world, _ending) = (&*self.context().world, ended.drop_guard());
-        within(world, Deadline::after(world, CANCEL_WITHIN), work).await.ok()
+        let ended = within(world, Deadline::after(world, CANCEL_WITHIN), work).await;
+        // The server is silent, so each other connection to it would time out as well.
+        ended.inspect_err(|_| self.close_unused()).ok()
     }
 
     /// Cancels the statements that nobody waits for any more, and closes their connection.

@@ -13,12 +13,14 @@
 use super::{
     cancel::Abandoned,
     fault::{PostgresFault, READ_ONLY},
+    hosts::InTurn,
     lease::Lease,
     target::PostgresTarget,
 };
-use crate::{CONNECT_WITHIN, ConnectorContext};
+use crate::ConnectorContext;
 use deadpool_postgres::{
-    ManagerConfig, Object, Pool, PoolError, RecyclingMethod, Runtime, StatementCache, TimeoutType,
+    ConfigConnectImpl, ManagerConfig, Object, Pool, PoolError, RecyclingMethod, Runtime,
+    StatementCache, TimeoutType,
 };
 use outrigger_kernel::{Deadline, Mono, TaskHandle, within};
 use outrigger_resources::{Issue, Settings};
@@ -33,7 +35,8 @@ use std::{
 };
 use tokio::sync::mpsc;
 use tokio_postgres::{
-    AsyncMessage, Error, Row,
+    AsyncMessage, Client, Config, Error, Row, Socket,
+    tls::MakeTlsConnect,
     types::{ToSql, Type},
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -48,6 +51,9 @@ const IS_READ_ONLY: &str = "SELECT current_setting('transaction_read_only') = 'o
 
 /// Values for the parameters `$1`, `$2` and so on of a statement.
 pub(super) type Values<'a> = &'a [&'a (dyn ToSql + Sync)];
+
+type Connection =
+    tokio_postgres::Connection<Socket, <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream>;
 
 /// A client for a component's server. Cheap to clone; clones share the connections.
 #[derive(Clone)]
@@ -88,12 +94,15 @@ impl PostgresClient {
         let target = PostgresTarget::read(settings, context.origin())?;
         let tls = MakeRustlsConnect::new(target.tls.clone());
         let config = ManagerConfig { recycling_method: RecyclingMethod::Fast };
-        let manager = deadpool_postgres::Manager::from_config(target.config.clone(), tls, config);
+        let connect =
+            InTurn(target.hosts.clone(), ConfigConnectImpl { tls }, Arc::clone(&context.world));
+        let manager =
+            deadpool_postgres::Manager::from_connect(target.config.clone(), connect, config);
         let pool = Pool::builder(manager)
             .max_size(target.connections)
             .runtime(Runtime::Tokio1)
             .wait_timeout(Some(target.request_timeout))
-            .create_timeout(Some(CONNECT_WITHIN))
+            .create_timeout(Some(target.hosts.patience()))
             .build()
             .map_err(|error| settings.unusable("connectionString", &error.to_string()))?;
         let (reader, failure) = (Mutex::default(), Mutex::default());
@@ -132,17 +141,24 @@ impl PostgresClient {
 
     /// Whether the server is read-only.
     async fn ping(&self) -> Result<bool, PostgresFault> {
-        let PostgresClientInner { target, pool, .. } = &*self.0;
+        let pool = &self.0.pool;
         let status = pool.status();
         if pool.is_closed() {
             Ok(false)
         } else if status.available == 0 && status.size >= status.max_size {
             // Long statements may hold every connection of a healthy server.
-            let connected = target.config.connect(MakeRustlsConnect::new(target.tls.clone())).await;
-            connected.map(|_| false).map_err(|error| self.explain(&error))
+            self.connect().await.map(|_| false).map_err(|error| self.explain(&error))
         } else {
             self.lease(self.due()).await?.holds(IS_READ_ONLY).await
         }
+    }
+
+    /// A connection outside the pool.
+    async fn connect(&self) -> Result<(Client, Connection), Error> {
+        let PostgresClientInner { target, context, .. } = &*self.0;
+        let tls = MakeRustlsConnect::new(target.tls.clone());
+        let connect = async |config: Config| config.connect(tls.clone()).await;
+        target.hosts.connect(&*context.world, connect).await
     }
 
     /// The result of a ping that has asked whether the server is read-only.
@@ -158,6 +174,11 @@ impl PostgresClient {
     /// Closes the idle connections to a server that refuses writes. After a failover its name may stand for another.
     pub(super) fn found_read_only(&self) {
         self.0.writes.store(true, Ordering::Relaxed);
+        self.close_unused();
+    }
+
+    /// Closes all connections that are not in use.
+    pub(super) fn close_unused(&self) {
         *self.shared() = None;
         self.0.pool.retain(|_, _| false);
     }
@@ -320,8 +341,7 @@ impl PostgresClient {
         let PostgresClientInner { target, context, .. } = &*self.0;
         let (sender, payloads) = mpsc::channel(NOTIFICATIONS);
         let opening = async {
-            let tls = MakeRustlsConnect::new(target.tls.clone());
-            let (client, mut connection) = target.config.connect(tls).await?;
+            let (client, mut connection) = self.connect().await?;
             let receiving = async move {
                 while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
                     if let AsyncMessage::Notification(notification) = message
@@ -336,7 +356,7 @@ impl PostgresClient {
             notifications._client.batch_execute(&format!("LISTEN {channel}")).await?;
             Ok(notifications)
         };
-        let due = Deadline::after(&*context.world, CONNECT_WITHIN);
+        let due = Deadline::after(&*context.world, target.hosts.patience());
         let opened = within(&*context.world, due, opening).await;
         let opened =
             opened.map_err(|_| PostgresFault::timeout(target, "did not answer in time", false))?;

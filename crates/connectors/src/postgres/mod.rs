@@ -19,6 +19,7 @@ mod client;
 mod columns;
 mod configuration;
 mod fault;
+mod hosts;
 mod lease;
 mod outbox;
 mod server;

@@ -160,7 +160,9 @@ impl Outbox {
         };
         if rows.is_empty() {
             lease.commit("").await?;
-            return Ok(if has_lock { POLL } else { self.lease_time() / 10 });
+            // A proxy that cannot keep prepared statements passes no notifications either.
+            let is_notified = has_lock && self.client.prepares();
+            return Ok(if is_notified { POLL } else { self.lease_time() / 10 });
         }
         // A batch ends long before the lease could, so a runtime that was paused does not go on with it.
         let end = Deadline::after(world, self.lease_time() / 10);

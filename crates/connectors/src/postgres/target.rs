@@ -2,7 +2,10 @@
 //!
 //! A connection string is a URL or a list of `key=value`; separate entries, such as `host`, override it.
 
-use super::tls::{self, Check, Files};
+use super::{
+    hosts::Hosts,
+    tls::{self, Check, Files},
+};
 use crate::CONNECT_WITHIN;
 use outrigger_resources::{Issue, Settings, spellings};
 use percent_encoding::percent_decode_str;
@@ -60,6 +63,7 @@ const IGNORED_KEYS: [&str; 14] = [
 #[derive(Clone)]
 pub(super) struct PostgresTarget {
     pub(super) config: Config,
+    pub(super) hosts: Hosts,
     pub(super) tls: ClientConfig,
     /// The addresses, for messages.
     pub(super) place: String,
@@ -112,8 +116,10 @@ impl PostgresTarget {
         let in_string = params.get("pool_max_conns").and_then(|count| count.parse().ok());
         let connections = settings.integer("maxConns", 0..=1_000)?.filter(|count| *count > 0);
         let connections = connections.or(in_string).unwrap_or(CONNECTIONS);
+        let given = params.clone();
         let (config, tls) = driver(&mut params).map_err(|why| settings.unusable(name, &why))?;
         Ok(Self {
+            hosts: Hosts::of(&config, &given).map_err(|why| settings.unusable(name, &why))?,
             place: place(&params),
             origin,
             user: config.get_user().unwrap_or_default().to_owned(),

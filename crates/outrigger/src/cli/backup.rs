@@ -163,7 +163,7 @@ pub(super) async fn restore(args: RestoreArgs, context: Context) -> Outcome {
         named => named,
     };
     let (restored, field, destination) = if let Some(url) = url {
-        let database = postgres::Database::read(&url)?;
+        let database = postgres::Database::read(&url, &context)?;
         (database.restore(unpack, &context).await?, "store", database.destination)
     } else {
         let data = args.data.folder(&context)?;

@@ -299,8 +299,8 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
 async fn database(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
     let group = "PostgreSQL";
     let Some(Ok(store)) = StoreDatabase::of(layers, &context.environment) else { return };
-    let query = async { postgres::Database::read(&store.url)?.replication(context).await };
-    let Replication { standby, lost_commits } = match query.await {
+    let query = async { postgres::Database::read(&store.url, context)?.replication(context).await };
+    let Replication { standby, lost_commits, may_have_lost } = match query.await {
         Ok(replication) => replication,
         Err(failure) => return findings.push(failed(group, "the database answers", failure)),
     };
@@ -310,11 +310,12 @@ async fn database(layers: &Layers, context: &Context, findings: &mut Vec<Finding
         Standby::Disconnected => failed(group, check, hint),
         Standby::Synchronous | Standby::NotRequired => warn_if_hint(group, check, hint),
     });
-    let hint = format!(
-        "{lost_commits} acknowledged commits were lost; the table outrigger_loss says when"
-    );
-    let check = "no loss of commits was recorded in the last 7 days";
-    findings.push(warn_if_hint(group, check, if lost_commits > 0 { &hint } else { "" }));
+    let hint = match lost_commits {
+        0 if may_have_lost => "the server failed over while the holder changed; unless the new primary was a synchronous standby, commits may be lost. The table outrigger_loss says when".to_owned(),
+        0 => String::new(),
+        _ => format!("{lost_commits} acknowledged commits were lost; the table outrigger_loss says when"),
+    };
+    findings.push(warn_if_hint(group, "no loss of commits was recorded in the last 7 days", hint));
 }
 
 fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {

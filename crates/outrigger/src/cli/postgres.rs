@@ -18,7 +18,8 @@ pub(super) struct Database {
 }
 
 impl Database {
-    pub(super) fn read(url: &str) -> Result<Self, Failure> {
+    pub(super) fn read(url: &str, context: &Context) -> Result<Self, Failure> {
+        let world = Arc::clone(&context.world) as _;
         let server = Server::read(url).map_err(|why| {
             Failure::new(
                 "OUTR-0001",
@@ -31,7 +32,7 @@ impl Database {
         })?;
         Ok(Self {
             destination: server.place().to_owned(),
-            connect: Arc::new(move || server.connect()),
+            connect: Arc::new(move || server.connect(&world)),
         })
     }
 

@@ -374,8 +374,8 @@ async fn open_postgres(
 ) -> Result<Engine, Refused> {
     let host = nix::unistd::gethostname().unwrap_or_default();
     let name = format!("process {} of the host {}", std::process::id(), host.display());
-    let connects = server.clone();
-    let connect = Arc::new(move || connects.connect());
+    let connects = (server.clone(), Arc::clone(world));
+    let connect = Arc::new(move || connects.0.connect(&connects.1));
     let opened = Postgres::open(connect, &name, Arc::clone(world)).await;
     let engine = match opened {
         Ok(engine) => engine,

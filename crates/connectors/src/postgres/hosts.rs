@@ -1,0 +1,130 @@
+//! The hosts of a connection string, which are tried in turn. The driver would wait for ever for one that accepts the connection
+//! and then says nothing.
+
+use super::target::driver;
+use crate::CONNECT_WITHIN;
+use deadpool_postgres::{ConfigConnectImpl, Connect};
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use tokio::task::JoinHandle;
+use tokio_postgres::{
+    Client, Config, Error,
+    config::{Host, TargetSessionAttrs},
+};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+/// Lets the driver report a TCP connection that times out, before its host is given up.
+const MARGIN: Duration = Duration::from_millis(100);
+
+#[derive(Clone)]
+pub(super) struct Hosts {
+    /// One for each host.
+    configs: Arc<[Config]>,
+    /// The one to try first. Where only the primary will do, it is the last one reached: a silent host would delay every
+    /// connection.
+    first: Arc<AtomicUsize>,
+}
+
+impl Hosts {
+    /// The hosts of `config`, which was made from `params`.
+    pub(super) fn of(config: &Config, params: &BTreeMap<String, String>) -> Result<Self, String> {
+        let configs = match config.get_hosts().len().max(config.get_hostaddrs().len()) {
+            0 | 1 => Arc::from([config.clone()]),
+            count => (0..count)
+                .map(|at| Ok(driver(&mut of_host(params, at))?.0))
+                .collect::<Result<_, String>>()?,
+        };
+        Ok(Self { configs, first: Arc::default() })
+    }
+
+    /// How long it may take to try them all.
+    pub(super) fn patience(&self) -> Duration {
+        self.configs.iter().map(timeout).sum::<Duration>().max(CONNECT_WITHIN)
+    }
+
+    /// Calls `connect` for one host after the other. While all are silent, it does not end.
+    pub(super) async fn connect<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        world: &dyn World,
+        connect: impl Fn(Config) -> F,
+    ) -> Result<T, Error> {
+        let attempt = |at: usize| {
+            let connect = &connect;
+            Box::pin(async move { connect(resolved(&self.configs[at], world).await).await })
+        };
+        if self.configs.len() == 1 {
+            return attempt(0).await;
+        }
+        let (first, count) = (self.first.load(Relaxed), self.configs.len());
+        loop {
+            let mut failure = None;
+            for at in (first..first + count).map(|at| at % count) {
+                let config = &self.configs[at];
+                match within(world, Deadline::after(world, timeout(config)), attempt(at)).await {
+                    Ok(Ok(connected)) => {
+                        if config.get_target_session_attrs() == TargetSessionAttrs::ReadWrite {
+                            self.first.store(at, Relaxed);
+                        }
+                        return Ok(connected);
+                    }
+                    Ok(Err(error)) => failure = Some(error),
+                    Err(_) => {}
+                }
+            }
+            failure.map_or(Ok(()), Err)?;
+        }
+    }
+}
+
+/// Makes the connections of a pool.
+pub(super) struct InTurn(
+    pub(super) Hosts,
+    pub(super) ConfigConnectImpl<MakeRustlsConnect>,
+    pub(super) Arc<dyn World>,
+);
+
+impl Connect for InTurn {
+    fn connect(&self, _: &Config) -> BoxFuture<'_, Result<(Client, JoinHandle<()>), Error>> {
+        let Self(hosts, one, world) = self;
+        Box::pin(hosts.connect(&**world, move |config| one.connect(&config)))
+    }
+}
+
+/// `config` with the addresses of its host, which are the last known ones while the name server is away.
+async fn resolved(config: &Config, world: &dyn World) -> Config {
+    let mut resolved = config.clone();
+    if let ([Host::Tcp(name)], []) = (config.get_hosts(), config.get_hostaddrs())
+        // After a failure the driver looks again, and reports its own.
+        && let Ok(addresses) = outrigger_calls::resolve(name, 0, world).await
+    {
+        for (index, address) in addresses.iter().enumerate() {
+            if index > 0 {
+                resolved.host(name);
+            }
+            resolved.hostaddr(address.ip());
+        }
+    }
+    resolved
+}
+
+fn timeout(config: &Config) -> Duration {
+    config.get_connect_timeout().map_or(CONNECT_WITHIN, |time| *time).saturating_add(MARGIN)
+}
+
+/// `params` with only the host number `at`. A single port is that of all hosts.
+fn of_host(params: &BTreeMap<String, String>, at: usize) -> BTreeMap<String, String> {
+    let mut params = params.clone();
+    for key in ["host", "hostaddr", "port"] {
+        if let Some(list) = params.get_mut(key) {
+            *list = list.split(',').nth(at).unwrap_or(list).to_owned();
+        }
+    }
+    params
+}
