@@ -209,8 +209,8 @@ fn recover(
 }
 
 fn no_leader() -> Failure {
-    Failure::new("OUTR-0038", Exit::Unavailable, "the cluster has no leader")
-        .help("start the nodes that do not answer; if most are lost for good, see `outrigger cluster recover --help`")
+    Failure::new("OUTR-0038", Exit::Unavailable, "the cluster has no leader that answers")
+        .help("make sure that this machine reaches the nodes, and start those that are down; if most are lost for good, see `outrigger cluster recover --help`")
 }
 
 fn failed(why: impl Display) -> Failure {

@@ -112,9 +112,12 @@ pub(crate) async fn status_of(
     address: &str,
     world: &dyn World,
 ) -> io::Result<Option<NodeStatus>> {
-    let request =
-        within(world, Deadline::after(world, STATUS_TIMEOUT), raft::status(client, address));
-    request.await.map_err(|_| io::ErrorKind::TimedOut)?
+    let until = Deadline::after(world, STATUS_TIMEOUT);
+    let is_silent = |_| io::Error::other("the name server does not answer");
+    within(world, until, resolve(address, world)).await.map_err(is_silent)??;
+    within(world, until, raft::status(client, address))
+        .await
+        .map_err(|_| io::ErrorKind::TimedOut)?
 }
 
 /// The id of the cluster that the other nodes belong to. `None` if this node `may_found` a cluster and all others
