@@ -23,7 +23,15 @@ impl Json {
         });
         let others = ReferencedSchemas(others.collect::<Result<_, String>>()?);
         let validator = jsonschema::options().with_retriever(others.clone()).build(&schema);
-        let values = canonical::options().with_retriever(others).canonicalize(&schema);
+        let canonicalize = |schema: &Value| {
+            canonical::options().with_retriever(others.clone()).canonicalize(schema)
+        };
+        let mut values = canonicalize(&schema);
+        if !referenced.is_empty() {
+            // The library compares only schemas that agree on what a URI stands for, and two versions need not. Written
+            // out, a schema has those that it refers to as definitions of its own, which may differ.
+            values = values.and_then(|values| canonicalize(&values.to_json_schema()));
+        }
         Ok(Self {
             validator: validator.map_err(|error| error.to_string())?,
             values: values.map_err(|error| error.to_string()),
@@ -77,7 +85,9 @@ impl Retrieve for ReferencedSchemas {
         let is_named = |name: &str| {
             uri.strip_suffix(name).is_some_and(|base| base.is_empty() || base.ends_with('/'))
         };
-        let found = self.0.iter().find(|(name, _)| is_named(name));
+        let found = self.0.iter().filter(|(name, _)| is_named(name));
+        // `a.json` is also the end of `b/a.json`.
+        let found = found.max_by_key(|(name, _)| name.len());
         found.map(|(_, schema)| schema.clone()).ok_or_else(|| {
             format!("{uri} is not among the references; nothing is fetched from elsewhere").into()
         })
