@@ -21,6 +21,8 @@ use tokio::sync::{Mutex, watch};
 const RECONNECT_DELAY_MAX: Duration = Duration::from_millis(500);
 /// How long a call waits for a connection that was lost.
 const RECONNECT_WAIT: Duration = Duration::from_secs(2);
+/// How long a call then waits to learn why the connection does not come back.
+const DIAGNOSIS_WAIT: Duration = Duration::from_secs(1);
 /// The silence after which the server is pinged. After three of these, the connection counts as lost.
 const PING_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a failed connect is cached.
@@ -39,6 +41,8 @@ pub(super) struct NatsServer {
     connection: OnceLock<NatsConnection>,
     /// Single flight for connecting, with the cached failure and its expiry.
     connecting: Mutex<Option<(Mono, String)>>,
+    /// The last failure to reconnect that was logged, with the count of disconnects at that time.
+    logged: Mutex<Option<(u64, String)>>,
 }
 
 /// A connection.
@@ -118,6 +122,7 @@ impl NatsServer {
             domain: settings.text("domain").map(str::to_owned),
             connection: OnceLock::new(),
             connecting: Mutex::default(),
+            logged: Mutex::default(),
         })
     }
 
@@ -139,10 +144,7 @@ impl NatsServer {
             }
             while connection.client.connection_state() != State::Connected {
                 if until.expired(self.world.mono()) {
-                    return Err(self.with_origin(&format!(
-                        "NATS at {} is not there: start it, or check natsURL",
-                        self.endpoints()
-                    )));
+                    return Err(Box::pin(self.why_disconnected(connection)).await);
                 }
                 self.world.sleep(Duration::from_millis(20)).await;
             }
@@ -166,6 +168,32 @@ impl NatsServer {
                 Err(error)
             }
         }
+    }
+
+    /// Why the client fails to reconnect. It does not tell, so this makes an attempt of its own. Each cause of an outage
+    /// is logged once.
+    async fn why_disconnected(&self, connection: &NatsConnection) -> String {
+        let attempt = async {
+            let mut last_failure = self.connecting.lock().await;
+            if let Some((until, error)) = &*last_failure
+                && self.world.mono() < *until
+            {
+                return Some(error.clone());
+            }
+            let error = self.with_origin(&Box::pin(self.connect()).await.err()?);
+            *last_failure = Some((self.world.mono().plus(FAILURE_TTL), error.clone()));
+            Some(error)
+        };
+        let due = Deadline::after(&*self.world, DIAGNOSIS_WAIT);
+        let Ok(Some(error)) = within(&*self.world, due, attempt).await else {
+            let endpoints = self.endpoints();
+            return self.with_origin(&format!("NATS at {endpoints} did not answer in time"));
+        };
+        let failure = (*connection.disconnects.borrow(), error.clone());
+        if self.logged.lock().await.replace(failure.clone()) != Some(failure) {
+            tracing::warn!(error, "cannot reconnect to NATS; retrying");
+        }
+        error
     }
 
     /// The size of the largest message with its headers, if the server has ever been reached.
@@ -242,5 +270,52 @@ fn describe(error: &ConnectError) -> String {
         }
         _ if cause.is_empty() => format!("cannot be reached: {error}"),
         _ => format!("cannot be reached: {cause}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ConnectOptions, Duration, Mutex, NatsServer, OnceLock, State};
+    use outrigger_sim::SimWorld;
+    use tokio::{
+        io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+        net::{TcpListener, TcpStream},
+    };
+
+    /// Answers the next login with `answer`.
+    async fn log_in(listener: &TcpListener, answer: &[u8]) -> std::io::Result<TcpStream> {
+        let mut stream = listener.accept().await?.0;
+        stream.write_all(b"INFO {}\r\n").await?;
+        let mut lines = BufReader::new(&mut stream).lines();
+        while lines.next_line().await?.is_some_and(|line| line != "PING") {}
+        stream.write_all(answer).await?;
+        Ok(stream)
+    }
+
+    #[tokio::test]
+    async fn a_login_that_is_revoked_is_named_as_the_cause() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = NatsServer {
+            world: SimWorld::new(1),
+            origin: String::new(),
+            addresses: vec![listener.local_addr().unwrap().to_string().parse().unwrap()],
+            options: ConnectOptions::new().reconnect_delay_callback(|_| Duration::from_millis(20)),
+            prefix: None,
+            domain: None,
+            connection: OnceLock::new(),
+            connecting: Mutex::default(),
+            logged: Mutex::default(),
+        };
+        let (connection, stream) =
+            tokio::join!(server.connection(), log_in(&listener, b"PONG\r\n"));
+        drop(stream);
+        let refuse = async || drop(log_in(&listener, b"-ERR 'Authorization Violation'\r\n").await);
+        refuse().await;
+        assert_ne!(connection.unwrap().client.connection_state(), State::Connected);
+        let error = tokio::select! {
+            outcome = server.connection() => outcome.err().unwrap(),
+            error = async { loop { refuse().await } } => error,
+        };
+        assert!(error.contains("refuses the login"), "{error}");
     }
 }

@@ -17,6 +17,9 @@ use tracing_subscriber::{EnvFilter, Layer, layer::SubscriberExt, util::Subscribe
 /// Events of this target are for the user at the terminal: `run` shows them whatever the level.
 pub(crate) const NOTICE: &str = "outrigger::notice";
 
+/// These log every failed attempt to connect; our own crates report a failure once.
+const SILENCED: &str = "openraft=off,async_nats::connector=off";
+
 /// The format of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LineFormat {
@@ -129,7 +132,7 @@ pub(crate) fn directives(level: &str) -> String {
         other => other,
     };
     if level.contains([',', '=']) || matches!(level, "off" | "error") {
-        return format!("openraft=off,{level},{NOTICE}=info");
+        return format!("{SILENCED},{level},{NOTICE}=info");
     }
     let libraries = if level == "trace" { "info" } else { "warn" };
     let ours = [
@@ -146,15 +149,15 @@ pub(crate) fn directives(level: &str) -> String {
         "outrigger_state",
         "dapr",
     ];
-    // openraft warns on every connection attempt; our own crates report a failure once.
-    let others = format!("{libraries},openraft=off,{NOTICE}=info");
+    let others = format!("{libraries},{SILENCED},{NOTICE}=info");
     ours.iter().fold(others, |all, name| format!("{all},{name}={level}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::{LineFormat, Sink, directives, line_format};
-    use tracing_subscriber::EnvFilter;
+    use tracing::Level;
+    use tracing_subscriber::{EnvFilter, layer::SubscriberExt};
 
     #[test]
     fn levels_become_filters() {
@@ -164,6 +167,17 @@ mod tests {
             assert!(EnvFilter::try_new(directives(level)).is_ok(), "{level}");
         }
         assert!(EnvFilter::try_new(directives("loud")).is_err());
+    }
+
+    #[test]
+    fn the_attempts_of_the_nats_client_to_connect_are_not_logged() {
+        for level in ["info", "error", "info,h2=debug"] {
+            let logger = tracing_subscriber::registry().with(EnvFilter::new(directives(level)));
+            tracing::subscriber::with_default(logger, || {
+                assert!(!tracing::enabled!(target: "async_nats::connector", Level::ERROR));
+                assert!(tracing::enabled!(target: "async_nats", Level::ERROR));
+            });
+        }
     }
 
     #[test]
