@@ -28,6 +28,21 @@ pub enum SchemaError {
     /// The subject has no such version.
     #[error("the subject has no such version")]
     NoVersion,
+    /// The text does not name a version.
+    #[error("a version is a number from 1 to 2147483647, or latest")]
+    InvalidVersion,
+    /// The subject or version is deleted already.
+    #[error("it is deleted already; permanent=true deletes it permanently")]
+    Deleted {
+        /// The version; `None` for the subject.
+        version: Option<u32>,
+    },
+    /// Only what is deleted can be deleted permanently.
+    #[error("it is not deleted yet: delete it without permanent=true first")]
+    NotDeleted {
+        /// The version; `None` for the subject.
+        version: Option<u32>,
+    },
     /// There is no such schema.
     #[error("there is no such schema")]
     NoSchema,

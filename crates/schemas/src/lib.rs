@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `tables.rs` | the layout |
 //! | `registry.rs` | [`Registry`]: subjects, their versions and how these may differ |
+//! | `delete.rs` | deleting versions, softly and permanently |
 //! | `references.rs` | schemas that refer to others |
 //! | `compatibility.rs` | [`Compatibility`]: which earlier versions a new one is compared with, and in which direction |
 //! | `formats/` | Avro, JSON Schema and Protobuf: parsing, comparing, checking payloads |
@@ -22,6 +23,7 @@
 
 mod checker;
 mod compatibility;
+mod delete;
 mod error;
 mod formats;
 mod last_known;

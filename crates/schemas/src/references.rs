@@ -36,6 +36,9 @@ impl Registry {
             let snapshot = self.space.snapshot(Level::Linearizable).await?;
             let row = snapshot.get(&VERSIONS.key(&reference.key())).await?;
             let version = VERSIONS.decode(row.ok_or_else(|| reference.missing())?.bytes)?;
+            if version.is_erased {
+                return Err(reference.missing());
+            }
             let other = self.schema(version.id).await?;
             open.extend(other.references);
             found.insert(reference.name, other.text);

@@ -117,7 +117,8 @@ impl Registry {
                 tx.put(&DIGESTS, &digest, &Id { id }, None);
             }
             let number = all.last().map_or(1, |(number, _)| number + 1);
-            let version = Version { id, is_deleted: false, upcast, skipped: number - previous - 1 };
+            let version =
+                Version { id, upcast, skipped: number - previous - 1, ..Version::default() };
             tx.put(&VERSIONS, &(subject.to_owned(), number), &version, None);
             Ok(id)
         };
@@ -176,7 +177,7 @@ impl Registry {
     }
 
     /// The incompatibilities of `new` as the next version of `subject`, compared only with `version` if one is named; empty
-    /// if there are none.
+    /// if there are none, as for a subject without versions.
     ///
     /// # Errors
     /// See [`SchemaError`].
@@ -187,9 +188,14 @@ impl Registry {
         new: &NewSchema,
     ) -> Result<Vec<String>, SchemaError> {
         let (_, parsed) = self.admit(new).await?;
-        let ids = match version {
-            Some(version) => vec![self.version(subject, version).await?.id],
-            None => self.ids(subject).await?,
+        let all = self.history(subject).await?;
+        let ids: Vec<u32> = match version.map(version_number).transpose()? {
+            Some(Some(number)) => {
+                let found = current(&all).find(|(one, _)| *one == number);
+                vec![found.ok_or(SchemaError::NoVersion)?.1.id]
+            }
+            Some(None) => current(&all).last().iter().map(|(_, version)| version.id).collect(),
+            None => current(&all).map(|(_, version)| version.id).collect(),
         };
         self.incompatibilities(&parsed, self.level(subject).await?, &ids).await
     }
@@ -224,7 +230,8 @@ impl Registry {
     pub async fn schema(&self, id: u32) -> Result<Schema, SchemaError> {
         let snapshot = self.space.snapshot(Read::Linearizable).await?;
         let found = snapshot.get(&SCHEMAS.key(&(id,))).await?;
-        Ok(SCHEMAS.decode(found.ok_or(SchemaError::NoSchema)?.bytes)?)
+        let schema = SCHEMAS.decode(found.ok_or(SchemaError::NoSchema)?.bytes)?;
+        if schema.is_erased { Err(SchemaError::NoSchema) } else { Ok(schema) }
     }
 
     /// The version of `subject` that has the schema `wanted`.
@@ -247,7 +254,7 @@ impl Registry {
     /// # Errors
     /// See [`SchemaError`].
     pub async fn version(&self, subject: &str, wanted: &str) -> Result<Registered, SchemaError> {
-        self.version_among(subject, wanted, &self.all(subject).await?).await
+        self.version_among(subject, wanted, &self.history(subject).await?).await
     }
 
     /// As [`Registry::version`], but a number may be that of a deleted version.
@@ -260,13 +267,15 @@ impl Registry {
         wanted: &str,
     ) -> Result<Registered, SchemaError> {
         let mut all = self.history(subject).await?;
+        all.retain(|(_, version)| !version.is_erased);
+        let exists = !all.is_empty();
         for (number, version) in &mut all {
             version.is_deleted &= wanted.parse() != Ok(*number);
         }
-        if all.is_empty() {
-            return Err(SchemaError::NoSubject(subject.to_owned()));
+        match self.version_among(subject, wanted, &all).await {
+            Err(SchemaError::NoSubject(_)) if exists => Err(SchemaError::NoVersion),
+            found => found,
         }
-        self.version_among(subject, wanted, &all).await
     }
 
     async fn version_among(
@@ -275,12 +284,12 @@ impl Registry {
         wanted: &str,
         all: &[(u32, Version)],
     ) -> Result<Registered, SchemaError> {
-        let number = wanted.parse::<u32>().ok();
-        let is_wanted = |(one, _): &&(u32, Version)| match number {
-            Some(number) => *one == number,
-            None => wanted == "latest" || wanted == "-1",
-        };
-        let found = current(all).filter(is_wanted).last();
+        let number = version_number(wanted)?;
+        if current(all).next().is_none() {
+            return Err(SchemaError::NoSubject(subject.to_owned()));
+        }
+        let found =
+            current(all).filter(|(one, _)| number.is_none_or(|number| number == *one)).last();
         let (version, Version { id, upcast, .. }) = found.ok_or(SchemaError::NoVersion)?.clone();
         Ok(Registered {
             subject: subject.to_owned(),
@@ -297,11 +306,6 @@ impl Registry {
     /// See [`SchemaError`].
     pub async fn versions(&self, subject: &str) -> Result<Vec<u32>, SchemaError> {
         Ok(current(&self.all(subject).await?).map(|(number, _)| *number).collect())
-    }
-
-    /// The schema ids of the versions of `subject`.
-    async fn ids(&self, subject: &str) -> Result<Vec<u32>, SchemaError> {
-        Ok(current(&self.all(subject).await?).map(|(_, version)| version.id).collect())
     }
 
     /// All versions of `subject`, including deleted ones. Fails if it has no live version.
@@ -328,7 +332,7 @@ impl Registry {
         self.list_with(false).await
     }
 
-    /// As [`Registry::list`]; with `deleted`, also the deleted versions.
+    /// As [`Registry::list`]; with `deleted`, also the versions that are deleted, but not permanently.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -337,52 +341,11 @@ impl Registry {
         let (mut scan, mut found) =
             (Scan::new(&*snapshot, &VERSIONS, VERSIONS.range(&())), Vec::new());
         while let Some(Row { key: (subject, number), value, .. }) = scan.next().await? {
-            if deleted || !value.is_deleted {
+            if (deleted && !value.is_erased) || !value.is_deleted {
                 found.push((subject, number, value.id));
             }
         }
         Ok(found)
-    }
-
-    /// Deletes one version of `subject`, or all; returns their numbers. Their schemas stay readable by id. A version
-    /// that another one refers to is not deleted.
-    ///
-    /// # Errors
-    /// See [`SchemaError`].
-    pub async fn delete(
-        &self,
-        subject: &str,
-        version: Option<&str>,
-    ) -> Result<Vec<u32>, SchemaError> {
-        let only = match version {
-            Some(version) => Some(self.version(subject, version).await?.version),
-            None => None,
-        };
-        let body = async |tx: Tx| {
-            let all = read(&tx, of(subject)).await?;
-            let gone = current(&all).filter(|(number, _)| only.is_none_or(|only| only == *number));
-            let mut numbers = Vec::new();
-            for (number, version) in gone {
-                let version = Version { is_deleted: true, ..version.clone() };
-                tx.put(&VERSIONS, &(subject.to_owned(), *number), &version, None);
-                numbers.push(*number);
-            }
-            if numbers.is_empty() {
-                return Err(TransactError::Refused(SchemaError::NoSubject(subject.to_owned())));
-            }
-            // The commit fails if a version is registered meanwhile, since it may refer to these.
-            read(&tx, VERSIONS.range(&())).await?;
-            let referrers =
-                self.referrers(subject, &numbers).await.map_err(TransactError::Refused)?;
-            let stays =
-                |(of, number, _): &(String, u32, u32)| of != subject || !numbers.contains(number);
-            if let Some((subject, version, _)) = referrers.into_iter().find(stays) {
-                return Err(TransactError::Refused(SchemaError::Referenced { subject, version }));
-            }
-            Ok(numbers)
-        };
-        let done = self.space.transact(self.commit_deadline(), body).await;
-        Ok(done.map_err(TransactError::into_error)?.0)
     }
 
     pub(crate) fn commit_deadline(&self) -> Deadline {
@@ -399,11 +362,11 @@ impl fmt::Debug for Registry {
 impl NewSchema {
     fn stored(&self) -> Schema {
         let Self { kind, text, references, .. } = self.clone();
-        Schema { kind: kind.into(), text, references }
+        Schema { kind: kind.into(), text, references, is_erased: false }
     }
 
     /// A hash that identifies the schema, ignoring whitespace in JSON.
-    fn digest(&self) -> Bytes {
+    pub(crate) fn digest(&self) -> Bytes {
         let mut text = format!("{:?}\0{}", self.kind, comparable(self.kind, &self.text));
         for Reference { name, subject, version } in &self.references {
             text.push_str(&format!("\0{name}\0{subject}\0{version}"));
@@ -412,12 +375,22 @@ impl NewSchema {
     }
 }
 
-fn of(subject: &str) -> KeyRange {
+/// The number of the version that `text` names; `None` for the latest.
+pub(crate) fn version_number(text: &str) -> Result<Option<u32>, SchemaError> {
+    match text.trim().parse::<i32>() {
+        Ok(number @ 1..) => Ok(Some(number.unsigned_abs())),
+        Ok(-1) => Ok(None),
+        _ if text.trim().eq_ignore_ascii_case("latest") => Ok(None),
+        _ => Err(SchemaError::InvalidVersion),
+    }
+}
+
+pub(crate) fn of(subject: &str) -> KeyRange {
     VERSIONS.range(&(subject.to_owned(),))
 }
 
 /// The versions in `range`, with their numbers. The commit fails if any of them changes.
-async fn read(
+pub(crate) async fn read(
     tx: &Tx,
     mut range: KeyRange,
 ) -> Result<Vec<(u32, Version)>, TransactError<SchemaError>> {

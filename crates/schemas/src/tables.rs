@@ -40,6 +40,9 @@ pub struct Schema {
     /// The schemas that it refers to.
     #[prost(message, repeated, tag = "3")]
     pub references: Vec<Reference>,
+    /// All its versions were deleted permanently. The record is empty, and stays so that its id is not reused.
+    #[prost(bool, tag = "4")]
+    pub is_erased: bool,
 }
 
 /// A reference to another schema.
@@ -76,6 +79,9 @@ pub(crate) struct Version {
     /// How many versions directly before it were already deleted when it was registered. The one before these is its previous.
     #[prost(uint32, tag = "4")]
     pub(crate) skipped: u32,
+    /// It was deleted, and then deleted permanently. The record stays for its number, and for the upcasts that pass it.
+    #[prost(bool, tag = "5")]
+    pub(crate) is_erased: bool,
 }
 
 /// The compatibility level of a subject.

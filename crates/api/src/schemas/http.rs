@@ -111,6 +111,9 @@ pub(crate) static ROUTES: &[Route] = &[
         "DeleteSchemaCompatibility",
         |x, _| Box::pin(delete_level(x)),
     ),
+    app_route(GET, ALPHA1, "schema-registry/contexts", "ListSchemaContexts", |_, _| {
+        Box::pin(async { json(&json!(["."])) })
+    }),
     app_route(GET, ALPHA1, "schema-registry/mode/{subject?}", "GetSchemaMode", |_, _| {
         Box::pin(async { json(&json!({ "mode": "READWRITE" })) })
     }),
@@ -152,6 +155,11 @@ pub(super) fn answer(outcome: Result<Value, SchemaError>) -> Result<Reply, Fault
         SchemaError::NoSubject(_) => (StatusCode::NOT_FOUND, 40401),
         SchemaError::NoVersion => (StatusCode::NOT_FOUND, 40402),
         SchemaError::NoSchema => (StatusCode::NOT_FOUND, 40403),
+        SchemaError::Deleted { version: None } => (StatusCode::NOT_FOUND, 40404),
+        SchemaError::NotDeleted { version: None } => (StatusCode::NOT_FOUND, 40405),
+        SchemaError::Deleted { .. } => (StatusCode::NOT_FOUND, 40406),
+        SchemaError::NotDeleted { .. } => (StatusCode::NOT_FOUND, 40407),
+        SchemaError::InvalidVersion => (StatusCode::UNPROCESSABLE_ENTITY, 42202),
         SchemaError::Referenced { .. } => (StatusCode::UNPROCESSABLE_ENTITY, 42206),
         _ => (StatusCode::UNPROCESSABLE_ENTITY, 42201),
     };
@@ -272,7 +280,12 @@ fn text(schema: &Schema) -> Value {
 async fn delete(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [subject, version] = x.names()?;
     let only = Some(&*version).filter(|version| !version.is_empty());
-    let gone = find_registry(x.host)?.delete(&subject, only).await;
+    let registry = find_registry(x.host)?;
+    let gone = if is_set(x, "permanent") {
+        registry.erase(&subject, only).await
+    } else {
+        registry.delete(&subject, only).await
+    };
     answer(gone.map(|gone| match only {
         Some(_) => gone.first().copied().into(),
         None => gone.into(),

@@ -142,15 +142,20 @@ async fn check(file: &FileArgs, client: &Client, format: OutputFormat) -> Result
     let (subject, request) = (file.subject()?, file.request(client).await?.to_string());
     let path = format!("{REGISTRY}/compatibility/subjects/{}/versions", segment(&subject));
     let response = client.send(Method::POST, &path, &[], request).await?;
-    let message = if body(&response)["error_code"] == NO_SUBJECT {
-        format!("it is valid, and would be the first version of {subject}")
-    } else {
+    // An older runtime answers so for a new subject.
+    if body(&response)["error_code"] != NO_SUBJECT {
         let verdict = answer(response, &file.file)?;
         if verdict["is_compatible"] != true {
             let what = format!("{} is not compatible with {subject}", file.file);
             let reasons = output::items(&verdict["messages"]).iter().map(output::cell);
             return Err(reasons.fold(Failure::new("OUTR-0021", Exit::Conflict, what), Failure::why));
         }
+    }
+    let path = format!("{}/versions", subject_path(&subject));
+    let versions = client.send(Method::GET, &path, &[], "").await?;
+    let message = if body(&versions)["error_code"] == NO_SUBJECT {
+        format!("it is valid, and would be the first version of {subject}")
+    } else {
         format!("it is compatible with {subject}")
     };
     output::done(format, &message, "subject", &json!({ "subject": subject, "compatible": true }));

@@ -1,6 +1,8 @@
 //! Registering, comparing and checking, on an engine in memory.
 
 mod avro;
+mod delete;
+mod json;
 mod protobuf;
 mod references;
 

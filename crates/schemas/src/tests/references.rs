@@ -75,7 +75,8 @@ async fn a_schema_that_cannot_be_read_refuses_events() {
 async fn versions_beyond_one_page_count() {
     let registry = registry();
     let id = registry.register("s", &avro("")).await.unwrap();
-    let deleted = Version { id, is_deleted: true, upcast: " ".repeat(1 << 20), skipped: 0 };
+    let deleted =
+        Version { id, is_deleted: true, upcast: " ".repeat(1 << 20), ..Version::default() };
     store(&registry, |tx| {
         (1..=6).for_each(|n| tx.put(&VERSIONS, &("s".to_owned(), n), &deleted, None))
     })
