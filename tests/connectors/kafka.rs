@@ -261,7 +261,41 @@ async fn aborted_transactions_are_left_out_on_request() {
     let all = reader_with("aborted", &[oldest, ("consumerGroup", "all")]).await.unwrap();
     assert_eq!(texts(&*all, 2).await, ["aborted", "committed"]);
     let some = reader_with("aborted", &[oldest, ("isolationLevel", "read_committed")]).await;
-    assert_eq!(texts(&*some.unwrap(), 1).await, ["committed"]);
+    let some = some.unwrap();
+    assert_eq!(texts(&*some, 1).await, ["committed"]);
+    // The lag becomes zero, although the topic ends with a marker.
+    let group: BaseConsumer = server.client().set("group.id", "aborted").create().unwrap();
+    let mut partition = TopicPartitionList::new();
+    partition.add_partition("aborted", 0);
+    eventually("the offset behind the marker", || {
+        let offsets = group.committed_offsets(partition.clone(), SOON).ok()?;
+        (offsets.elements()[0].offset() == Offset::Offset(4)).then_some(())
+    });
+}
+
+#[tokio::test]
+#[ignore = "it takes a gigabyte of memory"]
+async fn a_large_zstd_batch_is_read_and_one_beyond_the_bound_stops_only_its_partition() {
+    let server = server();
+    server.topic("inflated", 2).await.unwrap();
+    let mut config = server.client();
+    config.set("compression.type", "zstd").set("message.max.bytes", "400000000");
+    let producer: FutureProducer = config.create().unwrap();
+    let send = async |partition, bytes| {
+        let value = vec![0_u8; bytes];
+        let record = FutureRecord::<(), _>::to("inflated").partition(partition).payload(&value);
+        producer.send(record, SOON).await.map_err(|(error, _)| error).unwrap();
+    };
+    let reader = reader_with("inflated", &[("initialOffset", "oldest")]).await.unwrap();
+    send(0, 101_000_000).await;
+    assert_eq!(texts(&*reader, 1).await[0].len(), 101_000_000);
+    send(0, 351_000_000).await;
+    send(0, 1).await;
+    for _ in 0..3 {
+        world().sleep(Duration::from_secs(1)).await;
+        send(1, 2).await;
+        assert_eq!(texts(&*reader, 1).await[0].len(), 2);
+    }
 }
 
 #[tokio::test]
@@ -358,6 +392,46 @@ async fn a_name_that_no_topic_can_have_is_refused() {
     }
 }
 
+/// An app that does not listen.
+struct Gone;
+
+impl Handler for Gone {
+    fn handle(&self, _: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
+        unreachable!("it is never ready")
+    }
+
+    fn until_ready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
+    }
+
+    fn until_unready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+}
+
+#[tokio::test]
+#[ignore = "it waits until the app counts as gone"]
+async fn a_binding_whose_app_is_gone_leaves_its_partitions_to_others() {
+    let server = server();
+    server.topic("left", 2).await.unwrap();
+    let addresses = server.addresses(Listener::Open);
+    let entries = [("brokers", &*addresses), ("topics", "left"), ("consumerGroup", "left")];
+    let binding = component("bindings.kafka", &entries, |settings, means| {
+        bindings::open("bindings.kafka", settings, means).unwrap().unwrap()
+    });
+    let other = async {
+        let reader = reader_with("left", &[]).await.unwrap();
+        let both = ["0", "1"].map(|number| message(number, &[("partitionNumber", number)]));
+        open_broker(server).publish("left", both.into(), due()).await.unwrap();
+        read(&*reader, 2).await
+    };
+    let input = binding.input.unwrap();
+    tokio::select! {
+        why = input.run(Arc::new(Gone)) => panic!("{why}"),
+        _ = other => {}
+    }
+}
+
 /// An app that fails once.
 #[derive(Default)]
 struct App(Mutex<Vec<Event>>);
@@ -382,6 +456,7 @@ async fn a_binding_writes_and_reads() {
         ("publishTopic", "bound"),
         SLOW_BROKER,
         ("initialOffset", "oldest"),
+        ("maxMessageBytes", "0"),
     ];
     let binding = component("bindings.kafka", &entries, |settings, means| {
         bindings::open("bindings.kafka", settings, means).unwrap().unwrap()

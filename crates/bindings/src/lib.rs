@@ -144,6 +144,11 @@ pub trait Handler: Send + Sync + 'static {
         })
     }
 
+    /// Like [`Handler::handle`], but returns `None` instead of waiting for an app that is away.
+    fn offer(&self, event: Event) -> BoxFuture<'_, Option<Result<(), String>>> {
+        Box::pin(async move { Some(self.handle(event).await.map(drop)) })
+    }
+
     /// Publishes `event` on behalf of the app, instead of delivering it.
     ///
     /// # Errors

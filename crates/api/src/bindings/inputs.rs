@@ -315,6 +315,16 @@ impl Handler for AppHandler {
         })
     }
 
+    fn offer(&self, event: Event) -> BoxFuture<'_, Option<Result<(), String>>> {
+        Box::pin(async move {
+            match self.deliver(event, Some(&|| true)).await {
+                Ok(_) => Some(Ok(())),
+                Err(Unhandled::Failed(reason)) => Some(Err(reason)),
+                Err(Unhandled::Away(_)) => None,
+            }
+        })
+    }
+
     fn publish(&self, topic: Topic, event: Event) -> BoxFuture<'_, Result<(), Unpublished>> {
         Box::pin(async move {
             let _in_flight = self.events.token();

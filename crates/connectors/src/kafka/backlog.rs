@@ -65,6 +65,11 @@ impl Backlog {
         self.weight == 0
     }
 
+    /// Whether `partition` is assigned, and the reader has taken all its records.
+    pub(super) fn is_taken(&self, partition: PartitionId) -> bool {
+        self.queues.get(&partition).is_some_and(|queue| queue.records.is_empty())
+    }
+
     pub(super) fn weight_of(&self, partition: PartitionId) -> usize {
         self.queues.get(&partition).map_or(0, |queue| queue.weight)
     }

@@ -17,6 +17,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use tokio_util::sync::CancellationToken;
 
 /// Default delay before a message is redelivered.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -24,6 +25,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Delay before a failed reader is replaced.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
+/// How long the binding keeps its partitions for an app that may only be restarting.
+const AWAY_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of messages read at once. The app handles one message of each partition at a time.
 const READ_MAX: usize = 100;
 /// No more is read while the unhandled messages take this much memory. The reader keeps those of its partitions below that.
@@ -116,22 +119,41 @@ impl Topics {
                 .await
             {
                 Ok(reader) => self.deliver(&reader, handler).await,
-                Err(fault) => fault.to_string(),
+                Err(fault) => Some(fault.to_string()),
             };
             let component = &*self.cluster.context.component;
+            let Some(why) = why else {
+                tracing::warn!(component, topic, "the app is away; its other instances read");
+                handler.until_ready().await;
+                continue;
+            };
             tracing::warn!(component, topic, why, "not reading; trying again until it works");
             self.cluster.context.world.sleep(REOPEN_DELAY).await;
         }
     }
 
-    /// Delivers messages until the reader fails: partitions concurrently, each in order.
-    async fn deliver(&self, reader: &dyn Reader, handler: &dyn Handler) -> String {
+    /// Waits until the app has been away for [`AWAY_MAX`].
+    async fn until_gone(&self, handler: &dyn Handler) {
+        let world = &*self.cluster.context.world;
+        loop {
+            handler.until_unready().await;
+            let due = Deadline::after(world, AWAY_MAX);
+            if within(world, due, handler.until_ready()).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Delivers messages, partitions concurrently and each in order. Returns why the reader has failed, or `None` if the app
+    /// is gone.
+    async fn deliver(&self, reader: &dyn Reader, handler: &dyn Handler) -> Option<String> {
+        let (ending, mut gone) = (&CancellationToken::new(), Box::pin(self.until_gone(handler)));
         // The messages that wait, for each partition that has one in `handling`.
         let mut lanes: BTreeMap<Option<u64>, VecDeque<Received>> = BTreeMap::new();
         let (mut handling, mut held) = (FuturesUnordered::new(), 0);
         let weight = |message: &Received| message.data.len().max(MESSAGE_BYTES_MIN);
         let handle = |message: Received| async move {
-            (message.lane, weight(&message), self.handle(message, reader, handler).await)
+            (message.lane, weight(&message), self.handle(message, reader, handler, ending).await)
         };
         let mut reading = reader.next(READ_MAX);
         let why = loop {
@@ -139,7 +161,7 @@ impl Topics {
                 biased;
                 Some((lane, bytes, settled)) = handling.next() => {
                     if let Err(why) = settled {
-                        break why;
+                        break Some(why);
                     }
                     held -= bytes;
                     match lanes.get_mut(&lane).and_then(VecDeque::pop_front) {
@@ -147,10 +169,11 @@ impl Topics {
                         None => drop(lanes.remove(&lane)),
                     }
                 }
+                () = &mut gone => break None,
                 read = &mut reading, if held < HELD_BYTES_MAX => {
                     let messages = match read {
                         Ok(messages) => messages,
-                        Err(why) => break why,
+                        Err(why) => break Some(why),
                     };
                     for message in messages {
                         held += weight(&message);
@@ -165,40 +188,41 @@ impl Topics {
                 }
             }
         };
+        ending.cancel();
         while handling.next().await.is_some() {}
         why
     }
 
-    /// Delivers a message and settles it, unless its partition is revoked first.
+    /// Delivers a message and settles it, unless its partition is revoked or the reader is `ending` first.
     async fn handle(
         &self,
         message: Received,
         reader: &dyn Reader,
         handler: &dyn Handler,
+        ending: &CancellationToken,
     ) -> Result<(), String> {
         let (component, receipt) = (&*self.cluster.context.component, message.receipt);
         let event = Event { data: message.data, metadata: message.metadata };
         let mut wait = self.retry_delay.unwrap_or(RETRY_DELAY);
         loop {
-            handler.until_ready().await;
-            if !reader.begin(receipt) {
+            let ready = ending.run_until_cancelled(handler.until_ready()).await;
+            if ready.is_none() || !reader.begin(receipt) {
                 return Ok(());
             }
             if let Some(why) = &message.damage {
                 tracing::warn!(component, id = message.id, why, "a message is skipped");
                 break;
             }
-            if self.retry_delay.is_none() {
-                // Only a message that the app has received may be skipped.
-                if handler.handle_unless_away(event.clone(), &|| true).await {
-                    break;
+            match handler.offer(event.clone()).await {
+                Some(Err(why)) if self.retry_delay.is_some() => {
+                    tracing::debug!(component, why, "a message is redelivered to the app");
                 }
-            } else {
-                let Err(why) = handler.handle(event.clone()).await else { break };
-                tracing::debug!(component, why, "a message is redelivered to the app");
+                // Only a message that the app has received may be skipped.
+                Some(_) => break,
+                None => {}
             }
             reader.put_off(receipt);
-            self.cluster.context.world.sleep(wait).await;
+            ending.run_until_cancelled(self.cluster.context.world.sleep(wait)).await;
             wait = (wait * 2).min(RETRY_DELAY_MAX);
         }
         reader.settle(vec![receipt]).await

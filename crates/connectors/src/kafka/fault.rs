@@ -134,8 +134,16 @@ fn describe(code: Code) -> Option<&'static str> {
             "refuses this sessionTimeout: keep it between group.min.session.timeout.ms and group.max.session.timeout.ms"
         }
         Code::QueueFull => "takes messages more slowly than they are published: try again later",
-        Code::BadMessage | Code::BadCompression => {
+        Code::InvalidRecord => {
+            "refuses the record, as a compacted topic does with one that has no key: set the metadata partitionKey"
+        }
+        Code::BadMessage => {
             "has a damaged message in the topic: move the group past it with kafka-consumer-groups --reset-offsets"
+        }
+        Code::BadCompression => {
+            "has a batch in the topic that cannot be decompressed, since it is zstd of more than 110 MB or is damaged; its \
+             partition waits, as kafka-consumer-groups --describe shows: lower the batch.size of its producer, and read \
+             it with another client before you move the group past it"
         }
         _ => return None,
     })
@@ -224,6 +232,7 @@ mod tests {
             (Code::MessageTimedOut, refused, "full disk"),
             (Code::MessageTimedOut, login, "check saslUsername"),
             (Code::BrokerTransportFailure, refused, "nothing listens"),
+            (Code::InvalidRecord, login, "partitionKey"),
             (Code::KafkaStorageError, login, "free space in its log.dirs"),
         ] {
             let text = KafkaFault::of(code, Some(Trouble::of(line))).to_string();

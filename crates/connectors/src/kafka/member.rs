@@ -21,6 +21,7 @@ use super::{
 use crate::CONNECT_WITHIN;
 use outrigger_kernel::Deadline;
 use rdkafka::{
+    Offset,
     consumer::{BaseConsumer, Consumer},
     error::{KafkaError, RDKafkaErrorCode as Code},
 };
@@ -40,9 +41,14 @@ const BATCH_MAX: (usize, usize) = (256, 64 * 1024);
 const IMPATIENT_FOR: Duration = Duration::from_secs(1);
 /// The longest time between two looks at the id of the topic.
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the offsets are moved past the markers of transactions.
+const SKIP_INTERVAL: Duration = Duration::from_millis(500);
+/// The least time between two log lines about a batch that cannot be decompressed.
+const STUCK_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The errors that end a member. After one about a damaged message, the client would go on behind it.
-const LASTING: [Code; 10] = [
+/// The errors that end a member. After one about a damaged message the client would go on behind it, and the error does not
+/// name the partition. At a batch that it cannot decompress, it stays by itself.
+const LASTING: [Code; 9] = [
     Code::Fatal,
     Code::TopicAuthorizationFailed,
     Code::GroupAuthorizationFailed,
@@ -51,7 +57,6 @@ const LASTING: [Code; 10] = [
     Code::InvalidSessionTimeout,
     Code::GroupMaxSizeReached,
     Code::BadMessage,
-    Code::BadCompression,
     Code::NotImplemented,
 ];
 
@@ -150,6 +155,7 @@ impl Member<'_> {
         let (inbox, world) = (&*self.assignment.inbox, &*self.cluster.context.world);
         let mut joining = Some(Deadline::after(world, JOIN_TIMEOUT));
         let (mut has_begun, mut patient_from) = (false, world.mono());
+        let (mut skip_at, mut log_at) = (world.mono(), world.mono());
         loop {
             let state = inbox.state();
             let (is_over, is_ready) = (state.is_over(), state.is_ready);
@@ -177,7 +183,19 @@ impl Member<'_> {
             drop(state);
             self.assignment.set_paused(self.consumer, &full, true);
             self.assignment.set_paused(self.consumer, &roomy, false);
-            self.fetch(bytes_max);
+            match self.fetch(bytes_max) {
+                Some(error) if code_of(&error) != Code::BadCompression => self.note(&error),
+                Some(error) if log_at <= world.mono() => {
+                    log_at = world.mono().plus(STUCK_LOG_INTERVAL);
+                    let error = self.cluster.locate(KafkaFault::of(code_of(&error), None));
+                    tracing::error!(topic = self.key.0, %error, "a partition cannot be read");
+                }
+                None if skip_at <= world.mono() => {
+                    skip_at = world.mono().plus(SKIP_INTERVAL);
+                    self.skip_markers();
+                }
+                _ => {}
+            }
         }
         let fault = inbox.state().fault.clone().filter(|fault| fault.code != RECREATED);
         let failure = fault.map(|fault| (world.mono(), fault));
@@ -208,8 +226,9 @@ impl Member<'_> {
         }
     }
 
-    /// Waits for an event of the client, and moves a batch of the records that it has into the inbox.
-    fn fetch(&self, bytes_max: usize) {
+    /// Waits for an event of the client, and moves a batch of the records that it has into the inbox. Returns the error that
+    /// follows them, if any.
+    fn fetch(&self, bytes_max: usize) -> Option<KafkaError> {
         let inbox = &*self.assignment.inbox;
         let (mut records, mut bytes, mut wait, mut error) = (Vec::new(), 0, TICK, None);
         while records.len() < BATCH_MAX.0 && bytes <= bytes_max && error.is_none() {
@@ -234,14 +253,26 @@ impl Member<'_> {
             }
             inbox.push(records);
         }
-        if let Some(error) = error {
-            self.note(&error);
+        error
+    }
+
+    /// Lets the group's offsets pass what the client has read and kept to itself: the markers of transactions, and aborted
+    /// records. All other records before its position must be in the inbox.
+    fn skip_markers(&self) {
+        let Ok(positions) = self.consumer.position() else { return };
+        let state = &mut *self.assignment.inbox.state();
+        for one in positions.elements() {
+            if let Offset::Offset(position) = one.offset()
+                && state.backlog.is_taken(one.partition())
+            {
+                state.offsets.skip_to(one.partition(), position);
+            }
         }
     }
 
     fn note(&self, error: &KafkaError) {
         let (code, topic) = (code_of(error), &*self.key.0);
-        if matches!(code, Code::BadMessage | Code::BadCompression) {
+        if code == Code::BadMessage {
             // So that the group's offset comes to point at the damaged message.
             self.assignment
                 .wait_for_app(|state| !state.backlog.is_empty() || state.offsets.has_in_flight());

@@ -51,6 +51,20 @@ enum Stage {
 }
 
 impl Partition {
+    /// A partition that is read from `offset` on, in the epoch after `last_epoch`.
+    fn new(last_epoch: &mut Epoch, offset: Offset) -> Self {
+        *last_epoch = last_epoch.wrapping_add(1);
+        Self {
+            epoch: *last_epoch,
+            is_closed: false,
+            in_flight: VecDeque::new(),
+            begun: 0,
+            weight: 0,
+            next: offset,
+            committed: offset,
+        }
+    }
+
     fn committable(&self) -> Offset {
         self.in_flight.front().map_or(self.next, |entry| entry.offset)
     }
@@ -82,18 +96,7 @@ impl Partition {
 impl OffsetTracker {
     /// A message was read, which takes `weight` bytes. Returns the epoch of its partition.
     pub(super) fn track(&mut self, partition: PartitionId, offset: Offset, weight: usize) -> Epoch {
-        let mut begin = || {
-            self.last_epoch = self.last_epoch.wrapping_add(1);
-            Partition {
-                epoch: self.last_epoch,
-                is_closed: false,
-                in_flight: VecDeque::new(),
-                begun: 0,
-                weight: 0,
-                next: offset,
-                committed: offset,
-            }
-        };
+        let mut begin = || Partition::new(&mut self.last_epoch, offset);
         let state = self.partitions.entry(partition).or_insert_with(&mut begin);
         if offset < state.next && offset <= state.committable() {
             // The topic was recreated, or its log was truncated: none of the unacknowledged messages is in it any more.
@@ -107,6 +110,13 @@ impl OffsetTracker {
         state.weight += weight;
         state.next = offset + 1;
         state.epoch
+    }
+
+    /// There is no message between those that were read and `offset`.
+    pub(super) fn skip_to(&mut self, partition: PartitionId, offset: Offset) {
+        let begin = || Partition::new(&mut self.last_epoch, offset - 1);
+        let state = self.partitions.entry(partition).or_insert_with(begin);
+        state.next = state.next.max(offset);
     }
 
     /// The bytes of all messages that hold an offset back, or wait behind one that does.
@@ -225,6 +235,17 @@ mod tests {
         tracker.track(0, 10, 1);
         tracker.settle(0, 3, 1);
         assert_eq!(tracker.uncommitted(), [(0, 10, 1)]);
+    }
+
+    #[test]
+    fn markers_are_skipped_once_the_messages_before_them_are_acknowledged() {
+        let mut tracker = tracker_with(4..5);
+        tracker.skip_to(0, 6);
+        assert_eq!(tracker.uncommitted(), []);
+        tracker.settle(0, 4, 1);
+        tracker.skip_to(1, 3);
+        assert_eq!(tracker.uncommitted(), [(0, 6, 1), (1, 3, 2)]);
+        assert_eq!(tracker.track(0, 6, 1), 1);
     }
 
     #[test]

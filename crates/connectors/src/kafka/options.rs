@@ -16,6 +16,9 @@ const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 const METADATA_INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// The client's upper bound of the size of a response.
 const FETCHED_BYTES_MAX: usize = 100_000_000;
+/// The most that the client receives or decompresses at once. It triples its buffer for a zstd batch, so a third of this is
+/// certain to fit. With more, it would take a TLS alert for the start of a response.
+const RECEIVED_BYTES_MAX: usize = 350_000_000;
 /// The client's upper bound of the size of a request.
 const SENT_BYTES_MAX: usize = 1_000_000_000;
 const SECOND: Duration = Duration::from_secs(1);
@@ -54,7 +57,7 @@ impl Options {
     pub(super) fn read(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
         let excluded_headers = settings.text("excludeHeaderMetaRegex").map(Regex::new).transpose();
         let size = |name, default| {
-            let found = settings.integer(name, 1..=i64::from(i32::MAX))?;
+            let found = settings.integer(name, 0..=i64::from(i32::MAX))?.filter(|size| *size > 0);
             Ok::<_, Issue>(found.and_then(|size| usize::try_from(size).ok()).unwrap_or(default))
         };
         let interval = |name, seconds: u32| {
@@ -146,6 +149,7 @@ impl Options {
             .set("fetch.min.bytes", self.fetch_bytes_min.to_string())
             .set("max.partition.fetch.bytes", self.partition_bytes_max.to_string())
             .set("fetch.max.bytes", self.partition_bytes_max.max(8 * MIB).to_string())
+            .set("receive.message.max.bytes", RECEIVED_BYTES_MAX.to_string())
             .set("queued.min.messages", "20000")
             .set("queued.max.messages.kbytes", "8192")
             .set("fetch.queue.backoff.ms", "10");
