@@ -1,18 +1,18 @@
-//! Listing and redriving the dead letters of an external broker.
+//! Publishing, listing and redriving the dead letters of an external broker.
 //!
 //! Such systems cannot search a topic or delete from it, so an embedded topic keeps a copy of each dead letter. A redrive
 //! publishes the message to its original topic, marked for the group that gave it up, and then discards the copy.
 
-use super::AnyBroker;
+use super::{AnyBroker, ExternalBroker};
 use crate::{
     Broker, DeadLetter, DeadLetterAction, DeadLetterError, DeadLetterPage, Filter, Moved,
-    NewMessage, StoreError,
-    dead_letter::without_expiration,
+    NewMessage, PublishError, StoreError,
+    dead_letter::{CAUSE, Notes, without_expiration},
     envelope::{self, Envelope},
 };
 use outrigger_kernel::Deadline;
 use outrigger_work::RETRY_DELAY;
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::{Semaphore, oneshot};
 
 /// Metadata of a redriven message: the only group that handles it.
@@ -24,6 +24,34 @@ const OVERHEAD_BYTES: usize = 2 * 1024;
 /// How long a dead letter holds its message back until its copy is stored.
 const PATIENCE: Duration = Duration::from_secs(1);
 const STORED_WITHIN: Duration = Duration::from_secs(60);
+
+/// Publishes a dead letter. The notes may make it larger than the broker allows, so after a refusal it is sent with the
+/// cause as its only note, and then without any metadata.
+pub(super) async fn publish_fitting(
+    broker: &dyn ExternalBroker,
+    topic: &str,
+    letter: &NewMessage,
+    due: Deadline,
+) -> Result<(), PublishError> {
+    let refusal = match broker.publish(topic, vec![letter.clone()], due).await {
+        Err(error) if error.is_refusal() => error,
+        result => return result,
+    };
+    let mut short = letter.metadata.clone();
+    let cause = Notes::take(&mut short).map(|notes| (CAUSE.to_owned(), notes.cause));
+    short.extend(cause);
+    for (metadata, left_out) in [(short, "its notes"), (BTreeMap::new(), "its metadata")] {
+        match broker.publish(topic, vec![NewMessage { metadata, ..letter.clone() }], due).await {
+            Ok(()) => {
+                tracing::warn!(topic, %refusal, "a dead letter was published without {left_out}");
+                return Ok(());
+            }
+            Err(error) if error.is_refusal() => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Err(refusal)
+}
 
 /// The copies of the dead letters of one external broker.
 #[derive(Clone)]

@@ -15,6 +15,7 @@
 //! delivered twice.
 
 use super::{Receipt, Received};
+use crate::dead_letter::Cause;
 use outrigger_kernel::{Mono, Wall};
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
@@ -63,6 +64,8 @@ struct Known {
     state: State,
     /// How many readers were lost since it was read.
     losses: u8,
+    /// Why it was given up, while its dead letter is not published.
+    given_up: Option<Box<(Cause, String)>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,7 +128,8 @@ impl Messages {
             None => {
                 let lane = message.lane.map_or(LaneId::Own(self.count), LaneId::Shared);
                 let Received { receipt, published_at, .. } = message;
-                let known = Known { receipt, published_at, lane, state: State::Held, losses: 0 };
+                let (state, given_up) = (State::Held, None);
+                let known = Known { receipt, published_at, lane, state, losses: 0, given_up };
                 self.known.insert(Arc::clone(&id), known);
                 self.lanes.entry(lane).or_default().unsettled.push_back(Arc::clone(&id));
                 lane
@@ -189,11 +193,24 @@ impl Messages {
         self.known.get(&item.id).map_or(item.message.receipt, |known| known.receipt)
     }
 
-    /// Forgets `item`, which was just taken, and the messages that wait behind it with receipts of the same group.
+    /// Records that `item` must not be delivered any more, even if it is read again.
+    pub(super) fn give_up(&mut self, item: &Item, cause: Cause, reason: &str) {
+        if let Some(known) = self.known.get_mut(&item.id) {
+            known.given_up = Some(Box::new((cause, reason.to_owned())));
+        }
+    }
+
+    /// Why `item` was given up, if it was.
+    pub(super) fn given_up(&self, item: &Item) -> Option<(Cause, String)> {
+        self.known.get(&item.id)?.given_up.as_deref().cloned()
+    }
+
+    /// Forgets `item`, which was just taken, and the messages that wait behind it with receipts of the same group. If it
+    /// was given up, that is remembered: the lane may come back.
     pub(super) fn revoke(&mut self, item: &Item) {
         let group = self.receipt(item).group;
         self.returned(item);
-        self.known.remove(&item.id);
+        let revoked = self.known.remove(&item.id);
         if let Some(lane) = self.lanes.get_mut(&item.lane) {
             lane.waiting.retain(|next| {
                 let stays = self.known.get(&next.id).is_none_or(|one| one.receipt.group != group);
@@ -205,6 +222,10 @@ impl Messages {
                 stays
             });
             lane.unsettled.retain(|id| self.known.contains_key(id));
+        }
+        if let Some(known) = revoked.filter(|known| known.given_up.is_some()) {
+            let known = Known { state: State::Failed(item.failed), losses: 1, ..known };
+            self.known.insert(Arc::clone(&item.id), known);
         }
         self.advance(item.lane);
         self.open(item.lane);
@@ -277,6 +298,14 @@ impl Messages {
         self.known.values().filter(held).map(|known| known.receipt).collect()
     }
 
+    /// Whether a message waits that the system would not deliver again if it were given back.
+    pub(super) fn has_last_delivery(&self) -> bool {
+        let waiting = self.lanes.values().flat_map(|lane| &lane.waiting);
+        waiting
+            .filter_map(|item| item.message.redelivery.as_ref()?.attempts_max)
+            .any(|max| max <= 1)
+    }
+
     /// Discards the state of a lost reader.
     pub(super) fn lost(&mut self) {
         self.to_settle.clear();
@@ -288,10 +317,11 @@ impl Messages {
             for item in lane.waiting.drain(..) {
                 self.held.0 -= 1;
                 self.held.1 -= item.message.data.len();
-                if item.failed == 0 {
-                    self.known.remove(&item.id);
-                } else if let Some(known) = self.known.get_mut(&item.id) {
-                    known.state = State::Failed(item.failed);
+                match self.known.get_mut(&item.id) {
+                    Some(known) if item.failed > 0 || known.given_up.is_some() => {
+                        known.state = State::Failed(item.failed);
+                    }
+                    _ => drop(self.known.remove(&item.id)),
                 }
             }
         }

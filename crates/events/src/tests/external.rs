@@ -3,7 +3,8 @@
 use super::{LONG, Recorder, Setup, message, numbers, options};
 use crate::{
     AnyBroker, Batch, External, ExternalBroker, Left, NewMessage, Once, PublishError, Reader,
-    Receipt, Received, SubscribeError, SubscribeOptions, SubscriptionHandle, Verdict, dead_letter,
+    Receipt, Received, Redelivery, SubscribeError, SubscribeOptions, SubscriptionHandle, Verdict,
+    dead_letter,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
 use outrigger_sim::SimWorld;
@@ -42,6 +43,9 @@ pub(super) struct Log {
     lanes: u64,
     /// Whether the response to the next settle is lost.
     loses_answer: AtomicBool,
+    /// The size of the largest message that it takes, with its metadata.
+    bytes_max: Mutex<usize>,
+    redelivery: Mutex<Option<Redelivery>>,
 }
 
 impl Log {
@@ -53,6 +57,8 @@ impl Log {
             asked: Mutex::default(),
             lanes,
             loses_answer: AtomicBool::default(),
+            bytes_max: Mutex::new(usize::MAX),
+            redelivery: Mutex::default(),
         })
     }
 
@@ -93,6 +99,12 @@ impl ExternalBroker for Shared {
         Box::pin(async move {
             if !self.0.is_up() {
                 return Err(PublishError::Unavailable("it is down".to_owned()));
+            }
+            let size = |one: &NewMessage| {
+                one.metadata.iter().fold(one.data.len(), |sum, (a, b)| sum + a.len() + b.len())
+            };
+            if messages.iter().any(|one| size(one) > *self.0.bytes_max.lock().unwrap()) {
+                return Err(PublishError::Invalid("too large".to_owned()));
             }
             tokio::task::yield_now().await;
             let mut topics = self.0.topics.lock().unwrap();
@@ -152,7 +164,7 @@ impl Hand {
                 expires_at,
                 lane: (lanes > 0).then(|| number % lanes),
                 damage: None,
-                redelivery: None,
+                redelivery: self.log.redelivery.lock().unwrap().clone(),
             }
         });
         read.collect()
@@ -451,6 +463,23 @@ async fn stopping_and_pausing_leave_the_rest_to_others() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pause_keeps_a_message_that_the_broker_would_not_deliver_again() {
+    for (attempts, kept) in [(1, 1), (2, 0)] {
+        let setup = Setup::new();
+        let log = Log::new(&setup, 0);
+        let redelivery = Redelivery { attempts_max: Some(attempts), ..Redelivery::default() };
+        *log.redelivery.lock().unwrap() = Some(redelivery);
+        let broker = external(&log);
+        let handle = subscribe(&broker, options("t", "g"), &Recorder::acks(&setup)).await;
+        setup.pass(Duration::from_secs(1)).await;
+        handle.pause();
+        publish(&setup, &broker, &numbers(1)).await;
+        setup.pass(Duration::from_secs(30)).await;
+        assert_eq!(log.topics.lock().unwrap()["t"].held.len(), kept);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_dead_letter_that_cannot_be_published_keeps_its_message() {
     let setup = Setup::new();
     let log = Log::new(&setup, 0);
@@ -472,7 +501,41 @@ async fn a_dead_letter_that_cannot_be_published_keeps_its_message() {
     log.set_up(true);
     setup.pass(Duration::from_secs(10)).await;
     assert_eq!((log.settled("t"), log.texts("dead").len()), (1, 1));
+    assert_eq!(recorder.texts(), ["x"]);
     assert!(handle.stop(LONG).await.settled);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_dead_letter_is_shortened_and_its_message_is_not_delivered_again() {
+    for (bytes_max, notes) in [(1, 0), (30, 1), (1_000, 7)] {
+        let setup = Setup::new();
+        let log = Log::new(&setup, 1);
+        let broker = external(&log);
+        publish(&setup, &broker, &numbers(2)).await;
+        *log.bytes_max.lock().unwrap() = 0;
+        let recorder = Recorder::new(&setup, |_| Verdict::drop("unwanted"));
+        let asked =
+            SubscribeOptions { dead_letter_topic: Some("dead".to_owned()), ..options("t", "g") };
+        let _handle = subscribe(&broker, asked, &recorder).await;
+        let hold = |held| log.topics.lock().unwrap().get_mut("t").unwrap().held = held;
+        // The reader is lost, and then the lane is revoked and comes back.
+        for up in [false, true] {
+            setup.pass(Duration::from_secs(12)).await;
+            log.set_up(up);
+        }
+        setup.pass(Duration::from_secs(12)).await;
+        hold((0..2).map(|number| (number, "successor".to_owned())).collect());
+        setup.pass(Duration::from_secs(12)).await;
+        hold(BTreeMap::new());
+        log.set_up(true);
+        setup.pass(Duration::from_secs(12)).await;
+        assert_eq!((recorder.texts().len(), log.settled("t")), (1, 0));
+        *log.bytes_max.lock().unwrap() = bytes_max;
+        setup.pass(Duration::from_secs(12)).await;
+        assert_eq!((recorder.texts(), log.texts("dead")), (numbers(2), numbers(2)));
+        assert_eq!(log.settled("t"), 2);
+        assert_eq!(log.topics.lock().unwrap()["dead"].log[0].metadata.len(), notes);
+    }
 }
 
 /// Two runtimes of one app: one of them publishes a due message, which is repeated only if that runtime dies midway.

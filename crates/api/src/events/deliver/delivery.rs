@@ -195,7 +195,7 @@ pub(super) struct Context {
     failure_logged_at: Mutex<Option<Mono>>,
     /// Cancelled when the subscription is leaving: from then on an unreachable app is not waited for.
     pub(super) leaving: CancellationToken,
-    /// `None` where released events would not go to another instance.
+    /// `None` for a stream, which ends when its app goes away.
     pub(super) absence: Option<Absence>,
 }
 

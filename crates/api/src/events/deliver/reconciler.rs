@@ -37,6 +37,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a replaced or removed subscription may finish its deliveries.
 const CHANGE_GRACE: Duration = Duration::from_secs(30);
+/// How long an unhealthy app keeps its subscriptions to external brokers. [`CHANGE_GRACE`] follows.
+const UNHEALTHY_MAX: Duration = Duration::from_secs(30);
 /// Most subscriptions that are being opened at once; each takes some ten kilobytes meanwhile.
 const OPENING_MAX: usize = 500;
 /// How long opening a subscription may take before it counts as failed.
@@ -69,6 +71,8 @@ struct App {
     /// From then on, the wait for its port to open again.
     returning: Option<BoxFuture<'static, ()>>,
     was_healthy: bool,
+    /// The wait for [`UNHEALTHY_MAX`].
+    unhealthy: Option<BoxFuture<'static, ()>>,
     /// Its programmatic subscriptions; `None` until discovery has ended.
     programmatic: Option<Vec<Arc<Subscription>>>,
     /// The running discovery.
@@ -128,6 +132,7 @@ impl Reconciler {
                 () = finished(&mut self.retry_timer) => {}
                 () = finished(&mut self.app.waiting) => self.app.listens = true,
                 () = finished(&mut self.app.returning) => {}
+                () = finished(&mut self.app.unhealthy) => self.end_external(),
                 () = self.app.is_away.notified() => self.await_return(),
                 wanted = finished(&mut self.app.asking) => self.app.set_programmatic(wanted),
                 () = drive(&mut self.leaving) => {}
@@ -159,9 +164,11 @@ impl Reconciler {
         };
         let wanted = merge(&desired.declared, programmatic);
         self.end_unwanted(&wanted, desired);
+        let timer = || self.shared.target.world.sleep(UNHEALTHY_MAX);
+        self.app.unhealthy = (!healthy).then(|| self.app.unhealthy.take().unwrap_or_else(timer));
         let held_back = desired.paused || !healthy;
         for served in self.serving.values() {
-            let gives_way = self.app.returning.is_some() && is_embedded(&served.component);
+            let gives_way = self.app.returning.is_some();
             if held_back || gives_way { served.handle.pause() } else { served.handle.resume() }
         }
         let failed = !held_back && self.serve(&wanted, desired, &channel).await;
@@ -175,6 +182,15 @@ impl Reconciler {
             tracing::warn!("the app is away; its events wait for it, or go to its other instances");
             self.app.returning =
                 Some(Box::pin(async move { discovery::listening(&channel).await }));
+        }
+    }
+
+    /// Ends the subscriptions to external brokers. A paused one stays in its group while the app has an event of it, so an
+    /// app that hangs would keep its partitions.
+    fn end_external(&mut self) {
+        let external = self.serving.extract_if(.., |_, served| !is_embedded(&served.component));
+        for (_, served) in external.collect::<Vec<_>>() {
+            self.leave(served, CHANGE_GRACE);
         }
     }
 
@@ -307,8 +323,8 @@ impl Reconciler {
                     Ok(checked) => checked,
                     Err(problem) => return (key, Err(Refusal { problem, transient: false })),
                 };
-            let absence = Absence { noticed, streams: Arc::clone(&streams), key: key.clone() };
-            context.absence = is_embedded(&component).then_some(absence);
+            context.absence =
+                Some(Absence { noticed, streams: Arc::clone(&streams), key: key.clone() });
             let leaving = context.leaving.clone();
             let route: Arc<dyn Consumer> = if channel.target().protocol.is_grpc() {
                 Arc::new(AppConsumer { context, transport: GrpcApp::new(channel) })

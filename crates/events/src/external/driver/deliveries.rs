@@ -6,14 +6,18 @@ use crate::{
     dead_letter::{Cause, Provenance, without_expiration},
     dispatch::deliveries::{Outcome, deliver},
     envelope::Envelope,
-    external::{Received, dead_letters::REDRIVE_GROUP, messages::Item},
+    external::{
+        Received,
+        dead_letters::{REDRIVE_GROUP, publish_fitting},
+        messages::Item,
+    },
     message::NewMessage,
 };
 use outrigger_kernel::{Deadline, Mono, within};
 use outrigger_keyspace::Stamp;
 use std::{sync::Arc, time::Duration};
 
-/// The timeout for publishing a dead letter, and the delay before its message is redelivered if that fails.
+/// The timeout for publishing a dead letter, and the delay before that is tried again.
 const DEAD_LETTER_WITHIN: Duration = Duration::from_secs(10);
 const DEAD_LETTER_PAUSE: Duration = Duration::from_secs(5);
 
@@ -39,6 +43,8 @@ impl Driver {
                     self.messages.revoke(&item);
                 } else if only_for.is_some_and(|group| group != self.broker.group(self.group())) {
                     self.messages.done(&item);
+                } else if let Some((cause, reason)) = self.messages.given_up(&item) {
+                    self.give_up(item, cause, &reason);
                 } else if let Some(damage) = item.message.damage.clone() {
                     self.give_up(item, Cause::Damaged, &damage);
                 } else if item.message.expires_at.is_some_and(|at| at <= self.world.wall()) {
@@ -150,11 +156,12 @@ impl Driver {
         };
         Provenance { cause, reason, topic, group, id, attempts }
             .note(&mut dead_letter.metadata, now);
+        self.messages.give_up(&item, cause, reason);
         let (broker, world) = (Arc::clone(&self.broker), Arc::clone(&self.world));
         let copies = self.copies.clone();
         self.dead_lettering.push(Box::pin(async move {
             let due = Deadline::after(&*world, DEAD_LETTER_WITHIN);
-            let publishing = broker.publish(&dead_letters, vec![dead_letter.clone()], due);
+            let publishing = publish_fitting(&*broker, &dead_letters, &dead_letter, due);
             let result = match within(&*world, due, publishing).await {
                 Ok(result) => result.map_err(|error| error.to_string()),
                 Err(elapsed) => Err(elapsed.to_string()),
@@ -166,13 +173,20 @@ impl Driver {
         }));
     }
 
-    /// Settles a message whose dead letter was published, and redelivers it otherwise.
+    /// Settles a message whose dead letter was published, and otherwise lets it wait for another publish.
     pub(super) fn on_dead_lettered(&mut self, (item, result): DeadLettered) {
         match result {
             Ok(()) => self.messages.done(&item),
             Err(error) => {
                 let (topic, id) = (&*self.topic, &*item.id);
-                tracing::warn!(topic, id, error, "a dead letter could not be published");
+                let dead_letter_topic = self.subscriber.options.dead_letter_topic.as_deref();
+                tracing::warn!(
+                    topic,
+                    id,
+                    dead_letter_topic,
+                    error,
+                    "a dead letter could not be published; its event waits for that, and so do later events of its partition"
+                );
                 let due = self.world.mono().plus(DEAD_LETTER_PAUSE);
                 self.put_back(vec![(item, Some(due))]);
             }

@@ -31,8 +31,8 @@ use tokio::sync::mpsc;
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 /// The timeout of every request to the broker, except waiting for messages.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a paused subscription stays in its group.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a paused subscription stays in its group: an app that only restarts causes no rebalance.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The timeout for releasing unhandled messages at the end.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most messages, and most bytes, in memory; may be exceeded by one read.
@@ -199,7 +199,9 @@ impl Driver {
             let since = *self.idle_since.get_or_insert(now);
             if since.plus(IDLE_TIMEOUT) <= now
                 && self.in_flight.is_empty()
+                && self.dead_lettering.is_empty()
                 && self.settling.is_none()
+                && !self.messages.has_last_delivery()
             {
                 self.leave_for_now();
             }
@@ -293,6 +295,8 @@ impl Driver {
         let Some(reader) = self.reader.take() else { return };
         let (receipts, world) = (self.messages.receipts(), Arc::clone(&self.world));
         self.drop_reader();
+        // The next reader has the same name, and must not have its messages released.
+        self.connect_at = world.mono().plus(RELEASE_TIMEOUT);
         let giving = give_back(reader, receipts, Arc::clone(&world));
         drop(world.spawn("events give back", Box::pin(giving)));
     }

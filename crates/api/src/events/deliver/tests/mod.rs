@@ -2,6 +2,7 @@
 //!
 //! Nothing here sleeps to let something happen: servers hand every call to the test, which waits for it.
 
+mod absence;
 mod grpc;
 mod http;
 mod http_server;
