@@ -221,14 +221,11 @@ impl Committer {
         let (now, mono) = (self.now(), self.shared.world.mono());
         let (mut cache, mut batch, mut plans) =
             (LatestCache::default(), Batch::after(self.last), Vec::new());
-        if self.sequencer.is_due(now) {
-            cache.fetch_due(client, now).await?;
-        }
         loop {
             match self.sequencer.advance(now, mono, &cache) {
                 Ok(None) => break,
                 Ok(Some(plan)) => accept(plan, &mut cache, &mut batch, &mut plans),
-                Err(_) => cache.fetch_missing(client).await?,
+                Err(_) => cache.fetch_expiries(client).await?,
             }
         }
         let added =

@@ -2,7 +2,7 @@
 
 use crate::{
     batch::in_range,
-    schema::{self, Parameter, ms, unsigned},
+    schema::{self, Parameter, unsigned},
 };
 use bytes::Bytes;
 use outrigger_kernel::Wall;
@@ -12,21 +12,20 @@ use outrigger_keyspace::{
 };
 use std::{
     collections::{BTreeMap, HashMap},
+    mem::take,
     sync::{Mutex, PoisonError},
 };
 use tokio_postgres::{Client, Error, Row, types::Type};
 
-/// Maximum number of due keys fetched at once.
-const DUE_KEYS_MAX: i64 = 1_000;
-
 /// The cached part of the newest state. The sequencer cannot wait for the database: a cache miss is recorded, and the
-/// sequencer is called again once the key has been fetched.
+/// sequencer is called again once the keys have been fetched.
 #[derive(Default)]
 pub(crate) struct LatestCache {
     values: BTreeMap<Bytes, Option<Value>>,
-    expiries: HashMap<Bytes, Wall>,
+    expiries: HashMap<Bytes, Option<Wall>>,
     cleared: Vec<KeyRange>,
-    missing: Mutex<Option<Bytes>>,
+    /// The keys whose expiry times are to be fetched.
+    missing: Mutex<Vec<Bytes>>,
 }
 
 /// Decodes a value from a table row.
@@ -57,23 +56,19 @@ impl LatestCache {
         Ok(())
     }
 
-    /// Fetches the expiry times of the keys that are due at `now`.
-    pub(crate) async fn fetch_due(&mut self, client: &Client, now: Wall) -> Result<(), Error> {
+    /// Fetches the expiry times that were asked for in vain.
+    pub(crate) async fn fetch_expiries(&mut self, client: &Client) -> Result<(), Error> {
+        let keys = take(self.missing.get_mut().unwrap_or_else(PoisonError::into_inner));
         let entries = schema::entries(true);
-        let sql = format!(
-            "SELECT key, expires_ms FROM {entries} WHERE expires_ms <= $1 ORDER BY expires_ms LIMIT {DUE_KEYS_MAX}"
-        );
-        for row in client.query_typed(&sql, &[(&ms(now), Type::INT8)]).await? {
-            let at = Wall(unsigned(row.get(1)));
+        let sql = format!("SELECT key, expires_ms FROM {entries} WHERE key = ANY($1)");
+        let slices: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
+        let found = client.query_typed(&sql, &[(&slices, Type::BYTEA_ARRAY)]).await?;
+        self.expiries.extend(keys.into_iter().map(|key| (key, None)));
+        for row in found {
+            let at = row.get::<_, Option<i64>>(1).map(|at| Wall(unsigned(at)));
             self.expiries.insert(Bytes::copy_from_slice(row.get(0)), at);
         }
         Ok(())
-    }
-
-    /// Fetches the key of the last cache miss.
-    pub(crate) async fn fetch_missing(&mut self, client: &Client) -> Result<(), Error> {
-        let missing = self.missing.get_mut().unwrap_or_else(PoisonError::into_inner).take();
-        self.fetch(client, missing.into_iter().collect()).await
     }
 
     /// Applies the changes of `plan` to the cache.
@@ -91,24 +86,26 @@ impl LatestCache {
         let cleared = || self.cleared.iter().any(|range| range.contains(key)).then_some(None);
         self.values.get(key).cloned().or_else(cleared)
     }
+}
 
-    fn miss(&self, key: &[u8]) -> ReadError {
-        let mut missing = self.missing.lock().unwrap_or_else(PoisonError::into_inner);
-        *missing = Some(Bytes::copy_from_slice(key));
-        ReadError::Unavailable("not fetched yet".to_owned())
-    }
+fn not_fetched() -> ReadError {
+    ReadError::Unavailable("not fetched yet".to_owned())
 }
 
 impl Latest for LatestCache {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, ReadError> {
-        self.find(key).ok_or_else(|| self.miss(key))
+        self.find(key).ok_or_else(not_fetched)
     }
 
     fn expiry(&self, key: &[u8]) -> Result<Option<Wall>, ReadError> {
         match (self.find(key), self.expiries.get(key)) {
             (Some(value), _) => Ok(value.and_then(|value| value.expires_at)),
-            (None, Some(at)) => Ok(Some(*at)),
-            (None, None) => Err(self.miss(key)),
+            (None, Some(at)) => Ok(*at),
+            (None, None) => {
+                let mut missing = self.missing.lock().unwrap_or_else(PoisonError::into_inner);
+                missing.push(Bytes::copy_from_slice(key));
+                Err(not_fetched())
+            }
         }
     }
 }

@@ -340,10 +340,9 @@ impl Sequencer {
         let mut due = self.expiry_index.due(target, DUE_KEYS_PER_STEP, DUE_BYTES_PER_STEP);
         let last = due.last().map_or(target, |(at, _)| *at);
         due.sort_unstable_by(|a, b| a.1.cmp(&b.1));
-        let mut found = Vec::with_capacity(due.len());
-        for (_, key) in &due {
-            found.push(latest.expiry(key)?);
-        }
+        // All are asked for before any error counts, so that an engine can fetch those that it lacks together.
+        let found: Vec<_> = due.iter().map(|(_, key)| latest.expiry(key)).collect();
+        let found: Vec<_> = found.into_iter().collect::<Result<_, _>>()?;
         let mut changes = Vec::new();
         for ((_, key), expires_at) in due.into_iter().zip(found) {
             // A key that expires later than its entry says is indexed again with its true expiry.
