@@ -9,6 +9,14 @@ use std::{future::poll_fn, sync::Arc};
 use tokio_postgres::{AsyncMessage, Client, Config, Error};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
+/// Of several hosts, the primary is used. One that has vanished is given up after four seconds, since the engine can repeat a
+/// commit safely.
+const DEFAULTS: [(&str, &str); 3] = [
+    ("target_session_attrs", "read-write"),
+    ("keepalives_idle", "2"),
+    ("keepalives_interval", "1"),
+];
+
 /// The server that a connection string names.
 #[derive(Clone)]
 pub struct Server {
@@ -24,8 +32,9 @@ impl Server {
     /// If the connection string is invalid. The message never contains the password.
     pub fn read(text: &str) -> Result<Self, String> {
         let mut params = pairs(text)?;
-        // With several hosts, connect to the primary.
-        params.entry("target_session_attrs".to_owned()).or_insert_with(|| "read-write".to_owned());
+        for (key, value) in DEFAULTS {
+            params.entry(key.to_owned()).or_insert_with(|| value.to_owned());
+        }
         let given = params.clone();
         let (config, tls) = driver(&mut params)?;
         let hosts = Hosts::of(&config, &given)?;

@@ -13,6 +13,8 @@ use rustls::ClientConfig;
 use std::{collections::BTreeMap, time::Duration};
 use tokio_postgres::Config;
 
+/// The longest time that a host may leave packets unanswered.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Default statement timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Default idle timeout of a connection.
@@ -212,8 +214,11 @@ pub(super) fn driver(
     if config.get_connect_timeout().is_none() {
         config.connect_timeout(CONNECT_WITHIN);
     }
-    // TCP keep-alive detects a dead server between calls.
-    config.keepalives_idle(Duration::from_secs(30)).tcp_user_timeout(Duration::from_secs(30));
+    // These two detect a host that has vanished, between calls and during one.
+    if !params.contains_key("keepalives_idle") {
+        config.keepalives_idle(SILENCE_MAX);
+    }
+    config.tcp_user_timeout(config.get_keepalives_idle().saturating_mul(2).min(SILENCE_MAX));
     Ok((config, tls::config(check, &files)?))
 }
 

@@ -281,6 +281,8 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
     let used = context.running();
     let used = used.iter().find(|runtime| runtime.data_dir.as_deref() == Some(&folder));
     match used {
+        // The holder of a database keeps only its keys and sockets there.
+        None if StoreDatabase::of(layers, &context.environment).is_some() => {}
         None => findings.push(passed(group, "no runtime has it open".to_owned())),
         Some(runtime) => findings.push(passed(
             group,

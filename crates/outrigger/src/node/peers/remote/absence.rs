@@ -37,6 +37,12 @@ impl Absence {
 impl RemoteStore {
     /// Records the result of an attempt to attach, and logs when its kind has changed.
     pub(super) fn set_absence(&self, absence: Option<Absence>) {
+        // The certificate of a refused token expires too, which says less.
+        if let (Some(Absence::Refused(_)), Some(Absence::Untrusted(_))) =
+            (&*self.absence.borrow(), &absence)
+        {
+            return;
+        }
         let before = self.absence.send_replace(absence.clone());
         match absence {
             Some(Absence::Unreachable(why)) => tracing::debug!(why, "the store does not answer"),
