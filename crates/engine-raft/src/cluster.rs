@@ -332,7 +332,7 @@ impl KeySpace for Cluster {
     }
 
     fn now(&self) -> Wall {
-        self.machine.now()
+        self.time()
     }
 
     fn status(&self) -> Status {

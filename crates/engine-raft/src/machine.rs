@@ -49,7 +49,7 @@ pub(crate) struct Machine {
     pub(crate) log: Log,
     pub(crate) blocking: Blocking,
     clock: SteadyClock,
-    world: Arc<dyn World>,
+    pub(crate) world: Arc<dyn World>,
 }
 
 struct MachineState {
@@ -101,6 +101,11 @@ impl Machine {
 
     pub(crate) fn now(&self) -> Wall {
         self.clock.now(&*self.world)
+    }
+
+    /// The time on a node whose own clock is wrong, and whose leader's shows `wall`.
+    pub(crate) fn follow(&self, wall: Wall) -> Wall {
+        self.clock.follow(wall, &*self.world)
     }
 
     /// Waits until `revision` is applied, so that a watch made afterwards is not woken by it.

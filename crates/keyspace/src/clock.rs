@@ -62,7 +62,11 @@ impl SteadyClock {
 
     /// The current time, from the clocks of `world`. The monotonic clock is read only while the wall clock is behind.
     pub fn now(&self, world: &dyn World) -> Wall {
-        let wall = world.wall();
+        self.follow(world.wall(), world)
+    }
+
+    /// The same with `wall`, the time of a clock that is trusted more than that of `world`.
+    pub fn follow(&self, wall: Wall, world: &dyn World) -> Wall {
         let latest = self.latest.load(Ordering::Relaxed);
         if wall.0 > latest {
             self.latest.fetch_max(wall.0, Ordering::Relaxed);

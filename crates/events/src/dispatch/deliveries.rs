@@ -183,7 +183,9 @@ impl Dispatcher {
             return Err((Cause::Damaged, "its stored bytes are not a message"));
         };
         let world = &**self.start.shared.space.world();
-        if stored.expires_at_ms.is_some_and(|at| at <= world.wall().0) {
+        // By both clocks, since that of this host may be ahead.
+        let is_over = |at| at <= world.wall().0 && at <= self.start.shared.space.now().0;
+        if stored.expires_at_ms.is_some_and(is_over) {
             add(&self.start.counters.expired, 1);
             return Err((Cause::Expired, "its time to live ran out"));
         }
