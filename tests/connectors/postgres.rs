@@ -210,6 +210,17 @@ fn invalid_settings_are_rejected_on_open() {
 }
 
 #[tokio::test]
+async fn reads_go_on_after_the_type_of_a_column_has_changed() {
+    let (database, url) = server().database().unwrap();
+    let store = opened("v2", &[("connectionString", &url)]).unwrap();
+    set(&store, json("a", "1")).await.unwrap();
+    get(&store, "a").await.unwrap();
+    server().sql(&database, "alter table state alter key type varchar(500)").unwrap();
+    assert!(failure(&store).await.contains("cached plan"));
+    get(&store, "a").await.unwrap();
+}
+
+#[tokio::test]
 async fn data_is_shared_with_dapr() {
     for (version, we_create_tables) in [("v1", true), ("v1", false), ("v2", true), ("v2", false)] {
         let (_, url) = server().database().unwrap();

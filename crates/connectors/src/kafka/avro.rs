@@ -121,11 +121,21 @@ impl Codec {
                 });
                 Some(Avro::Record(fields.collect::<Result<_, String>>()?))
             }
-            (Schema::Union(union), _) => (0..).zip(union.variants()).find_map(|(index, branch)| {
-                let json =
-                    if wrapped && !json.is_null() { json.get(type_name(branch))? } else { json };
-                Some(Avro::Union(index, Box::new(inner(branch, json, wrapped).ok()?)))
-            }),
+            (Schema::Union(union), _) => {
+                // A number takes the branch that keeps the most of its digits.
+                let mut branches: Vec<_> = (0..).zip(union.variants()).collect();
+                branches.sort_by_key(|(_, it)| {
+                    (matches!(it, Schema::Float), matches!(it, Schema::Double))
+                });
+                branches.into_iter().find_map(|(index, branch)| {
+                    let json = if wrapped && !json.is_null() {
+                        json.get(type_name(branch))?
+                    } else {
+                        json
+                    };
+                    Some(Avro::Union(index, Box::new(inner(branch, json, wrapped).ok()?)))
+                })
+            }
             _ => None,
         };
         value.ok_or_else(|| format!("expected {}", type_name(schema)))
@@ -236,5 +246,14 @@ mod tests {
         let written: Vec<_> =
             (1..50).flat_map(|depth| codec.encode(nested(depth).as_bytes())).collect();
         assert!(written.len() > 5 && written.iter().all(|datum| codec.decode(datum).is_ok()));
+    }
+
+    #[test]
+    fn a_number_in_a_union_keeps_its_digits() {
+        let codec = Codec::new(r#"["float", "double", "long"]"#, false).unwrap();
+        for number in ["9007199254740993", "0.123456789012"] {
+            let datum = codec.encode(number.as_bytes()).unwrap();
+            assert_eq!(codec.decode(&datum).unwrap(), number.as_bytes());
+        }
     }
 }

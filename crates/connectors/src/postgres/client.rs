@@ -36,6 +36,7 @@ use std::{
 use tokio::sync::mpsc;
 use tokio_postgres::{
     AsyncMessage, Client, Config, Error, Row, Socket,
+    error::SqlState,
     tls::MakeTlsConnect,
     types::{ToSql, Type},
 };
@@ -396,7 +397,8 @@ pub(super) async fn rows(
     if !prepares {
         return client.query_typed(&sql.text, &typed(sql, values)).await;
     }
-    client.query(&cache.prepare_typed(client, &sql.text, &sql.types).await?, values).await
+    let statement = cache.prepare_typed(client, &sql.text, &sql.types).await?;
+    client.query(&statement, values).await.inspect_err(|error| forget_outdated(cache, error))
 }
 
 pub(super) async fn count(
@@ -409,7 +411,16 @@ pub(super) async fn count(
     if !prepares {
         return client.execute_typed(&sql.text, &typed(sql, values)).await;
     }
-    client.execute(&cache.prepare_typed(client, &sql.text, &sql.types).await?, values).await
+    let statement = cache.prepare_typed(client, &sql.text, &sql.types).await?;
+    client.execute(&statement, values).await.inspect_err(|error| forget_outdated(cache, error))
+}
+
+/// Has statements prepared again after the server has dropped one, or a table has changed under one.
+fn forget_outdated(cache: &StatementCache, error: &Error) {
+    let outdated = [SqlState::FEATURE_NOT_SUPPORTED, SqlState::INVALID_SQL_STATEMENT_NAME];
+    if error.code().is_some_and(|code| outdated.contains(code)) {
+        cache.clear();
+    }
 }
 
 fn typed<'a>(sql: &Sql, values: Values<'a>) -> Vec<(&'a (dyn ToSql + Sync), Type)> {

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::ConnectorContext;
 use outrigger_configuration::{ExternalStore, ExternalWatch, GetError, Version, limits};
-use outrigger_kernel::{BoxFuture, World};
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_resources::{Issue, Settings, json::Json};
 use serde::Deserialize;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -16,6 +16,9 @@ use tokio_postgres::types::Type;
 
 /// Poll interval without notifications.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The same with them: the trigger may be missing, and a proxy may pass none.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A configuration store.
 pub(crate) struct Configuration {
@@ -136,9 +139,12 @@ struct ChangedRow {
 impl ExternalWatch for TableListener {
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>> {
         Box::pin(async move {
-            let Some(notification) = self.notifications.next().await else {
-                return Err(self.client.lost().into());
+            let world = &*self.client.context().world;
+            let due = Deadline::after(world, RECHECK_INTERVAL);
+            let Ok(next) = within(world, due, self.notifications.next()).await else {
+                return Ok(Vec::new());
             };
+            let notification = next.ok_or_else(|| self.client.lost())?;
             // Any other payload still signals a change.
             Ok(serde_json::from_str::<Notification>(&notification)
                 .map(|notification| vec![notification.data.key])

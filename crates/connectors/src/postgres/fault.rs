@@ -135,6 +135,13 @@ fn describe(target: &PostgresTarget, error: &Error) -> String {
                 "has too many connections: {text}; lower maxConns, or raise its max_connections"
             )
         }
+        code if [SqlState::DUPLICATE_PSTATEMENT, SqlState::INVALID_SQL_STATEMENT_NAME]
+            .contains(code) =>
+        {
+            format!(
+                "answered: {text}; behind a pooler that does not keep prepared statements, set queryExecMode: exec at once, since it mixes up those of its clients"
+            )
+        }
         code if *code == SqlState::CANNOT_CONNECT_NOW => {
             "is starting or stopping, and takes no connections until it is done".to_owned()
         }
