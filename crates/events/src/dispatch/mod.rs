@@ -35,7 +35,7 @@ mod lease;
 mod loading;
 mod notices;
 mod start;
-mod suspects;
+pub(crate) mod suspects;
 mod urgent;
 
 pub(crate) use start::{Claimed, Start, run};

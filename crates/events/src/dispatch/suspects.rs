@@ -6,7 +6,7 @@ use outrigger_keyspace::Stamp;
 use std::collections::HashMap;
 
 /// After this many consumer crashes a message is given up.
-const CRASHES_MAX: u32 = 3;
+pub(crate) const CRASHES_MAX: u32 = 3;
 
 #[derive(Default)]
 pub(super) struct Suspects {

@@ -32,6 +32,8 @@ pub(super) struct Item {
     pub(super) message: Received,
     /// How many attempts failed so far.
     pub(super) failed: u32,
+    /// During how many of them the consumer crashed, since the current reader has read it.
+    pub(super) crashes: u32,
     since: Mono,
     lane: LaneId,
 }
@@ -138,7 +140,7 @@ impl Messages {
         self.held.0 += 1;
         self.held.1 += message.data.len();
         let entry = self.lanes.entry(lane).or_default();
-        entry.waiting.push_back(Item { id, message, failed, since: now, lane });
+        entry.waiting.push_back(Item { id, message, failed, crashes: 0, since: now, lane });
         if entry.ready {
             self.available += 1;
         } else {

@@ -353,6 +353,37 @@ async fn a_failing_message_is_retried_then_dead_lettered() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_the_message_that_crashes_the_consumer_becomes_a_dead_letter() {
+    for lanes in [0, 3] {
+        let setup = Setup::new();
+        let (log, world) = (Log::new(&setup, lanes), Arc::clone(&setup.world));
+        let (broker, crashes) = (external(&log), watch::Sender::new(()));
+        let recorder = Recorder::slow(&setup, move |seen| {
+            let poison = (seen.text == "bad").then(|| crashes.clone());
+            let time = Duration::from_millis(if poison.is_some() { 200 } else { 500 });
+            let (mut crashed, work) = (crashes.subscribe(), world.sleep(time));
+            async move {
+                let is_done =
+                    tokio::select! { biased; () = work => true, _ = crashed.changed() => false };
+                poison.iter().for_each(|crashes| crashes.send_modify(|()| ()));
+                if is_done && poison.is_none() {
+                    Verdict::Ack
+                } else {
+                    Verdict::Crash { reason: "gone".to_owned() }
+                }
+            }
+        });
+        let asked =
+            SubscribeOptions { dead_letter_topic: Some("dead".to_owned()), ..options("t", "g") };
+        let _handle = subscribe(&broker, asked, &recorder).await;
+        publish(&setup, &broker, &["a", "bad", "c"].map(str::to_owned)).await;
+        setup.pass(Duration::from_secs(60)).await;
+        assert_eq!((log.settled("t"), log.texts("dead")), (3, vec!["bad".to_owned()]));
+        assert_eq!(recorder.texts().iter().filter(|text| *text == "bad").count(), 3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lane_keeps_its_order_during_retries() {
     let setup = Setup::new();
     let log = Log::new(&setup, 3);

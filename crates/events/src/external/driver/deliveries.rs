@@ -4,7 +4,10 @@ use super::{DeadLettered, Driver, InFlightItems};
 use crate::{
     consumers::{Delivery, ReadyMessages, Verdict},
     dead_letter::{Cause, Provenance, without_expiration},
-    dispatch::deliveries::{Outcome, deliver},
+    dispatch::{
+        deliveries::{Outcome, deliver},
+        suspects::CRASHES_MAX,
+    },
     envelope::Envelope,
     external::{
         Received,
@@ -20,6 +23,8 @@ use std::{sync::Arc, time::Duration};
 /// The timeout for publishing a dead letter, and the delay before that is tried again.
 const DEAD_LETTER_WITHIN: Duration = Duration::from_secs(10);
 const DEAD_LETTER_PAUSE: Duration = Duration::from_secs(5);
+/// How soon a message that waits for its turn after a crash is looked at again.
+const SUSPECT_PAUSE: Duration = Duration::from_millis(100);
 
 impl Driver {
     pub(super) fn ready(&self) -> ReadyMessages {
@@ -49,8 +54,11 @@ impl Driver {
                     self.give_up(item, Cause::Damaged, &damage);
                 } else if item.message.expires_at.is_some_and(|at| at <= self.world.wall()) {
                     self.give_up(item, Cause::Expired, "its time to live ran out");
-                } else {
+                } else if item.crashes == 0 {
                     items.push(item);
+                } else {
+                    self.isolate(item, &mut items);
+                    break;
                 }
             }
             if items.is_empty() {
@@ -65,6 +73,17 @@ impl Driver {
                 (Arc::clone(&subscriber.consumer), subscriber.delivery_timeout);
             let task = deliver(&self.world, commands, consumer, timeout, number, deadline, batch);
             self.in_flight.insert(number, InFlightItems { items, task: Some(task) });
+        }
+    }
+
+    /// Lets `suspect`, which may have crashed the consumer, be the only message of a delivery while no other suspect is in
+    /// flight. Otherwise it waits.
+    fn isolate(&mut self, suspect: Item, delivery: &mut Vec<Item>) {
+        let mut in_flight = self.in_flight.values().flat_map(|other| &other.items);
+        if delivery.is_empty() && in_flight.all(|item| item.crashes == 0) {
+            delivery.push(suspect);
+        } else {
+            self.put_back(vec![(suspect, Some(self.world.mono().plus(SUSPECT_PAUSE)))]);
         }
     }
 
@@ -96,10 +115,19 @@ impl Driver {
         };
         let missing = std::iter::repeat_with(|| Verdict::retry("the consumer gave no verdict"));
         let (mut again, mut abandoned) = (Vec::new(), 0);
-        for (item, verdict) in items.into_iter().zip(verdicts.into_iter().chain(missing)) {
+        let (counts, has_dead_letters) =
+            (!leaving && !cancelled, self.subscriber.options.dead_letter_topic.is_some());
+        for (mut item, verdict) in items.into_iter().zip(verdicts.into_iter().chain(missing)) {
+            let has_crashed = counts && matches!(verdict, Verdict::Crash { .. });
+            item.crashes = item.crashes.saturating_add(has_crashed.into());
             match verdict {
                 Verdict::Ack => self.messages.done(&item),
-                Verdict::Retry { reason } | Verdict::Crash { reason } if !leaving && !cancelled => {
+                Verdict::Crash { reason }
+                    if counts && has_dead_letters && item.crashes >= CRASHES_MAX =>
+                {
+                    self.give_up(item, Cause::Crashed, &reason);
+                }
+                Verdict::Retry { reason } | Verdict::Crash { reason } if counts => {
                     again.extend(self.retry(item, &reason))
                 }
                 Verdict::Drop { reason } => self.give_up(item, Cause::Dropped, &reason),
