@@ -7,7 +7,7 @@
 use apache_avro::{
     Schema,
     reader::datum::GenericDatumReader,
-    schema::{Names, ResolvedSchema, SchemaKind},
+    schema::{Names, ResolvedSchema, SchemaKind, UnionSchema},
     types::Value as Avro,
     writer::datum::GenericDatumWriter,
 };
@@ -84,7 +84,11 @@ impl Codec {
             (Schema::Boolean, _) => json.as_bool().map(Avro::Boolean),
             (Schema::Int, _) => json.as_i64().and_then(|n| n.try_into().ok()).map(Avro::Int),
             (Schema::Long, _) => json.as_i64().map(Avro::Long),
-            (Schema::Float, _) => json.as_f64().map(|number| Avro::Float(number as f32)),
+            (Schema::Float, _) => json
+                .as_f64()
+                .map(|number| number as f32)
+                .filter(|it| it.is_finite())
+                .map(Avro::Float),
             (Schema::Double, _) => json.as_f64().map(Avro::Double),
             (Schema::String, _) => json.as_str().map(Avro::from),
             (Schema::Bytes, Json::String(text)) => bytes(text).map(Avro::Bytes),
@@ -121,21 +125,11 @@ impl Codec {
                 });
                 Some(Avro::Record(fields.collect::<Result<_, String>>()?))
             }
-            (Schema::Union(union), _) => {
-                // A number takes the branch that keeps the most of its digits.
-                let mut branches: Vec<_> = (0..).zip(union.variants()).collect();
-                branches.sort_by_key(|(_, it)| {
-                    (matches!(it, Schema::Float), matches!(it, Schema::Double))
-                });
-                branches.into_iter().find_map(|(index, branch)| {
-                    let json = if wrapped && !json.is_null() {
-                        json.get(type_name(branch))?
-                    } else {
-                        json
-                    };
-                    Some(Avro::Union(index, Box::new(inner(branch, json, wrapped).ok()?)))
-                })
-            }
+            (Schema::Union(union), _) => branches(union).find_map(|(index, branch)| {
+                let json =
+                    if wrapped && !json.is_null() { json.get(type_name(branch))? } else { json };
+                Some(Avro::Union(index, Box::new(inner(branch, json, wrapped).ok()?)))
+            }),
             _ => None,
         };
         value.ok_or_else(|| format!("expected {}", type_name(schema)))
@@ -171,6 +165,14 @@ impl Codec {
             (_, scalar) => scalar.try_into().unwrap_or_default(),
         }
     }
+}
+
+/// The branches of `union` with their indexes, in the order in which they are tried: a number takes the one that keeps the most
+/// of its digits.
+fn branches(union: &UnionSchema) -> impl Iterator<Item = (u32, &Schema)> {
+    let mut all: Vec<_> = (0..).zip(union.variants()).collect();
+    all.sort_by_key(|(_, one)| (matches!(one, Schema::Float), matches!(one, Schema::Double)));
+    all.into_iter()
 }
 
 fn type_name(schema: &Schema) -> String {
@@ -255,5 +257,6 @@ mod tests {
             let datum = codec.encode(number.as_bytes()).unwrap();
             assert_eq!(codec.decode(&datum).unwrap(), number.as_bytes());
         }
+        assert!(Codec::new(r#""float""#, false).unwrap().encode(b"1e300").is_err());
     }
 }
