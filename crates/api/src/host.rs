@@ -339,6 +339,7 @@ impl Host {
                 components.app_pipeline.clone().map(|pipeline| pipeline as Arc<dyn RequestFilter>),
             );
         }
+        self.feeds.use_components(&components);
         let before = self.components.swap(Arc::clone(&components));
         health::use_components(self, &components);
         for component in &components.registered {

@@ -159,6 +159,39 @@ impl AnyFollower {
             Self::External(follower) => follower.changed().await,
         }
     }
+
+    /// Follows the same keys in `store`, and reports what differs there as the next change. Versions of an embedded store
+    /// cannot be compared with another store's, so a move from or to one reports every key.
+    pub fn move_to(&mut self, store: &AnyStore) {
+        let (keys, seen) = match self {
+            Self::Embedded(old) => {
+                let known = old.seen.iter().filter(|(_, revision)| **revision != 0);
+                (
+                    old.keys.clone(),
+                    known.map(|(key, _)| (key.clone(), Version::default())).collect(),
+                )
+            }
+            Self::External(old) => (old.keys.clone(), std::mem::take(&mut old.seen)),
+        };
+        *self = match store.clone() {
+            AnyStore::Embedded(store) => {
+                let mut follower = store.follow_from_nothing(&keys);
+                follower.seen = seen.into_keys().map(|key| (key, u64::MAX)).collect();
+                Self::Embedded(Box::new(follower))
+            }
+            AnyStore::External { store, world } => {
+                let (watch, to_read) = (None, None);
+                Self::External(Box::new(ExternalFollower {
+                    store,
+                    world,
+                    keys,
+                    watch,
+                    seen,
+                    to_read,
+                }))
+            }
+        };
+    }
 }
 
 /// A subscription to an external store. Changes during an outage are reported after it.

@@ -20,7 +20,7 @@ const RETRY_BACKOFF: Backoff =
 /// A subscription to some or all keys of a store.
 pub struct Follower {
     store: Store,
-    keys: Vec<String>,
+    pub(crate) keys: Vec<String>,
     watch: Watch,
     /// The last reported revision of each key; 0 for a key that was forgotten.
     pub(crate) seen: BTreeMap<String, u64>,

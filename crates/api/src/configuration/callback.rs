@@ -3,7 +3,7 @@
 //! A request without a response is retried with the latest values until the app accepts them. After a 4xx response that
 //! change is not sent again.
 
-use super::{Item, feeds::Feed};
+use super::{Item, feeds::Feed, follower::ComponentFollower};
 use crate::{
     metrics::{AppMetrics, Served},
     names,
@@ -11,7 +11,7 @@ use crate::{
 };
 use http::{HeaderValue, Method, Request, StatusCode, header::CONTENT_TYPE};
 use outrigger_calls::{AppChannel, CallError, body};
-use outrigger_configuration::{AnyFollower, Version};
+use outrigger_configuration::Version;
 use outrigger_kernel::{Deadline, World};
 use outrigger_resilience::Backoff;
 use outrigger_resources::spellings::url::segment;
@@ -33,14 +33,14 @@ pub(super) struct AppCaller {
 
 impl AppCaller {
     /// Notifies the app of changes until `feed` ends.
-    pub(super) async fn run(self, mut follower: AnyFollower, feed: Feed) {
+    pub(super) async fn run(self, mut follower: ComponentFollower, feed: Feed) {
         tokio::select! {
             () = feed.ended.cancelled() => {}
             () = self.notify_all(&mut follower, &feed.id) => {}
         }
     }
 
-    async fn notify_all(&self, follower: &mut AnyFollower, id: &str) {
+    async fn notify_all(&self, follower: &mut ComponentFollower, id: &str) {
         let (mut pending, mut failures) = (BTreeMap::new(), 0_u32);
         loop {
             if pending.is_empty() {

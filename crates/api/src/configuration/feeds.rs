@@ -4,19 +4,24 @@
 //! subscribes at every start and cannot report that it has exited, so HTTP subscriptions to the same keys of the same store
 //! are deduplicated: one callback, under the first id.
 
-use outrigger_configuration::AnyStore;
+use super::follower::Stores;
+use crate::components::Components;
 use outrigger_kernel::World;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Most feeds of one app at once.
 const FEEDS_MAX: usize = 1_000;
 /// The open feeds of one app. Dropping this ends them all.
 #[derive(Debug, Default)]
-pub(crate) struct Feeds(Arc<Mutex<OpenFeeds>>);
+pub(crate) struct Feeds {
+    all: Arc<Mutex<OpenFeeds>>,
+    pub(super) stores: watch::Sender<Stores>,
+}
 
 type OpenFeeds = BTreeMap<String, OpenFeed>;
 
@@ -28,11 +33,10 @@ struct OpenFeed {
 }
 
 /// The store and keys of a callback subscription.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Callback {
-    /// The store's name; after a reload of components it may refer to another store.
+    /// The store's name.
     pub(super) name: Arc<str>,
-    pub(super) store: AnyStore,
     /// Empty for all keys.
     pub(super) keys: BTreeSet<String>,
 }
@@ -54,6 +58,13 @@ pub(super) struct Feed {
 }
 
 impl Feeds {
+    /// Moves the feeds to the stores of `components`.
+    pub(crate) fn use_components(&self, components: &Components) {
+        let stores = components.configurations.iter();
+        let stores = stores.map(|(name, component)| (name.clone(), component.store.clone()));
+        self.stores.send_replace(stores.collect());
+    }
+
     /// Opens a feed that ends when `until` is cancelled, or by [`Feeds::end`].
     pub(super) fn open(
         &self,
@@ -62,32 +73,27 @@ impl Feeds {
         callback: Option<Callback>,
     ) -> Result<Feed, OpenFeedError> {
         let id = outrigger_events::envelope::fresh_id(world);
-        let mut all = lock(&self.0);
-        let existing = all.iter().find_map(|(id, feed)| {
-            let (old, new) = feed.callback.as_ref().zip(callback.as_ref())?;
-            let same = old.name == new.name && old.keys == new.keys;
-            same.then(|| (id.clone(), old.store.is_same(&new.store)))
-        });
-        match existing {
-            Some((id, true)) => return Err(OpenFeedError::Open(id)),
-            // The name now refers to another store, and the old store no longer changes.
-            Some((id, false)) => end(&mut all, &id),
-            None if all.len() >= FEEDS_MAX => return Err(OpenFeedError::TooMany),
-            None => false,
-        };
+        let mut all = lock(&self.all);
+        let existing = all.iter().find(|(_, feed)| callback.is_some() && feed.callback == callback);
+        if let Some((id, _)) = existing {
+            return Err(OpenFeedError::Open(id.clone()));
+        }
+        if all.len() >= FEEDS_MAX {
+            return Err(OpenFeedError::TooMany);
+        }
         all.insert(id.clone(), OpenFeed { ended: until.clone(), callback });
-        Ok(Feed { id, ended: until, all: Arc::clone(&self.0) })
+        Ok(Feed { id, ended: until, all: Arc::clone(&self.all) })
     }
 
     /// Ends the feed with this id. Returns whether it existed.
     pub(super) fn end(&self, id: &str) -> bool {
-        end(&mut lock(&self.0), id)
+        lock(&self.all).remove(id).inspect(|feed| feed.ended.cancel()).is_some()
     }
 }
 
 impl Drop for Feeds {
     fn drop(&mut self) {
-        lock(&self.0).values().for_each(|feed| feed.ended.cancel());
+        lock(&self.all).values().for_each(|feed| feed.ended.cancel());
     }
 }
 
@@ -97,10 +103,6 @@ impl Drop for Feed {
     }
 }
 
-fn end(all: &mut OpenFeeds, id: &str) -> bool {
-    all.remove(id).inspect(|feed| feed.ended.cancel()).is_some()
-}
-
 fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -108,9 +110,7 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::{Callback, FEEDS_MAX, Feeds, OpenFeedError};
-    use outrigger_configuration::{AnyStore, Store};
     use outrigger_kernel::World;
-    use outrigger_keyspace::{Space, memory::Memory};
     use outrigger_sim::SimWorld;
     use std::sync::Arc;
     use tokio_util::sync::CancellationToken;
@@ -118,28 +118,20 @@ mod tests {
     #[test]
     fn restarted_app_is_not_called_back_twice() {
         let world: Arc<dyn World> = SimWorld::new(1);
-        let fresh = || {
-            let memory = Memory::new(Arc::clone(&world));
-            AnyStore::from(Store::new(Space::new(memory, Arc::clone(&world)), "store"))
-        };
-        let store = fresh();
-        let callback = |store: &AnyStore, keys: &[&str]| {
+        let callback = |keys: &[&str]| {
             let keys = keys.iter().map(|key| (*key).to_owned()).collect();
-            Some(Callback { name: "store".into(), store: store.clone(), keys })
+            Some(Callback { name: "store".into(), keys })
         };
         let feeds = Feeds::default();
         let open = |callback| feeds.open(&*world, CancellationToken::new(), callback);
-        let first = open(callback(&store, &["a", "b"])).unwrap();
+        let first = open(callback(&["a", "b"])).unwrap();
         for _ in 0..FEEDS_MAX {
-            let again = open(callback(&store, &["b", "a"])).unwrap_err();
+            let again = open(callback(&["b", "a"])).unwrap_err();
             assert_eq!(again, OpenFeedError::Open(first.id.clone()));
         }
-        let _other = open(callback(&store, &["a"])).unwrap();
-        // The component now refers to another store.
-        let next = open(callback(&fresh(), &["a", "b"])).unwrap();
-        assert!(first.ended.is_cancelled() && !next.ended.is_cancelled());
-        assert!(feeds.end(&next.id) && next.ended.is_cancelled());
-        let again = open(callback(&store, &["a", "b"])).unwrap();
+        let _other = open(callback(&["a"])).unwrap();
+        assert!(feeds.end(&first.id) && first.ended.is_cancelled());
+        let again = open(callback(&["a", "b"])).unwrap();
         assert!(!again.ended.is_cancelled());
         // Streams end by themselves, so they are not deduplicated.
         let streams: Vec<_> = std::iter::from_fn(|| open(None).ok()).collect();

@@ -2,6 +2,7 @@
 
 mod callback;
 mod feeds;
+mod follower;
 mod grpc;
 mod http;
 mod operation;

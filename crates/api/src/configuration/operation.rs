@@ -3,6 +3,7 @@
 use super::{
     callback::AppCaller,
     feeds::{Callback, Feed, OpenFeedError},
+    follower::ComponentFollower,
 };
 use crate::{
     components,
@@ -12,7 +13,7 @@ use crate::{
 };
 use http::StatusCode;
 use outrigger_configuration::{
-    AnyFollower, AnyStore, ApplyError, Change, GetError, Signature, Version, flags::Flags,
+    AnyStore, ApplyError, Change, GetError, Signature, Version, flags::Flags,
 };
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::StoreFault;
@@ -79,7 +80,7 @@ impl ConfigurationStore<'_> {
         &self,
         keys: &[String],
         until: CancellationToken,
-    ) -> Result<(AnyFollower, Feed), Fault> {
+    ) -> Result<(ComponentFollower, Feed), Fault> {
         let follower = self.follower(keys).await?;
         let feed = self.host.feeds.open(&*self.host.world, until, None).map_err(|_| too_many())?;
         Ok((follower, feed))
@@ -97,11 +98,8 @@ impl ConfigurationStore<'_> {
             return Err(refused("an app that speaks gRPC subscribes over gRPC"));
         }
         let follower = self.follower(keys).await?;
-        let callback = Callback {
-            name: Arc::clone(&component.name),
-            store: component.store.clone(),
-            keys: keys.iter().cloned().collect(),
-        };
+        let callback =
+            Callback { name: Arc::clone(&component.name), keys: keys.iter().cloned().collect() };
         let feed = match host.feeds.open(&*host.world, CancellationToken::new(), Some(callback)) {
             Ok(feed) => feed,
             Err(OpenFeedError::Open(id)) => return Ok(id),
@@ -118,11 +116,13 @@ impl ConfigurationStore<'_> {
         Ok(id)
     }
 
-    async fn follower(&self, keys: &[String]) -> Result<AnyFollower, Fault> {
+    async fn follower(&self, keys: &[String]) -> Result<ComponentFollower, Fault> {
         let follower = self.counted("subscribe", self.component.store.follow(keys)).await;
-        follower.map_err(|error| {
+        let follower = follower.map_err(|error| {
             get_fault(&self.component, &error, &catalogue::CONFIGURATION_SUBSCRIBE)
-        })
+        })?;
+        let (name, store) = (Arc::clone(&self.component.name), self.component.store.clone());
+        Ok(ComponentFollower { name, store, follower, stores: self.host.feeds.stores.subscribe() })
     }
 
     async fn counted<T, E>(

@@ -221,8 +221,14 @@ impl<'a> Topic<'a> {
         if let Some(subject) = subject.map_err(mismatch)?
             && !self.is_tombstone(&event)
         {
-            let declared = find_entry(&event.metadata, names::SCHEMA_VERSION);
-            version = schemas::check(&subject, &event, declared).map_err(mismatch)?;
+            let is_old = |text: &str| subject.upcasts() && text.parse() != Ok(subject.version());
+            let declared = match find_entry(&event.metadata, names::SCHEMA_VERSION) {
+                Some(declared) => Some(declared.to_owned()),
+                None => schemas::recorded_version(&event, &self.name, is_old).map_err(|why| {
+                    self.fault(&catalogue::PUBSUB_SCHEMA, why).with("topic", &self.name)
+                })?,
+            };
+            version = schemas::check(&subject, &event, declared.as_deref()).map_err(mismatch)?;
         }
         let mut message = self.message(event, trace, refused)?;
         // The version that the publisher declared is never stored, only the checked one.

@@ -31,6 +31,34 @@ pub(crate) fn check(
     subject.check(&payload, declared)
 }
 
+/// The version that the envelope of `event` declares for a publish to `topic`. A version that came from another topic
+/// says nothing about this one's schemas. Without the attribute `topic` its origin is unknown, which is an error if
+/// `is_ambiguous` says that the version makes a difference.
+pub(crate) fn recorded_version(
+    event: &NewMessage,
+    topic: &str,
+    is_ambiguous: impl FnOnce(&str) -> bool,
+) -> Result<Option<String>, String> {
+    let is_event = envelope::is_content_type(&event.content_type, envelope::CONTENT_TYPE);
+    let may_have =
+        is_event && memchr::memmem::find(&event.data, SCHEMA_VERSION.as_bytes()).is_some();
+    let Some(event) = may_have.then(|| Envelope::parse(&event.data).ok()).flatten() else {
+        return Ok(None);
+    };
+    // A number or a string, depending on the publisher.
+    let version = event.raw(SCHEMA_VERSION).map(|json| json.trim_matches('"'));
+    let Some(version) = version.filter(|text| !matches!(*text, "" | "null")) else {
+        return Ok(None);
+    };
+    match event.text("topic").filter(|origin| !origin.is_empty()) {
+        Some(origin) => Ok((origin == topic).then(|| version.to_owned())),
+        None if is_ambiguous(version) => Err(format!(
+            "the event has the attribute {SCHEMA_VERSION} but not the topic that it refers to: remove the attribute, or declare the payload's version with the metadata {SCHEMA_VERSION}"
+        )),
+        None => Ok(None),
+    }
+}
+
 /// Records the schema version of the payload in `message`.
 pub(crate) fn record_version(message: &mut NewMessage, version: u32) {
     if envelope::is_content_type(&message.content_type, envelope::CONTENT_TYPE)
@@ -40,5 +68,23 @@ pub(crate) fn record_version(message: &mut NewMessage, version: u32) {
         message.data = event.to_json();
     } else {
         message.metadata.insert(SCHEMA_VERSION.to_owned(), version.to_string());
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_recorded_version_counts_only_on_its_own_topic() {
+    for (json, expected) in [
+        (r#"{"outriggerschema": "1", "topic": "orders"}"#, Ok(Some("1"))),
+        (r#"{"outriggerschema": 1, "topic": "orders"}"#, Ok(Some("1"))),
+        (r#"{"outriggerschema": "1", "topic": "other"}"#, Ok(None)),
+        (r#"{"outriggerschema": "1"}"#, Err(())),
+        (r#"{"outriggerschema": "2"}"#, Ok(None)),
+        (r#"{"data": {"outriggerschema": "1"}, "topic": "orders"}"#, Ok(None)),
+    ] {
+        let content_type = envelope::CONTENT_TYPE.to_owned();
+        let event = NewMessage { data: json.into(), content_type, ..NewMessage::default() };
+        let found = recorded_version(&event, "orders", |version| version != "2");
+        assert_eq!(found.as_ref().map(Option::as_deref).map_err(drop), expected, "{json}");
     }
 }

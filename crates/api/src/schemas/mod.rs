@@ -9,6 +9,6 @@ mod lists;
 mod request;
 mod upcast;
 
-pub(crate) use check::{check, record_version};
+pub(crate) use check::{check, record_version, recorded_version};
 pub(crate) use http::ROUTES;
 pub(crate) use upcast::upcast;

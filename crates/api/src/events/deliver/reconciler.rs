@@ -9,7 +9,8 @@
 //!
 //! Nothing is served until the app has listed its subscriptions, because its response may reroute a declared topic.
 //! From then on each pass compares the desired and the active subscriptions. Unchanged ones are left alone. A changed
-//! one is opened again before the old one leaves, so that there is no gap, and the old one may finish its deliveries.
+//! one may finish its deliveries. Its successor opens at once, unless that would break the order or a limit of one delivery
+//! at a time: then it waits until the old one has left.
 
 use super::{
     absence::Absence,
@@ -47,6 +48,8 @@ const OPEN_WAIT: Duration = Duration::from_secs(10);
 const SETTLING_MAX: Duration = Duration::from_secs(6);
 /// How long to wait before a subscription that was lost is opened again.
 const LOST_PAUSE: Duration = Duration::from_millis(100);
+/// How often a subscription that waits for its predecessor is looked at.
+const HANDOVER_PAUSE: Duration = Duration::from_millis(50);
 /// The pause before a failed subscribe is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -55,6 +58,8 @@ pub(crate) struct Reconciler {
     app: App,
     serving: BTreeMap<Key, ActiveSubscription>,
     leaving: FuturesUnordered<BoxFuture<'static, Left>>,
+    /// The leaving subscriptions whose successors wait for them.
+    handovers: BTreeMap<Key, Handover>,
     /// Why each refused subscription is not served; remembered so that it is logged once.
     refusals: BTreeMap<Key, String>,
     retry_timer: Option<BoxFuture<'static, ()>>,
@@ -89,6 +94,14 @@ struct ActiveSubscription {
     leaving: CancellationToken,
 }
 
+/// A subscription that leaves before its successor opens.
+struct Handover {
+    /// Cancelled once it has left.
+    left: CancellationToken,
+    /// Kept for streams that open meanwhile, whose events must not pass the route by.
+    route: Arc<dyn Consumer>,
+}
+
 /// Why a subscription is not served.
 struct Refusal {
     problem: Problem,
@@ -102,6 +115,7 @@ impl Reconciler {
             app: App::default(),
             serving: BTreeMap::new(),
             leaving: FuturesUnordered::new(),
+            handovers: BTreeMap::new(),
             refusals: BTreeMap::new(),
             retry_timer: None,
         }
@@ -120,8 +134,9 @@ impl Reconciler {
                 }
                 Stage::Serve => self.reconcile(&mut desired).await,
             };
-            let routes = self.serving.iter();
-            let routes = routes.map(|(key, served)| (key.clone(), Arc::clone(&served.route)));
+            let routes = self.serving.iter().map(|(key, served)| (key, &served.route));
+            let routes = routes.chain(self.handovers.iter().map(|(key, old)| (key, &old.route)));
+            let routes = routes.map(|(key, route)| (key.clone(), Arc::clone(route)));
             self.shared.streams.set_routes(routes.collect());
             self.shared.progress.send_replace(Progress { number: desired.number, settled });
             tokio::select! {
@@ -172,9 +187,15 @@ impl Reconciler {
             if held_back || gives_way { served.handle.pause() } else { served.handle.resume() }
         }
         let failed = !held_back && self.serve(&wanted, desired, &channel).await;
-        self.retry_timer = failed.then(|| self.shared.target.world.sleep(RETRY_PAUSE));
-        self.list(&wanted, "the app is unhealthy or paused");
-        !failed && (held_back || self.app.asking.is_none())
+        let waits = !held_back && !self.handovers.is_empty();
+        let pause = failed.then_some(RETRY_PAUSE).or(waits.then_some(HANDOVER_PAUSE));
+        self.retry_timer = pause.map(|pause| self.shared.target.world.sleep(pause));
+        let reason = match waits {
+            true => "the subscription that it replaces is finishing its deliveries",
+            false => "the app is unhealthy or paused",
+        };
+        self.list(&wanted, reason);
+        !failed && !waits && (held_back || self.app.asking.is_none())
     }
 
     fn await_return(&mut self) {
@@ -227,6 +248,7 @@ impl Reconciler {
         let gone: Vec<ActiveSubscription> =
             self.serving.extract_if(.., gone).map(|(_, served)| served).collect();
         self.refusals.retain(|key, _| wanted.contains(key));
+        self.handovers.retain(|key, _| wanted.contains(key));
         for served in gone {
             tracing::info!(pubsub = %served.subscription.pubsub, topic = %served.subscription.topic, "unsubscribed");
             self.leave(served, CHANGE_GRACE);
@@ -250,6 +272,20 @@ impl Reconciler {
         self.leaving.push(Box::pin(leave(served, grace)));
     }
 
+    /// Whether the subscription to `key` on `new` has to wait for the one that it replaces, which is then made to leave.
+    fn awaits_handover(&mut self, key: &Key, new: &PubsubComponent) -> bool {
+        // A stream is another member of the group, so deliveries overlap in any case.
+        let must_wait = self.serving.get(key).is_some_and(|old| !may_overlap(&old.component, new))
+            && self.shared.streams.listeners(key).is_none();
+        if must_wait && let Some(old) = self.serving.remove(key) {
+            let (left, route) = (CancellationToken::new(), Arc::clone(&old.route));
+            let guard = left.clone().drop_guard();
+            self.leaving.push(Box::pin(leave(old, CHANGE_GRACE).inspect(|_| drop(guard))));
+            self.handovers.insert(key.clone(), Handover { left, route });
+        }
+        self.handovers.contains_key(key)
+    }
+
     /// Opens the wanted subscriptions that are missing or have changed. Returns whether one failed transiently.
     async fn serve(
         &mut self,
@@ -257,6 +293,7 @@ impl Reconciler {
         desired: &Desired,
         channel: &Arc<AppChannel>,
     ) -> bool {
+        self.handovers.retain(|_, old| !old.left.is_cancelled());
         let mut opening = Vec::new();
         for subscription in wanted {
             let key = subscription.key();
@@ -265,7 +302,7 @@ impl Reconciler {
                 *served.subscription == **subscription
                     && component.is_some_and(|now| is_same(&served.component, now))
             });
-            if !same {
+            if !same && !component.is_some_and(|new| self.awaits_handover(&key, new)) {
                 opening.push((key, subscription, component));
             }
         }
@@ -394,6 +431,7 @@ impl Reconciler {
     async fn stop_all(&mut self, grace: Duration) {
         self.app = App::default();
         self.retry_timer = None;
+        self.handovers.clear();
         for served in std::mem::take(&mut self.serving).into_values() {
             self.leave(served, grace);
         }
@@ -446,6 +484,14 @@ fn report(left: Left) {
 
 fn is_embedded(component: &PubsubComponent) -> bool {
     matches!(component.broker, AnyBroker::Embedded(_))
+}
+
+/// Whether a subscription on `new` may open while the one on `old` has deliveries in flight. The embedded broker keeps the
+/// order among the members of a group itself, and another group must exist at once so that it misses no event.
+fn may_overlap(old: &PubsubComponent, new: &PubsubComponent) -> bool {
+    let is_other_group =
+        old.consumer_group != new.consumer_group || is_embedded(old) != is_embedded(new);
+    is_other_group || (is_embedded(old) && old.max_in_flight != 1)
 }
 
 /// Leaves the group first, so that returned messages do not count as failed; then cancels the waits for an unreachable

@@ -183,6 +183,28 @@ async fn a_reload_changes_the_difference_and_drops_nothing_in_flight() {
 }
 
 #[tokio::test]
+async fn a_reload_keeps_one_delivery_at_a_time_and_holds_up_no_other_topic() {
+    let fixture = Fixture::with(|component| component.max_in_flight = 1);
+    let mut server = HttpServer::start(&fixture, wants("[]")).await;
+    let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
+    let files = declared(&[("orders", &route("/orders")), ("other", &route("/other"))]);
+    fixture.soon(subscriptions.start(files.clone(), fixture.components(), None)).await;
+    server.permits.forget_permits(usize::MAX);
+    fixture.publish("orders", [event("held", "x"), event("next", "x")]).await;
+    assert_eq!(server.call(&fixture).await.event_id(), "held");
+
+    let reloaded = fixture.changed(|component| component.inbound.retry = Some(super::retry(1, "")));
+    fixture.soon(subscriptions.reconcile(files, components(&reloaded))).await;
+    fixture.world.sleep(Duration::from_millis(100)).await;
+    fixture.publish("other", [event("other", "x")]).await;
+    assert_eq!(server.call(&fixture).await.event_id(), "other");
+    assert!(server.is_quiet(), "the first event is still being handled");
+    server.permits.add_permits(1_000);
+    assert_eq!(server.call(&fixture).await.event_id(), "next");
+    fixture.soon(subscriptions.stop(TIMEOUT)).await;
+}
+
+#[tokio::test]
 async fn components_come_and_go() {
     let fixture = Fixture::new();
     let mut server = HttpServer::start(&fixture, wants("[]")).await;
