@@ -97,11 +97,12 @@ impl Nats {
         let mut connection = TcpStream::connect(("127.0.0.1", self.port))?;
         connection.set_read_timeout(Some(Duration::from_secs(10)))?;
         let mut lines = BufReader::new(connection.try_clone()?).lines();
-        let length = body.len();
+        // Tests that share a server must not get each other's answers.
+        let (inbox, length) = (connection.local_addr()?.port(), body.len());
         write!(
             connection,
-            "CONNECT {{\"verbose\":false}}\r\nSUB answer 1\r\n\
-             PUB $JS.API.{subject} answer {length}\r\n{body}\r\n"
+            "CONNECT {{\"verbose\":false}}\r\nSUB answer.{inbox} 1\r\n\
+             PUB $JS.API.{subject} answer.{inbox} {length}\r\n{body}\r\n"
         )?;
         let answer = lines.find(|line| line.as_ref().map_or(true, |line| line.starts_with('{')));
         let answer = answer.context("NATS hung up")??;
