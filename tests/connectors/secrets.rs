@@ -72,7 +72,15 @@ fn vault_has_versions_and_folders() -> Result<()> {
     vault.write("dapr/team/one%20a", &json!({ "a": "1" }))?;
     vault.write("dapr/gone", &json!({ "a": "1" }))?;
     vault.delete("dapr/gone")?;
-    let node = with_vault(vault.port, Vault::TOKEN).ready()?;
+    vault.mount_unversioned("old")?;
+    let address = format!("http://127.0.0.1:{}", vault.port);
+    let entries = [("vaultAddr", &*address), ("vaultToken", Vault::TOKEN), ("enginePath", "old")];
+    let old = crate::postgres_node::component("old", "secretstores.hashicorp.vault", &entries);
+    let node = with_vault(vault.port, Vault::TOKEN).resource("c.yaml", &old).ready()?;
+    for path in ["old/db", "old/bulk"] {
+        let refused = node.get(&format!("/v1.0/secrets/{path}"))?;
+        ensure!(refused.text().contains("is of version 1"), "{}", refused.text());
+    }
     ensure!(secret(&node, "vault/db")? == json!({ "user": "u", "port": "5" }));
     ensure!(secret(&node, "vault/db?metadata.version_id=1")? == json!({ "user": "old" }));
     let all = secret(&node, "vault/bulk")?;

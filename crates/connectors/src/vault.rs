@@ -179,6 +179,24 @@ impl Vault {
         Ok(values.into_iter().map(|(name, value)| (name, value.into_text())).collect())
     }
 
+    /// Fails if the engine is of version 1, where every path of version 2 is just absent. Any token that may use an engine
+    /// may ask for that.
+    async fn check_engine(&self) -> Result<(), SecretError> {
+        let Ok(token) = self.token.read() else { return Ok(()) };
+        let Self { engine, origin, .. } = self;
+        let target = format!("/v1/sys/internal/ui/mounts/{engine}");
+        let Ok((_, content)) = self.service.get(&target, (TOKEN, &token)).await else {
+            return Ok(());
+        };
+        let mount: serde_json::Value = serde_json::from_slice(&content).unwrap_or_default();
+        if mount["data"]["type"] == "kv" && mount["data"]["options"]["version"] != "2" {
+            return Err(SecretError::Unreadable(format!(
+                "the key-value engine {engine} is of version 1, and only version 2 is supported: upgrade it with `vault kv enable-versioning {engine}` {origin}"
+            )));
+        }
+        Ok(())
+    }
+
     /// The names of all secrets, with the paths of their folders.
     async fn names(&self) -> Result<Vec<String>, String> {
         let (mut folders, mut names) = (vec![String::new()], Vec::new());
@@ -208,7 +226,13 @@ impl SecretStore for Vault {
         name: &'a str,
         metadata: &'a Metadata,
     ) -> BoxFuture<'a, Result<Secret, SecretError>> {
-        Box::pin(self.secret(name, metadata))
+        Box::pin(async move {
+            let secret = self.secret(name, metadata).await;
+            if matches!(secret, Err(SecretError::NotFound(_))) {
+                self.check_engine().await?;
+            }
+            secret
+        })
     }
 
     fn bulk<'a>(
@@ -217,6 +241,9 @@ impl SecretStore for Vault {
     ) -> BoxFuture<'a, Result<BTreeMap<String, Secret>, SecretError>> {
         Box::pin(async move {
             let names = self.names().await.map_err(SecretError::Unreadable)?;
+            if names.is_empty() {
+                self.check_engine().await?;
+            }
             let reading = names.into_iter().map(|name| async move {
                 match self.secret(&name, metadata).await {
                     Ok(secret) => Ok(Some((name, secret))),

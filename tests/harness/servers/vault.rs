@@ -90,6 +90,17 @@ impl Vault {
         Ok(())
     }
 
+    /// Mounts a key-value engine of version 1 at `path`.
+    ///
+    /// # Errors
+    /// When the server refuses.
+    pub fn mount_unversioned(&self, path: &str) -> Result<()> {
+        let answer =
+            self.request("POST", &format!("sys/mounts/{path}"), &json!({ "type": "kv" }))?;
+        ensure!(answer.status == 204, "{}", answer.text());
+        Ok(())
+    }
+
     fn request(&self, method: &str, path: &str, body: &Value) -> Result<http::Response> {
         let token = [("x-vault-token", Self::TOKEN)];
         http::send(self.port, method, &format!("/v1/{path}"), &token, body.to_string().as_bytes())
