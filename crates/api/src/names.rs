@@ -61,6 +61,8 @@ pub const OUTBOX_PROJECTION: &str = "outbox.projection";
 pub const INBOX_ID: &str = "inboxId";
 /// Metadata of a publish, and attribute of an event: the version of the topic's schema that its payload has.
 pub const SCHEMA_VERSION: &str = "outriggerschema";
+/// Metadata of a publish: the encoding into which the broker's connector converts the payload.
+pub const VALUE_SCHEMA_TYPE: &str = "valueSchemaType";
 /// Request metadata of a state transaction: for how many seconds its id is remembered.
 pub const INBOX_TTL: &str = "inboxTtlInSeconds";
 /// Header and gRPC metadata of the response to a repeated state transaction.

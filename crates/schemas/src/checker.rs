@@ -92,6 +92,14 @@ impl Subject {
         Ok(Some(version))
     }
 
+    /// Whether `payload` matches the newest version in Avro's JSON encoding, where a union names its branch:
+    /// `{"string": "a"}`.
+    #[must_use]
+    pub fn allows_avro_json(&self, payload: &[u8]) -> bool {
+        let (schema, value) = (self.schema.as_ref(), serde_json::from_slice(payload));
+        schema.is_ok_and(|schema| value.is_ok_and(|value| schema.allows_wrapped(&value)))
+    }
+
     /// Converts a payload of version `from` to the newest; `None` if no step lies between them.
     ///
     /// # Errors

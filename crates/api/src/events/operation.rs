@@ -228,7 +228,17 @@ impl<'a> Topic<'a> {
                     self.fault(&catalogue::PUBSUB_SCHEMA, why).with("topic", &self.name)
                 })?,
             };
-            version = schemas::check(&subject, &event, declared.as_deref()).map_err(mismatch)?;
+            version = match schemas::check(&subject, &event, declared.as_deref()) {
+                // The broker's connector encodes it. Like a serializer's output, it is not upcast.
+                Err(_)
+                    if self.component.broker.is_external()
+                        && find_entry(&event.metadata, names::VALUE_SCHEMA_TYPE).is_some()
+                        && subject.allows_avro_json(&event.data) =>
+                {
+                    None
+                }
+                checked => checked.map_err(mismatch)?,
+            };
         }
         let mut message = self.message(event, trace, refused)?;
         // The version that the publisher declared is never stored, only the checked one.

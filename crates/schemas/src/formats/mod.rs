@@ -63,6 +63,11 @@ impl Parsed {
             Self::Protobuf(this) => this.check(value),
         }
     }
+
+    /// Whether `value` is valid in Avro's JSON encoding, where a union names its branch.
+    pub(crate) fn allows_wrapped(&self, value: &Value) -> bool {
+        matches!(self, Self::Avro(this) if this.check_wrapped(value).is_ok())
+    }
 }
 
 impl Kind {

@@ -111,6 +111,23 @@ fn payloads_match_their_types() {
 }
 
 #[test]
+fn a_wrapped_union_names_its_branch() {
+    let union = json!(["null", "string", record("shop.B", &[json!(["null", "int"])])]);
+    let parsed = parse(&record("A", &[union])).unwrap();
+    for (value, is_allowed) in [
+        (json!(null), true),
+        (json!({ "string": "x" }), true),
+        (json!({ "shop.B": { "f0": { "int": 1 } } }), true),
+        (json!("x"), false),
+        (json!({ "string": 1 }), false),
+        (json!({ "string": "x", "int": 1 }), false),
+        (json!({ "shop.B": { "f0": 1 } }), false),
+    ] {
+        assert_eq!(parsed.allows_wrapped(&json!({ "f0": value })), is_allowed, "{value}");
+    }
+}
+
+#[test]
 fn the_cause_of_an_invalid_schema_is_named() {
     let defaulted = json!([{ "name": "n", "type": "int", "default": "0" }]);
     for (schema, cause) in [

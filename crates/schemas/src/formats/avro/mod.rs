@@ -78,7 +78,11 @@ impl Avro {
     }
 
     pub(super) fn check(&self, value: &Value) -> Result<(), String> {
-        validate::payload(self, value)
+        validate::payload(self, value, false)
+    }
+
+    pub(super) fn check_wrapped(&self, value: &Value) -> Result<(), String> {
+        validate::payload(self, value, true)
     }
 }
 

@@ -1,4 +1,5 @@
-//! Checks JSON against an Avro type: payloads, and the defaults of fields. The value of a union is not wrapped.
+//! Checks JSON against an Avro type: payloads, and the defaults of fields. The value of a union is bare, or on
+//! request wrapped in an object that names its branch.
 
 use super::{Avro, Named, Shape, Type};
 use serde_json::Value;
@@ -7,8 +8,8 @@ use std::{collections::BTreeMap, ptr};
 /// How JSON spells the floating-point values that it has no number for.
 const NOT_FINITE: [&str; 5] = ["NaN", "Infinity", "-Infinity", "INF", "-INF"];
 
-pub(super) fn payload(schema: &Avro, value: &Value) -> Result<(), String> {
-    let mut validation = Validation::new(schema, false);
+pub(super) fn payload(schema: &Avro, value: &Value, is_wrapped: bool) -> Result<(), String> {
+    let mut validation = Validation { is_wrapped, ..Validation::new(schema, false) };
     validation.kind(&schema.root, value).map_err(|Refusal { why, place }| {
         if place.is_empty() { why } else { format!("{why} at {place}") }
     })
@@ -51,18 +52,26 @@ struct Validation<'a> {
     named: &'a [Named],
     /// Defaults are placeholders such as `""`: as in Apache's parser, any string will do for a UUID or a `fixed`.
     is_default: bool,
+    is_wrapped: bool,
     /// The verdicts of unions that had to try several branches. Nested ones would take exponential time otherwise.
     tried: BTreeMap<(*const Type, *const Value), Result<(), Refusal>>,
 }
 
 impl<'a> Validation<'a> {
     fn new(schema: &'a Avro, is_default: bool) -> Self {
-        Self { named: &schema.named, is_default, tried: BTreeMap::new() }
+        Self { named: &schema.named, is_default, is_wrapped: false, tried: BTreeMap::new() }
     }
 
     fn kind(&mut self, kind: &Type, value: &Value) -> Result<(), Refusal> {
         let named = self.named;
         match (kind, value) {
+            (Type::Union(branches), _) if self.is_wrapped && !value.is_null() => {
+                let only = value.as_object().filter(|members| members.len() == 1);
+                let inner = |branch| Some((branch, only?.get(Type::name(branch, named))?));
+                if let Some((branch, inner)) = branches.iter().find_map(inner) {
+                    return self.kind(branch, inner);
+                }
+            }
             (Type::Union(branches), Value::Array(_) | Value::Object(_)) => {
                 let mut fitting = branches.iter().filter(|branch| fits(branch, value, named));
                 match (fitting.next(), fitting.next()) {
