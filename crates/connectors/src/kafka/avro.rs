@@ -3,6 +3,9 @@
 //! The JSON is that of the Avro specification: bytes are a string with one character for each, and a logical type is its
 //! underlying type. The value of a union is bare, or in "Avro JSON" wrapped in an object that names its branch. The library's
 //! own conversion does none of this.
+//!
+//! So a decimal is its bytes, and the text `"12.34"` would be five of them: another number. Such text is refused. The few
+//! decimals whose bytes do look like that are written with a leading zero byte, which does not change their value.
 
 use apache_avro::{
     Schema,
@@ -12,6 +15,7 @@ use apache_avro::{
     writer::datum::GenericDatumWriter,
 };
 use serde_json::{Value as Json, json};
+use std::collections::BTreeMap;
 
 /// Memory limit of one decoded datum.
 const DECODED_BYTES_MAX: usize = 64 << 20;
@@ -19,6 +23,13 @@ const DECODED_BYTES_MAX: usize = 64 << 20;
 const DEPTH_MAX: usize = apache_avro::util::DEFAULT_MAX_DECODE_RECURSION_DEPTH;
 /// Maximum number of values tried for one datum: finding the branches of nested unions can take exponential time.
 const STEPS_MAX: usize = 2_000_000;
+/// The attribute that marks a field, array or map whose values may be decimals.
+const HOLDS_DECIMALS: &str = "outrigger.holds-decimals";
+/// How JSON spells the floating-point values that it has no number for.
+const NOT_FINITE: [(&str, f64); 3] =
+    [("NaN", f64::NAN), ("Infinity", f64::INFINITY), ("-Infinity", f64::NEG_INFINITY)];
+
+type Attributes = BTreeMap<String, Json>;
 
 /// Encoder and decoder for one schema.
 pub(super) struct Codec {
@@ -84,12 +95,10 @@ impl Codec {
             (Schema::Boolean, _) => json.as_bool().map(Avro::Boolean),
             (Schema::Int, _) => json.as_i64().and_then(|n| n.try_into().ok()).map(Avro::Int),
             (Schema::Long, _) => json.as_i64().map(Avro::Long),
-            (Schema::Float, _) => json
-                .as_f64()
-                .map(|number| number as f32)
-                .filter(|it| it.is_finite())
-                .map(Avro::Float),
-            (Schema::Double, _) => json.as_f64().map(Avro::Double),
+            (Schema::Float, _) => double(json)
+                .filter(|number| (*number as f32).is_finite() == number.is_finite())
+                .map(|number| Avro::Float(number as f32)),
+            (Schema::Double, _) => double(json).map(Avro::Double),
             (Schema::String, _) => json.as_str().map(Avro::from),
             (Schema::Bytes, Json::String(text)) => bytes(text).map(Avro::Bytes),
             (Schema::Fixed(fixed), Json::String(text)) => bytes(text)
@@ -100,13 +109,18 @@ impl Codec {
                 found.map(|(index, symbol)| Avro::Enum(index, symbol.clone()))
             }
             (Schema::Array(array), Json::Array(items)) => {
-                let items = items.iter().map(|item| inner(&array.items, item, wrapped));
+                let items = items.iter().map(|item| {
+                    unmistakable(&array.attributes, inner(&array.items, item, wrapped)?)
+                });
                 Some(Avro::Array(items.collect::<Result<_, _>>()?))
             }
             (Schema::Map(map), Json::Object(members)) => {
-                let members = members
-                    .iter()
-                    .map(|(key, one)| Ok((key.clone(), inner(&map.types, one, wrapped)?)));
+                let members = members.iter().map(|(key, one)| {
+                    Ok((
+                        key.clone(),
+                        unmistakable(&map.attributes, inner(&map.types, one, wrapped)?)?,
+                    ))
+                });
                 Some(Avro::Map(members.collect::<Result<_, String>>()?))
             }
             (Schema::Record(record), Json::Object(members)) => {
@@ -121,6 +135,7 @@ impl Codec {
                         (None, Some(default)) => inner(&field.schema, default, false),
                         (None, None) => Err("missing".to_owned()),
                     };
+                    let value = value.and_then(|it| unmistakable(&field.custom_attributes, it));
                     Ok((field.name.clone(), value.map_err(|why| format!("{}: {why}", field.name))?))
                 });
                 Some(Avro::Record(fields.collect::<Result<_, String>>()?))
@@ -141,16 +156,23 @@ impl Codec {
                 Json::String(bytes.into_iter().map(char::from).collect())
             }
             // With the digits of a float, not those of the nearest double.
-            (_, Avro::Float(number)) => number.to_string().parse::<f64>().ok().into(),
-            (Schema::Array(array), Avro::Array(items)) => {
-                items.into_iter().map(|item| self.json(&array.items, item)).collect()
-            }
-            (Schema::Map(map), Avro::Map(members)) => {
-                members.into_iter().map(|(key, one)| (key, self.json(&map.types, one))).collect()
-            }
+            (_, Avro::Float(number)) => float(number.to_string().parse().unwrap_or(number.into())),
+            (_, Avro::Double(number)) => float(number),
+            (Schema::Array(array), Avro::Array(items)) => items
+                .into_iter()
+                .map(|item| self.json(&array.items, padded(&array.attributes, item)))
+                .collect(),
+            (Schema::Map(map), Avro::Map(members)) => members
+                .into_iter()
+                .map(|(key, one)| (key, self.json(&map.types, padded(&map.attributes, one))))
+                .collect(),
             (Schema::Record(record), Avro::Record(values)) => {
                 let fields = record.fields.iter().zip(values);
-                fields.map(|(field, (name, one))| (name, self.json(&field.schema, one))).collect()
+                fields
+                    .map(|(field, (name, one))| {
+                        (name, self.json(&field.schema, padded(&field.custom_attributes, one)))
+                    })
+                    .collect()
             }
             (Schema::Union(union), Avro::Union(index, value)) => {
                 let branch = union.variants().get(index as usize).unwrap_or(&Schema::Null);
@@ -161,10 +183,51 @@ impl Codec {
                     json
                 }
             }
-            // JSON has no NaN or infinity: they become null.
             (_, scalar) => scalar.try_into().unwrap_or_default(),
         }
     }
+}
+
+fn double(json: &Json) -> Option<f64> {
+    let named = || NOT_FINITE.iter().find(|(name, _)| json == name).map(|(_, number)| *number);
+    json.as_f64().or_else(named)
+}
+
+fn float(number: f64) -> Json {
+    let is_same = |other: f64| other == number || other.is_nan() && number.is_nan();
+    let named = NOT_FINITE.iter().find(|(_, other)| is_same(*other));
+    named.map_or_else(|| number.into(), |(name, _)| (*name).into())
+}
+
+/// The bytes of `value`, if it is a decimal that reads like `12.34`. `holder` are the attributes of its field, array or map.
+fn like_text<'a>(holder: &Attributes, value: &'a mut Avro) -> Option<&'a mut Vec<u8>> {
+    match value {
+        Avro::Union(_, inner) => like_text(holder, inner),
+        Avro::Bytes(bytes) if holder.contains_key(HOLDS_DECIMALS) => {
+            let text = std::str::from_utf8(bytes).ok()?;
+            let (whole, fraction) = text.strip_prefix('-').unwrap_or(text).split_once('.')?;
+            let are_digits =
+                |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
+            (are_digits(whole) && are_digits(fraction)).then_some(bytes)
+        }
+        _ => None,
+    }
+}
+
+/// Refuses a decimal that was probably meant as text.
+fn unmistakable(holder: &Attributes, mut value: Avro) -> Result<Avro, String> {
+    if like_text(holder, &mut value).is_some() {
+        return Err(r#"a decimal is the bytes of its unscaled value, not its digits: 12.34 is "\u0004\u00d2" at scale 2; if these are the bytes, put \u0000 before them"#.to_owned());
+    }
+    Ok(value)
+}
+
+/// `value` in a form that [`unmistakable`] accepts.
+fn padded(holder: &Attributes, mut value: Avro) -> Avro {
+    if let Some(bytes) = like_text(holder, &mut value) {
+        bytes.insert(0, 0);
+    }
+    value
 }
 
 /// The branches of `union` with their indexes, in the order in which they are tried: a number takes the one that keeps the most
@@ -185,10 +248,22 @@ fn type_name(schema: &Schema) -> String {
     }
 }
 
+fn has_decimal(kind: &Json) -> bool {
+    match kind {
+        Json::Array(branches) => branches.iter().any(has_decimal),
+        _ => kind["logicalType"] == "decimal" && kind["type"] == "bytes",
+    }
+}
+
+/// Removes the logical types, and marks what holds decimals.
 fn remove_logical_types(schema: &mut Json) {
     match schema {
         Json::Array(items) => items.iter_mut().for_each(remove_logical_types),
         Json::Object(members) => {
+            let mut held = ["type", "items", "values"].iter().filter_map(|it| members.get(*it));
+            if held.any(has_decimal) {
+                members.insert(HOLDS_DECIMALS.to_owned(), true.into());
+            }
             members.remove("logicalType");
             let types = members.iter_mut().filter(|(name, _)| *name != "default");
             types.for_each(|(_, inner)| remove_logical_types(inner));
@@ -248,6 +323,42 @@ mod tests {
         let written: Vec<_> =
             (1..50).flat_map(|depth| codec.encode(nested(depth).as_bytes())).collect();
         assert!(written.len() > 5 && written.iter().all(|datum| codec.decode(datum).is_ok()));
+    }
+
+    #[test]
+    fn the_digits_of_a_decimal_are_not_taken_for_its_bytes() {
+        let decimal =
+            json!({"type": "bytes", "logicalType": "decimal", "precision": 18, "scale": 2});
+        let codec = |kind: Value| {
+            let record =
+                json!({"type": "record", "name": "R", "fields": [{"name": "a", "type": kind}]});
+            Codec::new(&record.to_string(), false).unwrap()
+        };
+        for (kind, value) in [
+            (decimal.clone(), json!("12.34")),
+            (json!(["null", decimal]), json!("-0.5")),
+            (json!({"type": "array", "items": decimal}), json!(["12.34"])),
+            (json!({"type": "map", "values": decimal}), json!({"k": "12.34"})),
+        ] {
+            let why = codec(kind).encode(json!({"a": value}).to_string().as_bytes()).unwrap_err();
+            assert!(why.starts_with("a: a decimal is the bytes"), "{why}");
+        }
+        codec(json!("bytes")).encode(br#"{"a": "12.34"}"#).unwrap();
+        let codec = codec(decimal);
+        assert_eq!(codec.encode(br#"{"a": "\u0004\u00d2"}"#).unwrap(), b"\x04\x04\xd2");
+        // What was read can be written again.
+        assert_eq!(codec.encode(&codec.decode(b"\x061.5").unwrap()).unwrap(), b"\x08\x001.5");
+    }
+
+    #[test]
+    fn numbers_that_json_lacks_are_named() {
+        for kind in [r#""float""#, r#"["null", "double"]"#] {
+            let codec = Codec::new(kind, false).unwrap();
+            for json in [r#""NaN""#, r#""Infinity""#, r#""-Infinity""#] {
+                let datum = codec.encode(json.as_bytes()).unwrap();
+                assert_eq!(codec.decode(&datum).unwrap(), json.as_bytes());
+            }
+        }
     }
 
     #[test]
