@@ -7,6 +7,7 @@ use super::{
     producer::Producer,
     record::Record,
     registry::{Registry, SCHEMA_TYPE},
+    start::Offsets,
 };
 use crate::{CONNECT_WITHIN, ConnectorContext};
 use outrigger_events::PublishError;
@@ -29,6 +30,8 @@ const HISTORIES_MAX: usize = 1_000;
 pub(super) struct History {
     /// Whether the subscription is older than all messages for which the group has no offset.
     pub(super) has_begun: bool,
+    /// Where the topic ended when the first of them was opened. A reader may be given up while it waits for a rebalance.
+    pub(super) ends: Offsets,
     /// When and why a reader has failed as a member of the group.
     pub(super) failure: Option<(Mono, KafkaFault)>,
 }

@@ -137,7 +137,16 @@ impl Member<'_> {
             }
         };
         self.assignment.origin.get_or_init(|| origin);
-        *lock(&self.assignment.ends) = ends;
+        self.remember(|history| {
+            if history.ends.is_empty() {
+                history.ends.clone_from(&ends);
+            }
+            // A partition that was added meanwhile has no end, and is read from its beginning.
+            let first = |(partition, end): (_, i64)| {
+                Some((partition, end.min(*history.ends.get(&partition)?)))
+            };
+            *lock(&self.assignment.ends) = ends.into_iter().filter_map(first).collect();
+        });
         if !self.assignment.inbox.state().is_over() {
             self.consumer.subscribe(&[topic]).map_err(|error| code_of(&error))?;
         }
