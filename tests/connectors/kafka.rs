@@ -1,12 +1,19 @@
 //! Tests specific to Kafka. The conformance tests of brokers are in `pubsub.rs`, and what operators do is in
 //! `kafka_operations.rs`.
 
-use crate::component::{component, due, world};
+use crate::{
+    component::{component, due, world},
+    pubsub::{Recorder, open},
+};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use outrigger_bindings::{Event, Handler, Request};
 use outrigger_connectors::{bindings, kafka::KafkaBroker};
-use outrigger_events::{ExternalBroker, NewMessage, Reader, Received};
+use outrigger_events::{
+    DeadLetterAction, ExternalBroker, Filter, NewMessage, Reader, Received, SubscribeOptions,
+    Verdict,
+    dead_letter::{CAUSE, ORIGINAL},
+};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_tests::{
     App as HttpApp, Start, eventually,
@@ -16,7 +23,7 @@ use outrigger_tests::{
 use rdkafka::{
     Message, Offset, TopicPartitionList,
     consumer::{BaseConsumer, Consumer},
-    message::{Headers, OwnedMessage},
+    message::{Header, Headers, OwnedHeaders, OwnedMessage},
     producer::{FutureProducer, FutureRecord, Producer},
 };
 use serde_json::json;
@@ -135,6 +142,78 @@ async fn keys_and_headers_match_dapr() {
     assert_eq!(metadata_of("__offset"), expected.offset().to_string());
     assert_eq!(metadata_of("__timestamp"), expected.timestamp().to_millis().unwrap().to_string());
     assert_eq!(one.lane, Some(u64::from(expected.partition().unsigned_abs())));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_and_its_redrive_keep_the_bytes_of_key_and_headers() {
+    let (server, key) = (server(), 200_i64.to_be_bytes());
+    let brokers = server.addresses(Listener::Open);
+    let headers: [(&str, Option<&[u8]>); 6] = [
+        ("none", None),
+        ("partitionKey", Some(b"other")),
+        ("sig", Some(b"\xff\x01")),
+        ("text", Some(b"a b")),
+        ("via", Some(b"b")),
+        ("via", Some(b"a")),
+    ];
+    let cases = [("false", "\0\0\0\0\0\0\0\u{fffd}"), ("true", "%00%00%00%00%00%00%00%C8")];
+    join_all(cases.map(async |(escapes, shown)| {
+        let (topic, dead) = (format!("bytes-{escapes}"), format!("bytes-{escapes}-dead"));
+        server.topic(&topic, 1).await.unwrap();
+        server.topic(&dead, 1).await.unwrap();
+        let add = |all: OwnedHeaders, (key, value)| all.insert(Header { key, value });
+        let record = FutureRecord::to(&topic).key(&key).payload("x");
+        let record = record.headers(headers.into_iter().fold(OwnedHeaders::new(), add));
+        let producer: FutureProducer = server.client().create().unwrap();
+        producer.send(record, SOON).await.unwrap();
+
+        let entries = [("initialOffset", "oldest"), ("escapeHeaders", escapes), SLOW_BROKER];
+        let broker = open("pubsub.kafka", &[&[("brokers", &*brokers)][..], &entries].concat());
+        let recorder = Recorder::new(0, move |one| {
+            assert!(one.metadata["__key"] == shown && !one.metadata.contains_key(ORIGINAL));
+            if one.metadata["__offset"] == "0" { Verdict::drop("no") } else { Verdict::Ack }
+        });
+        let options = SubscribeOptions::new(&topic, format!("{topic}:g"));
+        let options = SubscribeOptions { dead_letter_topic: Some(dead.clone()), ..options };
+        let _handle = broker.subscribe(options, Arc::clone(&recorder) as _).await.unwrap();
+        let (all, pause) = (Filter::default(), Duration::ZERO);
+        let redrive = DeadLetterAction::Redrive { delay: pause, pause, data: None };
+        soon("a dead letter", async {
+            while broker
+                .dead_letter_store()
+                .unwrap()
+                .dead_letters(&dead, &all, 1)
+                .await
+                .unwrap()
+                .letters
+                .is_empty()
+            {
+                world().sleep(Duration::from_millis(20)).await;
+            }
+        })
+        .await;
+        broker.settle_dead_letters(&dead, &all, 1, &redrive).await.unwrap();
+        recorder.received(2).await.unwrap();
+        for record in [&seen(server, &dead, 1)[0], &seen(server, &topic, 2)[1]] {
+            assert_eq!(record.key(), Some(&key[..]));
+            let found = record.headers().unwrap().iter().map(|one| (one.key, one.value));
+            let found: Vec<_> =
+                found.filter(|(name, _)| *name == ORIGINAL || !name.contains(['_', '.'])).collect();
+            assert_eq!(found, headers);
+        }
+    }))
+    .await;
+}
+
+#[tokio::test]
+async fn a_dead_letter_does_not_expire() {
+    server().topic("lasting", 1).await.unwrap();
+    let reader = reader_with("lasting", &[]).await.unwrap();
+    let ttl = ("ttlInSeconds", "1");
+    let both = vec![message("x", &[ttl]), message("x", &[ttl, (CAUSE, "expired")])];
+    open_broker(server()).publish("lasting", both, due()).await.unwrap();
+    let got = read(&*reader, 2).await;
+    assert!(got[0].expires_at.is_some() && got[1].expires_at.is_none());
 }
 
 #[tokio::test]
@@ -309,6 +388,42 @@ async fn a_member_that_cannot_join_for_its_strategy_says_why() {
     let _sticky = [with("sticky").await.unwrap(), with("sticky").await.unwrap()];
     let Err(error) = with("range").await else { panic!("it has joined") };
     assert!(error.contains("the same consumerGroupRebalanceStrategy"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_topic_loses_nothing_while_a_slow_handler_holds_up_the_rebalance() {
+    let (server, group) = (server(), "held-up");
+    server.topic("held-old", 1).await.unwrap();
+    server.topic("held-new", 1).await.unwrap();
+    let brokers = server.addresses(Listener::Open);
+    let broker = broker(&[("brokers", &brokers), ("heartbeatInterval", "200ms")]).unwrap();
+    let publish = async |topic, text| {
+        broker.publish(topic, vec![message(text, &[])], due()).await.unwrap();
+    };
+    let slow = broker.read("held-old", group, "m").await.unwrap();
+    publish("held-old", "slow").await;
+    publish("held-new", "older than the subscription").await;
+    let receipt = soon("a message", slow.next(1)).await.unwrap()[0].receipt;
+    assert!(slow.begin(receipt));
+    let observer: BaseConsumer = server.client().create().unwrap();
+    let is_rebalancing = || {
+        let found = observer.fetch_group_list(Some(group), SOON).unwrap();
+        found.groups().iter().any(|one| one.state() == "PreparingRebalance")
+    };
+    // The first attempt to subscribe is given up, as after its deadline.
+    tokio::select! {
+        _ = broker.read("held-new", group, "m") => panic!("it has joined"),
+        () = soon("a rebalance", async {
+            while !is_rebalancing() {
+                world().sleep(Duration::from_millis(20)).await;
+            }
+        }) => {}
+    }
+    publish("held-new", "meanwhile").await;
+    slow.settle(vec![receipt]).await.unwrap();
+    let reader = broker.read("held-new", group, "m").await.unwrap();
+    publish("held-new", "later").await;
+    assert_eq!(texts(&*reader, 1).await, ["meanwhile"]);
 }
 
 #[tokio::test]
@@ -497,6 +612,7 @@ async fn values_are_avro_in_the_topic_and_json_in_the_app() -> anyhow::Result<()
     let entries = [
         ("brokers", &*brokers),
         ("schemaRegistryURL", &url),
+        ("useAvroJSON", "true"),
         ("initialOffset", "oldest"),
         SLOW_BROKER,
     ];
@@ -514,6 +630,17 @@ async fn values_are_avro_in_the_topic_and_json_in_the_app() -> anyhow::Result<()
         .resource("bus.yaml", &crate::postgres_node::component("bus", "pubsub.kafka", &entries))
         .resource("subscription.yaml", &subscription.to_string())
         .ready()?;
+    // This topic's schema is also in the runtime's own registry, which validates the event first.
+    server.topic("avro-json", 1).await?;
+    let optional = json!({"schema": r#"["null", "string"]"#});
+    for one in [&registry, &node] {
+        one.post("/v1.0-alpha1/schema-registry/subjects/avro-json-value/versions", &optional)?;
+    }
+    let raw = "/v1.0/publish/bus/avro-json?metadata.rawPayload=true";
+    let wrapped = json!({"string": "x"});
+    assert_eq!(node.post(raw, &wrapped)?.status, 400);
+    assert_eq!(node.post(&format!("{raw}&metadata.valueSchemaType=Avro"), &wrapped)?.status, 204);
+
     let raw = "/v1.0/publish/bus/avro?metadata.rawPayload=true";
     let avro = format!("{raw}&metadata.valueSchemaType=Avro");
     for path in [&avro, &format!("{avro}&metadata.deliverAfter=1h")] {

@@ -5,7 +5,7 @@ use crate::{
     nats::connector_with,
     pubsub::{Recorder, message, open},
 };
-use outrigger_events::{SubscribeOptions, Verdict};
+use outrigger_events::{Received, SubscribeOptions, Verdict};
 use outrigger_kernel::World;
 use outrigger_resilience::{Backoff, Retry};
 use outrigger_tests::{servers::Nats, wait::Stopwatch};
@@ -42,6 +42,70 @@ async fn an_event_is_tried_max_deliver_times_with_the_consumers_pauses() {
         assert_eq!(recorder.received(3).await.unwrap(), ["bad", "bad", "good"]);
         assert!(began.elapsed() >= Duration::from_millis(500));
     }
+}
+
+fn attempts_max(messages: &[Received]) -> Vec<Option<u32>> {
+    messages.iter().map(|one| one.redelivery.as_ref()?.attempts_max).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delivery_without_a_verdict_uses_up_no_attempt() {
+    let (url, server) = (address("spared"), Nats::shared().unwrap());
+    // The first consumer is created by the runtime, and the others exist with a limit.
+    for (name, named) in [("a", "1"), ("b", "1"), ("c", "")] {
+        let topic = format!("spared.{name}");
+        if name != "a" {
+            let config = json!({
+                "durable_name": name, "filter_subject": topic, "ack_policy": "explicit", "max_deliver": 1,
+            });
+            let request = json!({ "stream_name": "spared", "config": config }).to_string();
+            server.ask(&format!("CONSUMER.DURABLE.CREATE.spared.{name}"), &request).unwrap();
+        }
+        let entries = [("durableName", name), ("maxDeliver", named), ("ackWait", "200ms")];
+        let broker = connector_with(&[&[("natsURL", &*url)][..], &entries].concat());
+        broker.publish(&topic, vec![message("x")], due()).await.unwrap();
+        // A graceful stop, a crash, and the next start.
+        for is_graceful in [true, false, true] {
+            let reader = broker.read(&topic, "app", "m").await.unwrap();
+            let read = reader.next(1).await.unwrap();
+            assert_eq!(attempts_max(&read), [Some(1)], "{name}");
+            if is_graceful {
+                reader.give_back(vec![read[0].receipt]).await;
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_push_consumer_keeps_its_limit_on_deliveries() {
+    let (url, server) = (address("pushed"), Nats::shared().unwrap());
+    let config = json!({
+        "durable_name": "own", "filter_subject": "pushed.a", "ack_policy": "explicit", "max_deliver": 1,
+        "deliver_subject": "inbox-of-pushed",
+    });
+    let request = json!({ "stream_name": "pushed", "config": config }).to_string();
+    server.ask("CONSUMER.DURABLE.CREATE.pushed.own", &request).unwrap();
+    let broker = connector_with(&[("natsURL", &url), ("durableName", "own"), ("maxDeliver", "1")]);
+    let reader = broker.read("pushed.a", "app", "m").await.unwrap();
+    broker.publish("pushed.a", vec![message("x")], due()).await.unwrap();
+    assert!(reader.next(1).await.unwrap()[0].redelivery.as_ref().unwrap().is_last);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_consumer_resumes_at_its_oldest_unacknowledged_event() {
+    let (url, server) = (address("resumed"), Nats::shared().unwrap());
+    let broker = connector_with(&[("natsURL", &url), ("deliverPolicy", "new")]);
+    broker.publish("resumed.a", vec![message("older than the group")], due()).await.unwrap();
+    let reader = broker.read("resumed.a", "g", "m").await.unwrap();
+    broker.publish("resumed.a", ["1", "2", "3", "4"].map(message).into(), due()).await.unwrap();
+    let first = reader.next(1).await.unwrap().remove(0);
+    reader.settle(vec![first.receipt]).await.unwrap();
+    // The reader looks at the group's progress once a second.
+    world().sleep(Duration::from_millis(1_050)).await;
+    while reader.next(1).await.unwrap().is_empty() {}
+    server.ask("CONSUMER.DELETE.resumed.resumed=2Ea@g", "").unwrap();
+    let reader = broker.read("resumed.a", "g", "m").await.unwrap();
+    assert_eq!(reader.next(1).await.unwrap()[0].data, "2");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -94,12 +158,14 @@ async fn a_consumer_keeps_what_the_component_does_not_name() {
         connector_with(&[("natsURL", &url), ("durableName", "own"), ("maxAckPending", "5")]);
     let reader = broker.read("tuned.a", "app", "m").await.unwrap();
     config["max_ack_pending"] = 5.into();
+    // The runtime applies this limit.
+    config["max_deliver"] = (-1).into();
     let found = server.ask("CONSUMER.INFO.tuned.own", "").unwrap();
     for (name, value) in config.as_object().unwrap() {
         assert_eq!(&found["config"][name], value, "{name}");
     }
     broker.publish("tuned.a", vec![message("x")], due()).await.unwrap();
-    assert_eq!(reader.next(64).await.unwrap().len(), 1);
+    assert_eq!(attempts_max(&reader.next(64).await.unwrap()), [Some(7)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -127,7 +193,7 @@ async fn all_of_a_stream_that_is_created_again_is_new() {
     };
     assert_eq!(pending_after_read().await, 0);
     server.ask("CONSUMER.DELETE.anew.anew=2Ea@g", "").unwrap();
-    assert_eq!(pending_after_read().await, 0, "the stream is the same");
+    assert_eq!(pending_after_read().await, 1, "the stream is the same");
     server.ask("STREAM.DELETE.anew", "").unwrap();
     server.make_stream("anew").unwrap();
     assert_eq!(pending_after_read().await, 1);

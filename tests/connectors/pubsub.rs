@@ -510,3 +510,26 @@ async fn a_topic_without_a_stream_reports_the_missing_stream() {
     let refused = refused.err().context("subscribed").unwrap();
     assert!(refused.to_string().contains("nats stream add"), "{refused}");
 }
+
+#[tokio::test]
+async fn the_smaller_of_two_named_limits_on_concurrency_applies() {
+    let (nats, redis) = (Nats::shared().unwrap().address(), Redis::shared().unwrap().address());
+    let nats = ("pubsub.jetstream", ("natsURL", &*nats));
+    let redis = ("pubsub.redis", ("redisHost", &*redis));
+    for ((kind, address), concurrency, max_in_flight, expected) in [
+        (nats, "single", Some(4), 1),
+        (nats, "parallel", Some(4), 4),
+        (nats, "", Some(4), 4),
+        (nats, "", None, 1),
+        (redis, "1", Some(4), 1),
+        (redis, "8", Some(4), 4),
+        (redis, "", Some(40), 40),
+        (redis, "", None, 10),
+    ] {
+        let broker =
+            component(kind, &[address, ("concurrency", concurrency)], |settings, means| {
+                outrigger_connectors::pubsub::open(kind, settings, means).unwrap().unwrap()
+            });
+        assert_eq!(broker.in_flight(max_in_flight), Some(expected), "{kind} {concurrency}");
+    }
+}

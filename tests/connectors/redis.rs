@@ -10,7 +10,7 @@ use outrigger_events::NewMessage;
 use outrigger_kernel::World;
 use outrigger_state::{AnyStore, Change, Delete, Set, Ttl};
 use outrigger_tests::{
-    Folder, ports,
+    App, Folder, Start, ports,
     servers::{Redis, make_certificate, redis::Sentinel},
     wait::{self, Stopwatch},
 };
@@ -78,6 +78,40 @@ async fn pending_events_behind_trimmed_ones_are_read_again() {
     server.cli(&["XTRIM", "trimmed", "MAXLEN", "1"]).unwrap();
     assert_eq!(read(2).await.len(), 1);
     assert!(server.cli(&["XPENDING", "trimmed", "g"]).unwrap().starts_with("1\n"));
+}
+
+#[test]
+fn trimmed_events_and_entries_without_data_are_logged() -> anyhow::Result<()> {
+    let server = Redis::shared()?;
+    for topic in ["gap", "no-gap"] {
+        for _ in 0..3 {
+            server.cli(&["XADD", topic, "*", "order", "7"])?;
+        }
+        server.cli(&["XGROUP", "CREATE", topic, "shop", "0"])?;
+        server.cli(&[
+            "XREADGROUP",
+            "GROUP",
+            "shop",
+            "m",
+            "COUNT",
+            "1",
+            "NOACK",
+            "STREAMS",
+            topic,
+            ">",
+        ])?;
+        server.cli(&["XTRIM", topic, "MAXLEN", if topic == "gap" { "1" } else { "2" }])?;
+    }
+    let bus =
+        crate::postgres_node::component("bus", "pubsub.redis", &[("redisHost", &server.address())]);
+    let app = App::subscriber("bus", &["gap", "no-gap"])?;
+    let node = Start::sidecar("shop").app_port(app.port).resource("bus.yaml", &bus).ready()?;
+    let log = wait::eventually("three entries are dropped", || {
+        Some(node.log()).filter(|log| log.matches("the entry has no field `data`").count() == 3)
+    });
+    let gaps: Vec<_> = log.lines().filter(|line| line.contains("before the group read")).collect();
+    assert!(gaps.len() == 1 && !gaps[0].contains("no-gap"), "{log}");
+    Ok(())
 }
 
 #[tokio::test]

@@ -33,6 +33,11 @@ pub const TIME: &str = "dead-letter.time-ms";
 pub const FIRST_REASON: &str = "dead-letter.first-reason";
 /// Metadata of a dead letter: when the first attempt failed, in milliseconds since 1970.
 pub const FIRST_TIME: &str = "dead-letter.first-time-ms";
+/// Metadata of a dead letter of an external broker, and of its redrive: [`Received::original`](crate::Received::original).
+/// It is for the connector, which does not publish it.
+pub const ORIGINAL: &str = "dead-letter.original";
+/// Metadata of a message that was redriven on an external broker: the only group that handles it.
+pub const REDRIVE_GROUP: &str = "dead-letter.redrive-group";
 /// Metadata of a failed message that may become a dead letter: when and why it failed first. Consumers do not see it.
 pub(crate) const FIRST_FAILURE: &str = "failed.first";
 

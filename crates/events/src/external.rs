@@ -79,9 +79,10 @@ pub trait ExternalBroker: Send + Sync + 'static {
         group
     }
 
-    /// The in-flight limit of a subscription, if the component's settings have one.
-    fn in_flight(&self) -> Option<u32> {
-        None
+    /// The in-flight limit of a subscription, given the `general` one that any component may name. If the component also
+    /// names the system's own limit, the smaller applies.
+    fn in_flight(&self, general: Option<u32>) -> Option<u32> {
+        general
     }
 
     /// Deletes a group that has no reader, so that messages are no longer kept for it. The default does nothing, for
@@ -179,6 +180,9 @@ pub struct Received {
     pub content_type: String,
     /// The publisher's metadata.
     pub metadata: BTreeMap<String, String>,
+    /// What `metadata` cannot express, such as bytes or repeated names, in a form of the connector's choice. Consumers do not
+    /// see it. The connector gets it back with a dead letter or a redrive, as [`ORIGINAL`](crate::dead_letter::ORIGINAL).
+    pub original: Option<String>,
     /// When it was published, if the system records that.
     pub published_at: Option<Wall>,
     /// When it expires, if the system records that.
@@ -197,6 +201,8 @@ pub struct Received {
 pub struct Redelivery {
     /// The most attempts; one is always made.
     pub attempts_max: Option<u32>,
+    /// Whether the system would not deliver the message again if it were given back.
+    pub is_last: bool,
     /// The least pause after the first failure, the second and so on. The last one stands for all later ones.
     pub pauses: Arc<[Duration]>,
 }

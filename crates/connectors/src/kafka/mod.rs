@@ -27,6 +27,7 @@ mod native;
 mod offsets;
 mod options;
 mod origin;
+mod original;
 mod partitioner;
 mod producer;
 mod reader;

@@ -137,7 +137,10 @@ pub(super) fn may_be_written(message: &BorrowedMessage<'_>) -> bool {
 }
 
 /// Passes the name and value of each header to `visit`. Any producer chooses these bytes, so they need not be UTF-8.
-pub(super) fn each_header(message: &BorrowedMessage<'_>, mut visit: impl FnMut(&[u8], &[u8])) {
+pub(super) fn each_header(
+    message: &BorrowedMessage<'_>,
+    mut visit: impl FnMut(&[u8], Option<&[u8]>),
+) {
     let mut headers = ptr::null_mut();
     // SAFETY: the message is alive while it is borrowed.
     if result(unsafe { c::rd_kafka_message_headers(message.ptr(), &raw mut headers) }).is_err() {
@@ -154,7 +157,7 @@ pub(super) fn each_header(message: &BorrowedMessage<'_>, mut visit: impl FnMut(&
                 return;
             }
             let value = (!value.is_null()).then(|| slice::from_raw_parts(value.cast::<u8>(), size));
-            (CStr::from_ptr(name).to_bytes(), value.unwrap_or_default())
+            (CStr::from_ptr(name).to_bytes(), value)
         };
         visit(name, value);
     }

@@ -4,6 +4,7 @@ use super::{
     client::{Link, TICK, code_of, find_topic, lock, on_thread},
     fault::{KafkaFault, of_record},
     native,
+    original::Nullable,
     partitioner::ByKey,
     record::Record,
 };
@@ -115,8 +116,8 @@ impl Producer {
         record: &Record,
     ) -> Result<oneshot::Receiver<Outcome>, Code> {
         let (sender, receiver) = oneshot::channel();
-        let add = |headers: OwnedHeaders, (key, value): (&String, &String)| {
-            headers.insert(Header { key, value: Some(value) })
+        let add = |headers: OwnedHeaders, (key, value): &(String, Nullable)| {
+            headers.insert(Header { key, value: value.as_deref() })
         };
         let count = record.headers.len();
         let headers = || record.headers.iter().fold(OwnedHeaders::new_with_capacity(count), add);

@@ -1,19 +1,32 @@
 //! Conversion between messages and Kafka records: value, key and headers.
 
 use super::{
-    cluster::Cluster, native, offsets::PartitionId, options::Options, registry::SCHEMA_TYPE,
+    cluster::Cluster,
+    native,
+    offsets::PartitionId,
+    options::Options,
+    original::{Nullable, Original},
+    registry::SCHEMA_TYPE,
 };
 use bytes::Bytes;
 use outrigger_events::{
-    NewMessage, PublishError, Receipt, Received, dead_letter,
+    NewMessage, PublishError, Receipt, Received,
+    dead_letter::{self, ORIGINAL, REDRIVE_GROUP},
     envelope::{self, Envelope},
 };
 use outrigger_kernel::Wall;
 use rdkafka::{Message, message::BorrowedMessage};
-use std::{collections::BTreeMap, fmt::Write, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write,
+    time::Duration,
+};
 
 /// Metadata names of the record key, by precedence.
-const KEYS: [&str; 2] = ["partitionKey", "__key"];
+const KEYS: [&str; 2] = ["partitionKey", KEY];
+const KEY: &str = "__key";
+/// How the names of a dead letter's notes begin.
+const NOTES: &str = "dead-letter.";
 /// Metadata name for a partition that the publisher chooses.
 const PARTITION: &str = "partitionNumber";
 /// Expiry time, in milliseconds since 1970.
@@ -38,8 +51,8 @@ pub(super) struct Fetched {
     pub(super) weight: usize,
     timestamp: i64,
     value: Bytes,
-    key: Option<Box<[u8]>>,
-    headers: Vec<[Box<[u8]>; 2]>,
+    key: Nullable,
+    headers: Vec<(Box<[u8]>, Nullable)>,
 }
 
 impl Fetched {
@@ -48,8 +61,8 @@ impl Fetched {
         let mut weight = size_of::<Self>() + value.len() + record.key_len();
         let mut headers = Vec::new();
         native::each_header(record, |name, value| {
-            weight += HEADER_OVERHEAD + name.len() + value.len();
-            headers.push([name.into(), value.into()]);
+            weight += HEADER_OVERHEAD + name.len() + value.map_or(0, <[u8]>::len);
+            headers.push((name.into(), value.map(Box::from)));
         });
         Self {
             partition: record.partition(),
@@ -73,9 +86,9 @@ impl Fetched {
 pub(super) struct Record {
     /// `None` for a tombstone.
     pub(super) value: Option<Bytes>,
-    pub(super) key: Option<String>,
+    pub(super) key: Nullable,
     pub(super) partition: Option<PartitionId>,
-    pub(super) headers: BTreeMap<String, String>,
+    pub(super) headers: Vec<(String, Nullable)>,
 }
 
 /// The record for a message.
@@ -88,7 +101,7 @@ pub(super) async fn outgoing(
     metadata.extend(expires_at.map(|at| (EXPIRES.to_owned(), at.0.to_string())));
     let is_event = envelope::is_content_type(&content_type, envelope::CONTENT_TYPE);
     let of_event = || Envelope::parse(&data).ok()?.text(EVENT_KEY);
-    let key = KEYS.iter().find_map(|name| entry(&metadata, name).map(str::to_owned));
+    let key = named_key(&metadata).map(str::to_owned);
     let key = key.or_else(|| if is_event { of_event() } else { None });
     if metadata.contains_key(dead_letter::CAUSE) {
         // These were meant for the original topic.
@@ -110,6 +123,8 @@ fn new(
     mut metadata: BTreeMap<String, String>,
     options: &Options,
 ) -> Result<Record, String> {
+    let original = metadata.remove(ORIGINAL);
+    let original: Option<Original> = original.and_then(|json| serde_json::from_str(&json).ok());
     let size = value.as_ref().map_or(0, Bytes::len)
         + metadata.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>();
     if size > options.message_bytes_max {
@@ -121,8 +136,59 @@ fn new(
         number.ok_or_else(|| format!("{PARTITION} is a number from 0, not {text:?}"))
     });
     let partition = partition.transpose()?;
-    metadata.retain(|name, _| !options.excludes_header(name));
-    Ok(Record { value, key, partition, headers: metadata })
+    let bytes = |text: String| text.into_bytes().into_boxed_slice();
+    let key = original.as_ref().map_or_else(|| key.map(bytes), Original::key);
+    let mut headers = Vec::with_capacity(metadata.len());
+    for (name, text) in metadata.into_iter().filter(|(name, _)| !options.excludes_header(name)) {
+        match original.as_ref().and_then(|original| original.values(&name)) {
+            Some(values) => headers.extend(values.into_iter().map(|value| (name.clone(), value))),
+            None => headers.push((name, Some(bytes(text)))),
+        }
+    }
+    Ok(Record { value, key, partition, headers })
+}
+
+/// The key that `metadata` name.
+fn named_key(metadata: &BTreeMap<String, String>) -> Option<&str> {
+    KEYS.iter().find_map(|name| entry(metadata, name))
+}
+
+/// The metadata for the key and the headers of `record`, and the [`Original`] unless they lead to the same record again.
+fn metadata(record: &Fetched, options: &Options) -> (BTreeMap<String, String>, Option<String>) {
+    let key = record.key.as_deref();
+    let headers = record.headers.iter();
+    let headers = headers.map(|(name, value)| (String::from_utf8_lossy(name), value.as_deref()));
+    let headers = headers.filter(|(name, _)| {
+        // The schema type describes the value as it was published; `Registry::decode` sets it again.
+        let mut ours = PLACE.iter().chain(&[SCHEMA_TYPE, ORIGINAL]);
+        !ours.any(|own| name.eq_ignore_ascii_case(own))
+            && !options.excludes_header(name)
+            && (key.is_none() || name != KEY)
+    });
+    let entries = headers.chain(key.map(|key| (KEY.into(), Some(key))));
+    let (mut metadata, mut inexact) = (BTreeMap::new(), BTreeSet::new());
+    for (name, value) in entries.clone() {
+        let bytes = value.unwrap_or_default();
+        let text = if options.escapes_headers && name != REDRIVE_GROUP {
+            escaped(bytes)
+        } else {
+            String::from_utf8_lossy(bytes).into_owned()
+        };
+        let differs = Some(text.as_bytes()) != value;
+        let is_repeated = metadata.insert(name.as_ref().to_owned(), text).is_some();
+        // A dead letter gets notes of its own.
+        if (differs || is_repeated) && !name.starts_with(NOTES) {
+            inexact.insert(name);
+        }
+    }
+    if inexact.is_empty() && named_key(&metadata).map(str::as_bytes) == key {
+        return (metadata, None);
+    }
+    let mut original = Original::new(key);
+    for (name, value) in entries.filter(|(name, _)| inexact.contains(name)) {
+        original.add(&name, value);
+    }
+    (metadata, serde_json::to_string(&original).ok())
 }
 
 /// The message of a record.
@@ -135,25 +201,14 @@ pub(super) fn incoming(
     let Fetched { timestamp, .. } = record;
     let (partition, offset) = (record.partition.to_string(), record.offset.to_string());
     let id = [&*partition, &*offset].join("-");
-    let text = |bytes: Box<[u8]>| {
-        let text = lossy(bytes);
-        if options.escapes_headers { escaped(&text) } else { text }
-    };
-    let mut metadata = BTreeMap::new();
-    for [name, value] in record.headers {
-        let name = lossy(name);
-        // The schema type describes the value as it was published; `Registry::decode` sets it again.
-        let is_ours = PLACE.iter().chain([&SCHEMA_TYPE]).any(|own| name.eq_ignore_ascii_case(own));
-        if !is_ours && !options.excludes_header(&name) {
-            metadata.insert(name, text(value));
-        }
-    }
-    metadata.extend(record.key.map(|key| ("__key".to_owned(), text(key))));
+    let (mut metadata, original) = metadata(&record, options);
     let place = [offset, partition, timestamp.to_string(), topic.to_owned()];
     metadata.extend(PLACE.map(str::to_owned).into_iter().zip(place));
     let published_at = u64::try_from(timestamp).ok().map(Wall);
     let explicit = metadata.remove(EXPIRES).and_then(|at| at.parse().ok()).map(Wall);
     let lifetime = entry(&metadata, LIFETIME).and_then(|seconds| seconds.parse().ok());
+    // A dead letter and its redrive do not expire.
+    let lifetime = lifetime.filter(|_| !metadata.keys().any(|name| name.starts_with(NOTES)));
     let lasts = lifetime.map(Duration::from_secs).zip(published_at);
     let expires_at = explicit.or_else(|| lasts.map(|(lifetime, at)| at.plus(lifetime)));
     Received {
@@ -162,17 +217,13 @@ pub(super) fn incoming(
         data: record.value,
         content_type: String::new(),
         metadata,
+        original,
         published_at,
         expires_at,
         lane: Some(u64::from(record.partition.unsigned_abs())),
         damage: None,
         redelivery: None,
     }
-}
-
-fn lossy(bytes: Box<[u8]>) -> String {
-    String::from_utf8(bytes.into())
-        .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())
 }
 
 impl Options {
@@ -187,8 +238,9 @@ pub(super) fn entry<'a>(metadata: &'a BTreeMap<String, String>, name: &str) -> O
 }
 
 /// URL-encodes `text` as for a query string.
-pub(super) fn escaped(text: &str) -> String {
-    text.bytes().fold(String::with_capacity(text.len()), |mut all, byte| {
+pub(super) fn escaped(text: impl AsRef<[u8]>) -> String {
+    let text = text.as_ref();
+    text.iter().fold(String::with_capacity(text.len()), |mut all, &byte| {
         match byte {
             b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
                 all.push(char::from(byte));

@@ -1,7 +1,9 @@
-//! The durable consumer of a group: applies the component's settings to one that exists, and notices when its
-//! subject has gone to another stream.
+//! The durable consumer of a group: applies the component's settings to one that exists, notices when its
+//! subject has gone to another stream, and remembers where it was in case it is deleted.
 
-use super::{pubsub::error_text, server::NatsConnection};
+use super::{
+    attempts::lifted, permissions::concerns_consumer, pubsub::error_text, server::NatsConnection,
+};
 use async_nats::{
     datetime::DateTime,
     jetstream::{
@@ -12,6 +14,10 @@ use async_nats::{
     },
 };
 use serde_json::{Value, json};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
 
 /// A consumer that has been read.
 #[derive(Clone)]
@@ -20,6 +26,8 @@ pub(super) struct Known {
     name: String,
     subject: String,
     created: DateTime,
+    /// The group has handled the stream up to this sequence number, at least.
+    handled: Arc<AtomicU64>,
     jetstream: Context,
 }
 
@@ -30,14 +38,41 @@ impl Known {
             name: info.name.clone(),
             subject: info.config.filter_subject.clone(),
             created: info.created,
+            handled: Arc::new(AtomicU64::new(handled(info))),
             jetstream: connection.jetstream.clone(),
         }
     }
 
-    /// Whether `stream` has taken the place of this consumer's, so that all that it has is new to the group.
-    pub(super) async fn is_replaced_by(&self, stream: &Stream<()>) -> Result<bool, String> {
+    /// Asks the server how far the group has got. Only the server knows what its other members have left to do.
+    pub(super) async fn note_progress(&self) {
+        if let Ok(stream) = self.jetstream.get_stream_no_info(&self.stream).await
+            && let Ok(Some(info)) = existing(&stream, &self.name).await
+            && info.created == self.created
+        {
+            self.handled.fetch_max(handled(&info), Ordering::Relaxed);
+        }
+    }
+
+    /// Where in `stream` the successor of this consumer begins, so that the group misses nothing. `wanted` is where a
+    /// new group would.
+    pub(super) async fn resumption(
+        &self,
+        stream: &Stream<()>,
+        wanted: DeliverPolicy,
+    ) -> Result<DeliverPolicy, String> {
+        if matches!(wanted, DeliverPolicy::All | DeliverPolicy::ByStartTime { .. }) {
+            return Ok(wanted);
+        }
         let info = stream.get_info().await.map_err(|error| error_text(&error))?;
-        Ok(info.config.name != self.stream || info.created > self.created)
+        let handled = self.handled.load(Ordering::Relaxed).min(info.state.last_sequence);
+        Ok(if info.config.name != self.stream || info.created > self.created {
+            // All of another stream is new to the group.
+            DeliverPolicy::All
+        } else if skips_backlog(wanted) {
+            DeliverPolicy::ByStartSequence { start_sequence: handled.saturating_add(1) }
+        } else {
+            wanted
+        })
     }
 
     /// The stream that keeps the subject in place of this consumer's, once the consumer has nothing left.
@@ -51,6 +86,16 @@ impl Known {
         let is_done = left.is_none_or(|left| left.num_pending == 0 && left.num_ack_pending == 0);
         other.as_str().filter(|_| is_done).map(str::to_owned)
     }
+}
+
+/// Whether a consumer that is created with `policy` passes over events that its predecessor has not handled.
+pub(super) fn skips_backlog(policy: DeliverPolicy) -> bool {
+    matches!(policy, DeliverPolicy::New | DeliverPolicy::Last)
+}
+
+/// The sequence number up to which a consumer has nothing left to do.
+fn handled(info: &Info) -> u64 {
+    if info.num_ack_pending == 0 { &info.delivered } else { &info.ack_floor }.stream_sequence
 }
 
 /// The consumer `name`; `None` only if the server says that there is none.
@@ -84,14 +129,13 @@ pub(super) async fn update(
     }
     let new = Config {
         ack_wait: named(&wanted.ack_wait, &old.ack_wait),
-        max_deliver: named(&wanted.max_deliver, &old.max_deliver),
         max_ack_pending: named(&wanted.max_ack_pending, &old.max_ack_pending),
         num_replicas: named(&wanted.num_replicas, &old.num_replicas),
         backoff: named(&wanted.backoff, &old.backoff),
         ..old.clone()
     };
     if new != *old
-        && let Err(error) = stream.create_consumer(new).await
+        && let Err(error) = stream.create_consumer(lifted(new, wanted.max_deliver)).await
     {
         let ConsumerErrorKind::JetStream(cause) = error.kind() else {
             return Err(error_text(&error));
@@ -99,4 +143,27 @@ pub(super) async fn update(
         kept(&format!("settings: {cause}"));
     }
     Ok(())
+}
+
+/// Takes the limit on deliveries from the server, and returns the consumer's settings after that. The error says why the
+/// consumer stays as it is.
+pub(super) async fn lift(
+    connection: &NatsConnection,
+    found: &Info,
+    max_deliver: i64,
+) -> Result<Config, String> {
+    let new = lifted(found.config.clone(), max_deliver);
+    if new == found.config {
+        return Ok(new);
+    }
+    if new.deliver_subject.is_some() {
+        // Dapr does not subscribe to a consumer whose settings differ from the component's.
+        return Err("it is a push consumer, which Dapr may share".to_owned());
+    }
+    let stream = connection.jetstream.get_stream_no_info(&found.stream_name).await;
+    let stream = stream.map_err(|error| error_text(&error))?;
+    let is_own = |subject: &str| concerns_consumer(subject, &found.name);
+    let changed = connection.permissions.guard(is_own, stream.create_consumer(new)).await;
+    let changed = changed.map_err(|violation| violation.to_string())?;
+    Ok(changed.map_err(|error| error_text(&error))?.cached_info().config.clone())
 }

@@ -1,7 +1,8 @@
 //! An event as a message of NATS: its payload and headers.
 
 use async_nats::{HeaderMap, HeaderName, HeaderValue, jetstream::message::PublishMessage};
-use outrigger_events::{NewMessage, envelope::Envelope};
+use outrigger_events::{NewMessage, dead_letter::ORIGINAL, envelope::Envelope};
+use std::collections::BTreeMap;
 
 /// Header with the expiry time, in milliseconds since 1970.
 pub(super) const EXPIRES: &str = "Outrigger-Expires";
@@ -19,6 +20,15 @@ pub(super) fn header_bytes(headers: &HeaderMap) -> usize {
     if headers.is_empty() { 0 } else { "NATS/1.0\r\n\r\n".len() + lines.sum::<usize>() }
 }
 
+/// All values of the headers that have several, as JSON. Metadata have only the first.
+pub(super) fn repeated(headers: &HeaderMap) -> Option<String> {
+    let several = headers.iter().filter(|(_, values)| values.len() > 1);
+    let several: BTreeMap<String, Vec<&str>> = several
+        .map(|(name, values)| (name.to_string(), values.iter().map(HeaderValue::as_str).collect()))
+        .collect();
+    if several.is_empty() { None } else { serde_json::to_string(&several).ok() }
+}
+
 /// The headers of a message. Its deduplication id is the event's id plus the topic's
 /// name, since an event may be passed on to another topic of the same stream. A dead letter and its redrive repeat an event on
 /// purpose, and get no id.
@@ -29,11 +39,18 @@ pub(super) fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
     let id = envelope.map(|envelope| envelope.id()).unwrap_or_default();
     let mut headers = HeaderMap::new();
     let expires = message.expires_at.map(|at| (EXPIRES.to_owned(), at.0.to_string()));
-    for (name, value) in message.metadata.clone().into_iter().chain(expires) {
-        let value = value.replace(['\r', '\n'], " ");
-        // Metadata that is not a valid header is not sent.
-        if let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value.parse::<HeaderValue>()) {
-            headers.insert(name, value);
+    let mut metadata = message.metadata.clone();
+    let several = metadata.remove(ORIGINAL).and_then(|json| serde_json::from_str(&json).ok());
+    let mut several: BTreeMap<String, Vec<String>> = several.unwrap_or_default();
+    metadata.extend(expires);
+    for (name, value) in metadata {
+        let values = several.remove(&name).filter(|all| all.first() == Some(&value));
+        for value in values.unwrap_or_else(|| vec![value]) {
+            let value = value.replace(['\r', '\n'], " ").parse::<HeaderValue>();
+            // Metadata that is not a valid header is not sent.
+            if let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value) {
+                headers.append(name, value);
+            }
         }
     }
     if !id.is_empty()
@@ -42,4 +59,16 @@ pub(super) fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
         headers.insert(async_nats::header::NATS_MESSAGE_ID, id);
     }
     headers
+}
+
+#[cfg(test)]
+#[test]
+fn a_dead_letter_repeats_the_headers_that_its_message_repeats() {
+    let mut read = HeaderMap::new();
+    read.append("via", "a");
+    assert_eq!(repeated(&read), None);
+    read.append("via", "b");
+    let metadata = [("via", "a".to_owned()), (ORIGINAL, repeated(&read).unwrap())];
+    let metadata = metadata.map(|(name, value)| (name.to_owned(), value)).into();
+    assert_eq!(headers("t", &NewMessage { metadata, ..NewMessage::default() }), read);
 }

@@ -1,5 +1,6 @@
 //! NATS with JetStream.
 
+mod attempts;
 mod consumer;
 mod message;
 mod permissions;

@@ -5,7 +5,8 @@
 //! that name, as Dapr creates them, is read as it is.
 
 use super::{
-    consumer::{Known, existing, update},
+    attempts::{deliveries_max, lifted},
+    consumer::{Known, existing, lift, skips_backlog, update},
     message::{header_bytes, headers, outbound},
     permissions::{Violation, concerns_consumer},
     reader::{JetStreamReader, Source, Terms},
@@ -51,7 +52,8 @@ pub(crate) struct JetStream {
     consumer: consumer::Config,
     /// The consumers that have been read, by name.
     known: Mutex<BTreeMap<String, Known>>,
-    parallel: bool,
+    /// Whether `concurrency` is `parallel`, if the component names it.
+    parallel: Option<bool>,
     /// The bits a second that a reader takes at most. The server limits only push consumers.
     rate: Option<NonZeroU64>,
 }
@@ -66,8 +68,9 @@ impl JetStream {
             return Err(settings.malformed("ackPolicy", "explicit, all or none"));
         }
         let parallel = match &*word("concurrency") {
-            "" | "single" => false,
-            "parallel" => true,
+            "" => None,
+            "single" => Some(false),
+            "parallel" => Some(true),
             _ => return Err(settings.malformed("concurrency", "single or parallel")),
         };
         let time = |name, text: &str| {
@@ -248,6 +251,20 @@ impl JetStream {
         Ok((Source::Pull { consumer: Box::new(consumer), batch: None }, info))
     }
 
+    /// The terms of the consumer `found`, after its limit on deliveries was lifted if that is possible.
+    async fn terms(&self, connection: &NatsConnection, found: &consumer::Info) -> Terms {
+        let lifted = lift(connection, found, self.consumer.max_deliver).await;
+        if let (Err(why), Some(max)) = (&lifted, deliveries_max(&found.config)) {
+            let consumer::Info { name, stream_name: stream, .. } = found;
+            tracing::warn!(
+                why,
+                "the consumer {name} keeps its max_deliver, so NATS drops an event after {max} deliveries, even interrupted ones, without a dead letter: run `nats consumer edit {stream} {name} --max-deliver=-1`, and set maxDeliver in the component {}",
+                self.server.origin
+            );
+        }
+        Terms::of(lifted.as_ref().unwrap_or(&found.config), &self.consumer, self.rate)
+    }
+
     async fn create(
         &self,
         handle: &Stream<()>,
@@ -260,15 +277,15 @@ impl JetStream {
             ..self.consumer.clone()
         };
         let known = self.known().get(name).cloned();
-        if let Some(known) = known
-            && !matches!(
-                config.deliver_policy,
-                DeliverPolicy::All | DeliverPolicy::ByStartTime { .. }
-            )
-            && known.is_replaced_by(handle).await?
-        {
-            config.deliver_policy = DeliverPolicy::All;
+        if let Some(known) = known {
+            config.deliver_policy = known.resumption(handle, config.deliver_policy).await?;
+            tracing::warn!(
+                from = ?config.deliver_policy,
+                "the consumer {name} is missing in the stream {stream}, and is created again; events may be repeated {}",
+                self.server.origin
+            );
         }
+        let config = lifted(config, self.consumer.max_deliver);
         handle.create_consumer(config).await.map(drop).map_err(|error| match error.kind() {
             ConsumerErrorKind::JetStream(cause)
                 if cause.error_code() == ErrorCode::STREAM_NOT_FOUND =>
@@ -352,19 +369,24 @@ impl ExternalBroker for JetStream {
             let source = source.unwrap_or_else(|violation| Err(violation.to_string()));
             let (source, info) =
                 source.map_err(|why| SubscribeError::External(self.server.with_origin(&why)))?;
-            let terms = Terms::of(&info.config, !self.consumer.ack_wait.is_zero(), self.rate);
+            let terms = self.terms(connection, &info).await;
             let server = Arc::clone(&self.server);
             let known = Known::of(&info, connection);
             self.known().insert(name.clone(), known.clone());
             let member =
                 JetStreamReader::new(source, disconnects, terms, name, permissions, server)
+                    .noting(skips_backlog(self.consumer.deliver_policy).then(|| known.clone()))
                     .following(self.stream.is_none().then_some(known));
             Ok(Arc::new(member) as Arc<dyn Reader>)
         })
     }
 
-    fn in_flight(&self) -> Option<u32> {
-        (!self.parallel).then_some(1)
+    fn in_flight(&self, general: Option<u32>) -> Option<u32> {
+        match self.parallel {
+            Some(true) => general,
+            Some(false) => Some(1),
+            None => general.or(Some(1)),
+        }
     }
 
     fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {

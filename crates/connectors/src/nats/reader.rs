@@ -1,8 +1,9 @@
 //! A member of a group: reads from a JetStream consumer and acknowledges messages.
 
 use super::{
+    attempts::{attempts_max, deliveries_max},
     consumer::Known,
-    message::EXPIRES,
+    message::{EXPIRES, repeated},
     permissions::{Permissions, concerns_consumer},
     pubsub::error_text,
     server::NatsServer,
@@ -13,8 +14,8 @@ use async_nats::jetstream::{
     message::Acker,
 };
 use futures_util::{FutureExt, StreamExt, future::join_all};
-use outrigger_events::{Reader, Receipt, Received, Redelivery};
-use outrigger_kernel::{BoxFuture, Mono, Wall};
+use outrigger_events::{Reader, Receipt, Received, Redelivery, dead_letter::ORIGINAL};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, within};
 use std::{
     collections::{BTreeMap, HashMap},
     num::NonZeroU64,
@@ -27,6 +28,8 @@ use tokio::sync::watch;
 const PULL_EXPIRY: Duration = Duration::from_secs(5);
 /// The server's default `ack_wait`.
 const ACK_WAIT: Duration = Duration::from_secs(30);
+/// The least time between two looks at the group's progress, and the timeout of each.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of acknowledgements in flight.
 const BATCH_MAX: usize = 500;
 
@@ -101,6 +104,8 @@ fn expiry(config: &consumer::Config) -> Duration {
 pub(super) struct Terms {
     /// How often the server must hear that a message is still being handled.
     lease: Duration,
+    attempts_max: Option<u32>,
+    /// The server's own limit, where it could not be lifted.
     deliveries_max: Option<u32>,
     /// The least pauses between the attempts at a message.
     pauses: Arc<[Duration]>,
@@ -109,22 +114,23 @@ pub(super) struct Terms {
 }
 
 impl Terms {
-    /// `has_ack_wait` says whether the component chose that time, rather than the server.
+    /// `config` is the consumer's, and `wanted` has what the component names.
     pub(super) fn of(
         config: &consumer::Config,
-        has_ack_wait: bool,
+        wanted: &consumer::Config,
         rate: Option<NonZeroU64>,
     ) -> Self {
         let wait = config.backoff.iter().min().copied().unwrap_or(config.ack_wait);
-        let deliveries_max = u32::try_from(config.max_deliver).ok().filter(|max| *max > 0);
+        let attempts_max = attempts_max(config, wanted.max_deliver);
         let pauses = match &config.backoff[..] {
             // Counted attempts must not be used up sooner than the server would.
-            [] if has_ack_wait && deliveries_max.is_some() => [config.ack_wait].into(),
+            [] if !wanted.ack_wait.is_zero() && attempts_max.is_some() => [config.ack_wait].into(),
             backoff => backoff.into(),
         };
         Self {
             lease: if wait.is_zero() { ACK_WAIT } else { wait } / 3,
-            deliveries_max,
+            attempts_max,
+            deliveries_max: deliveries_max(config),
             pauses,
             rate,
         }
@@ -133,9 +139,11 @@ impl Terms {
     /// The limits on attempts at a message that the server has delivered `delivered` times, this time included.
     fn redelivery(&self, delivered: i64) -> Option<Redelivery> {
         let earlier = u32::try_from(delivered.saturating_sub(1)).unwrap_or_default();
-        let attempts_max = self.deliveries_max.map(|max| max.saturating_sub(earlier));
+        let left = self.deliveries_max.map(|max| max.saturating_sub(earlier));
+        let attempts_max = self.attempts_max.into_iter().chain(left).min();
+        let is_last = left.is_some_and(|left| left <= 1);
         let is_limited = attempts_max.is_some() || !self.pauses.is_empty();
-        is_limited.then(|| Redelivery { attempts_max, pauses: Arc::clone(&self.pauses) })
+        is_limited.then(|| Redelivery { attempts_max, is_last, pauses: Arc::clone(&self.pauses) })
     }
 }
 
@@ -143,8 +151,8 @@ impl Terms {
 pub(super) struct JetStreamReader {
     /// With the disconnects, and the time before which the rate limit allows no request.
     source: tokio::sync::Mutex<(Source, watch::Receiver<u64>, Mono)>,
-    /// Acknowledgement handles of delivered messages.
-    ackers: Mutex<HashMap<Receipt, Arc<Acker>>>,
+    /// Acknowledgement handles of delivered messages, and whether that was their last delivery.
+    ackers: Mutex<HashMap<Receipt, (Arc<Acker>, bool)>>,
     terms: Terms,
     /// The consumer's name.
     name: String,
@@ -152,6 +160,8 @@ pub(super) struct JetStreamReader {
     server: Arc<NatsServer>,
     /// The consumer, if its stream was found by the subject.
     followed: Option<Known>,
+    /// The consumer, if its progress is noted, and when that is due.
+    noted: Option<(Known, tokio::sync::Mutex<Mono>)>,
 }
 
 impl JetStreamReader {
@@ -165,7 +175,23 @@ impl JetStreamReader {
         server: Arc<NatsServer>,
     ) -> Self {
         let source = tokio::sync::Mutex::new((source, disconnects, Mono(0)));
-        Self { source, ackers: Mutex::default(), terms, name, permissions, server, followed: None }
+        let (ackers, followed, noted) = Default::default();
+        Self { source, ackers, terms, name, permissions, server, followed, noted }
+    }
+
+    /// Keeps the progress of `consumer` up to date.
+    pub(super) fn noting(self, consumer: Option<Known>) -> Self {
+        Self { noted: consumer.map(|known| (known, tokio::sync::Mutex::new(Mono(0)))), ..self }
+    }
+
+    async fn note_progress(&self) {
+        let Some((known, due)) = &self.noted else { return };
+        let (world, mut due) = (&*self.server.world, due.lock().await);
+        if *due <= world.mono() {
+            let deadline = Deadline::after(world, PROGRESS_INTERVAL);
+            let _late = within(world, deadline, Box::pin(known.note_progress())).await;
+            *due = world.mono().plus(PROGRESS_INTERVAL);
+        }
     }
 
     /// Fails, so that a new reader is opened, when the subject of `consumer` has gone to another stream.
@@ -180,7 +206,7 @@ impl JetStreamReader {
         guarded.await.map_err(|violation| self.server.with_origin(&violation.to_string()))
     }
 
-    fn ackers(&self) -> MutexGuard<'_, HashMap<Receipt, Arc<Acker>>> {
+    fn ackers(&self) -> MutexGuard<'_, HashMap<Receipt, (Arc<Acker>, bool)>> {
         self.ackers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -190,7 +216,8 @@ impl JetStreamReader {
         let (published, redelivery) =
             (info.published.unix_timestamp_nanos(), self.terms.redelivery(info.delivered));
         let (message, acker) = message.split();
-        self.ackers().insert(receipt, Arc::new(acker));
+        let is_last = redelivery.as_ref().is_some_and(|own| own.is_last);
+        self.ackers().insert(receipt, (Arc::new(acker), is_last));
         let mut metadata = BTreeMap::from([("Topic".to_owned(), message.subject.to_string())]);
         let headers = message.headers.unwrap_or_default();
         for (name, values) in headers.iter() {
@@ -199,6 +226,7 @@ impl JetStreamReader {
                 metadata.insert(name, value.to_string());
             }
         }
+        metadata.remove(ORIGINAL);
         let expires = metadata.remove(EXPIRES).and_then(|at| at.parse().ok());
         Ok(Received {
             receipt,
@@ -207,6 +235,7 @@ impl JetStreamReader {
             redelivery,
             data: message.payload,
             metadata,
+            original: repeated(&headers),
             published_at: u64::try_from(published / 1_000_000).ok().map(Wall),
             expires_at: expires.map(Wall),
             ..Received::default()
@@ -226,7 +255,7 @@ impl JetStreamReader {
                 let acker = |receipt| {
                     if forget { ackers.remove(receipt) } else { ackers.get(receipt).cloned() }
                 };
-                chunk.iter().filter_map(acker).collect()
+                chunk.iter().filter_map(acker).map(|(acker, _)| acker).collect()
             };
             let acks = handles.iter().map(|acker| acker.double_ack_with(kind));
             for ack in self.permitted(join_all(acks)).await? {
@@ -247,6 +276,7 @@ impl Reader for JetStreamReader {
             if rate.is_some() {
                 world.sleep(allowed_at.since(world.mono())).await;
             }
+            self.note_progress().await;
             let is_pushed = matches!(source, Source::Push(_));
             let first = tokio::select! {
                 biased;
@@ -296,6 +326,15 @@ impl Reader for JetStreamReader {
             let (mut receipts, source) = (receipts, &mut self.source.lock().await.0);
             while let Some(message) = source.try_next_buffered() {
                 receipts.extend(self.track(message).map(|message| message.receipt));
+            }
+            let is_last = |one: &&Receipt| self.ackers().get(one).is_some_and(|(_, last)| *last);
+            let lost: Vec<u64> = receipts.iter().filter(is_last).map(|one| one.number).collect();
+            if !lost.is_empty() {
+                tracing::warn!(
+                    consumer = self.name,
+                    sequences = ?lost,
+                    "events were not handled, and the consumer's max_deliver allows no further delivery"
+                );
             }
             // Otherwise the server sends the messages here again. The client unsubscribes in the background, which has
             // happened after one round trip.

@@ -8,7 +8,7 @@
 //! they check every `redeliverInterval`. A consumer that runs keeps its entries from becoming idle, so only those of a
 //! departed one are claimed, and that cannot be turned off.
 
-use super::{Connection, RedisClient, RedisFault};
+use super::{Connection, RedisClient, RedisFault, trimming};
 use crate::ConnectorContext;
 use outrigger_events::{
     ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received, SubscribeError,
@@ -26,6 +26,8 @@ const BLOCK: Duration = Duration::from_secs(5);
 const BATCH_MAX: usize = 1_000;
 /// The id before the first entry.
 const START: &str = "0-0";
+/// The in-flight limit of a component that names none.
+const CONCURRENCY: u32 = 10;
 /// Upper bound of all durations.
 const TIME_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
 
@@ -69,7 +71,7 @@ struct StreamOptions {
     redelivery: (Duration, Duration),
     /// Maximum number of entries read at once.
     queue_depth: usize,
-    concurrency: u32,
+    concurrency: Option<u32>,
     /// Approximate maximum length of a stream.
     max_len: Option<i64>,
     /// How long a stream keeps its entries.
@@ -89,11 +91,11 @@ impl Streams {
         let every = time("redeliverInterval", Duration::from_secs(15))?;
         let after = time("processingTimeout", Duration::from_secs(60))?;
         let depth = settings.integer("queueDepth", 1..=100_000)?.unwrap_or(100);
-        let concurrency = settings.integer("concurrency", 1..=10_000)?.unwrap_or(10);
+        let concurrency = settings.integer("concurrency", 1..=10_000)?;
         let options = StreamOptions {
             redelivery: (after, every),
             queue_depth: usize::try_from(depth).unwrap_or(usize::MAX),
-            concurrency: u32::try_from(concurrency).unwrap_or(u32::MAX),
+            concurrency: concurrency.and_then(|count| u32::try_from(count).ok()),
             max_len: settings.integer("maxLenApprox", 0..=i64::MAX)?.filter(|length| *length > 0),
             stream_ttl: Some(time("streamTTL", Duration::ZERO)?).filter(|ttl| !ttl.is_zero()),
         };
@@ -184,6 +186,7 @@ impl ExternalBroker for Streams {
                 switched,
                 pending_cursor: Some(Receipt::default()),
                 claim_at: Mono(0),
+                check_at: Mono(0),
             };
             Ok(Arc::new(StreamReader {
                 client: self.client.clone(),
@@ -197,8 +200,8 @@ impl ExternalBroker for Streams {
         })
     }
 
-    fn in_flight(&self) -> Option<u32> {
-        Some(self.options.concurrency)
+    fn in_flight(&self, general: Option<u32>) -> Option<u32> {
+        self.options.concurrency.into_iter().chain(general).min().or(Some(CONCURRENCY))
     }
 
     fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
@@ -233,6 +236,8 @@ struct Position {
     pending_cursor: Option<Receipt>,
     /// When to claim idle entries next.
     claim_at: Mono,
+    /// When to look for trimmed entries next.
+    check_at: Mono,
 }
 
 impl StreamReader {
@@ -287,6 +292,9 @@ impl StreamReader {
             let mut reply = reply.into_iter();
             let next = reply.next().and_then(|next| String::from_redis_value(next).ok());
             let claimed = Entries::of(reply.next()).messages;
+            if let Some(Value::Array(deleted)) = reply.next() {
+                self.warn_of_trimmed(deleted.len());
+            }
             from = next.unwrap_or_else(|| START.to_owned());
             if !claimed.is_empty() || from == START {
                 return Ok(claimed);
@@ -294,27 +302,48 @@ impl StreamReader {
         }
     }
 
+    fn warn_of_trimmed(&self, count: usize) {
+        if count > 0 {
+            let (topic, group) = (&self.topic, &self.group);
+            tracing::warn!(
+                topic,
+                group,
+                count,
+                "events were trimmed before they were acknowledged"
+            );
+        }
+    }
+
+    /// Warns if the next read skips entries, and returns the time until the next check.
+    async fn check_for_gap(&self, connection: &mut Connection) -> Result<Duration, String> {
+        let (topic, group) = (&self.topic, &self.group);
+        match trimming::has_gap(topic, group).query_async::<bool>(connection).await {
+            Ok(false) => return Ok(trimming::CHECK_INTERVAL),
+            Ok(true) => tracing::warn!(
+                topic,
+                group,
+                "events were trimmed before the group read them: raise maxLenApprox or streamTTL, or handle events faster"
+            ),
+            // A user who may not ask can still read.
+            Err(error) if error.code().is_some() => {}
+            Err(error) => return Err(self.client.explain(&error).to_string()),
+        }
+        Ok(trimming::WARNING_INTERVAL)
+    }
+
     /// The next entries: the consumer's own pending ones, else those of departed members, else new ones.
     async fn receive(
         &self,
         connection: &mut Connection,
         pending_cursor: &mut Option<Receipt>,
-        claim_at: &mut Mono,
+        (claim_at, check_at): (&mut Mono, &mut Mono),
         max: usize,
     ) -> Result<Vec<Received>, String> {
         while let Some(after) = pending_cursor {
             let Entries { messages, trimmed } = self.read(connection, &id(*after), max).await?;
             *pending_cursor = messages.last().map(|last| last.receipt).max(trimmed.last().copied());
-            if !trimmed.is_empty() {
-                let (topic, group, count) = (&self.topic, &self.group, trimmed.len());
-                tracing::warn!(
-                    topic,
-                    group,
-                    count,
-                    "events were trimmed before they were acknowledged"
-                );
-                self.settle(trimmed).await?;
-            }
+            self.warn_of_trimmed(trimmed.len());
+            self.settle(trimmed).await?;
             if !messages.is_empty() {
                 return Ok(messages);
             }
@@ -326,6 +355,10 @@ impl StreamReader {
                 return Ok(claimed);
             }
             *claim_at = self.world.mono().plus(every);
+        }
+        if *check_at <= self.world.mono() {
+            let pause = self.check_for_gap(connection).await?;
+            *check_at = self.world.mono().plus(pause);
         }
         Ok(self.read(connection, ">", max).await?.messages)
     }
@@ -355,14 +388,14 @@ impl Reader for StreamReader {
             let max = max.min(self.options.queue_depth);
             let mut state = self.state.lock().await;
             let Some(position) = &mut *state else { return std::future::pending().await };
-            let Position { connection, switched, pending_cursor, claim_at } = position;
+            let Position { connection, switched, pending_cursor, claim_at, check_at } = position;
             tokio::select! {
                 biased;
                 () = switched => {
                     *state = None;
                     Err("another server has become the primary".to_owned())
                 }
-                read = self.receive(connection, pending_cursor, claim_at, max) => read,
+                read = self.receive(connection, pending_cursor, (claim_at, check_at), max) => read,
             }
         })
     }
@@ -441,13 +474,25 @@ fn entry(entry: Value) -> Option<(Receipt, Value)> {
 }
 
 fn received(receipt: Receipt, fields: Value) -> Option<Received> {
-    let mut fields = BTreeMap::<String, Vec<u8>>::from_redis_value(fields).ok()?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let fields = BTreeMap::<Vec<u8>, Vec<u8>>::from_redis_value(fields).ok()?;
+    let mut fields: BTreeMap<_, _> =
+        fields.into_iter().map(|(name, it)| (text(&name), it)).collect();
+    let (data, damage) = match fields.remove("data") {
+        Some(data) => (data, None),
+        // The dead letter shows what the entry has instead.
+        None => {
+            let all: BTreeMap<_, _> = fields.iter().map(|(name, it)| (name, text(it))).collect();
+            (serde_json::to_vec(&all).ok()?, Some("the entry has no field `data`".to_owned()))
+        }
+    };
     let metadata = fields.get("metadata").map(|json| serde_json::from_slice(json));
     let expires = fields.get("expires").and_then(|at| std::str::from_utf8(at).ok()?.parse().ok());
     Some(Received {
         receipt,
         id: id(receipt),
-        data: fields.remove("data").unwrap_or_default().into(),
+        data: data.into(),
+        damage,
         metadata: metadata.and_then(Result::ok).unwrap_or_default(),
         published_at: Some(Wall(receipt.group)),
         expires_at: expires.map(Wall),

@@ -7,16 +7,13 @@ use super::{AnyBroker, ExternalBroker};
 use crate::{
     Broker, DeadLetter, DeadLetterAction, DeadLetterError, DeadLetterPage, Filter, Moved,
     NewMessage, PublishError, StoreError,
-    dead_letter::{CAUSE, Notes, without_expiration},
+    dead_letter::{CAUSE, Notes, REDRIVE_GROUP, without_expiration},
     envelope::{self, Envelope},
 };
 use outrigger_kernel::Deadline;
 use outrigger_work::RETRY_DELAY;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::{Semaphore, oneshot};
-
-/// Metadata of a redriven message: the only group that handles it.
-pub(super) const REDRIVE_GROUP: &str = "dead-letter.redrive-group";
 
 /// The most bytes of copies that wait for the store, and what each counts for beside its payload.
 const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;

@@ -303,9 +303,7 @@ impl Messages {
     /// Whether a message waits that the system would not deliver again if it were given back.
     pub(super) fn has_last_delivery(&self) -> bool {
         let waiting = self.lanes.values().flat_map(|lane| &lane.waiting);
-        waiting
-            .filter_map(|item| item.message.redelivery.as_ref()?.attempts_max)
-            .any(|max| max <= 1)
+        waiting.filter_map(|item| item.message.redelivery.as_ref()).any(|own| own.is_last)
     }
 
     /// Discards the state of a lost reader.

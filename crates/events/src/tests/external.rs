@@ -160,6 +160,7 @@ impl Hand {
                 data,
                 content_type,
                 metadata,
+                original: None,
                 published_at: None,
                 expires_at,
                 lane: (lanes > 0).then(|| number % lanes),
@@ -495,10 +496,10 @@ async fn stopping_and_pausing_leave_the_rest_to_others() {
 
 #[tokio::test(start_paused = true)]
 async fn a_pause_keeps_a_message_that_the_broker_would_not_deliver_again() {
-    for (attempts, kept) in [(1, 1), (2, 0)] {
+    for (is_last, kept) in [(true, 1), (false, 0)] {
         let setup = Setup::new();
         let log = Log::new(&setup, 0);
-        let redelivery = Redelivery { attempts_max: Some(attempts), ..Redelivery::default() };
+        let redelivery = Redelivery { attempts_max: Some(1), is_last, ..Redelivery::default() };
         *log.redelivery.lock().unwrap() = Some(redelivery);
         let broker = external(&log);
         let handle = subscribe(&broker, options("t", "g"), &Recorder::acks(&setup)).await;

@@ -3,17 +3,13 @@
 use super::{DeadLettered, Driver, InFlightItems};
 use crate::{
     consumers::{Delivery, ReadyMessages, Verdict},
-    dead_letter::{Cause, Provenance, without_expiration},
+    dead_letter::{Cause, ORIGINAL, Provenance, REDRIVE_GROUP, without_expiration},
     dispatch::{
         deliveries::{Outcome, deliver},
         suspects::CRASHES_MAX,
     },
     envelope::Envelope,
-    external::{
-        Received,
-        dead_letters::{REDRIVE_GROUP, publish_fitting},
-        messages::Item,
-    },
+    external::{Received, dead_letters::publish_fitting, messages::Item},
     message::NewMessage,
 };
 use outrigger_kernel::{Deadline, Mono, within};
@@ -166,7 +162,8 @@ impl Driver {
     /// Dead-letters `item`, or drops it if there is no dead-letter topic.
     fn give_up(&mut self, item: Item, cause: Cause, reason: &str) {
         let now = self.world.wall();
-        let Received { data, content_type, metadata, .. } = item.message.clone();
+        let Received { data, content_type, mut metadata, original, .. } = item.message.clone();
+        metadata.extend(original.map(|original| (ORIGINAL.to_owned(), original)));
         let is_expired = Envelope::parse(&data).is_ok_and(|event| event.is_expired(now));
         let cause = if is_expired { Cause::Expired } else { cause };
         let data = without_expiration(data);

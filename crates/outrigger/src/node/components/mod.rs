@@ -479,7 +479,7 @@ impl Builder<'_> {
             let why = "only topics in the durable embedded store have a claim check";
             return Err(settings.unusable(claim_check::STORE, why).into());
         }
-        let (broker, usual) = match backend {
+        let (broker, in_flight) = match backend {
             Backend::External => {
                 let opened = pubsub::open(
                     &component.type_name,
@@ -487,7 +487,7 @@ impl Builder<'_> {
                     &self.connector_context(component),
                 )?;
                 let opened = opened.ok_or_else(|| no_connector(component))?;
-                let in_flight = opened.in_flight();
+                let in_flight = opened.in_flight(in_flight);
                 let whole = format!("{}\n{}", self.app.namespace, settings.whole());
                 let mut broker = External::new(opened, Arc::clone(&self.node.world), &whole);
                 if let Ok(space) = self.node.engines.space(Backend::Engine) {
@@ -506,7 +506,7 @@ impl Builder<'_> {
                     base,
                     &self.connector_context(component),
                 )?);
-                (broker.into(), None)
+                (broker.into(), in_flight)
             }
         };
         let pubsub = PubsubComponent {
@@ -520,7 +520,7 @@ impl Builder<'_> {
             ),
             inbound: policy(Direction::Inbound)?,
             policies: self.policies.names(),
-            max_in_flight: in_flight.or(usual).unwrap_or(IN_FLIGHT_DEFAULT),
+            max_in_flight: in_flight.unwrap_or(IN_FLIGHT_DEFAULT),
             deduplication_window: window.transpose()?.unwrap_or(DEDUPLICATION_WINDOW_DEFAULT),
         };
         self.built.pubsub.insert(name.clone(), Arc::new(pubsub));
