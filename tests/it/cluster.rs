@@ -153,9 +153,15 @@ fn a_survivor_serves_stale_reads_and_can_be_recovered() -> Result<()> {
     );
     recover(&members[2])?;
     nodes[2] = members[2].place(sidecar("shop")).ready()?;
+    for refused in [members[0].command(&["cluster", "status"]), recover(&members[0])] {
+        ensure!(refused.is_err_and(|error| error.to_string().contains("belongs to another")));
+    }
     for at in 0..2 {
         members[at].command(&["cluster", "rejoin"])?;
-        nodes[at] = members[at].place(sidecar("shop")).ready()?;
+        // The second is given only a node that is gone.
+        let gone = Member::new()?.address;
+        let start = members[at].place(sidecar("shop"));
+        nodes[at] = if at == 0 { start } else { listed(start, &gone) }.ready()?;
     }
     let _leader = formed(&members);
     ensure!(value(&nodes[0], "k")? == "1");
@@ -165,9 +171,10 @@ fn a_survivor_serves_stale_reads_and_can_be_recovered() -> Result<()> {
 #[test]
 fn the_first_node_of_a_list_that_lost_its_disk_replaces_itself() -> Result<()> {
     let mut members = three()?;
+    // The node that has data, as after a restore, founds the cluster.
+    set(&sidecar("shop").data(members[1].data.path()).ready()?, "k", &json!(1))?;
     let mut nodes = form(&members, |_| sidecar("shop"))?;
     let _leader = formed(&members);
-    set(&nodes[0], "k", &json!(1))?;
     nodes[0].kill()?;
     members[0].data = Member::new()?.data;
     let start = || listed(members[0].place(sidecar("shop")), &addresses(&members));

@@ -4,7 +4,7 @@
 use crate::{
     Cluster,
     cluster::REQUEST_TIMEOUT,
-    leadership::{Route, no_majority},
+    leadership::Route,
     messages::{Proposal, Reply, Request, Verdict},
     planted::{self, Bug},
     records::Batch,
@@ -61,7 +61,9 @@ impl Cluster {
                         "the leader no longer remembers the commit".to_owned(),
                     ));
                 }
-                (Verdict::NoMajority, None) => return Err(CommitError::Unavailable(no_majority())),
+                (Verdict::NoMajority, None) => {
+                    return Err(CommitError::Unavailable(self.no_majority()));
+                }
                 (Verdict::Uncertain, _) => uncertain_after = Some(after),
                 (Verdict::Retry | Verdict::Forgotten | Verdict::NoMajority, _) => {}
             }

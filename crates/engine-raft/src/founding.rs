@@ -19,7 +19,17 @@ use std::{io, mem};
 /// How many revisions a recovered cluster skips: the lost nodes may have issued them as etags and fencing tokens.
 const REVISIONS_AHEAD: u64 = 1 << 40;
 
-/// Initialises a storage without Raft records, with or without data, as the only voter of a new cluster.
+/// Whether the storage has never had a cluster's data. Such a node has never been a voter, so it owes nothing to a cluster
+/// that it has asked to join.
+///
+/// # Errors
+/// If its first record cannot be read.
+pub fn is_new(replica: &Replica) -> io::Result<bool> {
+    let Some(base) = replica.records.first() else { return Ok(true) };
+    Ok(Contents::replay(vec![base.clone()])?.1.id.is_none())
+}
+
+/// Initialises a [new](is_new) storage, with or without data, as the only voter of a new cluster.
 ///
 /// # Errors
 /// If writing to the disk fails.
@@ -32,7 +42,7 @@ pub fn found(replica: &mut Replica, address: &str, world: &dyn World) -> io::Res
     begin(replica, world.random().max(1), Applied { id, members_id: id, members })
 }
 
-/// Initialises a storage without Raft records to join the cluster with this id. Its data will be replaced.
+/// Initialises a [new](is_new) storage to join the cluster with this id. Its data will be replaced.
 ///
 /// # Errors
 /// If writing to the disk fails.
@@ -63,6 +73,11 @@ fn begin(replica: &mut Replica, cluster: u64, applied: Applied) -> io::Result<Lo
     let record = encode(&Record::Base { cluster, vote: None, applied });
     let position = replica.log.append(&record)?;
     replica.log.sync()?;
+    if !replica.records.is_empty() {
+        // The checkpoint voids the records of an earlier attempt to join.
+        replica.map.seal();
+        replica.map.checkpoint(position, Vec::new(), false)?;
+    }
     replica.records = vec![record.into()];
     Ok(position)
 }

@@ -10,7 +10,7 @@
 use crate::{
     Cluster,
     leadership::Route,
-    messages::{Health, Member, NodeStatus, Reply, Request},
+    messages::{Health, Member, NodeStatus, OTHER_CLUSTER, OTHER_SECRET, Reply, Request},
 };
 use futures_util::future::join_all;
 use outrigger_kernel::{Mono, Wall};
@@ -49,6 +49,8 @@ pub(crate) struct Observations {
     leader_time: Option<(Wall, Mono)>,
     /// Whether this node's disk was full or stalled in the last round.
     pub(crate) has_bad_disk: bool,
+    /// Why nodes that answered in the last round do not work with this one.
+    pub(crate) exclusion: Option<String>,
 }
 
 #[derive(Default)]
@@ -207,18 +209,45 @@ impl Cluster {
         }
     }
 
+    /// What the `replies` of the `others` say about why this node is left out, if they are not merely away.
+    fn exclusion(&self, others: &[Member], replies: &[io::Result<NodeStatus>]) -> Option<String> {
+        let last = self.machine.log.state().contents.last().map(|id| (id.term, id.index));
+        let has_removed = |status: &NodeStatus| {
+            status.leader.is_some()
+                && Some(status.last_entry) >= last
+                && status.members.iter().all(|member| member.node != self.id)
+        };
+        if replies.iter().flatten().any(has_removed) {
+            let removed = "this node was removed from it; delete its folder, or let it join again with `outrigger cluster rejoin`";
+            return Some(removed.to_owned());
+        }
+        others.iter().zip(replies).find_map(|(Member { address, .. }, reply)| {
+            let error = reply.as_ref().err()?.to_string();
+            if error.contains(OTHER_SECRET) {
+                return Some(format!("{address} has another cluster secret than this node"));
+            }
+            (error == OTHER_CLUSTER).then(|| format!(
+                "{address} belongs to another cluster; if that was recovered from this one, this node needs `outrigger cluster rejoin`"
+            ))
+        })
+    }
+
     async fn probe(&self) {
         let mut others = self.members();
         others.retain(|member| member.node != self.id);
         let ask = async |node: u64| {
-            let reply = self.network.peer(node).call_within(1, Request::Status).await;
-            let Ok(Reply::Status { status: Some(status) }) = reply else { return None };
+            let reply = self.network.peer(node).call_within(1, Request::Status).await?;
+            let Reply::Status { status: Some(status) } = reply else {
+                return Err(io::ErrorKind::InvalidData.into());
+            };
             if status.leader == Some(node) {
                 self.observations().leader_time = Some((status.time, self.world.mono()));
             }
-            Some(status)
+            Ok(status)
         };
-        let statuses = join_all(others.iter().map(|member| ask(member.node))).await;
+        let replies = join_all(others.iter().map(|member| ask(member.node))).await;
+        let exclusion = self.exclusion(&others, &replies);
+        let statuses = replies.into_iter().map(Result::ok);
         let has_bad_disk = self.is_full() || self.health().stall_ms.is_some();
         let (metrics, now) = (self.metrics(), self.world.mono());
         let (term, leader) = (metrics.current_term, metrics.current_leader);
@@ -240,6 +269,7 @@ impl Cluster {
         let before = if seen.leader_missed.0 == term { seen.leader_missed.1 } else { 0 };
         seen.leader_missed = (term, missed.min(before + 1));
         (seen.rounds, seen.has_bad_disk) = (seen.rounds + 1, has_bad_disk);
+        seen.exclusion = exclusion;
 
         // The leader refuses commits before a majority runs out of room.
         let voters = others.iter().filter(|member| member.is_voter);

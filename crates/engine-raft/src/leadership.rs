@@ -34,14 +34,16 @@ impl Route {
     }
 }
 
-pub(crate) fn no_majority() -> String {
-    format!(
-        "{}: `outrigger cluster status` shows which nodes do not answer",
-        StoreFault::NO_MAJORITY
-    )
-}
-
 impl Cluster {
+    /// Why requests are refused on [`Route::NoMajority`].
+    pub(crate) fn no_majority(&self) -> String {
+        let cause = self.observations().exclusion.clone();
+        let cause = cause
+            .as_deref()
+            .unwrap_or("`outrigger cluster status` shows which nodes do not answer");
+        format!("{}: {cause}", StoreFault::NO_MAJORITY)
+    }
+
     /// Whether writes and linearizable reads through this node are expected to work: within about eight election timeouts
     /// it has both heard from and reached a leader that has a majority, and applied what was committed by then. An election
     /// does not count as a failure.
@@ -155,7 +157,7 @@ impl Cluster {
                 tracing::info!(term, address, "node {node:016x} leads the cluster");
             }
             Route::Election => {}
-            Route::NoMajority => tracing::warn!("{}", no_majority()),
+            Route::NoMajority => tracing::warn!("{}", self.no_majority()),
         }
     }
 

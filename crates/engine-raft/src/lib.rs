@@ -54,7 +54,7 @@ pub mod tls;
 mod tests;
 
 pub use cluster::{Blocking, Cluster, Options};
-pub use founding::{found, join, recover};
+pub use founding::{found, is_new, join, recover};
 pub use messages::{Command, Health, Member, NodeStatus};
 pub use network::{Transport, command, status};
 pub use server::answer_without_cluster;

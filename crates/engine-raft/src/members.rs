@@ -2,7 +2,7 @@
 
 use crate::{
     Cluster,
-    leadership::{Route, no_majority},
+    leadership::Route,
     messages::{ANY, Command, Request},
     planted::{self, Bug},
     runtime::in_world,
@@ -152,7 +152,7 @@ impl Cluster {
                     .await
                     .map(drop);
             }
-            Route::NoMajority => return Err(refused(&no_majority())),
+            Route::NoMajority => return Err(refused(&self.no_majority())),
             _ => return Err(refused("the cluster is electing a leader; try again")),
         }
         match command {
@@ -234,11 +234,12 @@ impl Cluster {
 
     /// Registers this node as a member and, on the leader, promotes and replaces other members.
     pub(crate) async fn maintain_members(self: Arc<Self>) -> io::Result<()> {
-        // A node that was listed once and then removed does not request to join again.
+        // A node that was removed does not request to join again, nor after a restart.
         let mut was_listed = false;
         loop {
             was_listed = was_listed || self.listed_at().as_ref() == Some(&self.options.address);
-            let mut outcome = if was_listed { Ok(()) } else { self.announce().await };
+            let is_removed = self.has_data() && self.listed_at().is_none();
+            let mut outcome = if was_listed || is_removed { Ok(()) } else { self.announce().await };
             if let Route::Here { .. } = self.route() {
                 outcome = self.change(|membership| Ok(membership.next_change())).await;
             }

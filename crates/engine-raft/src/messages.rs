@@ -14,6 +14,11 @@ use outrigger_keyspace::{
 /// Stands for any cluster or any node.
 pub(crate) const ANY: u64 = 0;
 
+/// Why a node refuses a request that names another cluster than its own.
+pub(crate) const OTHER_CLUSTER: &str = "that node belongs to another cluster";
+/// Why no connection is made to a node that is not trusted.
+pub(crate) const OTHER_SECRET: &str = "it has another cluster secret, or is not a cluster node";
+
 pub(crate) struct Envelope {
     pub(crate) cluster: u64,
     pub(crate) node: u64,

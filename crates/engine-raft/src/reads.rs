@@ -4,7 +4,7 @@
 use crate::{
     Cluster,
     cluster::{QUEUE, REQUEST_TIMEOUT},
-    leadership::{Route, no_majority},
+    leadership::Route,
     messages::{Reply, Request, Verdict},
     planted::{self, Bug},
 };
@@ -27,7 +27,7 @@ impl Cluster {
                         return Ok(());
                     }
                 }
-                Verdict::NoMajority => return Err(no_majority()),
+                Verdict::NoMajority => return Err(self.no_majority()),
                 _ => {}
             }
             self.pause(route, until).await?;

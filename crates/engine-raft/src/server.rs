@@ -2,7 +2,7 @@
 
 use crate::{
     Cluster,
-    messages::{ANY, Envelope, Reply, Request},
+    messages::{ANY, Envelope, OTHER_CLUSTER, Reply, Request},
     records::{Entry, decode, encode},
     runtime::in_world,
     snapshot::SnapshotData,
@@ -16,10 +16,14 @@ use std::{io, sync::atomic::Ordering};
 /// Once a write of the log has waited for this many election timeouts, the requests that wait with it have been given up.
 const HUNG_TIMEOUTS: u32 = 5;
 
-/// The response to `request` from a node that has neither founded nor joined a cluster yet.
+/// The response to `request` from a node that has neither founded nor joined a cluster yet. One that `has_data` refuses to
+/// report that, so that no other node founds a cluster without this data.
 #[must_use]
-pub fn answer_without_cluster(request: &[u8]) -> Vec<u8> {
+pub fn answer_without_cluster(request: &[u8], has_data: bool) -> Vec<u8> {
     encode(&match decode(request) {
+        _ if has_data => Reply::Refused {
+            reason: "it has data, and is starting or in no cluster yet (only one node of a new cluster may have data)".to_owned(),
+        },
         Ok(Envelope { cluster: ANY, request: Request::Status, .. }) => {
             Reply::Status { status: None }
         }
@@ -32,7 +36,7 @@ impl Cluster {
     pub async fn answer(&self, request: Vec<u8>) -> Vec<u8> {
         let reply = match decode(&request) {
             Ok(Envelope { cluster, .. }) if ![ANY, self.network.cluster].contains(&cluster) => {
-                Err(io::Error::other("that node belongs to another cluster"))
+                Err(io::Error::other(OTHER_CLUSTER))
             }
             Ok(Envelope { node, .. }) if ![ANY, self.id].contains(&node) => {
                 Err(io::Error::other("another node has that address"))

@@ -7,7 +7,7 @@ mod credentials;
 
 pub use credentials::{Credentials, HostKey, RUNTIME_NAME, SERVER_NAME, derive, is_node};
 
-use crate::Transport;
+use crate::{Transport, messages::OTHER_SECRET};
 use futures_util::FutureExt;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::limits::TRANSACTION_BYTES_MAX;
@@ -157,9 +157,7 @@ impl Client {
         let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
         self.connector.connect(name, stream).await.map(Box::new).map_err(|error| {
             match error.kind() {
-                io::ErrorKind::InvalidData => io::Error::other(format!(
-                    "it has another cluster secret, or is not a cluster node ({error})"
-                )),
+                io::ErrorKind::InvalidData => io::Error::other(format!("{OTHER_SECRET} ({error})")),
                 _ => error,
             }
         })

@@ -1,7 +1,7 @@
 //! Simulated machines that run nodes: their disks, and the network between them.
 
 use super::storage;
-use crate::{Blocking, Cluster, Options, Transport, found, join, leadership::Route};
+use crate::{Blocking, Cluster, Options, Transport, found, is_new, join, leadership::Route};
 use outrigger_kernel::{BoxFuture, World};
 use outrigger_sim::{
     disk::{SimDisk, Survivors},
@@ -89,7 +89,7 @@ impl Hosts {
         options.seeds = (0..self.all().len()).map(|at| at.to_string()).collect();
         (options.checkpoint_bytes, options.log_bytes_kept) = (16 << 10, 4 << 10);
         match self.cluster {
-            _ if !replica.records.is_empty() => {}
+            _ if !is_new(&replica).unwrap() => {}
             Some(cluster) => join(&mut replica, cluster).unwrap(),
             None => found(&mut replica, &options.address, &*process).map(drop).unwrap(),
         }

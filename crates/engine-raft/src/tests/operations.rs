@@ -2,7 +2,8 @@
 
 use super::{faults::rows, hosts::Hosts, storage};
 use crate::{
-    Command, command,
+    Command, command, is_new, join,
+    log::Contents,
     planted::{Bug, PLANTED},
     recover,
 };
@@ -100,6 +101,43 @@ fn a_second_node_stays_a_learner_and_a_spare_replaces_a_dead_voter() {
 }
 
 #[test]
+fn a_node_that_asks_another_cluster_stays_with_that_one() {
+    let mut hosts = Hosts::new(1, 1);
+    let (disk, world) = (hosts.host(0).disk, hosts.host(0).machine.start());
+    for cluster in [7, 8] {
+        let mut replica = storage(&disk, &*world).unwrap();
+        assert!(is_new(&replica).unwrap());
+        join(&mut replica, cluster).unwrap();
+    }
+    let records = storage(&disk, &*world).unwrap().records;
+    assert_eq!(Contents::replay(records).unwrap().0.cluster, 8);
+    hosts.crash(0, Survivors::Nothing);
+    let founded = hosts.start(0).network.cluster;
+    hosts.put(0, "a").unwrap();
+    hosts.crash(0, Survivors::Nothing);
+    assert_eq!(hosts.start(0).network.cluster, founded);
+}
+
+#[test]
+fn a_removed_node_says_so_and_stays_out() {
+    // The leader applies its own removal, and a stopped follower never hears of it.
+    for (at, is_running) in [(0, true), (2, false)] {
+        let mut hosts = three_voters();
+        let node = hosts.node(at).id;
+        if !is_running {
+            hosts.crash(at, Survivors::Everything);
+        }
+        hosts.command(1, Command::Remove { node }).unwrap();
+        hosts.simulation.run_for(Duration::from_secs(2));
+        hosts.crash(at, Survivors::Everything);
+        hosts.start(at);
+        hosts.simulation.run_for(Duration::from_secs(5));
+        assert!(hosts.put(at, "a").unwrap_err().to_string().contains("this node was removed"));
+        assert_eq!(hosts.node(1).members().len(), 2);
+    }
+}
+
+#[test]
 fn a_node_may_move_to_another_address() {
     let mut hosts = three_voters();
     hosts.crash(2, Survivors::Nothing);
@@ -118,6 +156,9 @@ fn a_recovered_cluster_keeps_acknowledged_commits_and_rejects_old_members() {
     let last = hosts.put(0, "a").unwrap();
     // The survivor does not know yet that the entry is committed.
     (0..2).for_each(|at| hosts.crash(at, Survivors::Nothing));
+    // A new node asks the old cluster in vain.
+    hosts.start(3);
+    hosts.crash(3, Survivors::Nothing);
     let (disk, world) = (hosts.host(1).disk, hosts.host(1).machine.process());
     assert_eq!(recover(storage(&disk, &*world).unwrap(), "1", &*world).unwrap(), last);
     hosts.cluster = None;
@@ -126,7 +167,7 @@ fn a_recovered_cluster_keeps_acknowledged_commits_and_rejects_old_members() {
     (3..5).for_each(|at| drop(hosts.start(at)));
     hosts.wait("three voters again", || hosts.is_formed(3));
     hosts.start(0);
-    assert!(hosts.put(0, "c").is_err());
+    assert!(hosts.put(0, "c").unwrap_err().to_string().contains("1 belongs to another cluster"));
     assert_eq!((rows(&survivor).len(), rows(&hosts.node(4))), (2, rows(&survivor)));
     assert!(
         Local::open_with_driver(Arc::new(disk.kill()), world, Options::default()).is_err(),

@@ -90,7 +90,7 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
             .help("name a node's folder with --data-dir, or create a cluster: outrigger run --cluster HOST:50002")
     });
     if let ClusterCommand::Rejoin(_) = subcommand {
-        return rejoin(&folder, format, &context);
+        return rejoin(&folder, file.ok(), format, &context);
     }
     let file = file?;
     if let ClusterCommand::Token { named, .. } = &subcommand {
@@ -122,7 +122,14 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
         .map_err(failed)?
         .map_err(failed)?;
     // If the leader has removed itself, an election may still be running.
-    output::rows(format, &COLUMNS, &Survey::take(&file, &context).await.map_err(failed)?.rows());
+    let survey = Survey::take(&file, &context).await.map_err(failed)?;
+    output::rows(format, &COLUMNS, &survey.rows());
+    let voters = survey.0.iter().filter(|node| node.member.is_voter).count();
+    if voters < 3 && matches!(subcommand, ClusterCommand::Remove { .. }) {
+        output::note(
+            "with fewer than three voters, the cluster stops when one of them does; `outrigger cluster token` lets more join",
+        );
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -160,10 +167,25 @@ fn show(survey: &Survey, file: &ClusterFile, format: OutputFormat) -> Outcome {
             file.address
         ));
     }
-    survey.leader().map(|_| ExitCode::SUCCESS).ok_or_else(no_leader)
+    let failure = || replaced(survey).unwrap_or_else(no_leader);
+    survey.leader().map(|_| ExitCode::SUCCESS).ok_or_else(failure)
 }
 
-fn rejoin(folder: &Path, format: OutputFormat, context: &Context) -> Outcome {
+/// The failure for a cluster without a leader, if one of its nodes seems to have been recovered.
+fn replaced(survey: &Survey) -> Option<Failure> {
+    let address = &survey.0.iter().find(|node| node.is_elsewhere)?.member.address;
+    let what = format!("the cluster has no leader, and {address} belongs to another that has one");
+    Some(Failure::new("OUTR-0038", Exit::Unavailable, what).help(
+        "if that cluster was recovered from this one, stop this node and run `outrigger cluster rejoin`; if not, make sure that this machine does not reach it at that address",
+    ))
+}
+
+fn rejoin(
+    folder: &Path,
+    file: Option<ClusterFile>,
+    format: OutputFormat,
+    context: &Context,
+) -> Outcome {
     if !folder.is_dir() {
         return Err(Failure::new(
             "OUTR-0022",
@@ -173,6 +195,10 @@ fn rejoin(folder: &Path, format: OutputFormat, context: &Context) -> Outcome {
     }
     let aside = folder.join(format!("aside-{}", context.world.wall().0));
     replica::move_aside(folder, &aside).map_err(failed)?;
+    if let Some(file) = file {
+        // The next start corrects the id too, so a full disk is no error here.
+        drop(ClusterFile { cluster: None, ..file }.write(folder));
+    }
     let message = format!(
         "the data is in {}; start the node, and delete that folder once it has joined",
         aside.display()
@@ -193,13 +219,16 @@ fn recover(
         return Err(failed(format!("the cluster works: {leader} leads it"))
             .help("to replace this node's data, use `outrigger cluster rejoin`"));
     }
+    replaced(survey).map_or(Ok(()), Err)?;
     if !accept_loss {
         return Err(Failure::new("OUTR-0001", Exit::Usage, "recovery loses the commits that only the lost nodes had")
             .help("make sure that they never start again, choose the survivor with the highest LAST ENTRY in `outrigger cluster status`, stop it, and repeat this there with --accept-loss"));
     }
     let storage = replica::open(folder, &*context.world, &Options::default()).map_err(failed)?;
     let last = raft::recover(storage, &file.address, &*context.world).map_err(failed)?;
-    ClusterFile { nodes: vec![file.address.clone()], ..file }.write(folder).map_err(failed)?;
+    ClusterFile { cluster: None, nodes: vec![file.address.clone()], ..file }
+        .write(folder)
+        .map_err(failed)?;
     let (revision, time) = (last.revision, output::time(last.time.0));
     let message = format!(
         "this node is a cluster of its own, with all commits up to revision {revision}, {time}; start it, and let new nodes join"

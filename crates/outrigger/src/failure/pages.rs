@@ -227,7 +227,7 @@ const OURS: &[Code] = &[
     page(
         "OUTR-0037",
         "the node of a cluster cannot start",
-        "Its port is taken, no node of the cluster answers or has the same secret, the leader does not reach the new node at its --cluster address, or the folder of a joining node has data of its own.",
+        "Its port is taken, no node of the cluster answers or has the same secret, the cluster has no leader, several nodes of a new cluster have data, the leader does not reach the new node at its --cluster address, or the folder of a joining node has data of its own.",
         "Give --cluster an address that the other nodes reach, and a new token of `outrigger cluster token`. Join with an empty folder; `outrigger cluster rejoin` moves old data aside.",
     ),
     page(

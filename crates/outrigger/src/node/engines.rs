@@ -73,6 +73,9 @@ const MEMORY_BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// Delay after a failed attempt to claim the database.
 const CLAIM_PAUSE: Duration = Duration::from_millis(500);
 
+/// How long the tasks of a closed node get to release its folder and its port.
+const RELEASE_PAUSE: Duration = Duration::from_secs(1);
+
 const OTHER_HOST: &str = "the runtime that has the data needs --enable-mtls and --peer-listen-address to serve other hosts; `outrigger ca token --store` there makes a token; a cluster needs --cluster-secret instead, with its secret or a token of `outrigger cluster token --host NAME`";
 const DATABASE: &str = "check the URL and the server";
 const ELSEWHERE: &str = "use another folder with --data-dir, or keep nothing with --ephemeral";
@@ -433,10 +436,16 @@ fn open_folder(
     };
     let slot = || slot.lock().unwrap_or_else(PoisonError::into_inner);
     if settings.asks_for_node() || ClusterFile::exists(folder) {
-        let replica = replica::open(folder, &**world, &Options::default()).map_err(refused)?;
-        let (folder, settings, world) = (folder.to_owned(), settings.clone(), Arc::clone(world));
-        let opened =
-            block_on(async move { cluster::open(&folder, replica, &settings, &world).await })?;
+        let opened = loop {
+            let replica = replica::open(folder, &**world, &Options::default()).map_err(refused)?;
+            let (folder, settings, own) = (folder.to_owned(), settings.clone(), Arc::clone(world));
+            match block_on(async move { cluster::open(&folder, replica, &settings, &own).await })? {
+                Err(error) if error.is_replaced() => tracing::warn!("{error}; joining that one"),
+                opened => break opened,
+            }
+            let world = Arc::clone(world);
+            block_on(async move { world.sleep(RELEASE_PAUSE).await })?;
+        };
         let (node, engine) = opened.map_err(|error| Refused::Failed(Box::new(error)))?;
         slot().1 = Arc::downgrade(&node);
         return Ok(engine);

@@ -2,7 +2,7 @@
 
 use crate::{
     cli::Context,
-    node::cluster::{ClusterFile, status_of},
+    node::cluster::{ClusterFile, is_listed_at, status_of},
     settings::cluster::address,
 };
 use futures_util::future::join_all;
@@ -25,6 +25,8 @@ pub(in crate::cli) struct SurveyedNode {
     response: Result<(NodeStatus, u64), String>,
     /// The addresses of the nodes whose requests to this one fail.
     unreachable_from: Vec<String>,
+    /// Whether a working cluster other than this one has a member with its address, as after a recovery there.
+    pub(super) is_elsewhere: bool,
 }
 
 impl Survey {
@@ -45,6 +47,11 @@ impl Survey {
         let responses = join_all(file.addresses().into_iter().map(query)).await;
         let statuses =
             responses.iter().filter_map(|(_, response)| Some(&response.as_ref().ok()?.0));
+        // The first response is that of this folder's node.
+        let own = responses.first().and_then(|(_, response)| response.as_ref().ok());
+        let cluster = file.cluster.or(own.map(|(status, _)| status.cluster));
+        let is_foreign = |status: &NodeStatus| cluster.is_some_and(|own| own != status.cluster);
+        let statuses = statuses.filter(|status| !is_foreign(status));
         let newest = statuses.max_by_key(|status| (status.leader.is_some(), status.last_entry));
         let unknown = |address| Member { node: 0, address, is_voter: true };
         let members = newest.map_or_else(
@@ -58,10 +65,19 @@ impl Survey {
                     Some(known) => known.clone(),
                     None => query(member.address.clone()).await,
                 };
-            if response.as_ref().is_ok_and(|(status, _)| status.node != member.node) {
-                response = Err("another node has its address".to_owned());
+            let mut is_elsewhere = false;
+            match &response {
+                Ok((status, _)) if is_foreign(status) => {
+                    is_elsewhere = status.leader.is_some() && is_listed_at(status, &member.address);
+                    response = Err("a node of another cluster has its address".to_owned());
+                }
+                Ok((status, _)) if status.node != member.node => {
+                    response = Err("another node has its address".to_owned());
+                }
+                _ => {}
             }
-            nodes.push(SurveyedNode { member, response, unreachable_from: Vec::new() });
+            let unreachable_from = Vec::new();
+            nodes.push(SurveyedNode { member, response, unreachable_from, is_elsewhere });
         }
         nodes.sort_by(|one, other| one.member.address.cmp(&other.member.address));
         Ok(Self::with_links(nodes))
@@ -191,7 +207,8 @@ mod tests {
             };
             change(&mut status);
             let member = Member { node, address: format!("n{node}"), is_voter: true };
-            SurveyedNode { member, response: Ok((status, 0)), unreachable_from: Vec::new() }
+            let (response, unreachable_from) = (Ok((status, 0)), Vec::new());
+            SurveyedNode { member, response, unreachable_from, is_elsewhere: false }
         };
         let survey = Survey::with_links((1..=3).map(node).collect());
         survey.0.iter().map(|node| node.problem().unwrap_or_default()).collect()

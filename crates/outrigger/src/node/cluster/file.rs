@@ -25,6 +25,9 @@ pub(crate) struct ClusterFile {
     /// The secret that `secret` replaces, until a start with `secret` alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) previous_secret: Option<Secret>,
+    /// The id of the cluster, as of the node's last start. Two clusters may have one secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster: Option<u64>,
     /// The last known addresses of the members. Empty until a founding node has started.
     pub(crate) nodes: Vec<String>,
     pub(crate) election_timeout_ms: Option<u64>,
@@ -62,6 +65,7 @@ impl ClusterFile {
                     address: address.ok_or_else(unknown)?,
                     secret,
                     previous_secret: None,
+                    cluster: None,
                     nodes: Vec::new(),
                     election_timeout_ms: None,
                 }
@@ -90,17 +94,21 @@ impl ClusterFile {
         fs::File::open(folder)?.sync_all()
     }
 
-    /// Like `write`, but a full disk is no error if only the list of nodes has changed: the node can start without that.
-    pub(super) fn write_settings(&self, folder: &Path) -> io::Result<()> {
-        let has_settings = |saved: Self| Self { nodes: self.nodes.clone(), ..saved } == *self;
-        match self.write(folder) {
-            Err(error)
-                if error.kind() == io::ErrorKind::StorageFull
-                    && Self::read(folder)?.is_some_and(has_settings) =>
-            {
-                Ok(())
-            }
-            written => written,
+    /// Writes the file at a start, and returns what was written. The saved secret is kept if this file would lose it: the new
+    /// one may be mistyped. A full disk is no error if the settings are unchanged, since the node can start without the rest.
+    pub(super) fn write_settings(&self, folder: &Path) -> io::Result<Self> {
+        let (mut file, Some(saved)) = (self.clone(), Self::read(folder)?) else {
+            return self.write(folder).map(|()| self.clone());
+        };
+        if saved.secret != self.secret && self.previous_secret.as_ref() != Some(&saved.secret) {
+            (file.secret, file.previous_secret) =
+                (saved.secret.clone(), saved.previous_secret.clone());
+        }
+        let has_settings =
+            Self { cluster: file.cluster, nodes: file.nodes.clone(), ..saved } == file;
+        match file.write(folder) {
+            Err(error) if error.kind() != io::ErrorKind::StorageFull || !has_settings => Err(error),
+            _ => Ok(file),
         }
     }
 
@@ -141,4 +149,31 @@ pub(crate) fn own_ip(other: SocketAddr) -> Option<IpAddr> {
 fn own_address(other: &str) -> Option<String> {
     let own = own_ip(other.to_socket_addrs().ok()?.next()?)?;
     Some(SocketAddr::new(own, PORT).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ClusterFile, ClusterSettings, Secret};
+
+    #[test]
+    fn a_start_does_not_lose_the_saved_secret() {
+        let folder = tempfile::tempdir().unwrap();
+        let saved_after = |secret: &str, previous: Option<&str>| {
+            let settings = ClusterSettings {
+                address: Some("a:1".to_owned()),
+                secret: Some(Secret(secret.to_owned())),
+                previous_secret: previous.map(|text| Secret(text.to_owned())),
+                ..ClusterSettings::default()
+            };
+            let file = ClusterFile::with(folder.path(), &settings).unwrap();
+            file.write_settings(folder.path()).unwrap();
+            let saved = ClusterFile::read(folder.path()).unwrap().unwrap();
+            (saved.secret.0, saved.previous_secret.is_some())
+        };
+        assert_eq!(saved_after("old", None), ("old".to_owned(), false));
+        assert_eq!(saved_after("typo", None), ("old".to_owned(), false));
+        assert_eq!(saved_after("new", Some("old")), ("new".to_owned(), true));
+        assert_eq!(saved_after("old", None), ("new".to_owned(), true));
+        assert_eq!(saved_after("new", None), ("new".to_owned(), false));
+    }
 }

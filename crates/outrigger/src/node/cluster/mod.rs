@@ -6,13 +6,15 @@
 //! ```
 
 mod file;
+mod finding;
 mod port;
 
 pub(crate) use file::{ClusterFile, own_ip, resolve};
+pub(crate) use finding::is_listed_at;
 
 use super::peers::{Served, StoreServer};
 use crate::settings::cluster::ClusterSettings;
-use futures_util::future::join_all;
+use finding::{Search, wait_for_data};
 use outrigger_engine_raft::{self as raft, Blocking, Cluster, NodeStatus, Options, tls};
 use outrigger_engine_remote::Opened;
 use outrigger_identity::Revocations;
@@ -30,11 +32,20 @@ use std::{
 const JOIN_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(120));
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(200);
+/// The kind of the error when the cluster that a new node was joining is gone, and another is in its place.
+const REPLACED: io::ErrorKind = io::ErrorKind::StaleNetworkFileHandle;
 
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub(super) struct NotStarted(#[from] io::Error);
+
+impl NotStarted {
+    /// Whether another start will join the cluster that has replaced the one that was tried.
+    pub(super) fn is_replaced(&self) -> bool {
+        self.0.kind() == REPLACED
+    }
+}
 
 /// Starts the cluster node of `folder` on the storage `replica`.
 pub(super) async fn open(
@@ -43,34 +54,30 @@ pub(super) async fn open(
     settings: &ClusterSettings,
     world: &Arc<dyn World>,
 ) -> Result<(Arc<Cluster>, Opened), NotStarted> {
-    let file = ClusterFile::with(folder, settings)?;
-    let port = ClusterPort::open(&file, settings.listen, Arc::clone(world)).await?;
+    let mut file = ClusterFile::with(folder, settings)?;
+    let rows = replica.map.view().scan(&KeyRange::all(), 1, Direction::Forward).await;
+    let has_data = !rows.map_err(io::Error::other)?.entries.is_empty();
+    let port = ClusterPort::open(&file, settings.listen, has_data, Arc::clone(world)).await?;
     let closes_port = port.stop.clone().drop_guard();
     let client = file.client(Arc::clone(world))?;
     let has_list = !settings.join.is_empty() && !settings.has_token;
     let until = Deadline::after(&**world, if has_list { JOIN_TIMEOUTS.1 } else { JOIN_TIMEOUTS.0 });
-    if replica.records.is_empty() {
-        let may_found = file.nodes.first().is_none_or(|first| has_list && *first == file.address);
-        let cluster = find_cluster(&file, may_found, &client, until, &**world).await?;
-        let rows = replica.map.view().scan(&KeyRange::all(), 1, Direction::Forward).await;
-        if cluster.is_some() && !rows.map_err(io::Error::other)?.entries.is_empty() {
+    if raft::is_new(&replica)? {
+        let search = Search::new(&file, ClusterFile::read(folder)?, has_list, has_data);
+        let cluster = search.run(&client, until, &**world).await?;
+        if cluster.is_some() && has_data {
             let reason = "the folder has data of its own, which joining would replace; use an empty folder, or move the data aside with `outrigger cluster rejoin`";
             return Err(io::Error::other(reason).into());
         }
-        file.write(folder)?;
-        match cluster {
-            Some(cluster) => raft::join(&mut replica, cluster)?,
-            None => raft::found(&mut replica, &file.address, &**world).map(drop)?,
-        }
+        enter(cluster, (folder, &mut file), &mut replica, &**world)?;
     }
-    file.write_settings(folder)?;
     let mut options = Options { seeds: file.others(), ..Options::at(file.address.clone()) };
     options.election_timeout =
         file.election_timeout_ms.map_or(options.election_timeout, Duration::from_millis);
     let node = Cluster::open(
         replica,
         options,
-        Arc::new(client),
+        Arc::new(client.clone()),
         Blocking::on_threads(),
         Arc::clone(world),
     )
@@ -78,13 +85,18 @@ pub(super) async fn open(
     drop(port.node.set(Arc::clone(&node)));
     let revocations = Revocations::new(Space::new(Arc::clone(&node) as _, Arc::clone(world)));
     let prepared = async {
-        wait_for_data(&node, until, &**world).await?;
-        revocations.refresh().await.map_err(io::Error::other)
+        file.cluster = Some(node.node_status().cluster);
+        let saved = file.write_settings(folder)?;
+        wait_for_data(&node, (&client, &file.others()), until, &**world).await?;
+        revocations.refresh().await.map(|()| saved).map_err(io::Error::other)
     };
-    if let Err(error) = prepared.await {
-        node.close().await;
-        return Err(error.into());
-    }
+    let saved = match prepared.await {
+        Ok(saved) => saved,
+        Err(error) => {
+            node.close().await;
+            return Err(error.into());
+        }
+    };
     let store = StoreServer::new(
         folder,
         Served::Node(Arc::clone(&node)),
@@ -95,7 +107,7 @@ pub(super) async fn open(
     drop(port.store.set((store, revocations)));
     port.spawn(
         "cluster file",
-        save_members(folder.to_owned(), file, Arc::clone(&node), Arc::clone(world)),
+        keep_saved(folder.to_owned(), (saved, file), Arc::clone(&node), Arc::clone(world)),
     );
     let (failing, closing) = (Arc::clone(&node), Arc::clone(&node));
     let close = async move {
@@ -104,6 +116,26 @@ pub(super) async fn open(
     };
     let failure = Box::pin(async move { failing.failure().await });
     Ok((Arc::clone(&node), Opened { engine: node, failure, close: Box::new(|| Box::pin(close)) }))
+}
+
+/// Binds a new node to the cluster of the node with `status`, or without one founds a cluster.
+fn enter(
+    status: Option<NodeStatus>,
+    (folder, file): (&Path, &mut ClusterFile),
+    replica: &mut Replica,
+    world: &dyn World,
+) -> io::Result<()> {
+    let Some(NodeStatus { cluster, members, .. }) = status else {
+        file.write(folder)?;
+        return raft::found(replica, &file.address, world).map(drop);
+    };
+    // The given addresses may be those of nodes that are gone, so the members come first.
+    let members = members.into_iter().map(|member| member.address);
+    let mut nodes: Vec<_> = members.filter(|member| !file.nodes.contains(member)).collect();
+    nodes.append(&mut file.nodes);
+    file.nodes = nodes;
+    file.write(folder)?;
+    raft::join(replica, cluster)
 }
 
 /// The status of the node at `address`; `None` if it belongs to no cluster yet.
@@ -120,86 +152,22 @@ pub(crate) async fn status_of(
         .map_err(|_| io::ErrorKind::TimedOut)?
 }
 
-/// The id of the cluster that the other nodes belong to. `None` if this node `may_found` a cluster and all others
-/// respond that they have none; an unreachable node might have the data.
-async fn find_cluster(
-    file: &ClusterFile,
-    may_found: bool,
-    client: &tls::Client,
-    until: Deadline,
-    world: &dyn World,
-) -> io::Result<Option<u64>> {
-    let (others, mut reported) = (file.others(), String::new());
-    if others.is_empty() && !may_found {
-        return Err(io::Error::other(
-            "no other node is known to join through; give --join with a new token",
-        ));
-    }
-    loop {
-        let responses =
-            join_all(others.iter().map(|address| status_of(client, address, world))).await;
-        if let Some(status) =
-            responses.iter().flatten().flatten().max_by_key(|status| status.leader.is_some())
-        {
-            return Ok(Some(status.cluster));
-        }
-        if may_found && responses.iter().all(Result::is_ok) {
-            return Ok(None);
-        }
-        let reasons = others.iter().zip(responses).map(|(address, response)| match response {
-            Ok(_) => format!("{address}: in no cluster yet"),
-            Err(error) => format!("{address}: {error}"),
-        });
-        let reasons = reasons.collect::<Vec<_>>().join("; ");
-        if until.expired(world.mono()) {
-            return Err(io::Error::other(reasons));
-        }
-        if reported != reasons {
-            tracing::warn!("waiting for the cluster: {reasons}");
-            reported = reasons;
-        }
-        world.sleep(PAUSE).await;
-    }
-}
-
-/// Waits until a new node is admitted, and then without a timeout until it has a copy of the data.
-async fn wait_for_data(node: &Cluster, until: Deadline, world: &dyn World) -> io::Result<()> {
-    let mut is_member = false;
-    while !node.has_data() {
-        if !is_member {
-            match node.announce().await {
-                Ok(()) => {
-                    tracing::info!(
-                        "this node has joined the cluster, and waits for a copy of the data"
-                    );
-                    is_member = true;
-                }
-                Err(error) if until.expired(world.mono()) => return Err(error),
-                Err(_) => {}
-            }
-        }
-        tokio::select! {
-            reason = node.failure() => return Err(io::Error::other(reason)),
-            () = world.sleep(PAUSE) => {}
-        }
-    }
-    Ok(())
-}
-
-/// Keeps the members' addresses in the file up to date, for commands that run while this node is down.
-async fn save_members(
+/// Keeps the members' addresses in the file up to date, for commands that run while this node is down. Saves the secret that
+/// is `in_use` once a majority has accepted it.
+async fn keep_saved(
     folder: PathBuf,
-    mut file: ClusterFile,
+    (mut saved, in_use): (ClusterFile, ClusterFile),
     node: Arc<Cluster>,
     world: Arc<dyn World>,
 ) {
     loop {
-        let nodes: Vec<String> = node.members().into_iter().map(|member| member.address).collect();
-        if nodes != file.nodes {
-            file.nodes = nodes;
+        let nodes = node.members().into_iter().map(|member| member.address).collect();
+        let file = ClusterFile { nodes, ..if node.can_serve() { &in_use } else { &saved }.clone() };
+        if file != saved {
             if let Err(error) = file.write(&folder) {
-                tracing::warn!(%error, "the addresses of the cluster's nodes were not saved");
+                tracing::warn!(%error, "the cluster's nodes and secret were not saved");
             }
+            saved = file;
         }
         world.sleep(PAUSE).await;
     }

@@ -41,6 +41,8 @@ pub(super) struct ClusterPort {
     /// Set once the node has the data.
     pub(super) store: OnceLock<(Arc<StoreServer>, Arc<Revocations>)>,
     pub(super) stop: CancellationToken,
+    /// Whether the folder had data when the port was opened.
+    has_data: bool,
     acceptor: TlsAcceptor,
     world: Arc<dyn World>,
 }
@@ -49,6 +51,7 @@ impl ClusterPort {
     pub(super) async fn open(
         file: &ClusterFile,
         listen: Option<IpAddr>,
+        has_data: bool,
         world: Arc<dyn World>,
     ) -> io::Result<Arc<Self>> {
         let listener = bind(&file.address, listen).await;
@@ -58,8 +61,8 @@ impl ClusterPort {
         let (_, mut config) = file.credentials().for_nodes()?;
         config.alpn_protocols.push(b"h2".to_vec());
         let (acceptor, stop) = (Arc::new(config).into(), CancellationToken::new());
-        let port =
-            Arc::new(Self { node: OnceLock::new(), store: OnceLock::new(), stop, acceptor, world });
+        let (node, store) = (OnceLock::new(), OnceLock::new());
+        let port = Arc::new(Self { node, store, stop, has_data, acceptor, world });
         port.spawn("cluster port", Arc::clone(&port).accept(listener));
         Ok(port)
     }
@@ -134,7 +137,7 @@ impl ClusterPort {
     async fn handle_raft(&self, request: Vec<u8>) -> Vec<u8> {
         match self.node.get() {
             Some(node) => node.answer(request).await,
-            None => answer_without_cluster(&request),
+            None => answer_without_cluster(&request, self.has_data),
         }
     }
 }
@@ -183,10 +186,11 @@ mod tests {
             address: address.clone(),
             secret: Secret(secret.clone()),
             previous_secret: None,
+            cluster: None,
             nodes: Vec::new(),
             election_timeout_ms: None,
         };
-        let _port = ClusterPort::open(&file, None, Arc::clone(&world) as _).await.unwrap();
+        let _port = ClusterPort::open(&file, None, false, Arc::clone(&world) as _).await.unwrap();
         let key = tls::HostKey::issue(&secret, "south", Wall(world.wall().0 + 60_000)).unwrap();
         for (credentials, is_node) in
             [(file.credentials(), true), (tls::Credentials::Host(key), false)]
