@@ -190,6 +190,7 @@ impl Connector {
             match received {
                 Ok(true) => {}
                 Ok(false) => return Err(failed("it closed the connection before sending anything: it does not trust our certificate, or has too many connections".into())),
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(failed("it closed the connection before sending anything: it is stopping, or this host's token is revoked or has expired".into())),
                 Err(error) => return Err(failed(error.to_string())),
             }
         }

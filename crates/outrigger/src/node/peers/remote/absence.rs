@@ -18,7 +18,7 @@ pub(super) enum Absence {
     /// This host's token is revoked or has expired.
     #[error("{0}")]
     Refused(String),
-    /// The cluster was recovered or restored, and has other data than this runtime remembers.
+    /// The nodes have other data than this runtime remembers, as after a recovery or a restore, or than each other.
     #[error("{0}")]
     Replaced(String),
 }
@@ -35,6 +35,16 @@ impl Absence {
 }
 
 impl RemoteStore {
+    /// Why an attempt to attach has failed with `error`. An expired token is refused by all, also if no host is there to say so.
+    pub(super) fn absence_after(&self, error: &io::Error) -> Absence {
+        let enrolled = || self.direct.callers.workload.as_ref()?.credentials().host();
+        let credential = self.credential.clone().or_else(enrolled);
+        match credential.map(|credential| credential.check_expiry(self.world.wall())) {
+            Some(Err(expired)) => Absence::Refused(expired.explained()),
+            _ => Absence::of(error),
+        }
+    }
+
     /// Records the result of an attempt to attach, and logs when its kind has changed.
     pub(super) fn set_absence(&self, absence: Option<Absence>) {
         // The certificate of a refused token expires too, which says less.
@@ -72,5 +82,32 @@ impl RemoteStore {
             });
             drop(absence.changed().await);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::{HostCredential, StoreHosts, cluster_tls, tls::Credentials},
+        Absence, RemoteStore,
+    };
+    use outrigger_kernel::World;
+    use outrigger_sim::SimWorld;
+    use std::{io, sync::Arc, time::Duration};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_token_expires_while_no_host_answers() {
+        let (world, life): (Arc<dyn World>, _) = (SimWorld::new(1), Duration::from_secs(60));
+        let secret = Credentials::Secret { current: "secret".to_owned(), previous: None };
+        let hosts = StoreHosts::cluster(Vec::new(), &secret, Arc::clone(&world)).unwrap();
+        let place = (hosts, cluster_tls(&secret).unwrap(), String::new());
+        let token =
+            HostCredential { name: "south".to_owned(), id: 1, expires: world.wall().plus(life) };
+        let store =
+            RemoteStore::new(place, Some(token), "".into(), Arc::default(), Arc::clone(&world));
+        let absence = || store.absence_after(&io::ErrorKind::ConnectionRefused.into());
+        assert!(matches!(absence(), Absence::Unreachable(_)));
+        world.sleep(life * 2).await;
+        assert!(matches!(absence(), Absence::Refused(why) if why.contains("HOST_EXPIRED")));
     }
 }

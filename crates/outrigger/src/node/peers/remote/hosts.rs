@@ -1,7 +1,7 @@
 //! Finds the hosts of a remote store (the one with its data folder, the holder of its database, or the nodes of a cluster),
 //! and the host that a process runs on.
 
-use super::{BASE, PROCESSES, token::Refusal};
+use super::{BASE, PROCESSES, choice::Choice, token::Refusal};
 use crate::settings::cluster::host_and_port;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream::FuturesUnordered};
@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeSet, HashMap},
     io,
+    path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -21,7 +22,7 @@ use std::{
 const RESPONSE_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(3));
 /// How often a host is asked whether it can serve, if there are others.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The kind of the error when the nodes have other data than before.
+/// The kind of the error when the nodes have other data than before, or than each other.
 pub(super) const OTHER_CLUSTER: io::ErrorKind = io::ErrorKind::StaleNetworkFileHandle;
 /// Maximum size of a list of nodes.
 const LIST_BYTES_MAX: usize = 8 * 1024;
@@ -43,13 +44,15 @@ pub(super) struct StoreHosts {
     /// The configured addresses. They are used even if the cluster does not list them, since one may be a load
     /// balancer.
     given: Vec<String>,
+    /// Where the cluster is remembered for the next start.
+    pub(super) folder: Option<PathBuf>,
     known: Mutex<HostCache>,
     world: Arc<dyn World>,
 }
 
 #[derive(Default)]
 struct HostCache {
-    /// The id of the cluster that responded first. Another cluster at the same address has different data.
+    /// The id of the cluster that was chosen. Another cluster at the same address has different data.
     cluster: Option<u64>,
     members: Vec<String>,
     channels: HashMap<String, Arc<AppChannel>>,
@@ -59,7 +62,7 @@ struct HostCache {
 
 impl StoreHosts {
     pub(super) fn one(given: Vec<String>, tls: Arc<ClientTls>, world: Arc<dyn World>) -> Self {
-        Self { is_cluster: false, tls, given, known: Mutex::default(), world }
+        Self { is_cluster: false, tls, given, folder: None, known: Mutex::default(), world }
     }
 
     pub(super) fn cluster(
@@ -175,8 +178,32 @@ impl StoreHosts {
     pub(super) async fn any(&self) -> io::Result<String> {
         match self.given.first() {
             Some(only) if !self.has_several() => Ok(only.clone()),
+            _ if self.is_cluster && self.known().cluster.is_none() => self.choose_cluster().await,
             _ => Ok(self.best_of(self.addresses()).await?.0),
         }
+    }
+
+    /// Decides which cluster this process uses for as long as it runs, and returns one of its nodes.
+    async fn choose_cluster(&self) -> io::Result<String> {
+        let (mut choice, mut errors) =
+            (Choice::new(&self.given, self.folder.as_deref()), Vec::new());
+        let mut responses = self.get_from(self.given.clone(), "nodes");
+        while choice.by_majority().is_none()
+            && let Some((host, response)) = responses.next().await
+        {
+            match response.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+                Ok(nodes) => choice.answers.push((host, nodes)),
+                Err(error) => errors.push(error),
+            }
+        }
+        let ((host, nodes), mut known) =
+            (choice.finish()?.ok_or_else(|| joined(errors))?, self.known());
+        // Another task may have chosen meanwhile.
+        if *known.cluster.get_or_insert(nodes.cluster) != nodes.cluster {
+            return Err(other_cluster(&host));
+        }
+        known.members = nodes.addresses;
+        Ok(host)
     }
 
     /// The first of `hosts` that can serve, or else one that answers; and whether it can.
@@ -186,9 +213,7 @@ impl StoreHosts {
         while let Some((host, response)) = responses.next().await {
             match response.and_then(|bytes| Ok(serde_json::from_slice::<Nodes>(&bytes)?)) {
                 Ok(nodes) if self.known().cluster.is_some_and(|own| own != nodes.cluster) => {
-                    errors.push(io::Error::new(OTHER_CLUSTER, format!(
-                        "{host} belongs to another cluster now; restart this runtime to use that"
-                    )));
+                    errors.push(other_cluster(&host));
                 }
                 Ok(nodes) => found = Some((host, nodes)),
                 // Not every release describes a store that is no cluster.
@@ -278,6 +303,11 @@ impl StoreHosts {
     pub(super) fn forget(&self, process: &str) {
         self.known().process_hosts.remove(process);
     }
+}
+
+fn other_cluster(host: &str) -> io::Error {
+    let remedy = "if the cluster was recovered or restored, restart this runtime";
+    io::Error::new(OTHER_CLUSTER, format!("{host} belongs to another cluster now; {remedy}"))
 }
 
 /// One error for all hosts. A refused token or a replaced cluster holds for all, but a single untrusted certificate may be that of a

@@ -20,6 +20,7 @@
 
 mod absence;
 mod certificate;
+mod choice;
 mod hosts;
 mod server;
 mod streams;
@@ -41,14 +42,14 @@ use absence::Absence;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, stream};
-use hosts::StoreHosts;
+use hosts::{OTHER_CLUSTER, StoreHosts};
 use http::Method;
 use outrigger_api::DirectCallers;
 use outrigger_calls::{Body, ClientTls, Timeouts, body};
 use outrigger_coordination::nodes::HEARTBEAT_BYTES_MAX;
 use outrigger_engine_raft::tls;
 use outrigger_engine_remote::SocketPath;
-use outrigger_identity::{Identity, STORE, Workload, peer};
+use outrigger_identity::{HostCredential, Identity, STORE, Workload, peer};
 use outrigger_kernel::World;
 use std::{
     collections::HashMap,
@@ -70,7 +71,8 @@ use tokio_util::sync::CancellationToken;
 const BASE: &str = "/store/1/";
 /// The prefix of the path to a process.
 const PROCESSES: &str = "processes/";
-/// How long startup waits for a host that gives no certificate, or does not accept this one, before it fails.
+/// How long startup waits for a host that gives no certificate or does not accept this one, and for nodes of different
+/// clusters to agree, before it fails.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long startup waits for an unreachable host, before it goes on without the store.
 const START_DELAY: Duration = Duration::from_secs(2);
@@ -90,6 +92,8 @@ pub(crate) struct RemoteStore {
     /// The folder with the proxy sockets.
     folder: PathBuf,
     attachment: ArcSwapOption<Attachment>,
+    /// This host's token for a cluster, if it has one.
+    credential: Option<HostCredential>,
     /// Why the last attempt to attach has failed; `None` if it has not.
     absence: watch::Sender<Option<Absence>>,
     /// By remote process: the token that stops its proxy sockets.
@@ -132,6 +136,7 @@ fn store_tls(workload: &Arc<Workload>) -> io::Result<DirectTls> {
 impl RemoteStore {
     fn new(
         (hosts, direct, node): (StoreHosts, DirectTls, String),
+        credential: Option<HostCredential>,
         folder: PathBuf,
         refused_sockets: Arc<RefusedSockets>,
         world: Arc<dyn World>,
@@ -144,6 +149,7 @@ impl RemoteStore {
             node,
             folder,
             attachment,
+            credential,
             absence: watch::Sender::default(),
             processes,
             refused_sockets,
@@ -163,7 +169,7 @@ impl RemoteStore {
         let hosts =
             StoreHosts::cluster(vec![file.address.clone()], credentials, Arc::clone(&world))?;
         let place = (hosts, cluster_tls(credentials)?, file.address.clone());
-        Ok(Self::new(place, folder, refused_sockets, world))
+        Ok(Self::new(place, None, folder, refused_sockets, world))
     }
 
     /// Joins the store at `host` as the process with the sockets `own`, and opens a proxy for the engine in `folder`. A host
@@ -180,7 +186,7 @@ impl RemoteStore {
     ) -> io::Result<Arc<Self>> {
         let (given, mut renewing) = (host.addresses.clone(), None);
         let expiry = token::of_cluster(host, &*world)?;
-        let (hosts, direct) = if let Some(secret) = &host.secret {
+        let (mut hosts, direct) = if let Some(secret) = &host.secret {
             (StoreHosts::cluster(given, secret, Arc::clone(&world))?, cluster_tls(secret)?)
         } else {
             let workload = certificate::obtain(host, &world).await.map_err(io::Error::other)?;
@@ -188,8 +194,9 @@ impl RemoteStore {
             renewing = Some(certificate::renew(host.clone(), workload, Arc::clone(&world)));
             (StoreHosts::one(given, Arc::clone(&direct.client), Arc::clone(&world)), direct)
         };
-        let store =
-            Self::new((hosts, direct, String::new()), own.proxies(), refused_sockets, world);
+        hosts.folder = Some(host.folder.clone());
+        let place = (hosts, direct, String::new());
+        let store = Self::new(place, expiry.clone(), own.proxies(), refused_sockets, world);
         let attached = store.attach_at_start(host, own).await?;
         let (engine, stop) = (SocketPath::of_folder(folder).listen()?, &store.stop);
         store.spawn(
@@ -223,7 +230,9 @@ impl RemoteStore {
                 Err(error) => error,
             };
             let waited = self.world.mono().since(begun);
-            if error.kind() != io::ErrorKind::PermissionDenied && waited >= START_DELAY {
+            let is_denied =
+                [io::ErrorKind::PermissionDenied, OTHER_CLUSTER].contains(&error.kind());
+            if !is_denied && waited >= START_DELAY {
                 tracing::warn!(
                     "starting without the store {host}, until it can be reached: {error}"
                 );
@@ -325,7 +334,7 @@ impl RemoteStore {
     async fn attach_again(self: &Arc<Self>, own: &Arc<PeerSockets>) -> (Body, Arc<Attachment>) {
         loop {
             let attached = self.attach(own).await;
-            self.set_absence(attached.as_ref().err().map(Absence::of));
+            self.set_absence(attached.as_ref().err().map(|error| self.absence_after(error)));
             if let Ok(attached) = attached {
                 tracing::info!(host = attached.1.host, "the host of the store answers again");
                 return attached;
