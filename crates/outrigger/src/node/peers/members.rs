@@ -13,6 +13,7 @@ use outrigger_calls::{AppChannel, Directory, PeerApp, PeerInstance};
 use outrigger_coordination::{RegisteredProcess, RegistryError};
 use outrigger_engine_remote::{Change, Changes};
 use outrigger_kernel::{BoxFuture, World};
+use outrigger_keyspace::StoreFault;
 use std::{
     collections::{BTreeSet, HashMap},
     future::{pending, ready},
@@ -74,6 +75,8 @@ pub(super) struct Members {
     direct: DirectCalls,
     /// Whether to probe all sockets: set at startup and when a process has left.
     probe_all: bool,
+    /// Whether the store was too full for the last announcement.
+    is_unannounced: bool,
 }
 
 /// Delay before all sockets are probed again, since an exiting process may leave the store before it closes its socket.
@@ -101,6 +104,7 @@ impl Members {
             channels: HashMap::new(),
             direct,
             probe_all: true,
+            is_unannounced: false,
         }
     }
 
@@ -169,7 +173,22 @@ impl Members {
         }
         let apps = node.hosted_apps();
         drop(node);
-        self.registry.announce(&self.own, &apps).await?;
+        let announced = self.registry.announce(&self.own, &apps).await;
+        match &announced {
+            // The apps of the others can still be found and called.
+            Err(full @ RegistryError::Store(StoreFault::Full(_))) => {
+                if !std::mem::replace(&mut self.is_unannounced, true) {
+                    tracing::warn!(
+                        "this runtime cannot register, so others cannot call its apps: {full}"
+                    );
+                }
+            }
+            Err(error) => return Err(error.clone()),
+            Ok(()) if std::mem::take(&mut self.is_unannounced) => {
+                tracing::info!("this runtime is registered");
+            }
+            Ok(()) => {}
+        }
         let mut processes = self.registry.processes().await?;
         if let Some(node) = self.node.upgrade() {
             node.engines
@@ -206,7 +225,7 @@ impl Members {
         }
         self.remove_gone(gone).await?;
         self.probe_all = false;
-        Ok(())
+        announced
     }
 
     /// Removes the processes in `gone` from the registry, and deletes their sockets.
