@@ -116,4 +116,14 @@ fn many_values_are_encrypted_anew_while_the_app_changes_them() {
     for (n, value) in expected.iter().enumerate() {
         assert_eq!(get(port, &format!("k{n}")), value.to_string());
     }
+
+    // The default components have a store of the same name.
+    for file in ["resources/statestore.yaml", "resources/keys.yaml"] {
+        std::fs::remove_file(sandbox.path().join(file)).unwrap();
+    }
+    running.until("would be replaced by the default one");
+    assert_eq!(get(port, "k1"), expected[1].to_string());
+    sandbox.file("resources/keys.yaml", SECRETS);
+    declare(&sandbox, "statestore", &[]);
+    running.until("has lost its encryption keys");
 }

@@ -1,7 +1,10 @@
 //! The encryption keys of a state store, from its component.
 
 use super::{Builder, backend::Backend};
-use crate::failure::Failure;
+use crate::{
+    failure::{Exit, Failure},
+    node::resources::is_default,
+};
 use outrigger_resources::{Component, Settings, ValueSource};
 use outrigger_state::{Encryption, EncryptionKey};
 
@@ -23,16 +26,31 @@ impl Builder<'_> {
     ) -> Result<Encryption, Failure> {
         let [primary, secondary] = KEY_SETTINGS.map(|name| self.key(component, settings, name));
         let (primary, secondary) = (primary?, secondary?);
-        if primary.is_none() && secondary.is_none() && component.entry(KEY_SETTINGS[0]).is_some() {
+        let name = &component.head.name;
+        let before = self.previous.and_then(|previous| previous.state.get(name));
+        let was_encrypted = before.is_some_and(|store| store.encryption.primary.is_some());
+        if was_encrypted && is_default(component) {
+            let what = format!(
+                "the encrypted store {name} would be replaced by the default one, which has no key"
+            );
+            let help =
+                "put its component back, or restart the runtime to use the default components";
+            return Err(Failure::new("OUTR-0015", Exit::Usage, what).help(help));
+        }
+        let has_entry = component.entry(KEY_SETTINGS[0]).is_some();
+        if was_encrypted && !has_entry && secondary.is_none() {
             self.notices.push(format!(
-                "the primaryEncryptionKey of {} is empty: its values are stored unencrypted",
-                component.head.name
+                "{name} has lost its encryption keys: it cannot read its values, and writes unencrypted ones"
+            ));
+        }
+        if primary.is_none() && secondary.is_none() && has_entry {
+            self.notices.push(format!(
+                "the primaryEncryptionKey of {name} is empty: its values are stored unencrypted"
             ));
         }
         if primary.is_none() && secondary.is_some() {
             self.notices.push(format!(
-                "{} has no primaryEncryptionKey: it reads encrypted values, and writes unencrypted ones",
-                component.head.name
+                "{name} has no primaryEncryptionKey: it reads encrypted values, and writes unencrypted ones"
             ));
         }
         Ok(Encryption { primary, secondary, is_external: backend == Backend::External })
