@@ -126,7 +126,6 @@ fn a_standby_takes_over_and_the_runtimes_of_other_hosts_follow() -> Result<()> {
     ensure!(!standby.get("/v1.0/healthz?components=true")?.text().contains("is away"));
     let name = std::fs::read_dir(folders[0].join("stores"))?.next().unwrap()?.file_name();
     let seal = |at: usize| folders[at].join("stores").join(&name).join("identity.seal");
-    std::fs::copy(seal(0), seal(1))?;
     let mut token = Command::new(tools::binary()?);
     token.env_clear().env("OUTRIGGER_STORE", &url).env("OUTRIGGER_DATA_DIR", folders[0].path());
     let token = token.args(["ca", "token", "--store"]).output()?;
@@ -137,6 +136,8 @@ fn a_standby_takes_over_and_the_runtimes_of_other_hosts_follow() -> Result<()> {
     let user = user.flag("--join-token", String::from_utf8(token.stdout)?.trim()).ready()?;
     set(&user, "before")?;
     holder.kill()?;
+    eventually("a refusal", || standby.log().contains("does not take over").then_some(()));
+    std::fs::copy(seal(0), seal(1))?;
     set(&user, "after")?;
     standby.wait_ready()?;
     for key in ["before", "after"] {

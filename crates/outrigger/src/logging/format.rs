@@ -1,6 +1,6 @@
 //! Formats a log event as one line of text or JSON.
 
-use super::{LineFormat, LogSettings};
+use super::{LineFormat, LogSettings, STANDBY};
 use outrigger_kernel::{Wall, World};
 use std::{fmt, sync::Arc};
 use tracing::{
@@ -40,6 +40,10 @@ impl Formatter {
         out: &mut impl fmt::Write,
     ) -> fmt::Result {
         let Fields { message, mut rest } = fields;
+        let errors = rest.0.iter().filter(|(name, _)| *name == "error");
+        if errors.filter_map(|(_, error)| error.as_str()).any(|error| error.contains(STANDBY)) {
+            return Ok(());
+        }
         let scope = rest.take("scope").unwrap_or_else(|| scope(target).into());
         let app_id = rest.take("app_id").unwrap_or_else(|| self.app_id.clone().into());
         let time = rfc3339(self.world.wall());
@@ -248,6 +252,14 @@ mod tests {
              scope=events.deliver type=log ver=0.1.0 trace_id=0af7 count=3\n"
         );
         assert_eq!(line(LineFormat::Short, "hello", Vec::new()), "  hello\n");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_of_a_standby_is_no_failure() {
+        for (error, is_logged) in [(super::STANDBY, false), ("the server is away", true)] {
+            let out = line(LineFormat::Json, "the store failed", vec![("error", error.into())]);
+            assert_eq!(!out.is_empty(), is_logged);
+        }
     }
 
     #[tokio::test(start_paused = true)]

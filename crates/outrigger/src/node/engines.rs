@@ -7,14 +7,16 @@
 use super::{
     cluster::{self, ClusterFile, NotStarted},
     components::{backend::Backend, served_externally::ServedExternally},
+    identity::seal_file,
     peers::PeerProcesses,
 };
 use crate::{
     failure::{Exit, Failure},
+    logging::STANDBY,
     procfs,
     settings::{
         cluster::ClusterSettings,
-        node::{DataLocation, NodeSettings, StoreHost},
+        node::{DataLocation, IdentitySource, NodeSettings, StoreHost},
     },
     topic_tail,
 };
@@ -45,6 +47,8 @@ use tokio::runtime::Handle;
 pub(crate) struct Engines {
     location: DataLocation,
     cluster: ClusterSettings,
+    /// Whether this process uses the certificate authority in the store.
+    needs_seal: bool,
     /// The folder with the sockets of the processes that share the data; `None` if the data is in memory.
     folder: Option<PathBuf>,
     world: Arc<dyn World>,
@@ -111,9 +115,16 @@ impl Engines {
             PeerProcesses::new(folder, settings.heartbeat_settings, Arc::clone(&world))
         });
         let (durable, limits) = (OnceLock::new(), OnceLock::new());
+        let identity = &settings.identity;
+        let needs_seal = match identity.source {
+            IdentitySource::Unset => identity.enabled == Some(true),
+            IdentitySource::Local => identity.enabled != Some(false),
+            IdentitySource::Joined { .. } | IdentitySource::Files(_) => false,
+        };
         Self {
             location,
             cluster,
+            needs_seal,
             folder,
             world,
             opened: Mutex::default(),
@@ -171,10 +182,30 @@ impl Engines {
         let server = postgres::Server::read(url).map_err(failed)?;
         let (world, has_started) = (Arc::clone(&self.world), Arc::new(AtomicBool::new(false)));
         let started = Arc::clone(&has_started);
+        let (needs_seal, own, wrong_seal) = (self.needs_seal, folder.to_owned(), Mutex::new(None));
         let open = move || {
             let (server, world) = (server.clone(), Arc::clone(&world));
             let has_started = has_started.load(Ordering::Relaxed);
-            block_on(async move { open_postgres(&server, has_started, &world).await })?
+            let seal = (needs_seal && has_started).then(|| seal_file::text(&own));
+            let mut wrong_seal = wrong_seal.lock().unwrap_or_else(PoisonError::into_inner);
+            if seal.is_none() || *wrong_seal != seal {
+                let tried = seal.clone();
+                let opened = block_on(async move {
+                    let engine = open_postgres(&server, has_started, &world).await?;
+                    Ok(unless_sealed(engine, tried, world).await)
+                });
+                if let Some(engine) = opened?? {
+                    return Ok(engine);
+                }
+                *wrong_seal = seal;
+                tracing::error!(
+                    "this standby does not take over until {} is a copy of the holder's",
+                    own.join(seal_file::NAME).display()
+                );
+            }
+            Err(Refused::InUse(
+                format!("{STANDBY} without the holder's {}", seal_file::NAME).into(),
+            ))
         };
         let shared = Shared::open_or_stand_by(folder, Arc::clone(&self.world), open).await;
         started.store(true, Ordering::Relaxed);
@@ -390,7 +421,10 @@ async fn open_postgres(
                 postgres_engine::OpenError::Database(_) => has_started,
                 postgres_engine::OpenError::Newer { .. } => false,
             };
-            let message = format!("{}: {error}", server.place()).into();
+            let is_standby =
+                has_started && matches!(error, postgres_engine::OpenError::InUse { .. });
+            let role = if is_standby { format!("{STANDBY}: ") } else { String::new() };
+            let message = format!("{role}{}: {error}", server.place()).into();
             return Err(if is_held { Refused::InUse(message) } else { Refused::Failed(message) });
         }
     };
@@ -400,6 +434,21 @@ async fn open_postgres(
         failure: Box::pin(async move { failing.failure().await }),
         close: Box::new(move || Box::pin(async move { closed.close().await })),
     })
+}
+
+/// Releases the database if `seal` does not open its authority: this process could serve no other host, and another standby may.
+async fn unless_sealed(
+    engine: Engine,
+    seal: Option<String>,
+    world: Arc<dyn World>,
+) -> Option<Engine> {
+    if let Some(seal) = seal
+        && seal_file::is_wrong(&seal, Space::new(Arc::clone(&engine.engine), world)).await
+    {
+        (engine.close)().await;
+        return None;
+    }
+    Some(engine)
 }
 
 /// Waits for `work` from a blocking thread. It is spawned as a task, because polled here its timers would panic at

@@ -206,7 +206,7 @@ impl Node {
             && !seal.exists()
         {
             tracing::warn!(
-                "this standby cannot serve other hosts without {}: copy it from the holder",
+                "this standby will not take over without {}: copy it from the holder",
                 seal.display()
             );
         }

@@ -6,7 +6,8 @@ use crate::{
     node::cluster::ClusterFile,
 };
 use outrigger_engine_raft::tls;
-use outrigger_identity::SealKey;
+use outrigger_identity::{Authority, AuthorityError, AuthoritySettings, SealKey};
+use outrigger_keyspace::Space;
 use std::{
     fs,
     io::{self, Write},
@@ -39,6 +40,18 @@ pub(crate) fn load_or_create(folder: &Path) -> Result<SealKey, Failure> {
         }
         Err(error) => Err(failed(error)),
     }
+}
+
+/// The text of the file in `folder`; empty if it cannot be read.
+pub(crate) fn text(folder: &Path) -> String {
+    fs::read_to_string(folder.join(NAME)).unwrap_or_default()
+}
+
+/// Whether `space` has an authority whose keys a file with this `text` does not open.
+pub(crate) async fn is_wrong(text: &str, space: Space) -> bool {
+    let key = read(text).unwrap_or_else(|| SealKey::from_bytes([0; 32]));
+    let authority = Authority::new(space, key, AuthoritySettings::default());
+    matches!(authority.server().await, Err(AuthorityError::Sealed))
 }
 
 /// Creates the file. If several processes do so at once, one wins and all read its key.
