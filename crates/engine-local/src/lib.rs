@@ -53,6 +53,7 @@ mod backup;
 mod batch;
 mod checkpointer;
 mod committer;
+mod deprecated;
 mod disk;
 mod driver;
 mod engine;
@@ -89,9 +90,5 @@ pub use local::Local;
 pub use options::Options;
 pub use stats::EngineStats;
 
-/// The old name of [`Driver`].
-#[deprecated(note = "renamed to `Driver`")]
-pub type Hands = Driver;
-/// The old name of [`EngineStats`].
-#[deprecated(note = "renamed to `EngineStats`")]
-pub type Figures = EngineStats;
+#[expect(deprecated, reason = "released programs use them")]
+pub use deprecated::{Figures, Hands};

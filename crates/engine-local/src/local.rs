@@ -82,17 +82,6 @@ impl Local {
         Ok((Arc::new(Self { engine }), driver))
     }
 
-    /// The old name of [`Self::open_with_driver`].
-    #[deprecated(note = "renamed to `open_with_driver`")]
-    #[doc(hidden)]
-    pub fn open_by_hand(
-        disk: Arc<dyn Disk>,
-        world: Arc<dyn World>,
-        options: Options,
-    ) -> Result<(Arc<Self>, Driver), OpenError> {
-        Self::open_with_driver(disk, world, options)
-    }
-
     /// Opens the store on `disk` with all threads of an engine, for tests that own the disk.
     ///
     /// # Errors
@@ -117,13 +106,6 @@ impl Local {
     pub fn verify_on(disk: Arc<dyn Disk>) -> Result<u64, OpenError> {
         let location = Location { disk: &disk, path: Path::new("(by hand)") };
         store::verify(&location).map(|checked| checked.revision)
-    }
-
-    /// The old name of [`Self::verify_on`].
-    #[deprecated(note = "renamed to `verify_on`")]
-    #[doc(hidden)]
-    pub fn verify_by_hand(disk: Arc<dyn Disk>) -> Result<u64, OpenError> {
-        Self::verify_on(disk)
     }
 
     fn engine(
@@ -196,13 +178,6 @@ impl Local {
     #[must_use]
     pub fn stats(&self) -> EngineStats {
         self.engine.stats()
-    }
-
-    /// The old name of [`Self::stats`].
-    #[deprecated(note = "renamed to `stats`")]
-    #[must_use]
-    pub fn figures(&self) -> EngineStats {
-        self.stats()
     }
 
     /// Why the engine has stopped for good, if it has. Costs nothing, unlike [`KeySpace::status`], which looks at files.

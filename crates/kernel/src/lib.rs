@@ -13,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 mod deadline;
+mod deprecated;
 pub mod disk;
 pub mod logical;
 mod multiplexing;

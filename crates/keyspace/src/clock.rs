@@ -13,6 +13,9 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
+#[expect(deprecated, reason = "released programs use them")]
+pub use crate::deprecated::Reckoned;
+
 /// A time estimate without the wall clock: a known time plus nine tenths of the monotonic time since. Running slow lets
 /// a wall clock that was set back catch up.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,10 +37,6 @@ impl TimeEstimate {
         self.time.plus(now.since(self.at) / 10 * 9)
     }
 }
-
-/// The old name of [`TimeEstimate`].
-#[deprecated(note = "renamed to `TimeEstimate`")]
-pub type Reckoned = TimeEstimate;
 
 /// The clock of a store. See the module documentation.
 #[derive(Debug)]

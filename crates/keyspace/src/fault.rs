@@ -52,13 +52,6 @@ impl StoreFault {
     pub fn is_transient(&self) -> bool {
         self.is_uncertain() || matches!(self, Self::Contended | Self::Unavailable(_))
     }
-
-    /// The former name of [`Self::is_transient`].
-    #[deprecated(note = "renamed to `is_transient`")]
-    #[must_use]
-    pub fn is_passing(&self) -> bool {
-        self.is_transient()
-    }
 }
 
 impl From<ReadError> for StoreFault {

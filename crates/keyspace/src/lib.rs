@@ -24,6 +24,7 @@ mod commit;
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
 mod contract;
+mod deprecated;
 mod encoding;
 mod fault;
 mod hashing;
@@ -43,18 +44,10 @@ pub use contract::{
     Direction, Entry, KeyRange, KeySpace, Level, Page, ReadError, Snapshot, Status, Value, Watch,
     WatchSource,
 };
+#[cfg(feature = "exam")]
+#[expect(deprecated, reason = "released programs use them")]
+pub use deprecated::exam;
 pub use encoding::{Corrupt, KeyPart, KeyReader, KeyTuple};
 pub use fault::StoreFault;
 pub use space::{Space, TransactError, Tx};
 pub use table::{Record, Table};
-
-/// The old name of [`conformance`].
-#[cfg(feature = "exam")]
-#[deprecated(note = "renamed to `conformance`")]
-pub mod exam {
-    pub use crate::conformance::{Clock, history, model};
-
-    /// The old name of [`crate::conformance::Suite`].
-    #[deprecated(note = "renamed to `conformance::Suite`")]
-    pub type Examiner = crate::conformance::Suite;
-}

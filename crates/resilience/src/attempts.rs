@@ -167,12 +167,6 @@ impl Attempts {
         self.tried.push(endpoint);
     }
 
-    /// The old name of [`Self::record_endpoint`].
-    #[deprecated(note = "renamed to `record_endpoint`")]
-    pub fn went_to(&mut self, endpoint: u64) {
-        self.record_endpoint(endpoint)
-    }
-
     /// Counts a new attempt and returns its number, from 1.
     #[inline]
     pub fn begin(&mut self) -> u32 {
@@ -185,12 +179,6 @@ impl Attempts {
     pub fn undo_begin(&mut self) {
         self.made = self.made.saturating_sub(1);
         self.running = self.running.saturating_sub(1);
-    }
-
-    /// The old name of [`Self::undo_begin`].
-    #[deprecated(note = "renamed to `undo_begin`")]
-    pub fn unmade(&mut self) {
-        self.undo_begin()
     }
 
     /// The number of attempts left, including the next; 2 if retries are unlimited.

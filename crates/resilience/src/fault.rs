@@ -124,13 +124,6 @@ impl FaultPlan {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
-
-    /// The old name of [`Self::is_empty`].
-    #[deprecated(note = "renamed to `is_empty`")]
-    #[must_use]
-    pub fn is_nothing(&self) -> bool {
-        self.is_empty()
-    }
 }
 
 /// The number of injected faults since the set was created.

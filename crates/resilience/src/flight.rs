@@ -217,16 +217,6 @@ impl<K: Eq + Hash, V> Joined<K, V> {
         }
     }
 
-    /// The old name of [`Self::keep_running`].
-    #[deprecated(note = "renamed to `keep_running`")]
-    pub fn keeper(&self) -> impl Future<Output = ()> + use<K, V>
-    where
-        K: Send + Sync + 'static,
-        V: Clone + Send + 'static,
-    {
-        self.keep_running()
-    }
-
     fn shard(&self) -> MutexGuard<'_, Shard<K, V>> {
         self.table.shard(self.shard_at)
     }

@@ -86,6 +86,7 @@ mod bulkhead;
 pub mod cache;
 mod class;
 mod context;
+mod deprecated;
 mod drive;
 mod explain;
 mod fallback;
@@ -160,48 +161,8 @@ pub use throttle::{Throttle, ThrottleSettings, Throttled};
 pub use timeout::{AdaptiveTimeout, share_of};
 pub use watch::{BreakerWatch, Part, Watch};
 
-/// The old name of [`SingleFlight`].
-#[deprecated(note = "renamed to `SingleFlight`")]
-pub type Flights<K, V> = SingleFlight<K, V>;
-/// The old name of [`SingleFlightSettings`].
-#[deprecated(note = "renamed to `SingleFlightSettings`")]
-pub type FlightSettings = SingleFlightSettings;
-/// The old name of [`CachedDuration`].
-#[deprecated(note = "renamed to `CachedDuration`")]
-pub type Memo = CachedDuration;
-/// The old name of [`FallbackPosition`].
-#[deprecated(note = "renamed to `FallbackPosition`")]
-pub type Rung = FallbackPosition;
-/// The old name of [`BulkheadPermit`].
-#[deprecated(note = "renamed to `BulkheadPermit`")]
-pub type Seat = BulkheadPermit;
-/// The old name of [`BulkheadPermitRef`].
-#[deprecated(note = "renamed to `BulkheadPermitRef`")]
-pub type SeatRef<'a> = BulkheadPermitRef<'a>;
-/// The old name of [`Concurrency`]. Not a type alias, through which variants cannot be imported.
-#[deprecated(note = "renamed to `Concurrency`")]
-pub use bulkhead::Concurrency as Seats;
-/// The old name of [`EndpointHandle`].
-#[deprecated(note = "renamed to `EndpointHandle`")]
-pub type Answerer<T> = EndpointHandle<T>;
-/// The old name of [`PickConstraints`].
-#[deprecated(note = "renamed to `PickConstraints`")]
-pub type Ask<'a> = PickConstraints<'a>;
-/// The old name of [`PermitRequest`].
-#[deprecated(note = "renamed to `PermitRequest`")]
-pub type Entrant = PermitRequest;
-/// The old name of [`BudgetExhausted`].
-#[deprecated(note = "renamed to `BudgetExhausted`")]
-pub use budget::BudgetExhausted as Spent;
-/// The old name of [`BudgetPermit`].
-#[deprecated(note = "renamed to `BudgetPermit`")]
-pub use budget::BudgetPermit as Extra;
-/// The old name of [`InFlightGuard`].
-#[deprecated(note = "renamed to `InFlightGuard`")]
-pub use budget::InFlightGuard as UnderWay;
-/// The old name of [`RefusalReason`].
-#[deprecated(note = "renamed to `RefusalReason`")]
-pub use bulkhead::RefusalReason as Why;
-/// The old name of [`TooManyWaiters`].
-#[deprecated(note = "renamed to `TooManyWaiters`")]
-pub use flight::TooManyWaiters as Crowded;
+#[expect(deprecated, reason = "released programs use them")]
+pub use deprecated::{
+    Answerer, Ask, Crowded, Entrant, Extra, FlightSettings, Flights, Memo, Rung, Seat, SeatRef,
+    Seats, Spent, UnderWay, Why,
+};

@@ -89,13 +89,6 @@ impl Class {
             Self::Grpc(code) => SERVER_FAULT_GRPC.iter().any(|range| range.contains(&code)),
         }
     }
-
-    /// The old name of [`Self::is_server_fault`].
-    #[deprecated(note = "renamed to `is_server_fault`")]
-    #[must_use]
-    pub fn is_trouble(self) -> bool {
-        self.is_server_fault()
-    }
 }
 
 impl Matching {
@@ -103,13 +96,6 @@ impl Matching {
     #[must_use]
     pub fn server_faults() -> Self {
         Self { http: Some(SERVER_FAULT_HTTP.to_vec()), grpc: Some(SERVER_FAULT_GRPC.to_vec()) }
-    }
-
-    /// The old name of [`Self::server_faults`].
-    #[deprecated(note = "renamed to `server_faults`")]
-    #[must_use]
-    pub fn trouble() -> Self {
-        Self::server_faults()
     }
 
     /// Reads both lists; an empty one means all statuses. Spaces and empty entries are skipped.

@@ -81,25 +81,11 @@ impl PolicyState {
         self
     }
 
-    /// The old name of [`Self::with_shared_breaker`].
-    #[deprecated(note = "renamed to `with_shared_breaker`")]
-    #[must_use]
-    pub fn breaking(self, breaker: Option<Breaker>) -> Self {
-        self.with_shared_breaker(breaker)
-    }
-
     /// Uses a bulkhead that is kept elsewhere, for example one cell of a [`crate::CellBulkhead`].
     #[must_use]
     pub fn with_bulkhead(mut self, bulkhead: Option<Bulkhead>) -> Self {
         self.bulkhead = bulkhead;
         self
-    }
-
-    /// The old name of [`Self::with_bulkhead`].
-    #[deprecated(note = "renamed to `with_bulkhead`")]
-    #[must_use]
-    pub fn seating(self, bulkhead: Option<Bulkhead>) -> Self {
-        self.with_bulkhead(bulkhead)
     }
 
     /// Sets an observer of the policy's decisions.

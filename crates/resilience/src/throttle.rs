@@ -139,12 +139,6 @@ impl Throttle {
         self.level_until.store(now.plus(LEVEL_AGE_MAX).0, Relaxed);
     }
 
-    /// The old name of [`Self::record_shed_level`].
-    #[deprecated(note = "renamed to `record_shed_level`")]
-    pub fn told(&self, level: u16, now: Mono) {
-        self.record_shed_level(level, now)
-    }
-
     /// The share of the calls of a criticality that is throttled at `now`.
     #[must_use]
     pub fn refused_share(&self, criticality: Criticality, now: Mono) -> f64 {

@@ -46,8 +46,5 @@ pub use shared::{SKEW_ALLOWED, SharedClock, observe, stamp};
 pub use siblings::Siblings;
 pub use vector::{Causality, Dot, VersionVector};
 
-/// The old name of [`observe`].
-#[deprecated(note = "renamed to `observe`")]
-pub fn hear(world: &dyn crate::World, stamp: HybridStamp) {
-    observe(world, stamp);
-}
+#[expect(deprecated, reason = "released programs use them")]
+pub use crate::deprecated::hear;

@@ -59,12 +59,6 @@ impl SharedClock {
         Ok(())
     }
 
-    /// The old name of [`Self::observe`].
-    #[deprecated(note = "renamed to `observe`")]
-    pub fn hear(&self, other: HybridStamp, wall: Wall) -> Result<(), TooFarAhead> {
-        self.observe(other, wall)
-    }
-
     /// The latest stamp issued or observed.
     #[must_use]
     pub fn last(&self) -> HybridStamp {

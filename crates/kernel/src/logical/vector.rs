@@ -78,12 +78,6 @@ impl<R: Ord> VersionVector<R> {
         }
     }
 
-    /// The old name of [`Self::advance_to`].
-    #[deprecated(note = "renamed to `advance_to`")]
-    pub fn learn(&mut self, replica: R, counter: u64) {
-        self.advance_to(replica, counter)
-    }
-
     /// Adds all events of `other`.
     pub fn merge(&mut self, other: &Self)
     where

@@ -47,12 +47,6 @@ impl Suite {
         }
     }
 
-    /// The old name of [`Suite::run_all`].
-    #[deprecated(note = "renamed to `run_all`")]
-    pub async fn sit(&self) {
-        self.run_all().await;
-    }
-
     /// The names of all exercises, in their order.
     pub fn exercises() -> impl Iterator<Item = &'static str> {
         EXERCISES.iter().map(|(name, _)| *name)

@@ -183,13 +183,6 @@ impl Sequencer {
         self.expiry_index.reaches_beyond()
     }
 
-    /// The old name of [`Self::has_expiry_beyond_horizon`].
-    #[deprecated(note = "renamed to `has_expiry_beyond_horizon`")]
-    #[must_use]
-    pub fn knows_beyond_horizon(&self) -> bool {
-        self.has_expiry_beyond_horizon()
-    }
-
     /// Evicts the latest expiry, to limit memory. Expiries from that time on are no longer known, so time stops before
     /// it until they have been looked up ([`Sequencer::fill`]).
     pub fn forget_latest_expiry(&mut self) {
@@ -265,13 +258,6 @@ impl Sequencer {
         keys.map(|at| at.max(after_now)).chain(ranges).min()
     }
 
-    /// The old name of [`Self::valid_until`].
-    #[deprecated(note = "renamed to `valid_until`")]
-    #[must_use]
-    pub fn rests_until(&self, transaction: &Transaction, now: Wall) -> Option<Wall> {
-        self.valid_until(transaction, now)
-    }
-
     /// An upper bound of the bytes of the next expiry step towards `now`, counting
     /// [`OVERHEAD_BYTES`](crate::limits::OVERHEAD_BYTES) per key; `None` if no key is known to be due by then. For an
     /// engine that must have space for a step before it runs the step.
@@ -290,13 +276,6 @@ impl Sequencer {
         let mut keys = read_keys(transaction);
         (reads_range && is_due(self.expiry_index.first()))
             || keys.any(|key| is_due(self.expiry_index.get(key)))
-    }
-
-    /// The old name of [`Self::depends_on_due_key`].
-    #[deprecated(note = "renamed to `depends_on_due_key`")]
-    #[must_use]
-    pub fn rests_on_due(&self, transaction: &Transaction, now: Wall) -> bool {
-        self.depends_on_due_key(transaction, now)
     }
 
     /// Advances time to `now` (never back). If keys are due by then, returns a plan that removes them; apply it and

@@ -63,13 +63,6 @@ impl<T> Pick<T> {
         EndpointHandle { set: Arc::clone(&self.set), index: self.index }
     }
 
-    /// The old name of [`Self::endpoint_handle`].
-    #[deprecated(note = "renamed to `endpoint_handle`")]
-    #[must_use]
-    pub fn answerer(&self) -> EndpointHandle<T> {
-        self.endpoint_handle()
-    }
-
     /// Ends the call with `verdict`. Returns the cause if this ejects the endpoint.
     pub fn record(self, verdict: Verdict, now: Mono) -> Option<Cause> {
         let (settings, state) = (&self.set.settings, &self.member().state);

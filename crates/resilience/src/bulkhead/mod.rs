@@ -250,39 +250,6 @@ impl Bulkhead {
         self.0.shedder.as_ref().map_or(0, Shedder::level)
     }
 
-    /// The old name of [`Self::try_acquire`].
-    #[deprecated(note = "renamed to `try_acquire`")]
-    #[must_use]
-    pub fn try_seat(&self) -> Option<BulkheadPermitRef<'_>> {
-        self.try_acquire()
-    }
-
-    /// The old name of [`Self::try_acquire_owned`].
-    #[deprecated(note = "renamed to `try_acquire_owned`")]
-    #[must_use]
-    pub fn try_seat_owned(&self, now: Mono) -> Option<BulkheadPermit> {
-        self.try_acquire_owned(now)
-    }
-
-    /// The old name of [`Self::force_acquire`].
-    #[deprecated(note = "renamed to `force_acquire`")]
-    pub fn keep_seat(&self) -> BulkheadPermit {
-        self.force_acquire()
-    }
-
-    /// The old name of [`Self::acquire`].
-    ///
-    /// # Errors
-    /// As [`Self::acquire`].
-    #[deprecated(note = "renamed to `acquire`")]
-    pub async fn seat(
-        &self,
-        world: &dyn World,
-        permit_request: &PermitRequest,
-    ) -> Result<BulkheadPermit, Refused> {
-        self.acquire(world, permit_request).await
-    }
-
     fn refused(&self, why: RefusalReason) -> Refused {
         let retry_after = self.0.shedder.as_ref().map_or(RETRY_AFTER_MIN, Shedder::retry_after);
         Refused { why, retry_after }

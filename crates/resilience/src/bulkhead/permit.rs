@@ -122,12 +122,6 @@ impl Waiter {
         })
     }
 
-    /// The old name of [`Self::poll_acquire`].
-    #[deprecated(note = "renamed to `poll_acquire`")]
-    pub fn poll_seat(&mut self, now: Mono, waker: &Waker) -> Poll<Result<BulkheadPermit, Refused>> {
-        self.poll_acquire(now, waker)
-    }
-
     /// Like [`Self::poll_acquire`], with a timer that wakes the task when the wait times out.
     pub(crate) fn poll_in_time(
         &mut self,

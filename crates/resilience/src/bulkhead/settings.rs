@@ -59,13 +59,6 @@ impl BulkheadSettings {
         Self { sheds: true, ..Self::default() }
     }
 
-    /// The old name of [`Self::for_server`].
-    #[deprecated(note = "renamed to `for_server`")]
-    #[must_use]
-    pub fn front_door() -> Self {
-        Self::for_server()
-    }
-
     pub(super) fn bounded(mut self) -> Self {
         if let Concurrency::Fixed(seats) = &mut self.seats {
             *seats = (*seats).clamp(1, PERMITS_MAX);

@@ -98,13 +98,6 @@ impl Lifetime {
         if is_early { EntryState::Early } else { EntryState::Fresh }
     }
 
-    /// The old name of [`Self::state`].
-    #[deprecated(note = "renamed to `state`")]
-    #[must_use]
-    pub fn standing(&self, now: Mono, early: Early, random: u64) -> EntryState {
-        self.state(now, early, random)
-    }
-
     /// How long after expiry the entry may still be served in any way.
     #[must_use]
     pub fn useful_after(&self) -> Duration {

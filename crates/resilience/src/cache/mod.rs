@@ -32,6 +32,4 @@ pub use response::{
 };
 pub use store::{Store, StoreBounds};
 
-/// The old name of [`EntryState`].
-#[deprecated(note = "renamed to `EntryState`")]
-pub use lifetime::EntryState as Standing;
+pub use crate::deprecated::Standing;

@@ -210,13 +210,6 @@ impl<B: Clone> ResponseCache<B> {
         }
     }
 
-    /// The old name of [`Self::lookup`].
-    #[deprecated(note = "renamed to `lookup`")]
-    #[must_use]
-    pub fn look(&self, request: &RequestHead<'_>, now: Mono, random: u64) -> Lookup<B> {
-        self.lookup(request, now, random)
-    }
-
     /// Stores a response; `times` says when it was requested and when it arrived.
     ///
     /// # Errors
@@ -322,13 +315,6 @@ impl<B: Clone> ResponseCache<B> {
         let allowed =
             stored.lifetime.useful_after().max(directives.stale_if_error.unwrap_or_default());
         (late < allowed || late.is_zero()).then(|| stored.hit(request, now, false))
-    }
-
-    /// The old name of [`Self::stale_if_error`].
-    #[deprecated(note = "renamed to `stale_if_error`")]
-    #[must_use]
-    pub fn rescue(&self, request: &RequestHead<'_>, now: Mono) -> Option<Hit<B>> {
-        self.stale_if_error(request, now)
     }
 
     /// Invalidates the responses that a request may have changed, after it bypassed the cache and got `status` at `now`

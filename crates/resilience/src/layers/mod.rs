@@ -95,6 +95,5 @@ pub struct With<S, L> {
     layer: L,
 }
 
-/// The old name of [`SingleFlightLayer`].
-#[deprecated(note = "renamed to `SingleFlightLayer`")]
-pub type FlightLayer<K, A, F> = SingleFlightLayer<K, A, F>;
+#[expect(deprecated, reason = "released programs use them")]
+pub use crate::deprecated::FlightLayer;

@@ -74,13 +74,6 @@ impl<X, C> PolicyLayer<X, C> {
         Self { state, ..self }
     }
 
-    /// The old name of [`Self::with_state`].
-    #[deprecated(note = "renamed to `with_state`")]
-    #[must_use]
-    pub fn remembering(self, state: PolicyState) -> Self {
-        self.with_state(state)
-    }
-
     /// The target's state.
     #[must_use]
     pub fn state(&self) -> &PolicyState {

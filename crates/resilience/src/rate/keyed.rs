@@ -121,13 +121,6 @@ impl KeyedRateLimiter {
         self.sets * SET * SHARDS
     }
 
-    /// The old name of [`Self::capacity`].
-    #[deprecated(note = "renamed to `capacity`")]
-    #[must_use]
-    pub fn places(&self) -> usize {
-        self.capacity()
-    }
-
     fn hashed(&self, key: &[&str]) -> u64 {
         let seed = self.seed ^ key.len() as u64;
         // Set the lowest bit, so that no key looks like an empty slot.
