@@ -53,7 +53,7 @@ fn generate(descriptors: FileDescriptorSet) -> std::io::Result<()> {
         .bytes(".")
         // Maps are ordered, so that responses and tests are deterministic.
         .btree_map(".")
-        // The transport is hyper, driven by the `api` crate.
+        // The transport is hyper, driven by the crate `server`.
         .build_transport(false)
         .emit_rerun_if_changed(false)
         .compile_fds(descriptors)

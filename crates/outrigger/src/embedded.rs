@@ -1,15 +1,14 @@
 //! Embeds a runtime in another Rust program, instead of running it as a sidecar.
 
 use crate::{
-    failure::Failure,
     launch,
     lifecycle::{self, RunOptions, ShutdownReason},
-    ports::WhenTaken,
-    settings::{Environment, flags::Flags},
 };
 use clap::{Args, Command, FromArgMatches};
-use outrigger_api::Shutdown;
+use outrigger_command::{Environment, failure::Failure};
 use outrigger_kernel::TokioWorld;
+use outrigger_node::{ports::WhenTaken, settings::flags::Flags};
+use outrigger_server::Shutdown;
 
 /// A runtime embedded in this program, which is its app. It runs on the program's tokio runtime.
 ///
@@ -90,7 +89,7 @@ async fn start(flags: &Flags) -> Result<lifecycle::StartedRuntime, Failure> {
 #[cfg(test)]
 mod tests {
     use super::Runtime;
-    use crate::client::Client;
+    use outrigger_command::client::Client;
     use outrigger_kernel::TokioWorld;
     use std::{net::TcpListener, time::Duration};
 

@@ -1,15 +1,18 @@
 //! The launch plan, built from a command line or a run file: the node, its apps and their processes. Data only.
 
-use crate::{
+use outrigger_command::{
+    Environment,
     failure::{Exit, Failure},
-    node::{Notice, find_resources, resources},
+    supervise::Command,
+};
+use outrigger_node::{
+    Notice, find_resources, resources,
     settings::{
-        Environment, Layers, Origin,
+        Layers, Origin,
         app::AppSettings,
         node::{ComponentsMode, NodeSettings},
         read_environment, row,
     },
-    supervise::Command,
 };
 use outrigger_resources::run_file::{self, App, LogDestination};
 use std::{

@@ -6,7 +6,7 @@
 //! The invariant: a number, once used, keeps its meaning. Adding a message or a method here changes no byte that
 //! existed before.
 //!
-//! This crate has no logic: `outrigger-api` decides what the messages mean.
+//! This crate has no logic: the server and the blocks decide what the messages mean.
 #![forbid(unsafe_code)]
 
 /// Messages that requests and callbacks share.

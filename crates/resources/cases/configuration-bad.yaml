@@ -29,7 +29,6 @@ spec:
 #= 6:3 warning OUTR-0113 spec.feature is not known and has no effect -> Did you mean features?
 #= 7:14 error OUTR-0115 spec.features[0].name is missing -> Add the field.
 #= 7:50 error OUTR-0114 spec.features[1].enabled needs true or false, not "2" -> Write a value of the type that the message names.
-#= 10:14 warning OUTR-0116 there is no part of the API called "states" -> Did you mean state?
 #= 10:31 error OUTR-0116 spec.api.allowed[0].version must be one of v1, v1alpha1, v1alpha2, v1beta1, not "v2" -> Use one of the values that the message names.
 #= 10:45 error OUTR-0116 spec.api.allowed[0].protocol must be http or grpc, not "tcp" -> Use one of the values that the message names.
 #= 11:7 error OUTR-0115 spec.api.allowed[1].version is missing -> Add the field.

@@ -30,8 +30,6 @@ apiVersion: dapr.io/v1alpha1
 kind: Configuration
 spec:
   features: [{name: WorkflowHistorySigning, enabled: true}]
-  api:
-    denied: [{name: pubsub, version: v1}]
 ---
 # These leave nothing open.
 apiVersion: dapr.io/v1alpha1
@@ -39,9 +37,7 @@ kind: Configuration
 metadata: {name: closed}
 spec:
   features: [{name: WorkflowHistorySigning, enabled: false}]
-  api:
-    allowed: [{name: pubsub, version: v1}]
-#= 37:1 Configuration closed
+#= 35:1 Configuration closed
 #= 6:18 error OUTR-0116 spec.defaultAction must be deny, not "allow" -> Use one of the values that the message names.
 #= 7:3 error OUTR-0146 spec.scopes is not known, and would restrict nothing -> Correct the name, or remove the field.
 #= 9:23 error OUTR-0115 spec.rules[0].callers[0].appID is missing -> Add the field.
@@ -57,5 +53,3 @@ spec:
 #= 24:13 error OUTR-0110 there is no API dpar.io/v1alpha1 -> Did you mean dapr.io/v1alpha1?
 #= 27:1 error OUTR-0108 the document has no apiVersion -> Add `apiVersion: dapr.io/v1alpha1` and a `kind`, or move the file out of the resources folder.
 #= 32:21 error OUTR-0151 WorkflowHistorySigning is enabled, but this build does not sign workflow histories -> Remove the setting if the app may run without that protection.
-#= 34:21 error OUTR-0116 there is no part of the API called "pubsub" -> Use one of the values that the message names.
-#= 43:22 warning OUTR-0116 there is no part of the API called "pubsub" -> Use one of the values that the message names.

@@ -3,9 +3,10 @@
 //! [`serde_json::Value`] rounds what does not fit 64 bits. A value that is only passed on needs no tree at all, and stays
 //! a [`RawValue`].
 
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
 use serde_json::{Value, value::RawValue};
-use std::{collections::BTreeMap, fmt, ops::Index};
+use std::{borrow::Cow, collections::BTreeMap, fmt, ops::Index};
 
 /// The deepest nesting, as for [`Value`].
 const DEPTH_MAX: usize = 127;
@@ -116,6 +117,20 @@ impl<'de> Deserialize<'de> for Json {
     }
 }
 
+impl JsonSchema for Json {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "Json".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        true.into()
+    }
+}
+
 impl From<Value> for Json {
     fn from(value: Value) -> Self {
         match value {
@@ -156,6 +171,12 @@ impl fmt::Display for Json {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&serde_json::to_string(self).map_err(|_| fmt::Error)?)
     }
+}
+
+/// `json` without the byte order mark that some editors and shells put before it.
+#[must_use]
+pub fn without_bom(json: &[u8]) -> &[u8] {
+    json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json)
 }
 
 #[cfg(test)]

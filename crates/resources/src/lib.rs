@@ -66,9 +66,9 @@ mod yaml;
 
 pub use component::{Component, INIT_TIMEOUT_DEFAULT};
 pub use configuration::{
-    API_NAMES, AccessControl, Action, ApiAccess, ApiLogging, ApiProtocol, ApiRule, AppPolicy,
-    Configuration, Feature, Handler, Metrics, Mtls, NameResolution, Operation, Otel, OtelProtocol,
-    SecretScope, Tracing, Workflow,
+    AccessControl, Action, ApiAccess, ApiLogging, ApiProtocol, ApiRule, AppPolicy, Configuration,
+    Feature, Handler, Metrics, Mtls, NameResolution, Operation, Otel, OtelProtocol, SecretScope,
+    Tracing, Workflow,
 };
 pub use http_endpoint::{
     ClientTls, ConnectionLimits, EndpointRecords, HttpEndpoint, Renegotiation,

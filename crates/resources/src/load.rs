@@ -173,9 +173,15 @@ pub fn parse(file: &Path, source: &[u8]) -> (Vec<Resource>, Vec<Issue>) {
 
 /// Reads configuration files, each overriding the earlier ones. `$NAME` and `${NAME}` in their values are replaced from
 /// the environment, as Dapr does for this kind alone.
+/// `api_names` are the parts of the API that allow and deny lists may name.
 #[must_use]
-pub fn load_configuration(paths: &[PathBuf], env: &EnvReader<'_>) -> (Configuration, Vec<Issue>) {
+pub fn load_configuration(
+    paths: &[PathBuf],
+    env: &EnvReader<'_>,
+    api_names: Vec<&'static str>,
+) -> (Configuration, Vec<Issue>) {
     let (mut configuration, mut issues) = (Configuration::default(), Vec::new());
+    configuration.api.names = api_names;
     for path in paths {
         match read_file(path) {
             Ok(source) => issues.extend(configuration.read_file(path, &source, env)),

@@ -234,7 +234,7 @@ impl<'a> Step<'a> {
             Change::Delete(delete) => (&delete.key, &delete.etag, delete.concurrency),
         };
         if key.is_empty() {
-            return Err(IllegalKey::Empty.into());
+            return Err(ApplyError::Key(IllegalKey::Empty));
         }
         let etag = etag.as_deref().unwrap_or_default();
         if !etag.is_empty() && version == Version::One && etag.parse::<u32>().is_err() {

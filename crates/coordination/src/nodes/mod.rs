@@ -1,7 +1,7 @@
 //! Node membership: failure detection by heartbeats, and clock skew, among the nodes that share a key space.
 //!
 //! ```text
-//!   registry --known nodes---> Membership --heartbeat for each--> (the binary's sockets) --> the others
+//!   registry --known nodes---> Membership --heartbeat for each--> (the runtime's sockets) --> the others
 //!                                  |  ^--------receive-----------------------------------------'
 //!                                  +--check--> suspected: traffic goes elsewhere | trusted again: it comes back
 //! ```

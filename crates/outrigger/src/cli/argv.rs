@@ -1,30 +1,9 @@
 //! Rewrites the command line before clap parses it: the program's name, flags with one dash, and flags after the app's
 //! command.
 
-use crate::settings::catalogue::{CATALOGUE, Setting, ValueType};
-use std::{ffi::OsString, path::Path};
-
-/// The program name that the binary was started under.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ProgramName {
-    /// `outrigger`, or any unknown name.
-    Outrigger,
-    /// Dapr's CLI.
-    Dapr,
-    /// Dapr's sidecar.
-    Daprd,
-}
-
-impl ProgramName {
-    /// Detects the name from the first word of the command line.
-    pub(crate) fn of(program: Option<&OsString>) -> Self {
-        match program.and_then(|word| Path::new(word).file_stem()?.to_str()) {
-            Some("daprd") => Self::Daprd,
-            Some("dapr") => Self::Dapr,
-            _ => Self::Outrigger,
-        }
-    }
-}
+use outrigger_command::ProgramName;
+use outrigger_node::settings::catalogue::{CATALOGUE, Setting, ValueType};
+use std::ffi::OsString;
 
 /// Rewrites the command line for clap. `daprd` becomes `outrigger sidecar`, and Go-style runtime flags with one dash
 /// get a second one. Words after `--` belong to the app and stay unchanged.

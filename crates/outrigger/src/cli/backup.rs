@@ -3,20 +3,17 @@
 //! A backup is taken online. This process joins the processes that share the folder and asks the holder for a
 //! checkpoint; if none runs, it holds the folder itself during the backup.
 
-use super::{
-    Context, Outcome,
-    output::{self, OutputArgs},
-    postgres,
-};
-use crate::{
-    failure::{Exit, Failure},
-    node,
-    settings::{data_dir, flags::Flags, node::StoreDatabase},
-};
+use super::postgres;
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
+use outrigger_command::{
+    Context, Outcome,
+    failure::{Exit, Failure},
+    output::{self, OutputArgs},
+};
 use outrigger_engine_local::{self as store, BackupError, Goal, OpenError};
 use outrigger_kernel::Wall;
 use outrigger_keyspace::KeySpace;
+use outrigger_node::settings::{data_dir, flags::Flags, node::StoreDatabase};
 use serde_json::json;
 use std::{
     path::{Path, PathBuf, absolute},
@@ -37,14 +34,14 @@ pub(super) struct DataArgs {
 
 impl DataArgs {
     pub(super) fn folder(&self, context: &Context) -> Result<PathBuf, Failure> {
-        let (layers, _) = context.layers(&Flags::default())?;
+        let (layers, _) = Flags::default().layers_in(context)?;
         let named = self.data_dir.as_deref().or_else(|| layers.text("data.dir"));
         data_dir::choose(named, &context.environment)
     }
 
     /// The PostgreSQL store from the settings, if they name one and `--data-dir` is not given.
     pub(super) fn database(&self, context: &Context) -> Result<Option<StoreDatabase>, Failure> {
-        let (layers, _) = context.layers(&Flags::default())?;
+        let (layers, _) = Flags::default().layers_in(context)?;
         let settled =
             self.data_dir.is_none().then(|| StoreDatabase::of(&layers, &context.environment));
         settled.flatten().transpose()
@@ -56,7 +53,7 @@ impl DataArgs {
         &self,
         context: &Context,
     ) -> Result<Option<StoreDatabase>, Failure> {
-        let (layers, _) = context.layers(&Flags::default())?;
+        let (layers, _) = Flags::default().layers_in(context)?;
         let folder = self.folder(context)?;
         if self.data_dir.is_some() && folder.join("FORMAT").exists() {
             return Ok(None);
@@ -102,7 +99,7 @@ pub(super) async fn backup(args: BackupArgs, context: Context) -> Outcome {
     }
     let target =
         absolute(&args.folder).map_err(|error| failed(&args.folder, "backed up to").why(error))?;
-    let shared = node::share(&data, context.world).await?;
+    let shared = outrigger_node::share(&data, context.world).await?;
     let taken = shared.checkpoint(&target).await;
     shared.close(GRACE).await;
     let revision = taken.map_err(|error| failed(&target, "backed up to").why(error))?;

@@ -3,23 +3,15 @@
 //! Works whether or not runtimes use the folder. Read access to the folder is the only permission needed.
 
 use super::{
-    Context, Outcome,
     backup::DataArgs,
     host::{self, NamedHostArgs},
-    output::{self, Column, OutputArgs, OutputFormat},
-};
-use crate::{
-    failure::{Exit, Failure},
-    node::{
-        self,
-        identity::{files, joining, seal_file, source_failed},
-    },
-    settings::{
-        flags::Flags,
-        node::{StoreDatabase, authority_at},
-    },
 };
 use clap::Subcommand;
+use outrigger_command::{
+    Context, Outcome,
+    failure::{Exit, Failure},
+    output::{self, Column, OutputArgs, OutputFormat},
+};
 use outrigger_engine_remote::Shared;
 use outrigger_identity::{
     Authority, AuthorityError, AuthoritySettings, AuthorityStatus, Credentials, Enrolled,
@@ -27,6 +19,13 @@ use outrigger_identity::{
 };
 use outrigger_kernel::{TokioWorld, Wall, World};
 use outrigger_keyspace::{KeySpace, Space};
+use outrigger_node::{
+    identity::{files, joining, seal_file, source_failed},
+    settings::{
+        flags::Flags,
+        node::{StoreDatabase, authority_at},
+    },
+};
 use serde_json::{Value, json};
 use std::{
     path::{Path, PathBuf},
@@ -189,7 +188,7 @@ pub(super) async fn run(args: CaArgs, context: Context) -> Outcome {
         if creates_folder { data.database(&context)? } else { data.held_database(&context)? };
     let (folder, shared) = match database {
         Some(StoreDatabase { folder, .. }) => {
-            let shared = node::follow(&folder, Arc::clone(&world) as _).await?;
+            let shared = outrigger_node::follow(&folder, Arc::clone(&world) as _).await?;
             (folder, shared)
         }
         None => {
@@ -200,7 +199,7 @@ pub(super) async fn run(args: CaArgs, context: Context) -> Outcome {
                     "make one with `outrigger ca init`, or name the data folder with --data-dir",
                 ));
             }
-            let shared = node::share(&folder, Arc::clone(&world) as _).await?;
+            let shared = outrigger_node::share(&folder, Arc::clone(&world) as _).await?;
             (folder, shared)
         }
     };
@@ -236,7 +235,7 @@ impl Store {
     }
 
     async fn run(&self, subcommand: CaCommand, context: &Context) -> Outcome {
-        let (layers, _) = context.layers(&Flags::default())?;
+        let (layers, _) = Flags::default().layers_in(context)?;
         let time = |key| layers.duration(key).unwrap_or_default();
         let settings = AuthoritySettings {
             leaf_ttl: time("identity.certificate-ttl"),

@@ -5,20 +5,19 @@ mod survey;
 pub(super) use survey::Survey;
 
 use super::{
-    Context, Outcome,
     backup::CommonArgs,
     host::{self, NamedHostArgs},
-    output::{self, Column, OutputFormat},
 };
-use crate::{
+use outrigger_command::{
+    Context, Outcome,
     failure::{Exit, Failure},
-    node::cluster::ClusterFile,
-    settings::cluster,
+    output::{self, Column, OutputFormat},
 };
 use outrigger_engine_local::{Options, replica};
 use outrigger_engine_raft::{self as raft, Command, tls::HostKey};
 use outrigger_identity::HostList;
 use outrigger_kernel::{Deadline, World, within};
+use outrigger_node::{cluster::ClusterFile, settings::cluster};
 use serde_json::json;
 use std::{fmt::Display, path::Path, process::ExitCode, time::Duration};
 

@@ -1,7 +1,7 @@
 //! `outrigger completion SHELL`.
 
-use super::Outcome;
 use clap_complete::Shell;
+use outrigger_command::Outcome;
 use std::{io, process::ExitCode};
 
 /// Print a completion script.

@@ -1,13 +1,12 @@
 //! `outrigger config`: every setting, its value and where the value comes from; and, with a verb, the configuration that
 //! apps read (`values`).
 
-mod values;
-
-use super::{
+use outrigger_command::{
     Context, Outcome,
     output::{self, Column, OutputArgs, OutputFormat},
 };
-use crate::settings::{
+use outrigger_configuration::command::values;
+use outrigger_node::settings::{
     catalogue::{CATALOGUE, Setting, ValueType},
     data_dir,
     flags::Flags,
@@ -41,7 +40,7 @@ pub(super) async fn run(args: ConfigArgs, context: Context) -> Outcome {
     if let Some(subcommand) = args.subcommand {
         return values::run(subcommand, context).await;
     }
-    let (layers, file) = context.layers(&args.flags)?;
+    let (layers, file) = args.flags.layers_in(&context)?;
     let mut rows = Vec::new();
     for setting in CATALOGUE {
         let entry = layers.entry(setting.key);

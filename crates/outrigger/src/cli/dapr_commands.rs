@@ -1,14 +1,7 @@
 //! Commands of Dapr's CLI that Outrigger does not need: each prints an explanation.
 
-use super::{Outcome, output};
+use outrigger_command::{Outcome, output, target::Ignored};
 use std::process::ExitCode;
-
-/// The arguments after the command, which are ignored.
-#[derive(Clone, Debug, clap::Args)]
-pub(super) struct Ignored {
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
-    _rest: Vec<String>,
-}
 
 /// The commands that only print an explanation.
 #[derive(Clone, Debug, clap::Subcommand)]

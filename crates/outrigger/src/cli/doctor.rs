@@ -1,27 +1,28 @@
 //! `outrigger doctor`: checks the requirements of a runtime on this machine, with a hint for each problem.
 
-use super::{
+use super::{cluster::Survey, postgres, registry};
+use http::StatusCode;
+use outrigger_command::{
     Context, Outcome,
-    cluster::Survey,
+    failure::Exit,
     output::{self, OutputArgs, OutputFormat},
-    postgres, registry,
     target::client_at,
 };
-use crate::{
-    failure::Exit,
+use outrigger_engine_postgres::{Replication, Standby};
+use outrigger_node::{
+    cluster::ClusterFile,
     logging::{Sink, coloured},
-    node::{
-        self,
-        cluster::ClusterFile,
-        resolution::{Resolution, format_endpoint},
-    },
     ports::{ReservedPorts, WhenTaken, bind},
+    resolution::{Resolution, format_endpoint},
     settings::{Layers, app::AppSettings, data_dir, flags::Flags, node::StoreDatabase},
 };
-use http::{Method, StatusCode};
-use outrigger_engine_postgres::{Replication, Standby};
 use outrigger_resources::Severity;
-use serde_json::{Value, json};
+use outrigger_server::{
+    health::http::{HealthQuery, Healthz, ListedOutage, OutageList},
+    http::Operation,
+};
+use outrigger_workflow::api::{http::ListStuckWorkflows, messages::StuckWorkflow};
+use serde_json::json;
 use std::{collections::HashSet, fs, path::Path, process::ExitCode, sync::Arc, time::Duration};
 
 /// Check this machine, with a hint for each problem.
@@ -79,7 +80,7 @@ fn failed(group: &'static str, check: impl Into<String>, hint: impl ToString) ->
 pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
     let context = &context;
     let mut findings = Vec::new();
-    match context.layers(&args.flags) {
+    match args.flags.layers_in(context) {
         Err(failure) => findings.push(failed("settings", "the settings can be read", failure)),
         Ok((layers, file)) => {
             let from = file
@@ -145,7 +146,7 @@ async fn runtimes(context: &Context, findings: &mut Vec<Finding>) {
         let reported = instances.get(&i64::from(runtime.pid)).and_then(|reported| reported.first());
         let check = format!("process {} sends heartbeats", runtime.pid);
         match reported {
-            Some(reported) if reported["health"] != "silent" => findings.push(passed(group, check)),
+            Some(reported) if reported.health != "silent" => findings.push(passed(group, check)),
             _ => findings.push(warn_if_hint(
                 group,
                 check,
@@ -153,16 +154,17 @@ async fn runtimes(context: &Context, findings: &mut Vec<Finding>) {
                     .to_owned(),
             )),
         }
-        let ahead =
-            reported.and_then(|reported| reported["clockSkewMs"].as_i64()).unwrap_or_default();
+        let ahead = reported
+            .and_then(|reported| reported.heartbeats.as_ref()?.clock_skew_ms)
+            .unwrap_or_default();
         if ahead.abs() >= SKEW_MAX_MS {
             let check = format!("its clock agrees with the others ({ahead} ms ahead)");
             findings.push(warn_if_hint(group, check, "synchronise the clock with NTP".to_owned()));
         }
     }
     for (address, host) in hosts {
-        let ahead = host["clockSkewMs"].as_i64().unwrap_or_default();
-        let hint = if host["silentMs"].as_u64().is_some_and(|silent| silent > HOST_SILENT_MAX_MS) {
+        let ahead = host.clock_skew_ms.unwrap_or_default();
+        let hint = if host.silent_ms > HOST_SILENT_MAX_MS {
             "its runtime does not answer; is it running, and reachable over the network?"
         } else if ahead.abs() >= SKEW_MAX_MS {
             "synchronise the clocks of both hosts with NTP"
@@ -177,28 +179,29 @@ async fn runtimes(context: &Context, findings: &mut Vec<Finding>) {
 
 /// Reports what the running apps depend on and is away.
 async fn outages(context: &Context, findings: &mut Vec<Finding>) {
-    let (group, path) = ("outages", "/v1.0/healthz?components=true");
+    let (group, query) =
+        ("outages", HealthQuery { components: Some(true).into(), ..HealthQuery::default() });
     let mut seen = HashSet::new();
     for runtime in context.running() {
         for app in &runtime.apps {
             let client = client_at(app.address(), HEALTH_TIMEOUT, context);
             // A runtime that does not answer is named among the runtimes.
-            let Ok(answer) = client.send(Method::GET, path, &[], "").await else { continue };
+            let Ok(answer) = Healthz::call(&client, []).query(&query).response().await else {
+                continue;
+            };
             let app = &app.app_id;
             if answer.status == StatusCode::NO_CONTENT {
                 findings.push(passed(group, format!("nothing that {app} uses is away")));
             }
-            let answer: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-            for one in output::items(&answer["outages"]) {
-                let text = |name: &str| one[name].as_str().unwrap_or_default();
-                let (what, since, seconds) = (text("what"), text("since"), &one["seconds"]);
-                let user = match text("kind") {
+            let answer: OutageList = serde_json::from_slice(&answer.body).unwrap_or_default();
+            for ListedOutage { kind, what, since, seconds, cause, .. } in answer.outages {
+                let user = match &*kind {
                     "store" | "disk" => format!("process {}", runtime.pid),
                     _ => app.clone(),
                 };
                 let check = format!("{user}: {what} since {since} ({seconds} s)");
-                let hint = one["cause"].as_str().unwrap_or("set DAPR_API_TOKEN to see the cause");
-                if seen.insert((runtime.pid, user, what.to_owned())) {
+                let hint = cause.as_deref().unwrap_or("set DAPR_API_TOKEN to see the cause");
+                if seen.insert((runtime.pid, user, what)) {
                     findings.push(failed(group, check, hint));
                 }
             }
@@ -218,14 +221,16 @@ async fn workflows(context: &Context, findings: &mut Vec<Finding>) {
         if !seen.insert((store, app.app_id.clone())) {
             continue;
         }
-        let reported = registry::query(&app, "workflows/stuck", WORKFLOWS_TIMEOUT, context).await;
-        let app = app.app_id;
-        let Some(stuck) = reported["workflows"].as_array() else { continue };
+        let client = client_at(app.address(), WORKFLOWS_TIMEOUT, context);
+        // A runtime does not answer if it is stopped, of another release, or requires a token that was not given.
+        let Ok(reported) = ListStuckWorkflows::call(&client, []).send("workflows").await else {
+            continue;
+        };
+        let (app, stuck) = (app.app_id, reported.workflows);
         if stuck.is_empty() {
             findings.push(passed(group, format!("the instances of {app} make progress")));
         }
-        for one in stuck.iter().take(STUCK_MAX) {
-            let (id, why) = (output::cell(&one["instanceID"]), output::cell(&one["why"]));
+        for StuckWorkflow { id, why, .. } in stuck.iter().take(STUCK_MAX) {
             let hint = format!("{why}\n`outrigger workflow history {id} -a {app}` tells more");
             findings.push(warn_if_hint(group, format!("{id} of {app} is stuck"), hint));
         }
@@ -238,7 +243,7 @@ async fn workflows(context: &Context, findings: &mut Vec<Finding>) {
                 hint,
             ));
         }
-        if reported["all"] == false {
+        if !reported.is_complete {
             let hint = "too many instances are running; only some were checked";
             findings.push(warn_if_hint(
                 group,
@@ -342,7 +347,7 @@ fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
         match bind(&app.ports.addresses, port, WhenTaken::Fail, &ReservedPorts::default()) {
             Ok(_) => findings.push(passed(group, check)),
             Err(_) if port.number != 0 => {
-                let holder = crate::procfs::holder(port.number);
+                let holder = outrigger_command::procfs::holder(port.number);
                 let ours = holder.as_ref().is_some_and(|holder| ours.contains(&holder.pid));
                 let who = holder
                     .map_or_else(|| "another process".to_owned(), |holder| holder.to_string());
@@ -364,7 +369,7 @@ fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
 fn resources(layers: &Layers, findings: &mut Vec<Finding>) {
     let group = "resources";
     let configured = layers.list("resources.paths").into_iter().map(Into::into).collect::<Vec<_>>();
-    let paths = node::resource_paths(&configured, Path::new(""));
+    let paths = outrigger_node::resource_paths(&configured, Path::new(""));
     if paths.is_empty() {
         findings.push(passed(group, "no resource folder; the defaults are used".to_owned()));
         return;
@@ -393,7 +398,8 @@ async fn resolve(app: &str, layers: &Layers, context: &Context, findings: &mut V
     let (id, namespace) = app.split_once('.').unwrap_or((app, "default"));
     let env = |name: &str| context.environment.get(name).map(ToOwned::to_owned);
     let files: Vec<_> = layers.list("config.paths").into_iter().map(Into::into).collect();
-    let (configuration, issues) = outrigger_resources::load_configuration(&files, &env);
+    let (configuration, issues) =
+        outrigger_resources::load_configuration(&files, &env, outrigger_node::BLOCKS.api_names());
     if let Some(issue) = issues.iter().find(|issue| issue.severity == Severity::Error) {
         return findings.push(failed(group, check, issue.to_string()));
     }

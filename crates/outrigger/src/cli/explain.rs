@@ -1,29 +1,36 @@
 //! `outrigger explain CODE`: the page of an error code, of the program or of its API, offline. With a component type,
-//! the metadata keys of that type.
+//! the metadata keys of that type. With `api-errors` or `metrics`, the table of those.
 
-use super::{Outcome, output};
-use crate::failure::{Exit, Failure, pages};
-use outrigger_api::errors::catalogue;
+use crate::error_pages;
+use outrigger_command::{
+    Outcome,
+    failure::{Exit, Failure},
+    output,
+};
 use outrigger_connectors::metadata;
 use outrigger_identity::Refused;
-use std::process::ExitCode;
+use outrigger_node::BLOCKS;
+use outrigger_server::{errors::Entry, metrics::Declared};
+use std::{collections::BTreeSet, process::ExitCode};
 
 /// Explain an error code, or the metadata of a component type.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ExplainArgs {
-    /// The code, such as OUTR-0004 or ERR_DIRECT_INVOKE; a type, such as state.redis; or `metadata` for all types.
-    /// All codes of the program when left out.
+    /// The code, such as OUTR-0004 or ERR_DIRECT_INVOKE; a type, such as state.redis; or `metadata`, `api-errors` or
+    /// `metrics` for a table of all those. All codes of the program when left out.
     code: Option<String>,
 }
 
 pub(super) fn run(args: &ExplainArgs) -> Outcome {
     let Some(requested) = &args.code else {
-        for page in pages::all() {
+        for page in error_pages::all() {
             output::line(&format!("{}  {}", page.id, page.title));
         }
         return Ok(ExitCode::SUCCESS);
     };
-    if let Some(page) = metadata::page((requested != "metadata").then_some(requested)) {
+    if let Some(page) =
+        table(requested).or_else(|| metadata::page((requested != "metadata").then_some(requested)))
+    {
         output::line(page.trim_end());
         return Ok(ExitCode::SUCCESS);
     }
@@ -35,7 +42,7 @@ pub(super) fn run(args: &ExplainArgs) -> Outcome {
     let number = requested.to_ascii_uppercase();
     let number = number.strip_prefix("OUTR-").unwrap_or(&number);
     let code = format!("OUTR-{number:0>4}");
-    let page = pages::all().into_iter().find(|page| page.id == code).ok_or_else(|| {
+    let page = error_pages::all().into_iter().find(|page| page.id == code).ok_or_else(|| {
         Failure::new("OUTR-0022", Exit::NotFound, format!("there is no code {requested}"))
             .help("`outrigger explain` lists the program's error codes; the API's codes begin with ERR_ or DAPR_")
     })?;
@@ -46,9 +53,45 @@ pub(super) fn run(args: &ExplainArgs) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
+/// The table of the blocks' error codes or metrics, in Markdown.
+fn table(name: &str) -> Option<String> {
+    let blocks = BLOCKS.descriptions();
+    let (head, rows): (_, BTreeSet<String>) = match name {
+        "api-errors" => {
+            let row = |it: &&Entry| {
+                format!("| `{}` | {} | {:?} | {} |\n", it.code, it.http, it.grpc, it.remedy)
+            };
+            (
+                "code | HTTP | gRPC | what to do",
+                blocks.flat_map(|block| block.errors).map(row).collect(),
+            )
+        }
+        "metrics" => {
+            let row = |it: &Declared| {
+                format!(
+                    "| `{}` | {} | {} | {} |\n",
+                    it.name,
+                    it.kind,
+                    it.labels.join(", "),
+                    it.help
+                )
+            };
+            (
+                "metric | type | labels | what",
+                blocks.flat_map(|block| block.metrics).map(row).collect(),
+            )
+        }
+        _ => return None,
+    };
+    Some(format!("| {head} |\n|---|---|---|---|\n{}", String::from_iter(rows)))
+}
+
 /// The page for an error code or reason of the API. A code may have several causes, each with its own status.
 fn api_page(code: &str) -> Option<String> {
-    let matching = catalogue::ALL.iter().filter(|entry| entry.code == code || entry.reason == code);
+    let matching = BLOCKS
+        .descriptions()
+        .flat_map(|block| block.errors)
+        .filter(|entry| entry.code == code || entry.reason == code);
     let mut lines: Vec<String> = Vec::new();
     for entry in matching {
         let remedy = if entry.remedy.is_empty() { "See the message." } else { entry.remedy };
@@ -79,7 +122,7 @@ fn identity_page(code: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{api_page, catalogue, identity_page};
+    use super::{BLOCKS, api_page, identity_page};
 
     #[test]
     fn every_documented_code_of_identities_has_a_page() {
@@ -99,7 +142,7 @@ mod tests {
 
     #[test]
     fn every_code_of_the_api_has_a_page() {
-        for entry in catalogue::ALL {
+        for entry in BLOCKS.descriptions().flat_map(|block| block.errors) {
             for code in [entry.code, entry.reason].into_iter().filter(|code| !code.is_empty()) {
                 assert!(api_page(code).is_some_and(|page| page.contains(entry.remedy)), "{code}");
             }

@@ -1,17 +1,15 @@
 //! `outrigger host`: the tokens of named hosts, of a cluster or of one host's store.
 
-use super::{
+use super::backup::{CommonArgs, DataArgs, GRACE};
+use outrigger_command::{
     Context, Outcome,
-    backup::{CommonArgs, DataArgs, GRACE},
-    output::{self, Column},
-};
-use crate::{
     failure::{Exit, Failure},
-    node::{self, identity::source_failed},
+    output::{self, Column},
 };
 use outrigger_identity::{AuthorityError, HOST_TTL, HostCredential, HostEntry, HostList};
 use outrigger_kernel::{Wall, World};
 use outrigger_keyspace::Space;
+use outrigger_node::identity::source_failed;
 use outrigger_resources::spellings;
 use serde_json::{Value, json};
 use std::{process::ExitCode, sync::Arc, time::Duration};
@@ -89,7 +87,7 @@ pub(super) async fn with_list<T>(
 ) -> Result<T, Failure> {
     let world: Arc<dyn World> = context.world.clone();
     let shared = match data.held_database(context)? {
-        Some(database) => node::follow(&database.folder, Arc::clone(&world)).await?,
+        Some(database) => outrigger_node::follow(&database.folder, Arc::clone(&world)).await?,
         None => {
             let folder = data.folder(context)?;
             if !folder.join("FORMAT").exists() {
@@ -97,7 +95,7 @@ pub(super) async fn with_list<T>(
                 return Err(Failure::new("OUTR-0022", Exit::NotFound, what)
                     .help("run this where the store is, and name its folder with --data-dir"));
             }
-            node::share(&folder, Arc::clone(&world)).await?
+            outrigger_node::share(&folder, Arc::clone(&world)).await?
         }
     };
     let done = work(HostList::new(Space::new(Arc::clone(&shared) as _, world))).await;

@@ -1,15 +1,14 @@
 //! `outrigger invoke APP METHOD`: one call through the runtime.
 
-use super::{
-    Context, Outcome, ProgramName, output,
-    target::{PortArgs, bytes, content_type},
-};
-use crate::{
+use http::Method;
+use outrigger_command::{
+    Context, Outcome, ProgramName,
     client::segment,
     dapr_output::{self, Mark},
     failure::{Exit, Failure},
+    output,
+    target::{PortArgs, bytes, content_type},
 };
-use http::Method;
 use std::process::ExitCode;
 
 /// Call a method of an app.

@@ -1,11 +1,11 @@
 //! `outrigger list`: the apps that run on this machine. JSON has the field names of `dapr list`.
 
-use super::{
+use super::registry;
+use outrigger_command::{
     Context, Outcome,
     output::{self, Column, OutputArgs, OutputFormat},
-    registry,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use std::process::ExitCode;
 
 /// List running apps.
@@ -34,15 +34,14 @@ pub(super) async fn run(args: ListArgs, context: Context) -> Outcome {
     for runtime in &running {
         let reported = instances.get(&i64::from(runtime.pid)).into_iter().flatten();
         for app in &runtime.apps {
-            let reported = reported.clone().find(|one| one["appId"] == app.app_id.as_str());
-            let reported = reported.unwrap_or(&Value::Null);
+            let reported = reported.clone().find(|one| one.app_id == app.app_id);
             rows.push(json!({
-                "health": reported["health"].as_str().unwrap_or("no answer"),
-                "zone": reported["zone"],
-                "weight": reported["weight"],
-                "version": reported["version"],
-                "incarnation": reported["incarnation"],
-                "suspicions": reported["suspicions"],
+                "health": reported.map_or("no answer", |it| &it.health),
+                "zone": reported.map(|it| &it.zone),
+                "weight": reported.map(|it| it.weight),
+                "version": reported.map(|it| &it.version),
+                "incarnation": reported.map(|it| it.incarnation),
+                "suspicions": reported.and_then(|it| it.heartbeats.as_ref()).map(|it| it.suspicions),
                 "appId": app.app_id,
                 "httpPort": app.http_port,
                 "grpcPort": app.grpc_port,

@@ -1,11 +1,11 @@
 //! `outrigger metadata`: prints the metadata of a runtime.
 
-use super::{
+use outrigger_command::{
     Context, Outcome,
     output::{self, OutputArgs},
     target::TargetArgs,
 };
-use http::Method;
+use outrigger_server::{http::Operation, metadata::http::GetMetadata};
 use std::process::ExitCode;
 
 /// Show the metadata of a runtime.
@@ -19,7 +19,8 @@ pub(super) struct MetadataArgs {
 
 pub(super) async fn run(args: MetadataArgs, context: Context) -> Outcome {
     let client = args.target.client(&context)?;
-    let reply = client.request_json(Method::GET, "/v1.0/metadata", "", "reading metadata").await?;
+    // As the runtime has sent it: a newer one may have more fields.
+    let reply = GetMetadata::call(&client, []).response().await?.exact_json("reading metadata")?;
     output::detail(args.output.format(), "id", &reply);
     Ok(ExitCode::SUCCESS)
 }

@@ -2,53 +2,41 @@
 //!
 //! The binary can be started under three names: its own, `daprd` (which runs `sidecar`) and `dapr` (its own commands,
 //! with the output that tools expect of Dapr's CLI). Data goes to stdout, everything else to stderr, and the exit code
-//! gives the kind of failure ([`crate::failure::Exit`]).
+//! gives the kind of failure ([`outrigger_command::failure::Exit`]).
 
 mod argv;
 mod backup;
+mod blocks;
 mod ca;
 mod cluster;
 mod completion;
 mod config;
 mod dapr_commands;
-mod dead_letter;
 mod doctor;
 mod explain;
-mod flag;
-mod group;
+mod folder;
 mod host;
 mod invoke;
-mod job;
 mod k8s;
 mod list;
-mod lock;
 mod metadata;
-mod output;
 mod policy;
 mod postgres;
-mod publish;
 mod registry;
 mod run;
-mod scheduler;
-mod schema;
 mod sidecar;
 mod state;
 mod stop;
-mod table;
-mod target;
 mod topic;
 mod version;
-mod workflow;
 
-use crate::{
-    demo,
-    failure::{Exit, Failure},
-    running::{self, Running, RunningApp},
-    settings::{Environment, Layers, flags::Flags},
-    supervise,
-};
-use argv::ProgramName;
+use crate::demo;
 use clap::{CommandFactory, Parser, Subcommand};
+use outrigger_command::{
+    Context, Environment, Outcome, ProgramName,
+    failure::{Exit, Failure},
+    output, supervise,
+};
 use outrigger_kernel::TokioWorld;
 use std::{
     ffi::OsString,
@@ -56,7 +44,6 @@ use std::{
     path::PathBuf,
     pin::Pin,
     process::ExitCode,
-    sync::Arc,
 };
 
 /// Calls, state, events and locks for your services over the Dapr API, from one binary.
@@ -91,18 +78,9 @@ enum CliCommand {
     Demo(demo::DemoArgs),
     Invoke(invoke::InvokeArgs),
     State(state::StateArgs),
-    Publish(publish::PublishArgs),
     Topic(topic::TopicArgs),
-    DeadLetter(dead_letter::DeadLetterArgs),
-    Schema(schema::SchemaArgs),
-    Lock(lock::LockArgs),
-    Elect(lock::ElectArgs),
-    Group(group::GroupArgs),
-    #[command(alias = "wf")]
-    Workflow(workflow::WorkflowArgs),
-    Job(job::JobArgs),
-    #[command(hide = true, alias = "sched")]
-    Scheduler(scheduler::SchedulerArgs),
+    #[command(flatten)]
+    Block(blocks::BlockCommand),
     #[command(visible_alias = "status")]
     List(list::ListArgs),
     Stop(stop::StopArgs),
@@ -115,7 +93,6 @@ enum CliCommand {
     Ca(ca::CaArgs),
     Doctor(doctor::DoctorArgs),
     Config(Box<config::ConfigArgs>),
-    Flag(Box<flag::FlagArgs>),
     Policy(Box<policy::PolicyArgs>),
     K8s(k8s::K8sArgs),
     Explain(explain::ExplainArgs),
@@ -131,39 +108,6 @@ enum CliCommand {
         name: String,
     },
 }
-
-/// The environment that a command runs in.
-#[derive(Clone, Debug)]
-pub(crate) struct Context {
-    /// The program name that the binary was started under.
-    name: ProgramName,
-    /// The environment variables of the process.
-    environment: Environment,
-    /// The settings file given with `--settings`.
-    settings: Option<PathBuf>,
-    /// The command line as given.
-    line: String,
-    world: Arc<TokioWorld>,
-}
-
-impl Context {
-    /// The runtimes on this machine, oldest first.
-    fn running(&self) -> Vec<Running> {
-        running::all(&running::folder(&self.environment))
-    }
-
-    /// The apps of all runtimes on this machine.
-    fn running_apps(&self) -> impl Iterator<Item = RunningApp> {
-        self.running().into_iter().flat_map(|runtime| runtime.apps)
-    }
-
-    /// Merges settings file, environment and `flags`. Also returns the path of the file, if one was read.
-    fn layers(&self, flags: &Flags) -> Result<(Layers, Option<PathBuf>), Failure> {
-        flags.layers(self.settings.as_deref(), &self.environment)
-    }
-}
-
-type Outcome = Result<ExitCode, Failure>;
 
 /// Runs the command line `arguments`, program name first.
 #[must_use]
@@ -216,7 +160,12 @@ fn run(
     let outcome = runtime.block_on(async {
         let (environment, world) = (Environment::of_process(), TokioWorld::new());
         let settings = global.settings;
-        dispatch(subcommand, Context { name, environment, settings, line: shown, world }).await
+        let store_in_folder = folder::store;
+        dispatch(
+            subcommand,
+            Context { name, environment, settings, line: shown, world, store_in_folder },
+        )
+        .await
     });
     // Remaining tasks have been asked to stop; a stuck blocking call must not delay the exit.
     runtime.shutdown_background();
@@ -235,16 +184,8 @@ fn dispatch(subcommand: CliCommand, context: Context) -> Pin<Box<dyn Future<Outp
         }),
         CliCommand::Invoke(args) => Box::pin(invoke::run(args, context)),
         CliCommand::State(args) => Box::pin(state::run(args, context)),
-        CliCommand::Publish(args) => Box::pin(publish::run(args, context)),
         CliCommand::Topic(args) => Box::pin(topic::run(args, context)),
-        CliCommand::DeadLetter(args) => Box::pin(dead_letter::run(args, context)),
-        CliCommand::Schema(args) => Box::pin(schema::run(args, context)),
-        CliCommand::Lock(args) => Box::pin(lock::run(args, context)),
-        CliCommand::Elect(args) => Box::pin(lock::elect(args, context)),
-        CliCommand::Group(args) => Box::pin(group::run(args, context)),
-        CliCommand::Workflow(args) => Box::pin(workflow::run(args, context)),
-        CliCommand::Job(args) => Box::pin(job::run(args, context)),
-        CliCommand::Scheduler(args) => Box::pin(scheduler::run(args, context)),
+        CliCommand::Block(command) => command.run(context),
         CliCommand::Metadata(args) => Box::pin(metadata::run(args, context)),
         CliCommand::Stop(args) => Box::pin(stop::run(args, context)),
         CliCommand::Backup(args) => Box::pin(backup::backup(args, context)),
@@ -256,7 +197,6 @@ fn dispatch(subcommand: CliCommand, context: Context) -> Pin<Box<dyn Future<Outp
         CliCommand::List(args) => Box::pin(list::run(args, context)),
         CliCommand::Doctor(args) => Box::pin(doctor::run(args, context)),
         CliCommand::Config(args) => Box::pin(config::run(*args, context)),
-        CliCommand::Flag(args) => Box::pin(flag::run(*args, context)),
         CliCommand::Policy(args) => Box::pin(policy::run(*args, context)),
         CliCommand::K8s(args) => Box::pin(ready(k8s::run(&args))),
         CliCommand::Explain(args) => Box::pin(ready(explain::run(&args))),

@@ -1,27 +1,30 @@
 //! `outrigger policy`: the resiliency policies of a target, in order and with their origins; their state in a running
 //! runtime; and an operator's overrides there.
 
-use super::{
+use clap::Subcommand;
+use outrigger_command::{
     Context, Outcome,
+    failure::{Exit, Failure},
     output::{self, Column, OutputArgs, OutputFormat},
+    running::RunningApp,
     target::TargetArgs,
 };
-use crate::{
-    client::segment,
-    failure::{Exit, Failure},
-    node::{
-        Notice, ineffective,
-        policies::{Policies, PolicyPart},
-        resource_paths, resources,
-    },
-    running::RunningApp,
+use outrigger_node::{
+    Notice, ineffective,
+    policies::{Policies, PolicyPart},
+    resource_paths, resources,
     settings::{Layers, app::AppSettings, flags::Flags},
 };
-use clap::Subcommand;
-use http::Method;
 use outrigger_resources::{
     Body, ComponentBlock, Direction, PolicyKind, Resource, SettingRow, Severity, policy_settings,
     resiliency_schema,
+};
+use outrigger_server::{
+    http::Operation,
+    policies::{
+        http::{GetPolicy, SetPolicy},
+        messages::{BreakerStatus, CacheStatus, FaultsStatus, PolicyStatus},
+    },
 };
 use serde_json::{Value, json};
 use std::{path::Path, process::ExitCode};
@@ -101,14 +104,11 @@ pub(super) async fn run(args: PolicyArgs, context: Context) -> Outcome {
         PolicyCommand::StopFaults(live) => (Some("stop-faults"), live),
         PolicyCommand::ClearCache(live) => (Some("clear-cache"), live),
     };
-    let path = format!("/v1.0-alpha1/policies/{}", segment(&live.target));
-    let (method, path) = match action {
-        None => (Method::GET, path),
-        Some(action) => (Method::POST, format!("{path}/{action}")),
+    let (client, what) = (live.runtime.client(&context)?, format!("the policy of {}", live.target));
+    let reply = match action {
+        None => GetPolicy::call(&client, [&live.target]).send(&what).await?,
+        Some(action) => SetPolicy::call(&client, [&live.target, action]).send(&what).await?,
     };
-    let client = live.runtime.client(&context)?;
-    let reply =
-        client.request_json(method, &path, "", &format!("the policy of {}", live.target)).await?;
     output::rows(live.output.format(), &STATUS_COLUMNS, &status_rows(&reply));
     Ok(ExitCode::SUCCESS)
 }
@@ -148,47 +148,43 @@ const STATUS_COLUMNS: [Column; 4] = [
 ];
 
 /// The state of a policy, one row for each part.
-fn status_rows(reply: &Value) -> Vec<Value> {
+fn status_rows(reply: &PolicyStatus) -> Vec<Value> {
     let mut rows = Vec::new();
     let mut add = |part: &str, operation: &str, state: &str, detail: String| {
         let row =
             json!({ "part": part, "operation": operation, "stands": state, "detail": detail });
         rows.push(row);
     };
-    let breakers = &reply["breakers"];
-    if breakers.is_object() {
-        add("breakers", "", breakers["forced"].as_str().unwrap_or_default(), String::new());
+    if let Some(breakers) = &reply.breakers {
+        add("breakers", "", &breakers.forced, String::new());
+        for BreakerStatus { operation, phase, opened, wait_ms } in &breakers.operations {
+            let wait = if *wait_ms > 0 { format!(", {wait_ms}ms to go") } else { String::new() };
+            add("breaker", operation, phase, format!("opened {opened} times{wait}"));
+        }
     }
-    for one in breakers["operations"].as_array().into_iter().flatten() {
-        let text = |name: &str| one[name].as_str().unwrap_or_default().to_owned();
-        let wait = one["waitMs"].as_u64().unwrap_or_default();
-        let opened = one["opened"].as_u64().unwrap_or_default();
-        let wait = if wait > 0 { format!(", {wait}ms to go") } else { String::new() };
-        add("breaker", &text("operation"), &text("phase"), format!("opened {opened} times{wait}"));
-    }
-    let faults = &reply["faults"];
-    if faults.is_object() {
-        let count = |name: &str| faults[name].as_u64().unwrap_or_default();
-        let active = faults["active"].as_bool().unwrap_or_default();
+    if let Some(FaultsStatus {
+        seconds_left,
+        active,
+        delayed,
+        aborted,
+        dropped,
+        corrupted,
+        slowed,
+    }) = reply.faults
+    {
         let detail = format!(
-            "{}s to go; {} delayed, {} aborted, {} dropped, {} corrupted, {} slowed",
-            count("secondsLeft"),
-            count("delayed"),
-            count("aborted"),
-            count("dropped"),
-            count("corrupted"),
-            count("slowed"),
+            "{seconds_left}s to go; {delayed} delayed, {aborted} aborted, {dropped} dropped, {corrupted} corrupted, {slowed} slowed"
         );
         add("faults", "", if active { "on" } else { "off" }, detail);
     }
-    if let Some(addresses) = reply["cache"]["addresses"].as_u64() {
+    if let Some(CacheStatus { addresses }) = reply.cache {
         add("cache", "", "on", format!("responses for {addresses} addresses"));
     }
     rows
 }
 
 fn explain(args: &PolicyExplainArgs, context: &Context) -> Outcome {
-    let (layers, _) = context.layers(&args.flags)?;
+    let (layers, _) = args.flags.layers_in(context)?;
     let mut app = AppSettings::read(&layers, CALLER, false)?;
     if app.resources.is_empty() {
         // The resources of the running app, else the ones that `run` would read here.
@@ -352,7 +348,7 @@ fn print(format: OutputFormat, rows: &[Value]) {
 #[cfg(test)]
 mod tests {
     use super::{Policies, PolicyPart, call_rows, out_of_scope};
-    use crate::settings::{Layers, app::AppSettings};
+    use outrigger_node::settings::{Layers, app::AppSettings};
     use std::path::Path;
 
     #[test]

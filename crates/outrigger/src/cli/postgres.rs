@@ -1,7 +1,9 @@
 //! Access to a store in PostgreSQL, for `restore` and `doctor`.
 
-use super::Context;
-use crate::failure::{Exit, Failure};
+use outrigger_command::{
+    Context,
+    failure::{Exit, Failure},
+};
 use outrigger_connectors::postgres::Server;
 use outrigger_engine_local::{Local, Options, Restored};
 use outrigger_engine_postgres::{Connect, ImportError, Replication, import};

@@ -1,10 +1,14 @@
 //! Queries each running runtime for its view of the registry, for `list` and `doctor`.
 
-use super::{Context, output::items, target::client_at};
-use crate::running::{Running, RunningApp};
 use futures_util::future::join_all;
-use http::Method;
-use serde_json::Value;
+use outrigger_command::{Context, running::Running, target::client_at};
+use outrigger_server::{
+    http::Operation,
+    registry::{
+        http::GetRegistry,
+        messages::{AppInstance, OtherHost},
+    },
+};
 use std::{
     collections::{BTreeMap, HashMap},
     time::Duration,
@@ -16,39 +20,29 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The merged registry views of all runtimes.
 pub(super) struct RegistryReport {
     /// App instances by process id: as the process reports them, or else as other processes do.
-    pub(super) instances: HashMap<i64, Vec<Value>>,
+    pub(super) instances: HashMap<i64, Vec<AppInstance>>,
     /// The other hosts whose apps are called, by address.
-    pub(super) hosts: BTreeMap<String, Value>,
+    pub(super) hosts: BTreeMap<String, OtherHost>,
 }
 
 pub(super) async fn query_all(running: &[Running], context: &Context) -> RegistryReport {
     let apps = running.iter().filter_map(|runtime| runtime.apps.first());
-    let responses = join_all(apps.map(|app| query(app, "registry", TIMEOUT, context))).await;
-    let mut instances: HashMap<i64, Vec<Value>> = HashMap::new();
+    let clients: Vec<_> = apps.map(|app| client_at(app.address(), TIMEOUT, context)).collect();
+    let responses =
+        join_all(clients.iter().map(|client| GetRegistry::call(client, [""]).send("registry")))
+            .await;
+    // A runtime does not answer if it is stopped, of another release, or requires a token that was not given.
+    let responses: Vec<_> = responses.into_iter().flatten().collect();
+    let mut instances = HashMap::new();
     for own in [false, true] {
         for response in &responses {
-            let mut reported: HashMap<i64, Vec<Value>> = HashMap::new();
-            for instance in items(&response["instances"]).iter().filter(|one| one["own"] == own) {
-                let pid = instance["pid"].as_i64().unwrap_or_default();
-                reported.entry(pid).or_default().push(instance.clone());
+            let mut reported: HashMap<i64, Vec<AppInstance>> = HashMap::new();
+            for instance in response.instances.iter().filter(|one| one.own == own) {
+                reported.entry(instance.pid.into()).or_default().push(instance.clone());
             }
             instances.extend(reported);
         }
     }
-    let hosts = responses.iter().flat_map(|response| items(&response["hosts"]));
-    let by_address = |host: &Value| Some((host["host"].as_str()?.to_owned(), host.clone()));
-    RegistryReport { instances, hosts: hosts.filter_map(by_address).collect() }
-}
-
-/// Queries one runtime. Returns null if it is stopped, of another release, or requires a token that was not given.
-pub(super) async fn query(
-    app: &RunningApp,
-    what: &str,
-    timeout: Duration,
-    context: &Context,
-) -> Value {
-    client_at(app.address(), timeout, context)
-        .request_json(Method::GET, &format!("/v1.0-alpha1/{what}"), "", "")
-        .await
-        .unwrap_or_default()
+    let hosts = responses.into_iter().filter_map(|response| response.hosts).flatten();
+    RegistryReport { instances, hosts: hosts.map(|host| (host.host.clone(), host)).collect() }
 }

@@ -1,16 +1,16 @@
 //! `outrigger run`: an app, or all apps of a run file, with the runtime beside them in this one process.
 
-use super::{
-    Context, Outcome, ProgramName, output,
-    sidecar::{log_settings, serve},
-};
-use crate::{
+use super::sidecar::{log_settings, serve};
+use crate::{launch, lifecycle::RunOptions};
+use outrigger_command::{
+    Context, Outcome, ProgramName,
     dapr_output::{self, Mark},
     failure::{Exit, Failure},
-    launch,
-    lifecycle::RunOptions,
+    output,
+};
+use outrigger_node::{
+    Notice,
     logging::{LineFormat, Sink},
-    node::Notice,
     ports::WhenTaken,
     settings::flags::Flags,
 };
@@ -40,7 +40,7 @@ pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
                 "`outrigger run --help` lists the flags; the app's command line comes after `--`",
             ));
     }
-    let (mut layers, _) = context.layers(&args.flags)?;
+    let (mut layers, _) = args.flags.layers_in(&context)?;
     let as_dapr = context.name == ProgramName::Dapr;
     let launch = match &args.run_file {
         Some(path) => {

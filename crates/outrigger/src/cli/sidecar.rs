@@ -1,14 +1,16 @@
 //! `outrigger sidecar`: the runtime alone. Its flags, log lines and behaviour are those of `daprd`.
 
-use super::{Context, Outcome, ProgramName, output};
 use crate::{
     launch::{self, Launch},
     lifecycle::{self, RunOptions},
+};
+use outrigger_command::{Context, Outcome, ProgramName, output};
+use outrigger_kernel::TokioWorld;
+use outrigger_node::{
     logging::{self, LineFormat, LogSettings, Sink},
     ports::WhenTaken,
     settings::{Layers, flags::Flags},
 };
-use outrigger_kernel::TokioWorld;
 use std::{process::ExitCode, sync::Arc};
 
 /// Run the runtime alone, next to an app that is started elsewhere.
@@ -33,7 +35,7 @@ pub(super) async fn run(args: SidecarArgs, context: Context) -> Outcome {
         output::line(&format!("{}{version}", if args.build_info { "Version: " } else { "" }));
         return Ok(ExitCode::SUCCESS);
     }
-    let (mut layers, _) = context.layers(&args.flags)?;
+    let (mut layers, _) = args.flags.layers_in(&context)?;
     if context.name == ProgramName::Daprd {
         layers.as_daprd();
     }

@@ -1,22 +1,21 @@
 //! `outrigger stop`: ask runtimes to drain and end, or one app of several.
 
-use super::{
-    Context, Outcome, ProgramName, output,
-    target::{PortArgs, find, seconds},
-};
-use crate::{
-    dapr_output::{self, Mark},
-    failure::{Exit, Failure},
-    running::{self, Running, RunningApp},
-    stop_request, topic_tail,
-};
-use http::Method;
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
+use outrigger_command::{
+    Context, Outcome, ProgramName,
+    dapr_output::{self, Mark},
+    failure::{Exit, Failure},
+    output,
+    running::{self, Running, RunningApp},
+    target::{PortArgs, find, seconds},
+};
 use outrigger_kernel::{Deadline, World, within};
+use outrigger_node::{stop_request, topic_tail};
 use outrigger_resources::run_file;
+use outrigger_server::{http::Operation, metadata::http::Shutdown};
 use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
 
 /// Stop running apps.
@@ -146,9 +145,7 @@ async fn stop_apps(
         for app in target.apps.iter().filter(|app| app.app_id == id) {
             let port = PortArgs { http_port: Some(app.http_port), timeout, sockets: None };
             let client = port.client(None, context)?;
-            client
-                .request_json(Method::POST, "/v1.0/shutdown", "", &format!("stopping {id}"))
-                .await?;
+            Shutdown::call(&client, []).send(&format!("stopping {id}")).await?;
         }
     }
     Ok(())

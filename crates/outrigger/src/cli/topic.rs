@@ -1,22 +1,21 @@
-//! `outrigger topic`: lists topics, shows the state of consumer groups and moves their cursors; `tail` prints stored and
-//! new events.
+//! `outrigger topic`: the subcommands of the block of events, and `tail`, which prints stored and new events that it gets
+//! from the node.
 
-use super::{
+use outrigger_command::{
     Context, Outcome,
-    output::{self, Column, OutputArgs, OutputFormat},
-    target::{self, TargetArgs, find, without_from_alias},
-};
-use crate::{
-    client::segment,
     failure::{Exit, Failure},
-    node::peers::connect,
+    output::{self, OutputArgs, OutputFormat},
     running::{self, Running, RunningApp},
+    target::{self, TargetArgs, find},
+};
+use outrigger_events::command::topic::AdminCommand;
+use outrigger_kernel::{Deadline, within};
+use outrigger_node::{
+    peers::connect,
     topic_tail::{self, PROTOCOL, TailRequest},
 };
-use http::Method;
-use outrigger_kernel::{Deadline, within};
 use outrigger_resources::json::Json;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::{io, process::ExitCode};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
@@ -29,46 +28,8 @@ pub(super) struct TopicArgs {
 
 #[derive(Clone, Debug, clap::Subcommand)]
 enum TopicCommand {
-    /// Print the topics of a broker.
-    List {
-        /// The broker.
-        pubsub: String,
-        #[command(flatten)]
-        target: TargetArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
-    /// Print the state of a topic and its groups.
-    Show {
-        /// The broker.
-        pubsub: String,
-        /// The topic.
-        topic: String,
-        #[command(flatten)]
-        target: TargetArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
-    /// Move a group to another position, while its consumers run.
-    #[command(mut_arg("app_id", without_from_alias))]
-    Replay {
-        /// The broker.
-        pubsub: String,
-        /// The topic.
-        topic: String,
-        /// The group.
-        group: String,
-        #[command(flatten)]
-        position: Position,
-        #[command(flatten)]
-        target: TargetArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
-    /// Pause deliveries to a group until it is resumed.
-    Pause(ConsumerGroupArgs),
-    /// Resume a paused group.
-    Resume(ConsumerGroupArgs),
+    #[command(flatten)]
+    Admin(AdminCommand),
     /// Print events, one per line: stored ones and new ones. Consumes none.
     Tail {
         /// The broker.
@@ -85,103 +46,13 @@ enum TopicCommand {
     },
 }
 
-/// A group of a topic.
-#[derive(Clone, Debug, clap::Args)]
-struct ConsumerGroupArgs {
-    /// The broker.
-    pubsub: String,
-    /// The topic.
-    topic: String,
-    /// The group.
-    group: String,
-    #[command(flatten)]
-    target: TargetArgs,
-    #[command(flatten)]
-    output: OutputArgs,
-}
-
-/// The position that a group continues from.
-#[derive(Clone, Debug, clap::Args)]
-#[group(required = true, multiple = false)]
-struct Position {
-    /// At the earliest event that is stored.
-    #[arg(long)]
-    start: bool,
-    /// After the last event: the backlog is skipped.
-    #[arg(long)]
-    end: bool,
-    /// At the event with this number, counted from 0.
-    #[arg(long, value_name = "NUMBER")]
-    offset: Option<u64>,
-    /// At the first event published since then: a time, or how long ago.
-    #[arg(long, value_name = "TIME")]
-    from: Option<String>,
-    /// At the event with this id.
-    #[arg(long, value_name = "ID")]
-    event: Option<String>,
-}
-
-const TOPICS: [Column; 6] = [
-    Column("TOPIC", "topic"),
-    Column("STORED", "stored"),
-    Column("PUBLISHED", "published"),
-    Column("GROUPS", "groups"),
-    Column("LAG", "lag"),
-    Column("FAILED", "failed"),
-];
-
-fn path(pubsub: &str, topic: &str) -> String {
-    format!("/v1.0-alpha1/topics/{}/{}", segment(pubsub), segment(topic))
-}
-
 pub(super) async fn run(args: TopicArgs, context: Context) -> Outcome {
     match args.subcommand {
-        TopicCommand::List { pubsub, target, output } => {
-            let request = format!("/v1.0-alpha1/topics/{}", segment(&pubsub));
-            let reply =
-                target.client(&context)?.request_json(Method::GET, &request, "", "topics").await?;
-            output::rows(output.format(), &TOPICS, output::items(&reply["topics"]));
-        }
-        TopicCommand::Show { pubsub, topic, target, output } => {
-            let (client, what) = (target.client(&context)?, format!("topic {topic}"));
-            let reply = client.request_json(Method::GET, &path(&pubsub, &topic), "", &what).await?;
-            output::detail(output.format(), "topic", &reply);
-        }
-        TopicCommand::Replay { pubsub, topic, group, position, target, output } => {
-            let Position { start, end, offset, from, event } = position;
-            let word = if start { Some("start") } else { end.then_some("end") };
-            let request = json!({ "group": group, "place": word, "offset": offset, "time": from, "event": event });
-            let (client, request) = (target.client(&context)?, request.to_string());
-            let path = format!("{}/replay", path(&pubsub, &topic));
-            let reply = client
-                .request_json(Method::POST, &path, request, &format!("group {group}"))
-                .await?;
-            let (offset, events) = (&reply["offset"], &reply["events"]);
-            let text = format!("{group} resumes at offset {offset}, with {events} events to come");
-            output::done(output.format(), &text, "group", &reply);
-        }
-        TopicCommand::Pause(args) => pause(args, "pause", "is paused", &context).await?,
-        TopicCommand::Resume(args) => pause(args, "resume", "goes on", &context).await?,
+        TopicCommand::Admin(command) => command.run(context).await,
         TopicCommand::Tail { pubsub, topic, count, target, output } => {
-            return tail((pubsub, topic), count, target, output, context).await;
+            tail((pubsub, topic), count, target, output, context).await
         }
     }
-    Ok(ExitCode::SUCCESS)
-}
-
-async fn pause(
-    args: ConsumerGroupArgs,
-    action: &str,
-    done: &str,
-    context: &Context,
-) -> Result<(), Failure> {
-    let ConsumerGroupArgs { pubsub, topic, group, target, output } = args;
-    let (client, request) = (target.client(context)?, json!({ "group": group }).to_string());
-    let path = format!("{}/{action}", path(&pubsub, &topic));
-    let reply =
-        client.request_json(Method::POST, &path, request, &format!("group {group}")).await?;
-    output::done(output.format(), &format!("{group} {done}"), "group", &reply);
-    Ok(())
 }
 
 /// The running app that `args` select, as [`TargetArgs::client`] does, and its runtime.

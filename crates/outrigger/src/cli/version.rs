@@ -1,6 +1,6 @@
 //! `outrigger version`.
 
-use super::{
+use outrigger_command::{
     Outcome,
     output::{self, OutputArgs, OutputFormat},
 };

@@ -20,10 +20,10 @@ mod web;
 
 pub(crate) use services::run as service;
 
-use crate::lifecycle::signals::Signals;
 use anyhow::{Context, Result};
 use audit::AuditReport;
 use load::Load;
+use outrigger_command::signals::Signals;
 use outrigger_kernel::World;
 use runtime::ChildRuntime;
 use screen::{Key, Screen};

@@ -1,8 +1,8 @@
 //! The runtime that the demo kills and restarts: a child process running `outrigger run -f` over the demo's own folder.
 
 use super::services;
-use crate::{client::Client, supervise::SHIM};
 use anyhow::{Context, Result, bail};
+use outrigger_command::{client::Client, supervise::SHIM};
 use outrigger_kernel::World;
 use std::{
     fmt::Write as _,

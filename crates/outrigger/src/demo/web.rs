@@ -3,13 +3,13 @@
 //! The services use nothing of Outrigger but its HTTP API, as a service in any other language would.
 
 use super::services::Service;
-use crate::client::Client;
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::rt::TokioIo;
+use outrigger_command::client::Client;
 use outrigger_kernel::World;
 use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};

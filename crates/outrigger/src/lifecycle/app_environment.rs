@@ -1,14 +1,16 @@
 //! The environment variables that an app is started with, and where its output goes.
 
 use super::RunOptions;
-use crate::{
+use crate::launch::{AppLaunch, Launch};
+use outrigger_command::{
     failure::{Exit, Failure},
-    launch::{AppLaunch, Launch},
-    logging::{Sink, coloured},
-    node::Sidecar,
     supervise::{Command, LogForwarder, Prefix},
 };
 use outrigger_kernel::World;
+use outrigger_node::{
+    Sidecar,
+    logging::{Sink, coloured},
+};
 use outrigger_resources::run_file::LogDestination;
 use std::{fs::File, sync::Arc};
 

@@ -1,10 +1,11 @@
 //! The startup banner of `run`: where things are and what to do next.
 
 use super::RunOptions;
-use crate::{
-    dapr_output::{Mark, print},
-    launch::Launch,
-    node::{FolderRole, Node, Ports, Sidecar, cluster::ClusterFile},
+use crate::launch::Launch;
+use outrigger_command::dapr_output::{Mark, print};
+use outrigger_node::{
+    FolderRole, Node, Ports, Sidecar,
+    cluster::ClusterFile,
     settings::{data_dir, node::DataLocation},
 };
 use std::{fmt::Write, io::Write as _, sync::Arc, time::Duration};

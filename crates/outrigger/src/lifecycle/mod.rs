@@ -10,30 +10,30 @@
 //! ```
 //!
 //! The shutdown order matters: an app keeps its runtime until the app has exited, so that it can still save its work.
-//! The steps are implemented in [`crate::node`].
+//! The steps are implemented in [`outrigger_node`].
 
 mod app_environment;
 mod banner;
 mod processes;
-pub(crate) mod signals;
 
-use crate::{
+use crate::launch::Launch;
+use outrigger_command::{
+    Environment,
     client::Client,
     dapr_output::{self, Mark},
     failure::{Exit, Failure},
-    launch::Launch,
-    logging::NOTICE,
-    node::{Node, Ports, Sidecar, socket_name},
-    ports::WhenTaken,
     procfs,
-    running::{self, Announcement, Running, RunningApp},
-    settings::{Environment, node::DataLocation},
-    supervise, topic_tail,
+    running::{self, Announcement, Running, RunningApp, socket_name},
+    signals::{SignalRequest, Signals},
+    supervise,
 };
-use outrigger_api::Shutdown;
 use outrigger_kernel::{Deadline, Mono, TokioWorld, World, within};
+use outrigger_node::{
+    Node, Ports, Sidecar, logging::NOTICE, ports::WhenTaken, settings::node::DataLocation,
+    topic_tail,
+};
+use outrigger_server::Shutdown;
 use processes::{ProcessEvent, Processes};
-use signals::{SignalRequest, Signals};
 use std::{future::pending, process::ExitCode, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 

@@ -4,17 +4,16 @@ use super::{
     RunOptions,
     app_environment::{log, prefix, with_environment},
 };
-use crate::{
+use crate::launch::Launch;
+use futures_util::future::join_all;
+use outrigger_command::{
     dapr_output::{self, Mark},
     failure::Failure,
-    launch::Launch,
-    logging::NOTICE,
-    node::{Node, Sidecar},
     running::RunningApp,
     supervise::{AppPort, Command, ExitInfo, LogForwarder, Process, wait_for_port},
 };
-use futures_util::future::join_all;
 use outrigger_kernel::{TokioWorld, World};
+use outrigger_node::{Node, Sidecar, logging::NOTICE, settings::catalogue::withheld_variables};
 use std::{
     pin::pin,
     sync::{
@@ -126,7 +125,12 @@ impl Processes {
             };
             let log = log(app, prefix(index, width, launch, options), &**world)?;
             let command = with_environment(command, app, sidecar);
-            let process = Process::start(&command, Arc::clone(&log), Arc::clone(world) as _)?;
+            let process = Process::start(
+                &command,
+                &withheld_variables(),
+                Arc::clone(&log),
+                Arc::clone(world) as _,
+            )?;
             slot.pid.store(process.pid(), Ordering::Release);
             describe(sidecar, &command.line, process.pid());
             started += 1;
@@ -294,7 +298,7 @@ impl Supervisor {
             }
             *pause = (*pause * 2).min(RESTART_MAX);
             let (log, world) = (Arc::clone(&self.log), Arc::clone(&self.world) as _);
-            match Process::start(&self.command, log, world) {
+            match Process::start(&self.command, &withheld_variables(), log, world) {
                 Ok(process) => return Some(process),
                 Err(failure) => tracing::error!(target: NOTICE, "{failure}"),
             }

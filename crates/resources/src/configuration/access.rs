@@ -8,6 +8,8 @@ pub struct ApiAccess {
     pub allowed: Option<Vec<ApiRule>>,
     /// `denied`.
     pub denied: Option<Vec<ApiRule>>,
+    /// The parts of the API that the lists may name. Without any, names are not checked.
+    pub names: Vec<&'static str>,
 }
 
 impl ApiAccess {
@@ -131,6 +133,7 @@ mod tests {
             protocol: ApiProtocol::Http,
         };
         let access = ApiAccess {
+            names: Vec::new(),
             allowed: Some(vec![rule("state"), rule("invoke")]),
             denied: Some(vec![rule("invoke")]),
         };

@@ -11,7 +11,6 @@ mod telemetry;
 pub use access::{
     AccessControl, Action, ApiAccess, ApiProtocol, ApiRule, AppPolicy, Operation, SecretScope,
 };
-pub use read::API_NAMES;
 pub use telemetry::{Metrics, Otel, OtelProtocol, Tracing};
 
 use crate::{issue::Origin, value::Head};

@@ -16,36 +16,6 @@ use std::collections::BTreeSet;
 
 const ACTIONS: [(&str, Action); 2] = [("allow", Action::Allow), ("deny", Action::Deny)];
 
-/// The parts of the API that can be allowed or denied.
-pub const API_NAMES: [&str; 26] = [
-    "actors",
-    "asyncapi",
-    "bindings",
-    "configuration",
-    "conversation",
-    "crypto",
-    "dead-letters",
-    "flags",
-    "groups",
-    "healthz",
-    "invoke",
-    "jobs",
-    "lock",
-    "metadata",
-    "policies",
-    "publish",
-    "registry",
-    "schema-registry",
-    "secrets",
-    "shutdown",
-    "state",
-    "subscribe",
-    "subtlecrypto",
-    "topics",
-    "unlock",
-    "workflows",
-];
-
 const API_VERSIONS: [&str; 4] = ["v1", "v1alpha1", "v1alpha2", "v1beta1"];
 
 impl Configuration {
@@ -65,8 +35,8 @@ impl Configuration {
             features.map(|all| all.into_iter().map(|f| read_feature(report, f)).collect());
         set(&mut self.features, features);
         section(report, spec, "api", |report, api| {
-            set(&mut self.api.allowed, read_api_rules(report, api, "allowed"));
-            set(&mut self.api.denied, read_api_rules(report, api, "denied"));
+            set(&mut self.api.allowed, read_api_rules(report, api, &self.api.names, "allowed"));
+            set(&mut self.api.denied, read_api_rules(report, api, &self.api.names, "denied"));
         });
         section(report, spec, "secrets", |report, secrets| {
             set(&mut self.secret_scopes, read_secret_scopes(report, secrets));
@@ -176,22 +146,33 @@ fn read_feature(report: &mut Report, mut fields: Fields<'_>) -> Feature {
 fn read_api_rules(
     report: &mut Report,
     fields: &mut Fields<'_>,
+    known: &[&'static str],
     name: &'static str,
 ) -> Option<Vec<ApiRule>> {
     let entries = fields.objects(report, name)?;
     // A wrong name in the deny list would leave open what it was meant to close.
     let unknown = if name == "denied" { Severity::Error } else { Severity::Warning };
-    Some(entries.into_iter().flat_map(|entry| read_api_rule(report, entry, unknown)).collect())
+    Some(
+        entries
+            .into_iter()
+            .flat_map(|entry| read_api_rule(report, entry, known, unknown))
+            .collect(),
+    )
 }
 
-/// Reads an entry; `unknown` is the severity of a name that no part of the API has.
-fn read_api_rule(report: &mut Report, mut fields: Fields<'_>, unknown: Severity) -> Vec<ApiRule> {
+/// Reads an entry; `unknown` is the severity of a name that is not `known`.
+fn read_api_rule(
+    report: &mut Report,
+    mut fields: Fields<'_>,
+    known: &[&'static str],
+    unknown: Severity,
+) -> Vec<ApiRule> {
     let name = fields.required(report, "name");
-    if !name.is_empty() && !API_NAMES.contains(&name.as_str()) {
+    if !name.is_empty() && !known.is_empty() && !known.contains(&name.as_str()) {
         let origin = report.origin(fields.position_of("name"));
         let message = format!("there is no part of the API called \"{name}\"");
         let issue = Issue::new(unknown, codes::BAD_VALUE, origin, message);
-        report.push(issue.did_you_mean(nearest(&name, API_NAMES)));
+        report.push(issue.did_you_mean(nearest(&name, known.iter().copied())));
     }
     let version = read_api_version(report, &mut fields);
     let protocols = [("http", ApiProtocol::Http), ("grpc", ApiProtocol::Grpc)];

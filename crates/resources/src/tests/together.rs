@@ -142,7 +142,7 @@ fn configurations_and_run_files_from_disk() {
         ],
     );
     let paths = ["1.yaml", "2.yaml"].map(|name| folder.0.join(name));
-    let (read, issues) = load_configuration(&paths, &|_| None);
+    let (read, issues) = load_configuration(&paths, &|_| None, Vec::new());
     assert_eq!((read.tracing.sampling_rate, issues), (Some(0.0), Vec::new()));
     let (run_file, issues) = run_file::load(&folder.0);
     assert_eq!(issues, []);
@@ -182,4 +182,20 @@ fn a_scope_that_nearly_names_the_app_gets_a_warning() {
     for scopes in ["[]", "[shop]", "[Shop, shop]", "[shop-eu]", "[pay]"] {
         assert!(!warns(scopes), "{scopes}");
     }
+}
+
+#[test]
+fn an_unknown_part_of_the_api_is_an_error_only_where_it_would_stay_open() {
+    let read = |list: &str| {
+        let mut configuration = crate::Configuration::default();
+        configuration.api.names = vec!["state", "publish"];
+        let source = format!(
+            "apiVersion: dapr.io/v1alpha1\nkind: Configuration\nmetadata: {{name: c}}\nspec:\n  api:\n    {list}: [{{name: states, version: v1}}, {{name: publish, version: v1}}]\n"
+        );
+        let issues = configuration.read_file("c.yaml".as_ref(), source.as_bytes(), &|_| None);
+        issues.into_iter().map(|issue| (issue.severity, issue.remedy)).collect::<Vec<_>>()
+    };
+    let hint = "Did you mean state?".to_owned();
+    assert_eq!(read("denied"), [(crate::Severity::Error, hint.clone())]);
+    assert_eq!(read("allowed"), [(crate::Severity::Warning, hint)]);
 }

@@ -52,6 +52,6 @@ mod workflows_end;
 
 // The worker from the workflow engine's own tests, which expects these names at the crate root.
 #[cfg(test)]
-#[path = "../../../workflow/src/tests/fake_worker.rs"]
+#[path = "../../../blocks/workflow/src/tests/fake_worker.rs"]
 mod fake_worker;
 use outrigger_workflow::{TurnRequest, WORKER_CONCURRENCY, Work, Workflows};

@@ -1,13 +1,13 @@
 //! Collects the status of all nodes of a cluster and diagnoses problems, for `cluster status` and `doctor`.
 
-use crate::{
-    cli::Context,
-    node::cluster::{ClusterFile, is_listed_at, status_of},
-    settings::cluster::address,
-};
 use futures_util::future::join_all;
+use outrigger_command::Context;
 use outrigger_engine_raft::{Health, Member, NodeStatus};
 use outrigger_kernel::World;
+use outrigger_node::{
+    cluster::{ClusterFile, is_listed_at, status_of},
+    settings::cluster::address,
+};
 use serde_json::{Value, json};
 use std::io;
 

@@ -1,10 +1,8 @@
 //! The `dapr.io/*` annotations of a pod, and the flags that they stand for.
 
 use super::invalid;
-use crate::{
-    failure::Failure,
-    settings::{Layers, Origin, catalogue::ValueType, row},
-};
+use outrigger_command::failure::Failure;
+use outrigger_node::settings::{Layers, Origin, catalogue::ValueType, row};
 use outrigger_resources::spellings;
 use serde_json::Value;
 use std::{collections::BTreeMap, fmt::Display};

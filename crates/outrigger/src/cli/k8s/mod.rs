@@ -3,9 +3,12 @@
 mod annotations;
 mod sidecar;
 
-use super::{Outcome, output};
-use crate::failure::{Exit, Failure};
 use annotations::Annotations;
+use outrigger_command::{
+    Outcome,
+    failure::{Exit, Failure},
+    output,
+};
 use outrigger_resources::{Severity, manifests};
 use serde_json::Value;
 use std::{fs::File, io, path::PathBuf, process::ExitCode};

@@ -1,10 +1,8 @@
 //! The sidecar's container and volumes. The chart in `deploy/helm` has the same; a test compares them.
 
 use super::{InjectArgs, annotations::Annotations, invalid};
-use crate::{
-    failure::Failure,
-    settings::{Layers, app::AppSettings},
-};
+use outrigger_command::failure::Failure;
+use outrigger_node::settings::{Layers, app::AppSettings};
 use outrigger_resources::spellings;
 use serde_json::{Value, json};
 use std::collections::HashSet;

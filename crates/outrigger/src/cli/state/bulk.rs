@@ -1,17 +1,20 @@
 //! What the commands share that write many entries of a store while apps use it.
 
-use crate::{
-    cli::{Context, backup::GRACE},
+use crate::{cli::backup::GRACE, launch};
+use outrigger_command::{
+    Context,
     failure::{Exit, Failure},
-    launch,
-    node::{Node, state_stores::OpenStateStore},
+};
+use outrigger_kernel::{Deadline, World};
+use outrigger_node::{
+    Node,
     settings::{
         app::AppSettings,
         flags::Flags,
         node::{ComponentsMode, NodeSettings},
     },
+    state_stores::OpenStateStore,
 };
-use outrigger_kernel::{Deadline, World};
 use outrigger_state::{ApplyError, Change, Concurrency, Item, Listed, Set, Ttl};
 use std::{sync::Arc, time::Duration};
 
@@ -30,7 +33,7 @@ pub(super) async fn with_node<T>(
     context: Context,
     work: impl AsyncFnOnce(&Node, &AppSettings) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let (layers, _) = context.layers(flags)?;
+    let (layers, _) = flags.layers_in(&context)?;
     let launch = launch::one_app(&layers, &context.environment, &[])?;
     // An unreachable external system must not be replaced by the embedded store.
     let settings = NodeSettings::read(&layers, &context.environment, ComponentsMode::Real)?;

@@ -5,19 +5,15 @@
 //! compared again. Values are decrypted with the keys of the source, and encrypted with those of the target.
 
 use super::bulk::{ATTEMPTS_MAX, PAGE, PROGRESS_EVERY, decrypt, failed, rewrite, with_node, write};
-use crate::{
-    cli::{
-        Context, Outcome,
-        output::{self, OutputArgs},
-    },
+use outrigger_command::{
+    Context, Outcome,
     failure::{Exit, Failure},
-    node::state_stores::OpenStateStore,
-    settings::flags::Flags,
+    output::{self, OutputArgs},
 };
-use outrigger_api::OutboxPublisher;
 use outrigger_kernel::{TokioWorld, World};
+use outrigger_node::{settings::flags::Flags, state_stores::OpenStateStore};
 use outrigger_resources::json::Json;
-use outrigger_state::{Item, Listed};
+use outrigger_state::{Item, Listed, api::OutboxPublisher};
 use serde_json::json;
 use std::{process::ExitCode, sync::Arc};
 

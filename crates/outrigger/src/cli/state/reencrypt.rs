@@ -3,19 +3,15 @@
 //! Each write is conditional on the etag that was read with the value, so no change or deletion of an app is undone.
 
 use super::bulk::{ATTEMPTS_MAX, PAGE, PROGRESS_EVERY, decrypt, failed, rewrite, with_node, write};
-use crate::{
-    cli::{
-        Context, Outcome,
-        output::{self, OutputArgs},
-    },
-    failure::{Exit, Failure},
-    node::state_stores::OpenStateStore,
-    settings::flags::Flags,
-};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use outrigger_api::OutboxPublisher;
+use outrigger_command::{
+    Context, Outcome,
+    failure::{Exit, Failure},
+    output::{self, OutputArgs},
+};
 use outrigger_kernel::World;
-use outrigger_state::{Encryption, Listed};
+use outrigger_node::{settings::flags::Flags, state_stores::OpenStateStore};
+use outrigger_state::{Encryption, Listed, api::OutboxPublisher};
 use serde_json::json;
 use std::{process::ExitCode, sync::Arc};
 

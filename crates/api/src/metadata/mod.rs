@@ -1,9 +1,0 @@
-//! Metadata API (runtime information and the app's own attributes) and shutdown API, over HTTP and gRPC.
-
-mod grpc;
-mod http;
-mod operation;
-
-pub(crate) use grpc::RPCS;
-pub(crate) use http::ROUTES;
-pub use operation::AppMetadata;

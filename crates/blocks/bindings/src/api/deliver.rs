@@ -1,0 +1,338 @@
+//! Delivers one event of an input binding to the app, and carries out the actions in the app's response.
+//!
+//! | app protocol | subscription check | delivery | success |
+//! |---|---|---|---|
+//! | HTTP | `OPTIONS` of the route: 2xx or 405 means subscribed | `POST` to the route, metadata as headers | 2xx |
+//! | gRPC | `ListInputBindings` | `OnBindingEvent` | status OK |
+//!
+//! The response may name a state store with items to save, and output bindings with data to send. A failure of these
+//! actions is logged; the event still counts as handled.
+
+use super::operation::{BindingComponent, invoke};
+use crate::{Event, IsWanted, Request as Outgoing, metrics};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header::CONTENT_TYPE};
+use outrigger_calls::{AppChannel, CallError, body};
+use outrigger_events::api::attach;
+use outrigger_kernel::{Deadline, within};
+use outrigger_proto::{
+    common::v1::StateItem,
+    runtime::v1::{
+        self as pb, app_callback_client::AppCallbackClient,
+        binding_event_response::BindingEventConcurrency,
+    },
+};
+use outrigger_resilience::Class;
+use outrigger_resources::spellings::url;
+use outrigger_server::{
+    Host,
+    calls::{
+        app_grpc::{AppService, call_error},
+        presence::Presence,
+    },
+    errors::Fault,
+    http::json::any_case,
+    metrics::{Served, policies::Direction},
+    names,
+    trace::{FinishedSpan, SpanKind, SpanStatus, Started, Trace, add_binary},
+};
+use outrigger_state::api::{save_items, save_json};
+use outrigger_work::{Away, Caller, NoAnswer};
+use serde_json::value::RawValue;
+use std::{sync::Arc, time::Duration};
+use tokio_util::task::TaskTracker;
+use tonic::{Code, metadata::MetadataMap};
+
+/// The timeout for asking the app whether it subscribes to a binding.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The route label in metrics, instead of the app's own paths.
+const ROUTE: &str = "binding";
+
+/// Whether the app subscribes to the events of `component`. Fails with the reason if the app does not say.
+pub(super) async fn subscribes(host: &Host, component: &BindingComponent) -> Result<bool, String> {
+    if component.input.as_ref().is_some_and(|input| input.source.publishes()) {
+        return Ok(true);
+    }
+    let (Some(channel), Some(input)) = (&host.app, &component.input) else { return Ok(false) };
+    if input.is_wanted {
+        return Ok(true);
+    }
+    let due = Deadline::after(&*host.world, PROBE_TIMEOUT);
+    if channel.target().protocol.is_grpc() {
+        let mut client = AppCallbackClient::new(AppService::new(channel, due));
+        let response = within(&*host.world, due, client.list_input_bindings(())).await;
+        return match response.map_err(|elapsed| elapsed.to_string())? {
+            Ok(list) => Ok(list.into_inner().bindings.iter().any(|name| **name == *component.name)),
+            Err(status) if status.code() == Code::Unimplemented => Ok(false),
+            Err(status) => Err(status.to_string()),
+        };
+    }
+    let request = Request::builder().method(Method::OPTIONS).uri(path(&input.route));
+    let request = request.header(CONTENT_TYPE, names::JSON).body(body::empty());
+    let response = channel.probe(request.map_err(|error| error.to_string())?, due);
+    let status = response.await.map_err(|error| error.to_string())?.status();
+    match status {
+        StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED => Ok(false),
+        _ if status.is_success() || status == StatusCode::METHOD_NOT_ALLOWED => Ok(true),
+        _ => Err(format!("the app answered OPTIONS with {status}")),
+    }
+}
+
+/// Why the app has not handled an event, with the reason.
+pub(super) enum Unhandled {
+    /// It has not received the event, and was not waited for.
+    Away(String),
+    Failed(String),
+}
+
+/// Delivers `event` to the app, and returns its response. An app that is away is waited for, unless the source
+/// keeps the event in its care with `is_wanted`.
+pub(super) async fn deliver(
+    host: &Arc<Host>,
+    component: &BindingComponent,
+    event: Event,
+    (presence, requests): (&Presence, &TaskTracker),
+    is_wanted: Option<IsWanted<'_>>,
+) -> Result<Option<Bytes>, Unhandled> {
+    let (Some(channel), Some(input)) = (&host.app, &component.input) else {
+        return Err(Unhandled::Failed("the app has no port".to_owned()));
+    };
+    let (world, name) = (&*host.world, &component.name);
+    let (started, entry) = (Started::now(world), |name: &str| event.metadata.get(name));
+    let parent = (entry(names::TRACEPARENT), entry(names::TRACESTATE));
+    let (parent, state) = (parent.0.map(String::as_str), parent.1.map(String::as_str));
+    let trace = Trace::from_event(world, parent, state, host.settings.sampling_rate.get());
+    let mut headers = HeaderMap::new();
+    attach(&mut headers, &event.metadata);
+    trace.write(&mut headers, host.telemetry.exports());
+    let (route, event, headers) = (&*input.route, &event, &headers);
+    let call = BindingCall { host, channel, presence, name, route, event, headers };
+    let deadline = Deadline::after(world, host.settings.call_timeout);
+    let (policy, state) = input.inbound.watched(Direction::Inbound, host, ("Binding", name));
+    let caller = Caller { world, policy, state: &state, leaving: &presence.leaving };
+    let (waits, is_wanted) = (is_wanted.is_none(), is_wanted.unwrap_or(&|| true));
+    let attempt = |due| requests.track_future(call.send(due, is_wanted));
+    let response = caller.call_waiting(waits, deadline, class, attempt).await;
+    let response = match response {
+        Err(NoAnswer::Away(reason)) if !waits => return Err(Unhandled::Away(reason)),
+        Err(open @ NoAnswer::Open(_)) if !waits && presence.leaving.is_cancelled() => {
+            return Err(Unhandled::Away(open.to_string()));
+        }
+        response => response.map_err(|missing| missing.to_string()),
+    };
+    let response = response.and_then(|response| response.map_err(|failure| failure.1));
+    metrics::input_binding_called(&host.metrics, name, response.is_ok(), started.elapsed(world));
+    if trace.context.sampled {
+        let failure = response.as_ref().err().cloned();
+        host.telemetry.span(FinishedSpan {
+            name: format!("bindings/{name}").into(),
+            kind: SpanKind::Consumer,
+            app_id: Arc::clone(&host.app_id),
+            context: trace.context,
+            parent: trace.parent,
+            start: started.wall(),
+            duration: started.elapsed(world),
+            attributes: vec![("messaging.destination.name", (&**name).into())],
+            status: failure.map_or(SpanStatus::Unset, SpanStatus::Error),
+            links: Vec::new(),
+        });
+    }
+    let (content, actions) = response.map_err(|reason| {
+        tracing::warn!(binding = %name, reason, "the app did not handle an event of a binding");
+        Unhandled::Failed(reason)
+    })?;
+    if let Some(actions) = actions
+        && let Err(fault) = actions.execute(host, &trace).await
+    {
+        tracing::warn!(binding = %name, reason = %fault, "the actions in the app's response failed");
+    }
+    Ok(Some(content).filter(|content| !content.is_empty()))
+}
+
+/// The path of a route.
+fn path(route: &str) -> String {
+    format!("/{}", url::legal(route.trim_start_matches('/')))
+}
+
+/// Why the app did not handle an event: the failure class for the policy, and a message.
+struct DeliveryFailure(Class, String);
+
+fn class<T>(response: &Result<T, DeliveryFailure>) -> Class {
+    response.as_ref().err().map_or(Class::Success, |failure| failure.0)
+}
+
+type DeliveryResult = Result<(Bytes, Option<ResponseActions>), DeliveryFailure>;
+
+/// The delivery of one event to the app.
+#[derive(Clone, Copy)]
+struct BindingCall<'a> {
+    host: &'a Host,
+    channel: &'a Arc<AppChannel>,
+    presence: &'a Presence,
+    name: &'a str,
+    route: &'a str,
+    event: &'a Event,
+    headers: &'a HeaderMap,
+}
+
+impl BindingCall<'_> {
+    async fn send(self, due: Deadline, is_wanted: IsWanted<'_>) -> Result<DeliveryResult, Away> {
+        let _turn = self.presence.turn(self.channel, due).await?;
+        if !is_wanted() {
+            return Err(Away("the event was withdrawn".to_owned()));
+        }
+        if self.channel.protocol().is_grpc() { self.grpc(due).await } else { self.http(due).await }
+    }
+
+    fn without_response(self, error: &CallError) -> Result<DeliveryResult, Away> {
+        self.presence.check_error(error)?;
+        Ok(Err(DeliveryFailure(Class::Failure, error.to_string())))
+    }
+
+    async fn http(self, due: Deadline) -> Result<DeliveryResult, Away> {
+        let failed = |class, reason: String| Ok(Err(DeliveryFailure(class, reason)));
+        let data = self.event.data.clone();
+        let (world, length) = (&*self.host.world, data.len());
+        let started = Started::now(world);
+        let mut request = match Request::post(path(self.route)).body(body::full(data)) {
+            Ok(request) => request,
+            Err(error) => return failed(Class::Permanent, error.to_string()),
+        };
+        *request.headers_mut() = self.headers.clone();
+        request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(names::JSON));
+        let response = match self.channel.send_admitted(request, due).await {
+            Ok(response) => response,
+            Err(error) => return self.without_response(&error),
+        };
+        let status = response.status();
+        let content = body::collect(response.into_body(), self.host.settings.max_body_bytes).await;
+        let content = match content {
+            Ok(content) => content,
+            Err(error) => return failed(Class::Failure, error.to_string()),
+        };
+        self.host.metrics.app_called(&Served {
+            method: &Method::POST,
+            path: ROUTE,
+            status,
+            request_bytes: u64::try_from(length).ok(),
+            response_bytes: u64::try_from(content.len()).ok(),
+            took: started.elapsed(world),
+        });
+        if !status.is_success() {
+            return failed(Class::Http(status.as_u16()), format!("the app answered {status}"));
+        }
+        let actions = ResponseActions::of_json(&content);
+        Ok(Ok((content, actions)))
+    }
+
+    async fn grpc(self, due: Deadline) -> Result<DeliveryResult, Away> {
+        let (world, event) = (&*self.host.world, self.event);
+        let mut request = tonic::Request::new(pb::BindingEventRequest {
+            name: self.name.to_owned(),
+            data: event.data.clone(),
+            metadata: event.metadata.clone(),
+        });
+        let mut headers = self.headers.clone();
+        add_binary(&mut headers);
+        *request.metadata_mut() = MetadataMap::from_headers(headers);
+        let started = Started::now(world);
+        let limit = self.host.settings.max_body_bytes;
+        let service = AppService::admitted(self.channel, due);
+        let mut client = AppCallbackClient::new(service)
+            .max_decoding_message_size(limit)
+            .max_encoding_message_size(usize::MAX);
+        let response = client.on_binding_event(request).await;
+        let code = response.as_ref().map_or_else(tonic::Status::code, |_| Code::Ok);
+        let method = "/dapr.proto.runtime.v1.AppCallback/OnBindingEvent";
+        self.host.metrics.grpc_called(method, code, started.elapsed(world));
+        let status = match response {
+            Ok(response) => return Ok(Ok(ResponseActions::of_grpc(response.into_inner()))),
+            Err(status) => status,
+        };
+        if let Some(error) = call_error(&status) {
+            return self.without_response(error);
+        }
+        let reason = format!("the app answered {code:?}: {}", status.message());
+        let code = u16::try_from(i32::from(code)).unwrap_or_default();
+        Ok(Err(DeliveryFailure(Class::Grpc(code), reason)))
+    }
+}
+
+any_case! {
+    /// The response of an HTTP app that requests actions.
+    AppResponse<'a> {
+        store: String = "storeName",
+        /// In the format of `POST state/{store}`.
+        state: &'a RawValue = "state",
+        to: Vec<String> = "to",
+        content: &'a RawValue = "data",
+        concurrency: String = "concurrency",
+    }
+}
+
+/// The state items to save, in the app's wire format.
+enum StateItems {
+    Json(Bytes),
+    Grpc(Vec<StateItem>),
+}
+
+/// The actions in an app's response.
+struct ResponseActions {
+    /// The state store, and the items to save there.
+    save: Option<(String, StateItems)>,
+    /// The output bindings that get `data`.
+    to: Vec<String>,
+    data: Bytes,
+    /// Whether they are invoked concurrently, or sequentially until one fails.
+    parallel: bool,
+}
+
+impl ResponseActions {
+    /// `None` if the response contains no actions.
+    fn of_json(content: &Bytes) -> Option<Self> {
+        let parsed: AppResponse<'_> = serde_json::from_slice(content).ok()?;
+        let piece = |json: &RawValue| content.slice_ref(json.get().as_bytes());
+        let save = parsed.store.zip(parsed.state.map(|state| StateItems::Json(piece(state))));
+        let actions = Self {
+            save,
+            to: parsed.to.unwrap_or_default(),
+            data: parsed.content.map_or(Bytes::from_static(b"null"), piece),
+            parallel: parsed.concurrency.is_some_and(|word| word.eq_ignore_ascii_case("parallel")),
+        };
+        (actions.save.is_some() || !actions.to.is_empty()).then_some(actions)
+    }
+
+    fn of_grpc(response: pb::BindingEventResponse) -> (Bytes, Option<Self>) {
+        let parallel = response.concurrency() == BindingEventConcurrency::Parallel;
+        let pb::BindingEventResponse { store_name, states, to, data, .. } = response;
+        let save = (!states.is_empty()).then_some((store_name, StateItems::Grpc(states)));
+        let has_actions = save.is_some() || !to.is_empty();
+        (data.clone(), has_actions.then_some(Self { save, to, data, parallel }))
+    }
+
+    async fn execute(self, host: &Host, trace: &Trace) -> Result<(), Fault> {
+        let deadline = Deadline::after(&*host.world, host.settings.request_timeout);
+        match self.save {
+            Some((store, StateItems::Json(list))) => {
+                save_json(host, &store, &list, deadline).await?;
+            }
+            Some((store, StateItems::Grpc(items))) => {
+                save_items(host, &store, items, deadline).await?;
+            }
+            None => {}
+        }
+        let send = |name: String| {
+            let (operation, data) = ("create".to_owned(), self.data.clone());
+            let request = Outgoing { operation, data, ..Outgoing::default() };
+            async move { invoke(host, &name, request, trace, deadline).await.map(drop) }
+        };
+        if self.parallel {
+            return join_all(self.to.into_iter().map(send)).await.into_iter().collect();
+        }
+        for name in self.to {
+            send(name).await?;
+        }
+        Ok(())
+    }
+}

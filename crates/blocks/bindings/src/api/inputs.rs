@@ -1,0 +1,369 @@
+//! Runs the input bindings of one app: one task each, which delivers events while the app is running, healthy and
+//! subscribed. A binding that publishes its events needs no app, and runs until the runtime stops.
+//!
+//! A binding that stops takes no new events, lets the app finish those in flight, and gives the source a moment to
+//! acknowledge them. Unfinished events are redelivered if the source supports that.
+
+use super::{
+    deliver::{Unhandled, deliver, subscribes},
+    operation::BindingComponent,
+};
+use crate::{Event, Handler, IsWanted, Topic, Unpublished};
+use bytes::Bytes;
+use outrigger_calls::Health;
+use outrigger_events::{NewMessage, api::key_of};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, World};
+use outrigger_resilience::Backoff;
+use outrigger_server::{
+    Fault, HealthWatch, Host,
+    calls::presence::{Presence, until_health},
+    trace::Trace,
+};
+use outrigger_work::Drain;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    time::Duration,
+};
+use tokio::sync::watch;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// How long a source has to acknowledge the last events once the app has finished them.
+const ACK_GRACE: Duration = Duration::from_millis(200);
+/// The initial and maximum backoff for asking an unresponsive app whether it subscribes.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// After how many such attempts a warning is logged.
+const WARN_AT_ROUND: u32 = 8;
+/// What a source is told about an event that comes after the binding has stopped.
+const CLOSED: &str = "input binding is closed";
+
+/// The input bindings of one app.
+#[derive(Debug, Default)]
+pub(crate) struct InputBindings {
+    state: Mutex<State>,
+    tasks: Drain,
+    /// The tasks of the bindings that publish.
+    relays: Drain,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Set while the app is running; with its health, if that is checked.
+    attached: Option<HealthWatch>,
+    has_left: bool,
+    serving: BTreeMap<String, RunningInput>,
+}
+
+#[derive(Debug)]
+struct RunningInput {
+    component: Arc<BindingComponent>,
+    /// Stops the binding gracefully.
+    stop: CancellationToken,
+}
+
+impl InputBindings {
+    /// The input bindings of the app of `host`.
+    pub(crate) fn of(host: &Host) -> &Self {
+        host.part().get_or_init(Self::default)
+    }
+
+    /// Starts delivering the events of the bindings to the app of `host`, while it is healthy.
+    pub(crate) fn start(&self, host: &Arc<Host>, health: Option<watch::Receiver<Health>>) {
+        self.state().attached = Some(health);
+        self.refresh(host);
+    }
+
+    /// Starts and stops input bindings to match the current components. Unchanged bindings keep running.
+    pub(crate) fn refresh(&self, host: &Arc<Host>) {
+        let mut state = self.state();
+        if state.has_left {
+            return;
+        }
+        let components = host.components.load();
+        state.serving.retain(|name, serving| {
+            let now = components.of::<BindingComponent>().get(name);
+            let stays = now.is_some_and(|now| is_same(now, &serving.component));
+            if !stays {
+                serving.stop.cancel();
+            }
+            stays
+        });
+        for (name, component) in components.of::<BindingComponent>() {
+            let Some(input) = &component.input else { continue };
+            if state.serving.contains_key(name) {
+                continue;
+            }
+            let (health, tasks) = match &state.attached {
+                _ if input.source.publishes() => (None, &self.relays),
+                Some(health) => (health.clone(), &self.tasks),
+                None => continue,
+            };
+            let stop = CancellationToken::new();
+            let task = InputTask {
+                host: Arc::downgrade(host),
+                world: Arc::clone(&host.world),
+                component: Arc::clone(component),
+                health,
+                stop: stop.clone(),
+            };
+            tasks.spawn(&*host.world, "input binding", async move { task.run().await });
+            let component = Arc::clone(component);
+            state.serving.insert(name.clone(), RunningInput { component, stop });
+        }
+    }
+
+    /// Stops the bindings that deliver to the app, at once: it is gone.
+    pub(crate) async fn detach(&self, world: &dyn World) {
+        {
+            let mut state = self.state();
+            state.attached = None;
+            state.serving.retain(|_, one| {
+                let stays = one.component.input.as_ref().is_some_and(|it| it.source.publishes());
+                if !stays {
+                    one.stop.cancel();
+                }
+                stays
+            });
+        }
+        self.tasks.finish(world, Duration::ZERO).await;
+    }
+
+    /// Takes no more events. Those in flight go on.
+    pub(crate) fn leave(&self) {
+        let mut state = self.state();
+        state.has_left = true;
+        std::mem::take(&mut state.serving).values().for_each(|one| one.stop.cancel());
+    }
+
+    /// Stops all bindings; the app has `grace` to finish the events in flight.
+    pub(crate) async fn stop(&self, world: &dyn World, grace: Duration) {
+        self.leave();
+        tokio::join!(self.tasks.finish(world, grace), self.relays.finish(world, grace));
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Whether both have the same source, route and subscription setting.
+fn is_same(a: &BindingComponent, b: &BindingComponent) -> bool {
+    a.input.as_ref().zip(b.input.as_ref()).is_some_and(|(a, b)| {
+        Arc::ptr_eq(&a.source, &b.source) && a.route == b.route && a.is_wanted == b.is_wanted
+    })
+}
+
+/// The task that runs one input binding.
+struct InputTask {
+    host: Weak<Host>,
+    world: Arc<dyn World>,
+    component: Arc<BindingComponent>,
+    health: HealthWatch,
+    stop: CancellationToken,
+}
+
+impl InputTask {
+    async fn run(&self) {
+        let name = &self.component.name;
+        loop {
+            tokio::select! {
+                () = until_health(&self.health, Health::Healthy) => {}
+                () = self.stop.cancelled() => return,
+            }
+            let wanted = tokio::select! {
+                wanted = self.is_wanted() => wanted,
+                () = self.stop.cancelled() => return,
+            };
+            if wanted {
+                if let Some(reason) = self.deliver_events().await {
+                    tracing::error!(binding = %name, reason, "an input binding has ended");
+                    return;
+                }
+            } else {
+                tracing::info!(
+                    scope = "dapr.runtime.processor.binding",
+                    "app has not subscribed to binding {name}."
+                );
+                tokio::select! {
+                    () = until_health(&self.health, Health::Unhealthy) => {}
+                    () = self.stop.cancelled() => {}
+                }
+            }
+            if self.stop.is_cancelled() {
+                return;
+            }
+        }
+    }
+
+    /// Whether the app subscribes to the binding. Retries until the app says yes or no.
+    async fn is_wanted(&self) -> bool {
+        let backoff = Backoff::exponential(BACKOFF.0, BACKOFF.1);
+        let mut round = 0_u32;
+        loop {
+            let Some(host) = self.host.upgrade() else { return false };
+            match subscribes(&host, &self.component).await {
+                Ok(wanted) => return wanted,
+                Err(reason) if round == WARN_AT_ROUND => {
+                    tracing::warn!(binding = %self.component.name, reason, "the app has not said whether it subscribes to the binding; asking again");
+                }
+                Err(reason) => {
+                    tracing::debug!(binding = %self.component.name, reason, "could not ask the app whether it subscribes to the binding");
+                }
+            }
+            drop(host);
+            round = round.saturating_add(1);
+            self.world.sleep(backoff.delay(round, self.world.random())).await;
+        }
+    }
+
+    /// Delivers events until the app is unhealthy or the binding is stopped. Returns the reason if the source ended by
+    /// itself.
+    async fn deliver_events(&self) -> Option<String> {
+        let input = self.component.input.as_ref()?;
+        let (channel, leaving) = (self.host.upgrade()?.app.clone(), self.stop.child_token());
+        let app = Arc::new(AppHandler {
+            host: self.host.clone(),
+            component: Arc::clone(&self.component),
+            presence: Presence::new(channel, self.health.clone(), leaving),
+            events: TaskTracker::new(),
+            requests: TaskTracker::new(),
+            last_ended: Mutex::default(),
+        });
+        let mut source = input.source.run(Arc::clone(&app) as _);
+        tokio::select! {
+            reason = &mut source => return Some(reason),
+            () = self.until_unhealthy_and_idle(&app.requests) => {}
+            () = self.stop.cancelled() => {}
+        }
+        app.presence.leaving.cancel();
+        app.events.close();
+        let acknowledged = async {
+            app.events.wait().await;
+            let last_ended = *app.last_ended();
+            if let Some(ended) = last_ended {
+                self.world.sleep(ended.plus(ACK_GRACE).since(self.world.mono())).await;
+            }
+        };
+        tokio::select! {
+            _ = &mut source => {}
+            () = acknowledged => {}
+        }
+        None
+    }
+
+    /// While an unhealthy app has requests, the source stays open for their acknowledgements, and new events wait. So a
+    /// slow handler holds up no other event once the app has recovered.
+    async fn until_unhealthy_and_idle(&self, requests: &TaskTracker) {
+        requests.close();
+        loop {
+            until_health(&self.health, Health::Unhealthy).await;
+            tokio::select! {
+                () = requests.wait() => return,
+                () = until_health(&self.health, Health::Healthy) => {}
+            }
+        }
+    }
+}
+
+/// The handler that passes a source's events to the app.
+struct AppHandler {
+    host: Weak<Host>,
+    component: Arc<BindingComponent>,
+    presence: Presence,
+    /// The events in flight, with those that wait for the app.
+    events: TaskTracker,
+    /// The requests that the app has.
+    requests: TaskTracker,
+    last_ended: Mutex<Option<Mono>>,
+}
+
+impl AppHandler {
+    fn host(&self) -> Result<Arc<Host>, &'static str> {
+        self.host.upgrade().filter(|_| !self.presence.leaving.is_cancelled()).ok_or(CLOSED)
+    }
+
+    async fn deliver(
+        &self,
+        event: Event,
+        is_wanted: Option<IsWanted<'_>>,
+    ) -> Result<Option<Bytes>, Unhandled> {
+        let _in_flight = self.events.token();
+        let host = self.host().map_err(|closed| Unhandled::Away(closed.to_owned()))?;
+        // Use the current component: its policy may have changed since the source started.
+        let now =
+            host.components.load().of::<BindingComponent>().get(&*self.component.name).cloned();
+        let component = now.as_ref().unwrap_or(&self.component);
+        let result =
+            deliver(&host, component, event, (&self.presence, &self.requests), is_wanted).await;
+        *self.last_ended() = Some(host.world.mono());
+        result
+    }
+
+    fn last_ended(&self) -> MutexGuard<'_, Option<Mono>> {
+        self.last_ended.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Handler for AppHandler {
+    fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
+        Box::pin(async move {
+            let handled = self.deliver(event, None).await;
+            handled.map_err(|(Unhandled::Away(reason) | Unhandled::Failed(reason))| reason)
+        })
+    }
+
+    fn handle_unless_away<'a>(
+        &'a self,
+        event: Event,
+        is_wanted: IsWanted<'a>,
+    ) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            !matches!(self.deliver(event, Some(is_wanted)).await, Err(Unhandled::Away(_)))
+        })
+    }
+
+    fn offer(&self, event: Event) -> BoxFuture<'_, Option<Result<(), String>>> {
+        Box::pin(async move {
+            match self.deliver(event, Some(&|| true)).await {
+                Ok(_) => Some(Ok(())),
+                Err(Unhandled::Failed(reason)) => Some(Err(reason)),
+                Err(Unhandled::Away(_)) => None,
+            }
+        })
+    }
+
+    fn publish(&self, topic: Topic, event: Event) -> BoxFuture<'_, Result<(), Unpublished>> {
+        Box::pin(async move {
+            let _in_flight = self.events.token();
+            let host = self.host().map_err(|_| Unpublished::Closed)?;
+            let result = publish(&host, topic, event).await;
+            *self.last_ended() = Some(host.world.mono());
+            result.map_err(|fault| match fault.is_refusal() {
+                true => Unpublished::Refused(fault.to_string()),
+                false => Unpublished::Failed(fault.to_string()),
+            })
+        })
+    }
+
+    fn key(&self, topic: &Topic, event: &Event) -> String {
+        key_of(&event.metadata, &topic.content_type, &event.data)
+    }
+
+    fn until_ready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.presence.until_ready())
+    }
+
+    fn until_unready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.presence.until_unready())
+    }
+}
+
+/// Publishes an event of an input binding on behalf of the app.
+async fn publish(host: &Host, to: Topic, event: Event) -> Result<(), Fault> {
+    let topic = outrigger_events::api::Topic::find(host, &to.pubsub, &to.name)?;
+    let Event { data, metadata } = event;
+    let content_type = to.content_type;
+    let event = NewMessage { data, content_type, metadata, ..NewMessage::default() };
+    let trace = Trace::root(&*host.world, host.settings.sampling_rate.get());
+    topic.publish(event, &trace, Deadline::after(&*host.world, host.settings.call_timeout)).await
+}

@@ -1,0 +1,8 @@
+//! Feature flag API over HTTP: management for operators, evaluation for OpenFeature SDKs.
+
+pub mod http;
+pub mod messages;
+pub mod ofrep;
+mod operation;
+
+pub(crate) use operation::{connect, response_hook};

@@ -1,0 +1,32 @@
+//! The description of the block, and its part in the life of an app.
+
+use crate::{api, command::Command};
+use outrigger_command::CommandSet;
+use outrigger_server::{Block, Components, Description, Host};
+use std::sync::Arc;
+
+/// The block of configuration and feature flags.
+#[derive(Debug)]
+pub struct ConfigurationBlock;
+
+impl Block for ConfigurationBlock {
+    fn describe(&self) -> Description {
+        Description {
+            name: "configuration",
+            routes: api::ROUTES,
+            rpcs: api::RPCS,
+            errors: api::codes::ALL,
+            metrics: crate::metrics::DECLARED,
+            commands: Some(CommandSet::of::<Command>()),
+            tables: Some(0x0500..=0x05ff),
+        }
+    }
+
+    fn use_components(&self, host: &Arc<Host>, components: &Components) {
+        api::flags::connect(components, &host.world);
+        if let Some(app) = &host.app {
+            app.on_response(api::flags::response_hook(Arc::downgrade(host)));
+        }
+        api::Feeds::of(host).use_components(components);
+    }
+}

@@ -1,0 +1,211 @@
+//! HTTP routes for dead letters: list, redrive to the original consumer group, and discard.
+
+use super::{
+    messages::{
+        PublishedMessage,
+        dead_letters::{
+            DeadLetterDetails, DeadLetterList, DeadLetterQuery, DiscardedDeadLetters,
+            FoundDeadLetters, RedrivenDeadLetters, SelectionBody,
+        },
+    },
+    topics::{EmbeddedBroker, unreadable},
+};
+use crate::{
+    DEAD_LETTERS_MAX, DeadLetterAction, DeadLetterError, Filter, Moved,
+    api::codes,
+    envelope::{self, Envelope, is_content_type},
+};
+use bytes::Bytes;
+use outrigger_kernel::World;
+use outrigger_server::{
+    clock::past,
+    errors::{Fault, malformed},
+    http::{Exchange, Request, answer::Json, json::parse_object, query::Parameter},
+    routes,
+};
+use serde_json::value::RawValue;
+use std::{borrow::Cow, time::Duration};
+
+routes! {
+    /// Lists the dead letters of a dead-letter topic, in pages. With `id` it returns that one with its message.
+    ListDeadLetters: Read GET ALPHA1 "dead-letters/{pubsub}/{topic}" {
+        query: DeadLetterQuery,
+        answer: Json<FoundDeadLetters>,
+        handler: list,
+    }
+    /// Delivers dead letters again, only to the consumer group that gave them up.
+    RedriveDeadLetters: Admin POST ALPHA1 "dead-letters/{pubsub}/{topic}/redrive" {
+        json: SelectionBody,
+        answer: Json<RedrivenDeadLetters>,
+        handler: redrive,
+    }
+    /// Deletes dead letters.
+    DiscardDeadLetters: Admin POST ALPHA1 "dead-letters/{pubsub}/{topic}/discard" {
+        json: SelectionBody,
+        answer: Json<DiscardedDeadLetters>,
+        handler: discard,
+    }
+}
+
+/// The default page size.
+const PAGE: usize = 100;
+
+impl SelectionBody {
+    fn filter(&mut self, world: &dyn World) -> Result<Filter, Fault> {
+        let time = |text: Option<String>| text.map(|text| past(world, &text)).transpose();
+        Ok(Filter {
+            ids: std::mem::take(&mut self.ids),
+            text: self.text.take(),
+            reason: self.reason.take(),
+            group: self.group.take(),
+            from: time(self.from.take())?,
+            until: time(self.until.take())?,
+            after: self.after.take(),
+        })
+    }
+}
+
+async fn list(
+    x: &Exchange<'_>,
+    request: Request<'_, ListDeadLetters>,
+) -> Result<Json<FoundDeadLetters>, Fault> {
+    let ([pubsub, topic], query) = (request.path()?, request.query());
+    let embedded = EmbeddedBroker::of_dead_letters(x.host, &pubsub, &topic)?;
+    let given = |parameter: &Parameter| parameter.get().map(str::to_owned);
+    let limit = query.limit.get().map(str::parse);
+    let limit = limit.transpose().map_err(|_| malformed("limit is a whole number"))?;
+    let mut selection = SelectionBody {
+        ids: given(&query.id).into_iter().collect(),
+        text: given(&query.text),
+        reason: given(&query.reason),
+        group: given(&query.group),
+        from: given(&query.from),
+        until: given(&query.until),
+        after: given(&query.after),
+        ..SelectionBody::default()
+    };
+    let filter = selection.filter(&*x.host.world)?;
+    let found = embedded.broker.dead_letters(&topic, &filter, limit.unwrap_or(PAGE)).await;
+    let found = found.map_err(|error| fault(&error))?;
+    let mut letters = found.letters.into_iter();
+    if let [id] = &filter.ids[..] {
+        let letter = letters.next().ok_or_else(|| not_found(id))?;
+        let data = embedded.broker.payload(&letter).await.map_err(|error| fault(&error))?;
+        let published =
+            PublishedMessage::new(letter.content_type.clone(), &data, letter.metadata.clone());
+        let details = DeadLetterDetails { summary: letter.into(), published };
+        return Ok(Json(FoundDeadLetters::One(Box::new(details))));
+    }
+    let dead_letters = letters.map(Into::into).collect();
+    Ok(Json(FoundDeadLetters::Page(DeadLetterList { dead_letters, next: found.next })))
+}
+
+async fn redrive(
+    x: &Exchange<'_>,
+    request: Request<'_, RedriveDeadLetters>,
+) -> Result<Json<RedrivenDeadLetters>, Fault> {
+    let done = settle(x, request.path()?, request.json_with(parse_selection), true).await?;
+    Ok(Json(RedrivenDeadLetters {
+        redriven: done.moved,
+        without_group: done.stayed,
+        next: done.next,
+    }))
+}
+
+async fn discard(
+    x: &Exchange<'_>,
+    request: Request<'_, DiscardDeadLetters>,
+) -> Result<Json<DiscardedDeadLetters>, Fault> {
+    let done = settle(x, request.path()?, request.json_with(parse_selection), false).await?;
+    Ok(Json(DiscardedDeadLetters {
+        discarded: done.moved,
+        without_group: done.stayed,
+        next: done.next,
+    }))
+}
+
+fn parse_selection(body: &[u8]) -> Result<SelectionBody, Fault> {
+    parse_object(body, "a selection of dead letters")
+}
+
+async fn settle(
+    x: &Exchange<'_>,
+    [pubsub, topic]: [Cow<'_, str>; 2],
+    body: impl Future<Output = Result<SelectionBody, Fault>>,
+    redrive: bool,
+) -> Result<Moved, Fault> {
+    let embedded = EmbeddedBroker::of_dead_letters(x.host, &pubsub, &topic)?;
+    let mut selection = body.await?;
+    let filter = selection.filter(&*x.host.world)?;
+    if filter.matches_all() && !selection.all {
+        return Err(malformed(
+            "choose dead letters by ids, text, reason, group, from or until, or say all: true",
+        ));
+    }
+    let action = if redrive {
+        let data = match selection.data.take() {
+            Some(data) => Some(edited(x, &embedded, &topic, &filter, &data).await?),
+            None => None,
+        };
+        let seconds = |given: Option<f64>| {
+            let time = Duration::try_from_secs_f64(given.unwrap_or_default());
+            time.map_err(|_| {
+                malformed("rate must be a number above 0, and delayInSeconds 0 or more")
+            })
+        };
+        let pause = seconds(selection.rate.map(f64::recip))?;
+        DeadLetterAction::Redrive { delay: seconds(selection.delay_in_seconds)?, pause, data }
+    } else {
+        DeadLetterAction::Discard
+    };
+    let limit = selection.limit.unwrap_or(DEAD_LETTERS_MAX);
+    let done = embedded.component.broker.settle_dead_letters(&topic, &filter, limit, &action).await;
+    let done = done.map_err(|error| fault(&error))?;
+    if let ([id], 0, 0) = (&filter.ids[..], done.moved, done.stayed) {
+        return Err(not_found(id));
+    }
+    let verb = if redrive { "redriven" } else { "discarded" };
+    tracing::info!(%pubsub, %topic, count = done.moved, "dead letters were {verb} by an operator");
+    Ok(done)
+}
+
+/// The message of the one dead letter that `filter` names, with its payload replaced by `data`.
+async fn edited(
+    x: &Exchange<'_>,
+    embedded: &EmbeddedBroker,
+    topic: &str,
+    filter: &Filter,
+    data: &RawValue,
+) -> Result<Bytes, Fault> {
+    let [id] = &filter.ids[..] else {
+        return Err(malformed("data is for one dead letter: name its id"));
+    };
+    let found =
+        embedded.broker.dead_letters(topic, filter, 1).await.map_err(|error| fault(&error))?;
+    let letter = found.letters.first().ok_or_else(|| not_found(id))?;
+    // Editing an event counts as publishing one.
+    embedded.may_publish(x.host, &letter.notes.topic)?;
+    let published = embedded.broker.payload(letter).await.map_err(|error| fault(&error))?;
+    if is_content_type(&letter.content_type, envelope::CONTENT_TYPE)
+        && let Ok(mut event) = Envelope::parse(&published)
+    {
+        event.set_data(data);
+        return Ok(event.to_json());
+    }
+    let text = serde_json::from_str::<String>(data.get());
+    Ok(text.map_or_else(|_| Bytes::copy_from_slice(data.get().as_bytes()), Bytes::from))
+}
+
+fn not_found(id: &str) -> Fault {
+    Fault::new(&codes::DEAD_LETTER_NOT_FOUND, format!("there is no dead letter {id}"))
+}
+
+fn fault(error: &DeadLetterError) -> Fault {
+    match error {
+        DeadLetterError::Store(error) => unreadable(error),
+        DeadLetterError::Blob(error) => Fault::new(&codes::TOPIC, error.to_string()),
+        DeadLetterError::Name(_) | DeadLetterError::NoId(_) | DeadLetterError::Refused(_) => {
+            malformed(&error.to_string())
+        }
+    }
+}

@@ -1,0 +1,488 @@
+//! Delivers a batch of messages to an app through the policy stack, and returns a verdict (ack, retry, drop) for each.
+//!
+//! ```text
+//!   batch --open, group by path--> requests --policy stack--> transport --> the app
+//!                                     ^                          |
+//!                                     '-- app away, breaker open-'     as long as the delivery has time
+//! ```
+//!
+//! Requests pass the same policy stack as calls ([`outrigger_resilience::Stack`]), under the component's `inbound`
+//! policy. Retries are left to the consumer group, so that a failed message is redelivered even if this process dies.
+//!
+//! Unless the policy has a timeout, the app may take any time while its connection stays open.
+//!
+//! An open circuit breaker and an unreachable app are no failed attempts: the [`Caller`] waits them out within the
+//! delivery. Waiting messages fill the subscription's in-flight limit, so no new deliveries start meanwhile. If the app stays
+//! away, they [give way](Absence) to its other instances.
+
+use super::{
+    absence::Absence,
+    event::{Event, EventReader, attach},
+    listeners::Listeners,
+    stream::StreamingSubscriptions,
+    subscription::{Key, Subscription},
+};
+use crate::metrics;
+use crate::{
+    Consumer, Delivery, StartOrder, Verdict,
+    api::{
+        PubsubComponent,
+        upcast::{has_version, upcast},
+    },
+    deliver_until,
+    metrics::Outcome,
+};
+use http::{HeaderMap, HeaderValue};
+use outrigger_calls::{AppChannel, CallError};
+use outrigger_kernel::{BoxFuture, Deadline, Kind, Mono, TraceContext, World};
+use outrigger_resilience::{Class, Matching, Part, Policy, PolicyState, Watch};
+pub(super) use outrigger_server::calls::presence::is_unreachable;
+use outrigger_server::{
+    metrics::{AppMetrics, policies::Direction},
+    names,
+    trace::{
+        AttributeValue, FinishedSpan, SamplingRate, SpanKind, SpanStatus, Started, TelemetrySink,
+        Trace,
+    },
+};
+use outrigger_work::{Away, Caller, NoAnswer};
+use std::{
+    borrow::Cow,
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, Mutex, OnceLock, PoisonError, atomic::Ordering},
+    time::Duration,
+};
+use tokio_util::sync::CancellationToken;
+
+/// The most by which our timeout precedes the dispatcher's.
+const MARGIN_MAX: Duration = Duration::from_millis(100);
+/// A deadline further away than this counts as none.
+const ENDLESS: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+/// The least time between two log lines about an app's failures.
+const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The app that events are delivered to.
+#[derive(Clone)]
+pub struct DeliveryTarget {
+    /// The app's id.
+    pub app_id: Arc<str>,
+    /// Clocks, randomness and tasks.
+    pub world: Arc<dyn World>,
+    /// The channel to the app; `None` for an app without a port, which can only open streams.
+    pub app: Option<Arc<AppChannel>>,
+    /// The app's metrics.
+    pub metrics: AppMetrics,
+    /// The sink for spans.
+    pub telemetry: Arc<dyn TelemetrySink>,
+    /// The share of new traces that is recorded, for events that come without one.
+    pub sampling_rate: SamplingRate,
+    /// Whether the app is asked for its subscriptions.
+    pub ask_for_subscriptions: bool,
+    /// The schemas by which events are upcast.
+    pub schemas: Option<Arc<outrigger_schemas::Checker>>,
+}
+
+impl fmt::Debug for DeliveryTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "DeliveryTarget({})", self.app_id)
+    }
+}
+
+/// The consumer that the broker delivers a topic to, for the route's subscription or for that of the streams. It upcasts
+/// events if the topic has a schema, and passes them to the app's route and to its streams, if it has any.
+pub(super) struct TopicConsumer {
+    pub(super) key: Key,
+    pub(super) streams: Arc<StreamingSubscriptions>,
+    pub(super) target: DeliveryTarget,
+    /// Set for the route's subscription.
+    pub(super) route: Option<Arc<dyn Consumer>>,
+    /// Set for the subscription of the streams.
+    pub(super) listeners: Option<Arc<Listeners>>,
+}
+
+impl Consumer for TopicConsumer {
+    fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
+        Box::pin(async move {
+            // The cache is asked first, so that events are parsed here only if their topic may have an upcast step.
+            let schemas = self.target.schemas.as_ref().filter(|it| it.may_upcast(&self.key.1));
+            let Some(checker) = schemas.filter(|_| batch.iter().any(has_version)) else {
+                return self.forward(batch).await;
+            };
+            let subject = checker.subject(&self.key.1).await.transpose();
+            let failure = subject.and_then(|subject| {
+                // A failed lookup holds up only events with a version. After a good one, `upcast` looks for it anyway.
+                let all = batch.iter_mut().enumerate();
+                let mut affected = all.filter(|(_, one)| subject.is_ok() || has_version(one));
+                affected.find_map(|(index, delivery)| {
+                    Some((index, upcast(subject.as_deref(), delivery).err()?))
+                })
+            });
+            deliver_until(batch, failure, |batch| self.forward(batch)).await
+        })
+    }
+
+    fn start_order(&self) -> Option<&StartOrder> {
+        self.listeners.as_ref().map(|listeners| &listeners.start_order)
+    }
+}
+
+impl TopicConsumer {
+    async fn forward(&self, batch: Vec<Delivery>) -> Vec<Verdict> {
+        if let Some(route) = &self.route
+            && !self.streams.ever_opened.load(Ordering::Acquire)
+        {
+            return route.deliver(batch).await;
+        }
+        let route = self.route.clone().or_else(|| self.streams.route(&self.key));
+        let listeners = self.listeners.clone().or_else(|| self.streams.listeners(&self.key));
+        match (route, listeners) {
+            (route, Some(listeners)) => listeners.judge(&self.target.world, route, batch).await,
+            (Some(route), None) => route.deliver(batch).await,
+            (None, None) => Vec::new(),
+        }
+    }
+}
+
+/// A protocol for sending events to an app.
+pub(super) trait Transport: Send + Sync + 'static {
+    /// Whether it sends headers; they are not built otherwise.
+    const HAS_HEADERS: bool = true;
+
+    /// The channel under whose concurrency limit it sends, if there is one.
+    fn channel(&self) -> Option<&AppChannel> {
+        None
+    }
+
+    /// Sends `events`, which all have one path; there is one event, unless the subscription is in bulk. Returns a
+    /// verdict for each. An error means that the app certainly received nothing and should be called again.
+    fn send(
+        &self,
+        context: &Context,
+        events: &[Event],
+        headers: &HeaderMap,
+        due: Deadline,
+    ) -> impl Future<Output = Result<Vec<Verdict>, String>> + Send;
+}
+
+/// An app as a consumer of one subscription.
+#[derive(Debug)]
+pub(super) struct AppConsumer<T> {
+    pub(super) context: Context,
+    pub(super) transport: T,
+}
+
+impl<T: Transport> Consumer for AppConsumer<T> {
+    fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
+        Box::pin(self.context.deliver(&self.transport, batch))
+    }
+}
+
+/// State shared by all deliveries of one subscription.
+#[derive(Debug)]
+pub(super) struct Context {
+    pub(super) target: DeliveryTarget,
+    pub(super) pubsub: Arc<str>,
+    pub(super) topic: Arc<str>,
+    /// Whether events are sent in bulk.
+    pub(super) bulk: bool,
+    reader: EventReader,
+    /// One per subscription, so that a failing handler does not affect other topics.
+    policy: Policy,
+    state: PolicyState,
+    /// Records the policy's metrics, if there is a policy.
+    watch: Option<Arc<dyn Watch>>,
+    /// When a failure of the app was last logged.
+    failure_logged_at: Mutex<Option<Mono>>,
+    /// Cancelled when the subscription is leaving: from then on an unreachable app is not waited for.
+    pub(super) leaving: CancellationToken,
+    /// `None` for a stream, which ends when its app goes away.
+    pub(super) absence: Option<Absence>,
+}
+
+impl Context {
+    /// The context of `subscription` on `component`. With `http`, its paths must be valid URL paths. The error says why
+    /// the subscription is invalid.
+    pub(super) fn new(
+        target: DeliveryTarget,
+        component: &PubsubComponent,
+        subscription: &Subscription,
+        http: bool,
+    ) -> Result<Self, String> {
+        let Policy { timeout, retry, breaker, .. } = component.inbound.clone();
+        let policy = Policy { timeout, retry, breaker, ..Policy::default() };
+        let mut state = PolicyState::new(&policy);
+        let watch = (!policy.is_idle()).then(|| {
+            let name = format!("Pubsub_{}", component.name);
+            target.metrics.policy_watch(&component.policies, name, Direction::Inbound)
+        });
+        if let Some(watch) = &watch {
+            state = state.watched_by(Arc::clone(watch));
+        }
+        Ok(Self {
+            reader: EventReader::new(subscription, http)?,
+            target,
+            pubsub: Arc::clone(&component.name),
+            topic: Arc::clone(&subscription.topic),
+            bulk: subscription.bulk.is_some(),
+            policy,
+            state,
+            watch,
+            failure_logged_at: Mutex::default(),
+            leaving: CancellationToken::new(),
+            absence: None,
+        })
+    }
+
+    pub(super) fn world(&self) -> &dyn World {
+        &*self.target.world
+    }
+
+    /// Statuses that the policy retries; `None` for all.
+    pub(super) fn retried(&self) -> Option<&Matching> {
+        self.policy.retry.as_ref().map(|retry| &retry.matching)
+    }
+
+    /// Delivers a batch, and returns a verdict for each message, in order. Requests are sent one after the other.
+    async fn deliver(&self, transport: &impl Transport, batch: Vec<Delivery>) -> Vec<Verdict> {
+        let mut verdicts = vec![Verdict::retry("the app returned no status for it"); batch.len()];
+        let mut requests = BTreeMap::<_, (Vec<usize>, Vec<Event>)>::new();
+        for (index, delivery) in batch.into_iter().enumerate() {
+            match self.reader.open(delivery, self.world().wall()) {
+                Ok(event) => {
+                    let request_index = if self.bulk { 0 } else { index };
+                    let request = requests.entry((request_index, event.path.clone())).or_default();
+                    request.0.push(index);
+                    request.1.push(event);
+                }
+                Err(verdict) => {
+                    // The app never sees an invalid or unrouted event.
+                    let (metrics, none) = (&self.target.metrics, Duration::ZERO);
+                    metrics::delivered(metrics, &self.pubsub, &self.topic, Outcome::Drop, none);
+                    verdicts[index] = verdict;
+                }
+            }
+        }
+        for (indexes, events) in requests.into_values() {
+            for (index, verdict) in indexes.into_iter().zip(self.request(transport, &events).await)
+            {
+                verdicts[index] = verdict;
+            }
+        }
+        verdicts
+    }
+
+    /// Sends one request with `events`, waiting while the app is unreachable or the breaker is open.
+    async fn request<T: Transport>(&self, transport: &T, events: &[Event]) -> Vec<Verdict> {
+        let Some(deadline) = events.iter().map(|event| event.delivery.deadline).min() else {
+            return Vec::new();
+        };
+        let (world, due) = (self.world(), self.due(deadline));
+        let all = |reason: &str| vec![Verdict::retry(reason); events.len()];
+        let mut span = self.begin(events);
+        let headers = &if T::HAS_HEADERS { self.headers(&span, events) } else { HeaderMap::new() };
+        let (mut is_repeat, away_since) = (false, &OnceLock::new());
+        let attempt = |_| {
+            // The wait for the app is not part of the request's duration.
+            if std::mem::replace(&mut is_repeat, true) {
+                span.started = Started::now(world);
+            }
+            async move {
+                self.attempt(transport, events, headers, due).await.or_else(|why| {
+                    let waited = world.mono().since(*away_since.get_or_init(|| world.mono()));
+                    let gives_way = self.absence.as_ref().is_some_and(|it| it.gives_way(waited));
+                    gives_way.then(|| vec![Verdict::Release; events.len()]).ok_or(Away(why))
+                })
+            }
+        };
+        // A failure is never retried at once, since the group redelivers.
+        let class = |verdicts: &Vec<Verdict>| {
+            if verdicts.iter().any(Verdict::is_failure) {
+                Class::Permanent
+            } else if is_unsent(verdicts) {
+                Class::Ignored
+            } else {
+                Class::Success
+            }
+        };
+        let Self { policy, state, leaving, .. } = self;
+        let caller = Caller { world, policy, state, leaving };
+        let verdicts = match caller.call(due, class, attempt).await {
+            Ok(verdicts) if is_unsent(&verdicts) => return verdicts,
+            Ok(verdicts) => verdicts,
+            Err(NoAnswer::Away(reason)) if !leaving.is_cancelled() => all(&reason),
+            Err(NoAnswer::Failed(_)) => {
+                self.activated(Part::Timeout, policy.timeout.is_some());
+                all("the app did not answer in time")
+            }
+            Err(not_sent) => return all(&not_sent.to_string()),
+        };
+        self.activated(
+            Part::Retry,
+            self.policy.retry.is_some() && verdicts.iter().any(Verdict::is_failure),
+        );
+        self.log_failure(events, &verdicts);
+        self.end(span, &verdicts);
+        verdicts
+    }
+
+    /// Waits for the app's turn, and sends the events that have not expired meanwhile. The others are released: their group
+    /// finds them expired.
+    async fn attempt(
+        &self,
+        transport: &impl Transport,
+        events: &[Event],
+        headers: &HeaderMap,
+        due: Deadline,
+    ) -> Result<Vec<Verdict>, String> {
+        let _turn = match transport.channel() {
+            Some(channel) => {
+                let turn = channel.turn(self.leaving.cancelled(), due).await;
+                Some(turn.map_err(|error| error.to_string())?)
+            }
+            None => None,
+        };
+        let now = self.world().wall();
+        let is_live = |event: &Event| !event.is_expired(now);
+        let live: Cow<'_, [Event]> = if events.iter().all(is_live) {
+            events.into()
+        } else {
+            events.iter().filter(|event| is_live(event)).cloned().collect()
+        };
+        if live.is_empty() {
+            return Ok(vec![Verdict::Release; events.len()]);
+        }
+        let verdicts = transport.send(self, &live, headers, due).await?;
+        if live.len() == events.len() {
+            return Ok(verdicts);
+        }
+        let mut verdicts = verdicts.into_iter();
+        let verdict = |event| is_live(event).then(|| verdicts.next()).flatten();
+        Ok(events.iter().map(verdict).map(|sent| sent.unwrap_or(Verdict::Release)).collect())
+    }
+
+    fn activated(&self, part: Part, applies: bool) {
+        if let Some(watch) = self.watch.as_ref().filter(|_| applies && !self.leaving.is_cancelled())
+        {
+            watch.activated(part);
+        }
+    }
+
+    /// Logs a failure of the app: the first, and then at most one per minute.
+    fn log_failure(&self, events: &[Event], verdicts: &[Verdict]) {
+        let mut failed = events.iter().zip(verdicts);
+        let failed = failed.find_map(|(event, verdict)| Some((event, verdict.reason()?)));
+        let Some((event, reason)) = failed.filter(|_| !self.leaving.is_cancelled()) else { return };
+        let now = self.world().mono();
+        let mut last = self.failure_logged_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.is_none_or(|last| now.since(last) >= FAILURE_LOG_INTERVAL) {
+            *last = Some(now);
+            let (pubsub, topic, path) = (&self.pubsub, &self.topic, &event.path);
+            tracing::warn!(%pubsub, %topic, id = event.id, path, reason, "the app did not handle an event");
+        }
+    }
+
+    /// The time until `due`, if there is a deadline.
+    pub(super) fn left(&self, due: Deadline) -> Option<Duration> {
+        Some(due.remaining(self.world().mono())).filter(|left| *left < ENDLESS)
+    }
+
+    /// The app's deadline: a little before the dispatcher's, so that a timeout is still counted and traced.
+    pub(super) fn due(&self, deadline: Deadline) -> Deadline {
+        let left = deadline.remaining(self.world().mono());
+        Deadline::after(self.world(), left.saturating_sub((left / 10).min(MARGIN_MAX)))
+    }
+
+    /// Starts a span in the event's trace; a bulk starts a new trace with links to those of its events.
+    fn begin(&self, events: &[Event]) -> Span {
+        let (world, rate) = (self.world(), self.target.sampling_rate.get());
+        let started = Started::now(world);
+        let mut parents = events.iter().filter_map(|event| event.envelope.trace_parent());
+        if self.bulk {
+            let links = parents.filter_map(|parent| TraceContext::parse(&parent)).collect();
+            return Span { trace: Trace::root(world, rate), started, links };
+        }
+        let state = events.first().and_then(|event| event.envelope.trace_state());
+        let mut trace = Trace::from_event(world, parents.next().as_deref(), state.as_deref(), rate);
+        let baggage = events.first().and_then(|event| event.envelope.text(names::BAGGAGE));
+        trace.baggage = baggage.and_then(|baggage| HeaderValue::try_from(baggage).ok());
+        Span { trace, started, links: Vec::new() }
+    }
+
+    /// The request headers: the trace context, and the message's metadata.
+    fn headers(&self, span: &Span, events: &[Event]) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        if let Some(event) = events.first().filter(|_| !self.bulk) {
+            attach(&mut headers, &event.delivery.metadata);
+        }
+        if let Ok(name) = HeaderValue::try_from(&*self.pubsub) {
+            headers.insert("pubsubname", name);
+        }
+        span.trace.write(&mut headers, self.target.telemetry.exports());
+        headers
+    }
+
+    /// Records the metrics and the span of a finished request.
+    fn end(&self, span: Span, verdicts: &[Verdict]) {
+        let (metrics, took) = (&self.target.metrics, span.started.elapsed(self.world()));
+        let outcomes: Vec<Outcome> = verdicts.iter().map(outcome).collect();
+        match &outcomes[..] {
+            [outcome] if !self.bulk => {
+                metrics::delivered(metrics, &self.pubsub, &self.topic, *outcome, took)
+            }
+            outcomes => metrics::bulk_delivered(metrics, &self.pubsub, &self.topic, outcomes, took),
+        }
+        if !span.trace.context.sampled {
+            return;
+        }
+        let failure = verdicts.iter().find_map(Verdict::reason).map(str::to_owned);
+        let events = i64::try_from(verdicts.len()).unwrap_or(i64::MAX);
+        self.target.telemetry.span(FinishedSpan {
+            name: format!("pubsub/{}", self.topic).into(),
+            kind: SpanKind::Consumer,
+            app_id: Arc::clone(&self.target.app_id),
+            context: span.trace.context,
+            parent: span.trace.parent,
+            start: span.started.wall(),
+            duration: took,
+            attributes: vec![
+                ("messaging.system", "pubsub".into()),
+                ("messaging.operation.type", "process".into()),
+                ("messaging.destination.name", (&*self.topic).into()),
+                ("messaging.batch.message_count", AttributeValue::Number(events)),
+                ("messaging.broker.name", (&*self.pubsub).into()),
+            ],
+            status: failure.map_or(SpanStatus::Unset, SpanStatus::Error),
+            links: span.links,
+        });
+    }
+}
+
+/// The span of one request: its trace context and start time.
+struct Span {
+    trace: Trace,
+    started: Started,
+    links: Vec<TraceContext>,
+}
+
+/// The verdict for a call that ended without a response. If the connection was lost after the event was sent, the event
+/// may have crashed the app.
+pub(super) fn without_response(error: &CallError) -> Verdict {
+    let (reason, lost) = (error.to_string(), !error.nothing_sent());
+    if lost && error.kind() == Kind::Internal {
+        return Verdict::Crash { reason };
+    }
+    Verdict::Retry { reason }
+}
+
+fn is_unsent(verdicts: &[Verdict]) -> bool {
+    verdicts.iter().all(|verdict| matches!(verdict, Verdict::Release))
+}
+
+fn outcome(verdict: &Verdict) -> Outcome {
+    match verdict {
+        Verdict::Ack => Outcome::Success,
+        Verdict::Retry { .. } | Verdict::Crash { .. } | Verdict::Release => Outcome::Retry,
+        Verdict::Drop { .. } => Outcome::Drop,
+    }
+}

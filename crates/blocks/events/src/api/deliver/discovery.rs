@@ -1,0 +1,227 @@
+//! Discovery of programmatic subscriptions: asks the app by `GET /dapr/subscribe` or `ListTopicSubscriptions`.
+//!
+//! The app may not listen yet, listen but not answer yet, or answer errors while it starts. Each case has its own retry
+//! rule:
+//!
+//! | what happens | what follows |
+//! |---|---|
+//! | the app does not listen, or times out | retried without limit |
+//! | 502 to 504, "too many requests" and the like, a gRPC error | retried up to 10 times; then no result, and an error is logged |
+//! | 404, 405, `UNIMPLEMENTED` | the app has no subscriptions |
+//! | any other status, an unreadable response | no result, and a warning is logged |
+//!
+//! Without a result, the app's earlier subscriptions stay in force, if it has any.
+//!
+//! An invalid entry does not affect the others.
+
+mod listing;
+
+use super::{
+    http_app::summarize,
+    subscription::{Kind, Rule, Subscription, batch, warn_of_duplicates},
+};
+use http::{Request, StatusCode, header::ACCEPT};
+use outrigger_calls::{AppChannel, body};
+use outrigger_kernel::{Deadline, World, within};
+use outrigger_proto::runtime::v1::{self as pb, app_callback_client::AppCallbackClient};
+use outrigger_resilience::Backoff;
+use outrigger_server::{
+    calls::app_grpc::{AppService, call_error},
+    names,
+};
+use std::{sync::Arc, time::Duration};
+use tonic::Code;
+
+/// Most subscriptions an app can ask for.
+pub(crate) const SUBSCRIPTIONS_MAX: usize = 50_000;
+/// Most retries after error responses.
+const RETRIES_MAX: u32 = 10;
+/// The timeout of one request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often to check whether the app listens.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Largest response.
+const RESPONSE_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The first backoff between requests.
+const PAUSE_FIRST: Duration = Duration::from_millis(100);
+/// The longest backoff.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// The result of one discovery request.
+pub(crate) enum Discovery {
+    /// The app's subscriptions; may be empty.
+    Subscriptions(Vec<Subscription>),
+    /// The app is not reachable yet.
+    Unreachable(String),
+    /// The app returned an error that may pass.
+    Transient(String),
+    /// The app returned an error that a retry would not change.
+    Refused(String),
+}
+
+/// Waits until the app listens.
+pub(crate) async fn listening(channel: &AppChannel) {
+    channel.wait_until_open(POLL_INTERVAL).await;
+}
+
+/// Requests the app's subscriptions, with retries; `None` if there is no usable response.
+pub(crate) async fn ask(
+    channel: &Arc<AppChannel>,
+    app_id: &str,
+    world: &dyn World,
+) -> Option<Vec<Subscription>> {
+    let pauses = Backoff::exponential(PAUSE_FIRST, PAUSE_MAX);
+    let (mut round, mut errors) = (0_u32, 0);
+    loop {
+        let deadline = Deadline::after(world, REQUEST_TIMEOUT);
+        let result = if channel.target().protocol.is_grpc() {
+            ask_grpc(channel, deadline, world).await
+        } else {
+            ask_http(channel, app_id, deadline, world).await
+        };
+        match result {
+            Discovery::Subscriptions(list) => {
+                tracing::info!(topics = list.len(), "the app was asked for its subscriptions");
+                warn_of_duplicates(&list, "the last");
+                return Some(list);
+            }
+            Discovery::Refused(reason) => {
+                tracing::warn!(%reason, "the app did not say what it subscribes to; only subscriptions from resource files apply");
+                return None;
+            }
+            Discovery::Transient(reason) if errors >= RETRIES_MAX => {
+                tracing::error!(%reason, "the app did not say what it subscribes to");
+                return None;
+            }
+            Discovery::Transient(reason) => {
+                if errors == 0 {
+                    tracing::warn!(%reason, "the app could not say what it subscribes to; it is asked again");
+                }
+                errors += 1;
+            }
+            Discovery::Unreachable(reason) => {
+                tracing::debug!(%reason, "the app does not answer yet")
+            }
+        }
+        round = round.saturating_add(1);
+        world.sleep(pauses.delay(round, world.random())).await;
+    }
+}
+
+/// Asks by `ListTopicSubscriptions`.
+async fn ask_grpc(channel: &Arc<AppChannel>, deadline: Deadline, world: &dyn World) -> Discovery {
+    let mut client = AppCallbackClient::new(AppService::new(channel, deadline))
+        .max_decoding_message_size(RESPONSE_BYTES_MAX);
+    let status = match within(world, deadline, client.list_topic_subscriptions(())).await {
+        Ok(Ok(response)) => return read_grpc(response.into_inner().subscriptions),
+        Ok(Err(status)) => status,
+        Err(elapsed) => return Discovery::Unreachable(elapsed.to_string()),
+    };
+    if let Some(error) = call_error(&status) {
+        return Discovery::Unreachable(error.to_string());
+    }
+    let reason =
+        format!("ListTopicSubscriptions answered {:?}: {}", status.code(), status.message());
+    match status.code() {
+        // A server without the callback service has no subscriptions.
+        Code::Unimplemented => Discovery::Subscriptions(Vec::new()),
+        Code::Unavailable | Code::DeadlineExceeded => Discovery::Unreachable(reason),
+        Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied => {
+            Discovery::Refused(reason)
+        }
+        _ => Discovery::Transient(reason),
+    }
+}
+
+fn read_grpc(list: Vec<pb::TopicSubscription>) -> Discovery {
+    if list.len() > SUBSCRIPTIONS_MAX {
+        let count = list.len();
+        return Discovery::Refused(format!(
+            "ListTopicSubscriptions answered {count} subscriptions, more than {SUBSCRIPTIONS_MAX}"
+        ));
+    }
+    let usable = |(place, one): (usize, pb::TopicSubscription)| {
+        if one.pubsub_name.is_empty() || one.topic.is_empty() {
+            let reason = "it names no broker or no topic";
+            tracing::error!(place, reason, "a subscription that the app asked for cannot be used");
+            return None;
+        }
+        Some(from_grpc(one))
+    };
+    Discovery::Subscriptions(list.into_iter().enumerate().filter_map(usable).collect())
+}
+
+fn from_grpc(one: pb::TopicSubscription) -> Subscription {
+    let routes = one.routes.unwrap_or_default();
+    let rule = |rule: pb::TopicRule| Rule { condition: rule.r#match, path: rule.path };
+    let rules: Vec<Rule> = routes.rules.into_iter().map(rule).collect();
+    // A subscription without any route gets all events, with an empty path.
+    let default = Some(routes.default).filter(|path| !path.is_empty() || rules.is_empty());
+    Subscription {
+        rules,
+        default,
+        metadata: one.metadata,
+        dead_letter_topic: Some(one.dead_letter_topic).filter(|topic| !topic.is_empty()),
+        bulk: one.bulk_subscribe.filter(|bulk| bulk.enabled).map(|bulk| {
+            let wait = u64::try_from(bulk.max_await_duration_ms).unwrap_or_default();
+            let messages = u32::try_from(bulk.max_messages_count).unwrap_or_default();
+            batch(messages, Duration::from_millis(wait))
+        }),
+        ..Subscription::new(Kind::Programmatic, &one.pubsub_name, &one.topic, "")
+    }
+}
+
+/// Asks by `GET /dapr/subscribe`.
+async fn ask_http(
+    channel: &AppChannel,
+    app_id: &str,
+    deadline: Deadline,
+    world: &dyn World,
+) -> Discovery {
+    let request = Request::get(names::SUBSCRIBE_PATH).header(ACCEPT, names::JSON);
+    let request = match request.header(names::APP_ID, app_id).body(body::empty()) {
+        Ok(request) => request,
+        Err(error) => return Discovery::Refused(error.to_string()),
+    };
+    // A probe bypasses the concurrency limit, so that a busy app is still asked.
+    let exchange = async {
+        let response = channel
+            .probe(request, deadline)
+            .await
+            .map_err(|e| Discovery::Unreachable(e.to_string()))?;
+        let (parts, content) = response.into_parts();
+        let content =
+            body::collect(content, RESPONSE_BYTES_MAX).await.map_err(|error| match error {
+                body::CollectError::TooLong { .. } => Discovery::Refused(error.to_string()),
+                body::CollectError::Broken(_) => Discovery::Unreachable(error.to_string()),
+            })?;
+        Ok((parts.status, content))
+    };
+    let (status, content) = match within(world, deadline, exchange).await {
+        Ok(Ok(response)) => response,
+        Ok(Err(result)) => return result,
+        Err(elapsed) => return Discovery::Unreachable(elapsed.to_string()),
+    };
+    if status.is_success() {
+        return match listing::read(&content) {
+            Ok(list) => Discovery::Subscriptions(list),
+            Err(reason) => {
+                Discovery::Refused(format!("GET {} answered {reason}", names::SUBSCRIBE_PATH))
+            }
+        };
+    }
+    let reason =
+        format!("GET {} answered {status}: {}", names::SUBSCRIBE_PATH, summarize(&content));
+    match status {
+        StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => {
+            Discovery::Subscriptions(Vec::new())
+        }
+        StatusCode::REQUEST_TIMEOUT
+        | StatusCode::TOO_EARLY
+        | StatusCode::TOO_MANY_REQUESTS
+        | StatusCode::BAD_GATEWAY
+        | StatusCode::SERVICE_UNAVAILABLE
+        | StatusCode::GATEWAY_TIMEOUT => Discovery::Transient(reason),
+        _ => Discovery::Refused(reason),
+    }
+}

@@ -1,0 +1,364 @@
+//! Decodes a message into a CloudEvent and chooses its route, or returns the verdict for an undeliverable message.
+//!
+//! A message is parsed once and then passed on unchanged: the app gets the publisher's bytes, not a re-serialized copy.
+//! An undeliverable message (not a JSON object, past its `expiration`, matching no rule) never reaches the app; if it
+//! is given up, the reason names the remedy.
+
+use super::subscription::Subscription;
+use crate::{
+    Delivery, Verdict, dead_letter,
+    envelope::{self, Envelope},
+    routes::Routes,
+};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, uri::PathAndQuery};
+use outrigger_kernel::Wall;
+use outrigger_server::names;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The `source` of an envelope built here around a raw payload, whose publisher is unknown.
+const UNKNOWN_SOURCE: &str = "Dapr";
+/// Most bytes of metadata sent as headers: servers refuse requests whose headers are too long.
+const METADATA_BYTES_MAX: usize = 4 * 1024;
+
+/// Decodes the messages of one subscription.
+#[derive(Debug)]
+pub(crate) struct EventReader {
+    pubsub: Arc<str>,
+    raw: bool,
+    /// Whether an event that no route takes becomes a dead letter.
+    keeps_unmatched: bool,
+    path: AppPath,
+    names: envelope::Names,
+}
+
+/// How the app's path for an event is chosen.
+#[derive(Debug)]
+enum AppPath {
+    /// The subscription has no rules.
+    Fixed(String),
+    ByRules(Routes),
+}
+
+/// A decoded message.
+#[derive(Clone, Debug)]
+pub(crate) struct Event {
+    /// The id that the app sees: the envelope's `id`.
+    pub(crate) id: String,
+    /// The path that the routes picked.
+    pub(crate) path: String,
+    /// The envelope as bytes.
+    pub(crate) json: Bytes,
+    /// The parsed envelope.
+    pub(crate) envelope: Envelope,
+    /// The original message; its id is unique among the messages in flight.
+    pub(crate) delivery: Delivery,
+    /// Whether the envelope was made here.
+    pub(crate) raw: bool,
+}
+
+impl Event {
+    /// Whether its time to live or its `expiration` has passed.
+    pub(crate) fn is_expired(&self, now: Wall) -> bool {
+        self.delivery.expires_at.is_some_and(|at| at <= now)
+            || has_expired(&self.envelope, &self.delivery, now)
+    }
+
+    /// The published bytes and their media type: the envelope, or the raw payload.
+    pub(crate) fn published(&self) -> (&Bytes, &'static str) {
+        if self.raw {
+            (&self.delivery.data, names::OCTET_STREAM)
+        } else {
+            (&self.json, names::CLOUD_EVENT_JSON)
+        }
+    }
+}
+
+/// The ids by which a bulk response refers to `events`.
+pub(crate) fn ids(events: &[Event]) -> Vec<String> {
+    events.iter().map(|event| event.delivery.id.clone()).collect()
+}
+
+impl EventReader {
+    /// A reader for the messages of `subscription`. With `http`, its paths must be valid URL paths.
+    pub(crate) fn new(subscription: &Subscription, http: bool) -> Result<Self, String> {
+        let path = |path: &str| if http { url_path(path) } else { Ok(path.to_owned()) };
+        let mut rules = Vec::with_capacity(subscription.rules.len());
+        for rule in &subscription.rules {
+            rules.push((rule.condition.as_str(), path(&rule.path)?));
+        }
+        let default = subscription.default.as_deref().map(path).transpose()?;
+        let path = if rules.is_empty() {
+            AppPath::Fixed(default.ok_or("it leads nowhere: it has neither a route nor routes")?)
+        } else {
+            let rules = rules.iter().map(|(condition, path)| (*condition, path.as_str()));
+            AppPath::ByRules(Routes::compile(rules, default).map_err(|error| error.to_string())?)
+        };
+        Ok(Self {
+            pubsub: Arc::clone(&subscription.pubsub),
+            raw: subscription.is_raw(),
+            keeps_unmatched: subscription.dead_letter_topic.is_some()
+                && !subscription.is_set(names::DROP_UNMATCHED),
+            path,
+            names: envelope::Names {
+                event_type: names::EVENT_TYPE.to_owned(),
+                source: UNKNOWN_SOURCE.to_owned(),
+            },
+        })
+    }
+
+    /// Decodes a message and chooses its path. The error is the verdict for an undeliverable message.
+    pub(crate) fn open(&self, delivery: Delivery, now: Wall) -> Result<Event, Verdict> {
+        let (json, envelope) = if self.raw { self.wrap(&delivery) } else { parse(&delivery.data) }?;
+        if has_expired(&envelope, &delivery, now) {
+            return Err(Verdict::drop("its expiration has passed"));
+        }
+        let path = match &self.path {
+            AppPath::Fixed(path) => path.clone(),
+            AppPath::ByRules(routes) => {
+                routes.pick(&envelope.to_value()).ok_or_else(|| self.unmatched())?.to_owned()
+            }
+        };
+        let id = Some(envelope.id()).filter(|id| !id.is_empty());
+        let id = id.unwrap_or_else(|| delivery.id.clone());
+        Ok(Event { id, path, json, envelope, delivery, raw: self.raw })
+    }
+
+    /// Wraps a raw payload in an envelope, with the trace context from its metadata.
+    fn wrap(&self, delivery: &Delivery) -> Result<(Bytes, Envelope), Verdict> {
+        let Delivery { id, topic, data, metadata, .. } = delivery;
+        let (_, mut envelope) = parse(&self.names.wrap_raw(id, topic, &self.pubsub, data))?;
+        let parent = metadata.get(names::TRACEPARENT);
+        let state = metadata.get(names::TRACESTATE);
+        let baggage = metadata.get(names::BAGGAGE);
+        for (name, text) in [
+            ("traceid", parent),
+            (names::TRACEPARENT, parent),
+            (names::TRACESTATE, state),
+            (names::BAGGAGE, baggage),
+        ] {
+            if let Some(text) = text {
+                envelope.set_text(name, text);
+            }
+        }
+        Ok((envelope.to_json(), envelope))
+    }
+
+    /// The verdict for an event that matches no route: it is dead-lettered if possible, and acknowledged otherwise.
+    fn unmatched(&self) -> Verdict {
+        if self.keeps_unmatched {
+            Verdict::drop("no route matches it, and there is no default")
+        } else {
+            Verdict::Ack
+        }
+    }
+}
+
+/// Whether the `expiration` of an event has passed. That of a dead letter does not count.
+fn has_expired(envelope: &Envelope, delivery: &Delivery, now: Wall) -> bool {
+    envelope.is_expired(now) && !delivery.metadata.contains_key(dead_letter::CAUSE)
+}
+
+fn parse(json: &Bytes) -> Result<(Bytes, Envelope), Verdict> {
+    // A tombstone of Kafka is delivered as it is, like an event without attributes.
+    let members = if json == "null" { b"{}" } else { &json[..] };
+    let envelope = Envelope::parse(members).map_err(|error| {
+        let raw = names::RAW_PAYLOAD;
+        let remedy = "for messages without an envelope, the subscription's metadata needs";
+        Verdict::drop(format!("{error}; {remedy} {raw}: \"true\""))
+    })?;
+    Ok((json.clone(), envelope))
+}
+
+/// Adds a leading slash if it is missing, and checks that the result is a valid URL path.
+fn url_path(path: &str) -> Result<String, String> {
+    let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
+    match PathAndQuery::try_from(path.as_str()) {
+        Ok(_) => Ok(path),
+        Err(error) => Err(format!("the path {path:?} cannot be requested: {error}")),
+    }
+}
+
+/// Adds a message's metadata (the publisher's, and dead-letter notes) to `headers`. Entries that are reserved, invalid
+/// as headers, or beyond the size limit are skipped.
+pub fn attach(headers: &mut HeaderMap, metadata: &BTreeMap<String, String>) {
+    let mut room = METADATA_BYTES_MAX;
+    for (name, value) in metadata {
+        let bytes = name.len() + value.len();
+        if bytes > room {
+            continue;
+        }
+        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value))
+            && !is_reserved(name.as_str())
+        {
+            room -= bytes;
+            headers.insert(name, value);
+        }
+    }
+}
+
+/// Whether publishers may not set this header, because it describes the request or its sender.
+fn is_reserved(name: &str) -> bool {
+    const RESERVED: [&str; 17] = [
+        "host",
+        "connection",
+        "keep-alive",
+        "proxy-connection",
+        "transfer-encoding",
+        "te",
+        "trailer",
+        "upgrade",
+        "expect",
+        "content-type",
+        "content-length",
+        "content-encoding",
+        "authorization",
+        "cookie",
+        "forwarded",
+        "user-agent",
+        "pubsubname",
+    ];
+    // In gRPC the ending "-bin" announces another encoding.
+    let parts = ["grpc-", "dapr-", "proxy-", "x-forwarded-"];
+    RESERVED.contains(&name)
+        || parts.iter().any(|part| name.starts_with(part))
+        || name.ends_with("-bin")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{EventReader, attach};
+    use crate::{
+        Delivery, Verdict,
+        api::deliver::subscription::{Kind, Rule, Subscription},
+    };
+    use bytes::Bytes;
+    use http::HeaderMap;
+    use outrigger_kernel::{Deadline, Mono, Wall};
+    use outrigger_keyspace::Stamp;
+    use std::collections::BTreeMap;
+
+    fn delivery(data: &str) -> Delivery {
+        Delivery {
+            id: "id-1".to_owned(),
+            topic: "orders".into(),
+            stamp: Stamp::default(),
+            data: Bytes::copy_from_slice(data.as_bytes()),
+            content_type: String::new(),
+            metadata: BTreeMap::new(),
+            published_at: Wall(0),
+            expires_at: None,
+            attempt: 1,
+            deadline: Deadline(Mono(1)),
+        }
+    }
+
+    fn subscription() -> Subscription {
+        let mut one = Subscription::new(Kind::Declarative, "broker", "orders", "rest");
+        let rule = Rule { condition: "event.type == 'big'".to_owned(), path: "/big".to_owned() };
+        one.rules.push(rule);
+        one
+    }
+
+    #[test]
+    fn a_tombstone_is_delivered_as_null() {
+        let reader = EventReader::new(&subscription(), true).unwrap();
+        let event = reader.open(delivery("null"), Wall(0)).unwrap();
+        assert_eq!((&event.json[..], &*event.path), (&b"null"[..], "/rest"));
+    }
+
+    #[test]
+    fn rules_pick_the_path() {
+        let reader = EventReader::new(&subscription(), true).unwrap();
+        let path = |data: &str| reader.open(delivery(data), Wall(0)).unwrap().path;
+        assert_eq!(path(r#"{"id":"1","type":"big"}"#), "/big");
+        assert_eq!(path(r#"{"id":"1","type":7}"#), "/rest");
+        let mut picky = Subscription { default: None, ..subscription() };
+        let open =
+            |one: &Subscription| EventReader::new(one, true).unwrap().open(delivery("{}"), Wall(0));
+        assert_eq!(open(&picky).unwrap_err(), Verdict::Ack);
+        picky.dead_letter_topic = Some("dead".to_owned());
+        assert!(
+            matches!(open(&picky), Err(Verdict::Drop { reason }) if reason.contains("no route"))
+        );
+        picky.metadata.insert("dropUnmatched".to_owned(), "true".to_owned());
+        assert_eq!(open(&picky).unwrap_err(), Verdict::Ack);
+    }
+
+    #[test]
+    fn invalid_events_are_dropped_without_a_panic() {
+        let reader = EventReader::new(&subscription(), true).unwrap();
+        for weird in ["", "7", "[]", "\"text\"", "{", "{\"a\":}", "\u{0}\u{ffff}", "nul"] {
+            assert!(
+                matches!(reader.open(delivery(weird), Wall(0)), Err(Verdict::Drop { .. })),
+                "{weird}"
+            );
+        }
+        for odd in
+            ["{}", r#"{"id":7,"type":[],"data":null,"traceparent":{}}"#, r#"{"id":"","id":null}"#]
+        {
+            assert_eq!(reader.open(delivery(odd), Wall(0)).unwrap().id, "id-1", "{odd}");
+        }
+        let deep = format!("{{\"data\":{}{}}}", "[".repeat(5_000), "]".repeat(5_000));
+        drop(reader.open(delivery(&deep), Wall(0)));
+        let late = r#"{"id":"1","expiration":"2020-01-01T00:00:00Z"}"#;
+        assert!(reader.open(delivery(late), Wall(1_767_225_600_000)).is_err());
+        let mut letter = delivery(late);
+        letter.metadata.insert("dead-letter.cause".to_owned(), "dropped".to_owned());
+        assert_eq!(reader.open(letter, Wall(1_767_225_600_000)).unwrap().id, "1");
+    }
+
+    #[test]
+    fn raw_messages_get_an_envelope_with_the_same_id_at_every_attempt() {
+        let mut one = Subscription::new(Kind::Streaming, "broker", "orders", "/");
+        one.metadata.insert("rawPayload".to_owned(), "true".to_owned());
+        let reader = EventReader::new(&one, false).unwrap();
+        let mut message = delivery("not json");
+        message.metadata.insert("traceparent".to_owned(), "00-1-2-01".to_owned());
+        let event = reader.open(message, Wall(0)).unwrap();
+        assert_eq!(event.envelope.trace_parent().as_deref(), Some("00-1-2-01"));
+        assert_eq!((event.id.as_str(), event.path.as_str()), ("id-1", "/"));
+        assert_eq!(event.envelope.payload().unwrap(), "not json");
+        assert_eq!(event.envelope.event_type(), "com.dapr.event.sent");
+    }
+
+    #[test]
+    fn a_subscription_that_cannot_work_is_refused() {
+        let refused = |change: &dyn Fn(&mut Subscription)| {
+            let mut one = subscription();
+            change(&mut one);
+            EventReader::new(&one, true).unwrap_err()
+        };
+        let nowhere = refused(&|one| {
+            one.rules.clear();
+            one.default = None;
+        });
+        assert!(nowhere.contains("leads nowhere"), "{nowhere}");
+        let rule = refused(&|one| one.rules[0].condition = "event.type ==".to_owned());
+        assert!(rule.contains("not a CEL expression"), "{rule}");
+        let path = refused(&|one| one.default = Some("/a b".to_owned()));
+        assert!(path.contains("cannot be requested"), "{path}");
+    }
+
+    #[test]
+    fn only_valid_unreserved_metadata_becomes_headers() {
+        let mut headers = HeaderMap::new();
+        let metadata = [
+            ("dead-letter.reason", "the app answered 500"),
+            ("with space", "x"),
+            ("line", "a\r\nhost: evil"),
+            ("trace-bin", "x"),
+            ("Host", "h"),
+            ("Authorization", "Bearer x"),
+            ("dapr-api-token", "x"),
+            ("__key", "42"),
+        ];
+        let mut metadata: BTreeMap<String, String> =
+            metadata.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
+        metadata.insert("long".to_owned(), "x".repeat(5_000));
+        attach(&mut headers, &metadata);
+        let mut names: Vec<_> = headers.keys().map(http::HeaderName::as_str).collect();
+        names.sort_unstable();
+        assert_eq!(names, ["__key", "dead-letter.reason"]);
+    }
+}

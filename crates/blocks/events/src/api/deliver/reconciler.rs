@@ -1,0 +1,555 @@
+//! The reconciler: the task that compares an app's desired subscriptions with the active ones, and opens or closes the
+//! difference.
+//!
+//! ```text
+//!   waiting for the app to listen, to be healthy --> asking it --> serving
+//!                                                                  |  ^
+//!  a change of what should be, or of health; something that failed --'  '-- compare, then change only the difference
+//! ```
+//!
+//! Nothing is served until the app has listed its subscriptions, because its response may reroute a declared topic.
+//! From then on each pass compares the desired and the active subscriptions. Unchanged ones are left alone. A changed
+//! one may finish its deliveries. Its successor opens at once, unless that would break the order or a limit of one delivery
+//! at a time: then it waits until the old one has left.
+
+use super::{
+    absence::Absence,
+    delivery::{AppConsumer, Context, DeliveryTarget, TopicConsumer},
+    discovery,
+    grpc_app::GrpcApp,
+    http_app::HttpApp,
+    slow_start::{self, SlowStart},
+    subscription::{Key, Subscription, is_same, merge},
+    subscriptions::{Desired, Progress, Shared, Stage},
+};
+use crate::{AnyBroker, Consumer, Left, SubscribeError, SubscriptionHandle, api::PubsubComponent};
+use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
+use outrigger_calls::{AppChannel, Health};
+use outrigger_kernel::{BoxFuture, Deadline, Kind, Problem, within};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::pending,
+    sync::Arc,
+    time::Duration,
+};
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio_util::sync::CancellationToken;
+
+/// How long a replaced or removed subscription may finish its deliveries.
+const CHANGE_GRACE: Duration = Duration::from_secs(30);
+/// How long an unhealthy app keeps its subscriptions to external brokers. [`CHANGE_GRACE`] follows.
+const UNHEALTHY_MAX: Duration = Duration::from_secs(30);
+/// Most subscriptions that are being opened at once; each takes some ten kilobytes meanwhile.
+const OPENING_MAX: usize = 500;
+/// How long opening a subscription may take before it counts as failed.
+const OPEN_WAIT: Duration = Duration::from_secs(10);
+/// How long, beyond the grace period, the last verdicts may take to be committed.
+const SETTLING_MAX: Duration = Duration::from_secs(6);
+/// How long to wait before a subscription that was lost is opened again.
+const LOST_PAUSE: Duration = Duration::from_millis(100);
+/// How often a subscription that waits for its predecessor is looked at.
+const HANDOVER_PAUSE: Duration = Duration::from_millis(50);
+/// The pause before a failed subscribe is retried.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) struct Reconciler {
+    shared: Arc<Shared>,
+    app: App,
+    serving: BTreeMap<Key, ActiveSubscription>,
+    leaving: FuturesUnordered<BoxFuture<'static, Left>>,
+    /// The leaving subscriptions whose successors wait for them.
+    handovers: BTreeMap<Key, Handover>,
+    /// Why each refused subscription is not served; remembered so that it is logged once.
+    refusals: BTreeMap<Key, String>,
+    retry_timer: Option<BoxFuture<'static, ()>>,
+}
+
+/// The state of the app, and of the discovery of its subscriptions.
+#[derive(Default)]
+struct App {
+    listens: bool,
+    /// The wait for its port to open.
+    waiting: Option<BoxFuture<'static, ()>>,
+    /// Notified by a delivery that has given up waiting for it.
+    is_away: Arc<Notify>,
+    /// From then on, the wait for its port to open again.
+    returning: Option<BoxFuture<'static, ()>>,
+    was_healthy: bool,
+    /// The wait for [`UNHEALTHY_MAX`].
+    unhealthy: Option<BoxFuture<'static, ()>>,
+    /// Its programmatic subscriptions; `None` until discovery has ended.
+    programmatic: Option<Vec<Arc<Subscription>>>,
+    /// The running discovery.
+    asking: Option<BoxFuture<'static, Option<Vec<Subscription>>>>,
+}
+
+/// One subscription that is served.
+struct ActiveSubscription {
+    subscription: Arc<Subscription>,
+    component: Arc<PubsubComponent>,
+    handle: SubscriptionHandle,
+    /// The consumer that calls the app.
+    route: Arc<dyn Consumer>,
+    leaving: CancellationToken,
+}
+
+/// A subscription that leaves before its successor opens.
+struct Handover {
+    /// Cancelled once it has left.
+    left: CancellationToken,
+    /// Kept for streams that open meanwhile, whose events must not pass the route by.
+    route: Arc<dyn Consumer>,
+}
+
+/// Why a subscription is not served.
+struct Refusal {
+    problem: Problem,
+    transient: bool,
+}
+
+impl Reconciler {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self {
+            shared,
+            app: App::default(),
+            serving: BTreeMap::new(),
+            leaving: FuturesUnordered::new(),
+            handovers: BTreeMap::new(),
+            refusals: BTreeMap::new(),
+            retry_timer: None,
+        }
+    }
+
+    pub(crate) async fn run(mut self) {
+        let mut changes = self.shared.desired.subscribe();
+        loop {
+            let mut desired = changes.borrow_and_update().clone();
+            let settled = match desired.stage {
+                Stage::Gone => return,
+                Stage::Rest(grace) => {
+                    self.stop_all(grace).await;
+                    self.list(&merge(&desired.declared, &[]), "the app does not run");
+                    true
+                }
+                Stage::Serve => self.reconcile(&mut desired).await,
+            };
+            let routes = self.serving.iter().map(|(key, served)| (key, &served.route));
+            let routes = routes.chain(self.handovers.iter().map(|(key, old)| (key, &old.route)));
+            let routes = routes.map(|(key, route)| (key.clone(), Arc::clone(route)));
+            self.shared.streams.set_routes(routes.collect());
+            self.shared.progress.send_replace(Progress { number: desired.number, settled });
+            tokio::select! {
+                // A shutdown also ends subscriptions, which is not unexpected.
+                biased;
+                changed = changes.changed() => if changed.is_err() { return },
+                () = changed(&mut desired.health) => {}
+                () = finished(&mut self.retry_timer) => {}
+                () = finished(&mut self.app.waiting) => self.app.listens = true,
+                () = finished(&mut self.app.returning) => {}
+                () = finished(&mut self.app.unhealthy) => self.end_external(),
+                () = self.app.is_away.notified() => self.await_return(),
+                wanted = finished(&mut self.app.asking) => self.app.set_programmatic(wanted),
+                () = drive(&mut self.leaving) => {}
+                () = any_ended(&self.serving) => self.drop_ended().await,
+            }
+        }
+    }
+
+    /// Runs one reconciliation pass. Returns whether nothing is left to do.
+    async fn reconcile(&mut self, desired: &mut Desired) -> bool {
+        let healthy = desired.health.as_mut().is_none_or(|verdict| {
+            // Marked as seen, so that only later changes wake the loop.
+            *verdict.borrow_and_update() == Health::Healthy
+        });
+        let desired = &*desired;
+        self.shared.streams.keep_only(&desired.components);
+        let Some(channel) = self.shared.target.app.clone() else {
+            self.refuse_all(desired);
+            self.list(&merge(&desired.declared, &[]), "");
+            return true;
+        };
+        self.ask_when_ready(&channel, healthy);
+        let Some(programmatic) = &self.app.programmatic else {
+            self.list(
+                &merge(&desired.declared, &[]),
+                "the app has not yet said what it subscribes to",
+            );
+            return self.app.listens && !healthy;
+        };
+        let wanted = merge(&desired.declared, programmatic);
+        self.end_unwanted(&wanted, desired);
+        let timer = || self.shared.target.world.sleep(UNHEALTHY_MAX);
+        self.app.unhealthy = (!healthy).then(|| self.app.unhealthy.take().unwrap_or_else(timer));
+        let held_back = desired.paused || !healthy;
+        for served in self.serving.values() {
+            let gives_way = self.app.returning.is_some();
+            if held_back || gives_way { served.handle.pause() } else { served.handle.resume() }
+        }
+        let failed = !held_back && self.serve(&wanted, desired, &channel).await;
+        let waits = !held_back && !self.handovers.is_empty();
+        let pause = failed.then_some(RETRY_PAUSE).or(waits.then_some(HANDOVER_PAUSE));
+        self.retry_timer = pause.map(|pause| self.shared.target.world.sleep(pause));
+        let reason = match waits {
+            true => "the subscription that it replaces is finishing its deliveries",
+            false => "the app is unhealthy or paused",
+        };
+        self.list(&wanted, reason);
+        !failed && !waits && (held_back || self.app.asking.is_none())
+    }
+
+    fn await_return(&mut self) {
+        if let (None, Some(channel)) = (&self.app.returning, self.shared.target.app.clone()) {
+            tracing::warn!("the app is away; its events wait for it, or go to its other instances");
+            self.app.returning =
+                Some(Box::pin(async move { discovery::listening(&channel).await }));
+        }
+    }
+
+    /// Ends the subscriptions to external brokers. A paused one stays in its group while the app has an event of it, so an
+    /// app that hangs would keep its partitions.
+    fn end_external(&mut self) {
+        let external = self.serving.extract_if(.., |_, served| !is_embedded(&served.component));
+        for (_, served) in external.collect::<Vec<_>>() {
+            self.leave(served, CHANGE_GRACE);
+        }
+    }
+
+    /// Starts discovery once the app listens and is healthy, and again when it has recovered.
+    fn ask_when_ready(&mut self, channel: &Arc<AppChannel>, healthy: bool) {
+        let recovered = healthy && !self.app.was_healthy;
+        if !self.app.listens {
+            self.app.waiting.get_or_insert_with(|| {
+                let channel = Arc::clone(channel);
+                Box::pin(async move { discovery::listening(&channel).await })
+            });
+            return;
+        }
+        self.app.was_healthy = healthy;
+        if !recovered {
+            return;
+        }
+        let (channel, world) = (Arc::clone(channel), Arc::clone(&self.shared.target.world));
+        if self.shared.target.ask_for_subscriptions {
+            let app_id = Arc::clone(&self.shared.target.app_id);
+            self.app.asking =
+                Some(Box::pin(async move { discovery::ask(&channel, &app_id, &*world).await }));
+        } else {
+            self.app.set_programmatic(None);
+        }
+    }
+
+    /// Ends the subscriptions that are no longer wanted, or whose component is gone.
+    fn end_unwanted(&mut self, wanted: &[Arc<Subscription>], desired: &Desired) {
+        let wanted: BTreeSet<Key> = wanted.iter().map(|one| one.key()).collect();
+        let gone = |key: &Key, _: &mut ActiveSubscription| {
+            !wanted.contains(key)
+                || !desired.components.of::<PubsubComponent>().contains_key(&*key.0)
+        };
+        let gone: Vec<ActiveSubscription> =
+            self.serving.extract_if(.., gone).map(|(_, served)| served).collect();
+        self.refusals.retain(|key, _| wanted.contains(key));
+        self.handovers.retain(|key, _| wanted.contains(key));
+        for served in gone {
+            tracing::info!(pubsub = %served.subscription.pubsub, topic = %served.subscription.topic, "unsubscribed");
+            self.leave(served, CHANGE_GRACE);
+        }
+    }
+
+    /// Removes the subscriptions that ended without being stopped: their group was deleted, or their dispatcher died. The next
+    /// pass opens those that are still wanted; the pause prevents a busy loop if they end again at once.
+    async fn drop_ended(&mut self) {
+        self.serving.retain(|(pubsub, topic), served| {
+            let has_ended = served.handle.ended().now_or_never().is_some();
+            if has_ended {
+                tracing::warn!(%pubsub, %topic, "a subscription ended unexpectedly; subscribing again");
+            }
+            !has_ended
+        });
+        self.shared.target.world.sleep(LOST_PAUSE).await;
+    }
+
+    fn leave(&self, served: ActiveSubscription, grace: Duration) {
+        self.leaving.push(Box::pin(leave(served, grace)));
+    }
+
+    /// Whether the subscription to `key` on `new` has to wait for the one that it replaces, which is then made to leave.
+    fn awaits_handover(&mut self, key: &Key, new: &PubsubComponent) -> bool {
+        // A stream is another member of the group, so deliveries overlap in any case.
+        let must_wait = self.serving.get(key).is_some_and(|old| !may_overlap(&old.component, new))
+            && self.shared.streams.listeners(key).is_none();
+        if must_wait && let Some(old) = self.serving.remove(key) {
+            let (left, route) = (CancellationToken::new(), Arc::clone(&old.route));
+            let guard = left.clone().drop_guard();
+            self.leaving.push(Box::pin(leave(old, CHANGE_GRACE).inspect(|_| drop(guard))));
+            self.handovers.insert(key.clone(), Handover { left, route });
+        }
+        self.handovers.contains_key(key)
+    }
+
+    /// Opens the wanted subscriptions that are missing or have changed. Returns whether one failed transiently.
+    async fn serve(
+        &mut self,
+        wanted: &[Arc<Subscription>],
+        desired: &Desired,
+        channel: &Arc<AppChannel>,
+    ) -> bool {
+        self.handovers.retain(|_, old| !old.left.is_cancelled());
+        let mut opening = Vec::new();
+        for subscription in wanted {
+            let key = subscription.key();
+            let component = desired.components.of::<PubsubComponent>().get(&*key.0);
+            let same = self.serving.get(&key).is_some_and(|served| {
+                *served.subscription == **subscription
+                    && component.is_some_and(|now| is_same(&served.component, now))
+            });
+            if !same && !component.is_some_and(|new| self.awaits_handover(&key, new)) {
+                opening.push((key, subscription, component));
+            }
+        }
+        let limit = slow_start::limit(&self.shared.target.world, opening.len());
+        let mut opened = Vec::with_capacity(opening.len());
+        for part in opening.chunks(OPENING_MAX) {
+            let part = part.iter().map(|(key, subscription, component)| {
+                self.open(key.clone(), subscription, *component, channel, limit.clone())
+            });
+            let part = join_all(part);
+            opened.extend(part.await);
+        }
+        let mut failed = false;
+        for (key, opened) in opened {
+            match opened {
+                Ok(served) => {
+                    let (pubsub, topic) = (&served.subscription.pubsub, &served.subscription.topic);
+                    tracing::info!(%pubsub, %topic, "subscribed");
+                    self.refusals.remove(&key);
+                    if let Some(old) = self.serving.insert(key, served) {
+                        self.leave(old, CHANGE_GRACE);
+                    }
+                }
+                Err(refusal) => {
+                    failed |= refusal.transient;
+                    // Do not keep serving it with outdated settings.
+                    if !refusal.transient
+                        && let Some(old) = self.serving.remove(&key)
+                    {
+                        self.leave(old, CHANGE_GRACE);
+                    }
+                    self.refuse(&key, &refusal.problem);
+                }
+            }
+        }
+        failed
+    }
+
+    /// Opens a subscription. The future does not borrow the reconciler, so that many can run at once.
+    fn open(
+        &self,
+        key: Key,
+        subscription: &Arc<Subscription>,
+        component: Option<&Arc<PubsubComponent>>,
+        channel: &Arc<AppChannel>,
+        limit: Option<Arc<Semaphore>>,
+    ) -> BoxFuture<'static, (Key, Result<ActiveSubscription, Refusal>)> {
+        let (subscription, component) = (Arc::clone(subscription), component.cloned());
+        let (channel, target) = (Arc::clone(channel), self.shared.target.clone());
+        let (streams, noticed) = (Arc::clone(&self.shared.streams), Arc::clone(&self.app.is_away));
+        Box::pin(async move {
+            let world = Arc::clone(&target.world);
+            let (component, mut context) =
+                match check(&subscription, component, target.clone(), &channel) {
+                    Ok(checked) => checked,
+                    Err(problem) => return (key, Err(Refusal { problem, transient: false })),
+                };
+            context.absence =
+                Some(Absence { noticed, streams: Arc::clone(&streams), key: key.clone() });
+            let leaving = context.leaving.clone();
+            let route: Arc<dyn Consumer> = if channel.target().protocol.is_grpc() {
+                Arc::new(AppConsumer { context, transport: GrpcApp::new(channel) })
+            } else {
+                Arc::new(AppConsumer { context, transport: HttpApp(channel) })
+            };
+            let mut consumer: Arc<dyn Consumer> = Arc::new(TopicConsumer {
+                key: key.clone(),
+                streams,
+                target,
+                route: Some(Arc::clone(&route)),
+                listeners: None,
+            });
+            // The wait would count against a policy's timeout.
+            if let Some(limit) = limit.filter(|_| component.inbound.timeout.is_none()) {
+                consumer = Arc::new(SlowStart { limit, leaving: leaving.clone(), consumer });
+            }
+            let options = subscription.options(&component);
+            let deadline = Deadline::after(&*world, OPEN_WAIT);
+            let opened =
+                within(&*world, deadline, component.broker.subscribe(options, consumer)).await;
+            let opened = match opened {
+                Ok(Ok(handle)) => {
+                    Ok(ActiveSubscription { subscription, component, handle, route, leaving })
+                }
+                Ok(Err(error)) => Err(refused(&error)),
+                Err(elapsed) => Err(Refusal {
+                    problem: Problem::new("SUBSCRIBE", Kind::Timeout, elapsed.to_string()),
+                    transient: true,
+                }),
+            };
+            (key, opened)
+        })
+    }
+
+    /// Records why a subscription is not served, and logs a new reason once.
+    fn refuse(&mut self, key: &Key, problem: &Problem) {
+        let text = problem.to_string();
+        if self.refusals.get(key) != Some(&text) {
+            let (pubsub, topic) = key;
+            tracing::error!(%pubsub, %topic, reason = %text, "not subscribed");
+            self.refusals.insert(key.clone(), text);
+        }
+    }
+
+    fn refuse_all(&mut self, desired: &Desired) {
+        for one in merge(&desired.declared, &[]) {
+            let problem =
+                Problem::new("NO_APP", Kind::NotConfigured, "the app has no port to deliver to")
+                    .advise("start it with --app-port, or open a stream");
+            self.refuse(&one.key(), &problem);
+        }
+    }
+
+    /// Publishes the list of `wanted` subscriptions. Each that is not served gets its refusal as the reason, or else
+    /// `waiting`.
+    fn list(&self, wanted: &[Arc<Subscription>], waiting: &str) {
+        let listed = wanted.iter().map(|one| {
+            let key = one.key();
+            let refusal = self.refusals.get(&key).map_or(waiting, String::as_str);
+            one.listed((!self.serving.contains_key(&key)).then_some(refusal))
+        });
+        self.shared.listed.store(Arc::new(listed.collect()));
+    }
+
+    /// Ends all subscriptions, and forgets the app: the next process that listens may be a different one.
+    async fn stop_all(&mut self, grace: Duration) {
+        self.app = App::default();
+        self.retry_timer = None;
+        self.handovers.clear();
+        for served in std::mem::take(&mut self.serving).into_values() {
+            self.leave(served, grace);
+        }
+        // Subscriptions that began to leave earlier may have a longer grace period than is allowed now.
+        let world = Arc::clone(&self.shared.target.world);
+        let deadline = Deadline::after(&*world, grace.saturating_add(SETTLING_MAX));
+        let all = async {
+            while let Some(left) = self.leaving.next().await {
+                report(left);
+            }
+        };
+        if within(&*world, deadline, all).await.is_err() {
+            self.leaving.clear();
+        }
+    }
+}
+
+/// Waits until a subscription ends without being stopped.
+async fn any_ended(serving: &BTreeMap<Key, ActiveSubscription>) {
+    let mut ends: FuturesUnordered<_> = serving.values().map(|one| one.handle.ended()).collect();
+    if ends.next().await.is_none() {
+        pending::<()>().await;
+    }
+}
+
+/// Lets the subscriptions that are leaving finish. Never returns: a pass after each of them would cost their number squared.
+async fn drive(leaving: &mut FuturesUnordered<BoxFuture<'static, Left>>) {
+    while let Some(left) = leaving.next().await {
+        report(left);
+    }
+    pending::<()>().await;
+}
+
+impl App {
+    /// Stores the result of discovery; `None` keeps the earlier subscriptions.
+    fn set_programmatic(&mut self, wanted: Option<Vec<Subscription>>) {
+        match wanted {
+            Some(wanted) => self.programmatic = Some(wanted.into_iter().map(Arc::new).collect()),
+            None => drop(self.programmatic.get_or_insert_default()),
+        }
+    }
+}
+
+fn report(left: Left) {
+    if left.abandoned > 0 {
+        let messages = left.abandoned;
+        tracing::warn!(messages, "messages that the app did not finish will be delivered again");
+    }
+}
+
+fn is_embedded(component: &PubsubComponent) -> bool {
+    matches!(component.broker, AnyBroker::Embedded(_))
+}
+
+/// Whether a subscription on `new` may open while the one on `old` has deliveries in flight. The embedded broker keeps the
+/// order among the members of a group itself, and another group must exist at once so that it misses no event.
+fn may_overlap(old: &PubsubComponent, new: &PubsubComponent) -> bool {
+    let is_other_group =
+        old.consumer_group != new.consumer_group || is_embedded(old) != is_embedded(new);
+    is_other_group || (is_embedded(old) && old.max_in_flight != 1)
+}
+
+/// Leaves the group first, so that returned messages do not count as failed; then cancels the waits for an unreachable
+/// app.
+async fn leave(served: ActiveSubscription, grace: Duration) -> Left {
+    let waiting = served.leaving;
+    futures_util::join!(served.handle.stop(grace), async move { waiting.cancel() }).0
+}
+
+/// Validates a subscription before the broker is called.
+fn check(
+    subscription: &Subscription,
+    component: Option<Arc<PubsubComponent>>,
+    target: DeliveryTarget,
+    channel: &AppChannel,
+) -> Result<(Arc<PubsubComponent>, Context), Problem> {
+    let (pubsub, topic) = (&subscription.pubsub, &subscription.topic);
+    let Some(component) = component else {
+        let message = format!("there is no broker named {pubsub}");
+        let problem = Problem::new("PUBSUB_MISSING", Kind::NotConfigured, message);
+        return Err(problem.advise("add a component of that name, or scope it to this app"));
+    };
+    if let Some(reason) = subscription.refused_pattern() {
+        return Err(Problem::new("TOPIC_PATTERN", Kind::Invalid, reason));
+    }
+    let app_id = &target.app_id;
+    if !component.scopes.can_subscribe(app_id, topic) {
+        let message =
+            format!("the app {app_id} may not subscribe to the topic {topic} of {pubsub}");
+        let problem = Problem::new("PUBSUB_FORBIDDEN", Kind::Forbidden, message);
+        return Err(problem
+            .advise("see subscriptionScopes, allowedTopics and protectedTopics of the component"));
+    }
+    let http = !channel.target().protocol.is_grpc();
+    let context = Context::new(target, &component, subscription, http);
+    let context =
+        context.map_err(|reason| Problem::new("SUBSCRIPTION_INVALID", Kind::Invalid, reason))?;
+    Ok((component, context))
+}
+
+fn refused(error: &SubscribeError) -> Refusal {
+    let transient = !matches!(error, SubscribeError::Name(_) | SubscribeError::DeadLetterLoop(_));
+    let kind = if transient { Kind::Unavailable } else { Kind::Invalid };
+    Refusal { problem: Problem::new("SUBSCRIBE", kind, error.to_string()), transient }
+}
+
+/// Awaits the future in `slot` and empties the slot; pending forever if it is empty.
+async fn finished<T>(slot: &mut Option<BoxFuture<'static, T>>) -> T {
+    let Some(work) = slot else { return pending().await };
+    let output = work.await;
+    *slot = None;
+    output
+}
+
+/// Waits for the next change of health; pending forever if health is not watched.
+async fn changed(health: &mut Option<watch::Receiver<Health>>) {
+    let Some(verdict) = health else { return pending().await };
+    if verdict.changed().await.is_err() {
+        pending::<()>().await;
+    }
+}

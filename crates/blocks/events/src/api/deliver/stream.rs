@@ -1,0 +1,362 @@
+//! Streaming subscriptions, which an app opens itself: events go down a stream, verdicts come back up, matched by event id.
+//!
+//! ```text
+//!   dispatcher --> TopicConsumer --> Listeners --[bounded queue]--> events --> the app
+//!                       |              ^ '-------[bounded queue]--> events --> the app, another stream
+//!                       v              '------------ Unsettled <-------------'  settle(id)
+//!                   the route, if there is one
+//! ```
+//!
+//! All streams of a topic share one subscription, and each gets all of its events ([`listeners`](super::listeners)).
+//! While the app also has a route for the topic, the streams use the route's subscription instead.
+//!
+//! However streams end (the app disconnects, the component changes, the runtime stops), unsettled events wait for the
+//! next stream and do not count as failed attempts. So the order of shutdown matters: first leave the group, then
+//! cancel the waiting deliveries.
+
+use super::{
+    delivery::{Context, DeliveryTarget, TopicConsumer},
+    listeners::Listeners,
+    stream_channel::{Events, StreamChannel, Verdicts},
+    subscription::{Key, Kind, Subscription, in_flight, is_same},
+};
+use crate::{Consumer, SubscribeError, api::PubsubComponent};
+use outrigger_kernel::{Deadline, within};
+use outrigger_server::Components;
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use tokio::sync::watch;
+use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
+
+/// Most streams of one app.
+const STREAMS_MAX: usize = 1_000;
+/// How long a stream may finish its events in flight when its component changes.
+const CHANGE_GRACE: Duration = Duration::from_secs(5);
+
+/// The initial request of a stream.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct StreamOpening {
+    /// The topic.
+    pub(crate) topic: String,
+    /// Options, such as `rawPayload`.
+    pub(crate) metadata: BTreeMap<String, String>,
+    /// The topic for events that are given up.
+    pub(crate) dead_letter_topic: Option<String>,
+}
+
+/// Why a stream was not opened.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum StreamRefused {
+    /// It names no topic.
+    #[error("the topic is missing")]
+    NoTopic,
+    /// The topic is a wildcard pattern.
+    #[error("{0}")]
+    Pattern(String),
+    /// The component's scopes do not let the app subscribe to the topic.
+    #[error("the app {app} may not subscribe to the topic {topic:?} of {pubsub}")]
+    Forbidden {
+        /// The app.
+        app: Arc<str>,
+        /// The component.
+        pubsub: Arc<str>,
+        /// The topic.
+        topic: String,
+    },
+    /// Too many streams.
+    #[error("the app has {STREAMS_MAX} streams open, no more are accepted")]
+    TooMany,
+    /// The runtime is stopping.
+    #[error("the runtime is stopping")]
+    Stopping,
+    /// The broker refused.
+    #[error(transparent)]
+    Broker(#[from] SubscribeError),
+}
+
+/// The app's active routes, by topic.
+pub(super) type ActiveRoutes = BTreeMap<Key, Arc<dyn Consumer>>;
+
+/// The subscriptions that streams have opened.
+#[derive(Default)]
+pub(crate) struct StreamingSubscriptions {
+    open: Mutex<Open>,
+    tasks: TaskTracker,
+    routes: watch::Sender<ActiveRoutes>,
+    /// Whether the app has ever opened a stream. Until then deliveries need not look for streams.
+    pub(super) ever_opened: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Open {
+    next: u64,
+    closed: bool,
+    topics: BTreeMap<u64, Arc<StreamTopic>>,
+}
+
+/// One topic, and the streams subscribed to it.
+#[derive(Debug)]
+struct StreamTopic {
+    /// The first stream's subscription, which decides retries and dead letters.
+    subscription: Arc<Subscription>,
+    component: Arc<PubsubComponent>,
+    listeners: Arc<Listeners>,
+    /// The result of subscribing at the broker; `None` until it is known.
+    opened: watch::Sender<Option<Result<(), SubscribeError>>>,
+    /// Set to the grace period when the streams are to end.
+    stop: watch::Sender<Option<Duration>>,
+}
+
+impl StreamingSubscriptions {
+    /// Opens a stream. Dropping either of its directions ends it.
+    pub(crate) async fn begin(
+        self: &Arc<Self>,
+        target: &DeliveryTarget,
+        component: Arc<PubsubComponent>,
+        opening: StreamOpening,
+    ) -> Result<(Events, Verdicts), StreamRefused> {
+        if opening.topic.is_empty() {
+            return Err(StreamRefused::NoTopic);
+        }
+        if !component.scopes.can_subscribe(&target.app_id, &opening.topic) {
+            let (app, pubsub) = (Arc::clone(&target.app_id), Arc::clone(&component.name));
+            return Err(StreamRefused::Forbidden { app, pubsub, topic: opening.topic });
+        }
+        let subscription = Subscription {
+            metadata: opening.metadata,
+            dead_letter_topic: opening.dead_letter_topic.filter(|topic| !topic.is_empty()),
+            ..Subscription::new(Kind::Streaming, &component.name, &opening.topic, "/")
+        };
+        if let Some(reason) = subscription.refused_pattern() {
+            return Err(StreamRefused::Pattern(reason));
+        }
+        let (topic, channel) = self.enter(target, subscription, component)?;
+        let mut opened = topic.opened.subscribe();
+        // The sender is in `topic`.
+        let opened = opened.wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
+        opened.unwrap_or(Err(SubscribeError::Closed))?;
+        Ok(channel.into_stream())
+    }
+
+    /// Adds a stream to its topic; the first stream starts the topic's subscription.
+    fn enter(
+        self: &Arc<Self>,
+        target: &DeliveryTarget,
+        subscription: Subscription,
+        component: Arc<PubsubComponent>,
+    ) -> Result<(Arc<StreamTopic>, StreamChannel), StreamRefused> {
+        let mut open = self.open();
+        if open.closed {
+            return Err(StreamRefused::Stopping);
+        }
+        if open.topics.values().map(|topic| topic.listeners.count()).sum::<usize>() >= STREAMS_MAX {
+            return Err(StreamRefused::TooMany);
+        }
+        // A stream has no rules, so this cannot fail.
+        let context = Context::new(target.clone(), &component, &subscription, false)
+            .map_err(|_| StreamRefused::NoTopic)?;
+        let subscription = Arc::new(subscription);
+        let same = |topic: &&Arc<StreamTopic>| {
+            topic.is_subscribed_to(&subscription.key()) && is_same(&topic.component, &component)
+        };
+        if let Some(topic) = open.topics.values().find(same) {
+            return Ok((Arc::clone(topic), topic.listeners.join(subscription, context)));
+        }
+        let topic = Arc::new(StreamTopic {
+            subscription: Arc::clone(&subscription),
+            listeners: Listeners::new(in_flight(&component)),
+            component,
+            opened: watch::channel(None).0,
+            stop: watch::channel(None).0,
+        });
+        self.ever_opened.store(true, Ordering::Release);
+        let number = open.next;
+        open.next += 1;
+        open.topics.insert(number, Arc::clone(&topic));
+        let channel = topic.listeners.join(subscription, context);
+        let guard = TopicGuard { streams: Arc::clone(self), number, _tracked: self.tasks.token() };
+        let serving = serve(guard, Arc::clone(&topic), target.clone());
+        let _task = target.world.spawn("topic stream", Box::pin(serving));
+        Ok((topic, channel))
+    }
+
+    /// The subscriptions of all streams.
+    pub(crate) fn list(&self) -> Vec<Arc<Subscription>> {
+        self.open().topics.values().flat_map(|topic| topic.listeners.subscriptions()).collect()
+    }
+
+    /// Updates the app's active routes.
+    pub(super) fn set_routes(&self, routes: ActiveRoutes) {
+        self.routes.send_replace(routes);
+    }
+
+    /// The route for a topic.
+    pub(super) fn route(&self, key: &Key) -> Option<Arc<dyn Consumer>> {
+        self.routes.borrow().get(key).cloned()
+    }
+
+    /// The streams subscribed to a topic.
+    pub(super) fn listeners(&self, key: &Key) -> Option<Arc<Listeners>> {
+        let open = self.open();
+        let topic = open.topics.values().find(|topic| topic.is_subscribed_to(key))?;
+        Some(Arc::clone(&topic.listeners))
+    }
+
+    /// Ends the streams whose component is not the same in `now`.
+    pub(crate) fn keep_only(&self, now: &Components) {
+        for topic in self.open().topics.values() {
+            let now = now.of::<PubsubComponent>().get(&*topic.component.name);
+            if !now.is_some_and(|now| is_same(&topic.component, now)) {
+                topic.stop.send_replace(Some(CHANGE_GRACE));
+            }
+        }
+    }
+
+    /// Accepts new streams again.
+    pub(crate) fn reopen(&self) {
+        self.open().closed = false;
+        self.tasks.reopen();
+    }
+
+    /// Ends all streams and refuses new ones. The app has `grace` to settle its events in flight.
+    pub(crate) fn begin_close(&self, grace: Duration) {
+        let mut open = self.open();
+        open.closed = true;
+        for topic in open.topics.values() {
+            topic.stop.send_replace(Some(grace));
+        }
+    }
+
+    /// The same, and waits until they have ended.
+    pub(crate) async fn close(&self, grace: Duration) {
+        self.begin_close(grace);
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+
+    fn open(&self) -> MutexGuard<'_, Open> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for StreamingSubscriptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.open().fmt(f)
+    }
+}
+
+impl StreamTopic {
+    /// Whether its streams are subscribed to the topic `key`, and are not ending.
+    fn is_subscribed_to(&self, key: &Key) -> bool {
+        self.subscription.key() == *key && self.stop.borrow().is_none()
+    }
+}
+
+/// Removes a topic from the open topics when dropped.
+struct TopicGuard {
+    streams: Arc<StreamingSubscriptions>,
+    number: u64,
+    _tracked: TaskTrackerToken,
+}
+
+impl TopicGuard {
+    /// Removes the topic, so that no more streams join it, unless it has a stream. Returns whether it was removed.
+    fn close_if_empty(&self, listeners: &Listeners) -> bool {
+        let mut open = self.streams.open();
+        let empty = listeners.count() == 0;
+        if empty {
+            open.topics.remove(&self.number);
+        }
+        empty
+    }
+}
+
+impl Drop for TopicGuard {
+    fn drop(&mut self) {
+        self.streams.open().topics.remove(&self.number);
+    }
+}
+
+/// Supplies the streams of `topic` with events until they have ended, through the route's subscription or their own.
+async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarget) {
+    let (key, streams) = (topic.subscription.key(), Arc::clone(&guard.streams));
+    let (mut routes, listeners) = (streams.routes.subscribe(), &topic.listeners);
+    loop {
+        if routes.borrow_and_update().contains_key(&key) {
+            topic.opened.send_replace(Some(Ok(())));
+            tokio::select! {
+                () = until_routed(&mut routes, &key, false) => {}
+                grace = until_ended(&guard, &topic) => {
+                    listeners.stop_sending();
+                    // Events that are unsettled by then are abandoned with the streams.
+                    let deadline = Deadline::after(&*target.world, grace);
+                    let _ = within(&*target.world, deadline, listeners.settled()).await;
+                    break;
+                }
+            }
+            continue;
+        }
+        let consumer = Arc::new(TopicConsumer {
+            key: key.clone(),
+            streams: Arc::clone(&streams),
+            target: target.clone(),
+            route: None,
+            listeners: Some(Arc::clone(listeners)),
+        });
+        let options = topic.subscription.options(&topic.component);
+        let handle = match topic.component.broker.subscribe(options, consumer).await {
+            Ok(handle) => handle,
+            Err(error) => {
+                // Before the response, so that a client that retries starts afresh.
+                drop(guard);
+                topic.opened.send_replace(Some(Err(error)));
+                break;
+            }
+        };
+        topic.opened.send_replace(Some(Ok(())));
+        let grace = tokio::select! {
+            () = until_routed(&mut routes, &key, true) => {
+                handle.stop(CHANGE_GRACE).await;
+                continue;
+            }
+            grace = until_ended(&guard, &topic) => grace,
+            // The group was deleted, or its dispatcher died: the app sees its streams end, and opens new ones.
+            () = handle.ended() => Duration::ZERO,
+        };
+        // In this order: the dispatcher must know that we leave before any delivery is cancelled.
+        futures_util::join!(handle.stop(grace), async { listeners.stop_sending() });
+        break;
+    }
+    listeners.end();
+}
+
+/// Waits until the presence of a route for the topic equals `has_one`.
+async fn until_routed(routes: &mut watch::Receiver<ActiveRoutes>, key: &Key, has_one: bool) {
+    // The sender lives as long as the streams do.
+    drop(routes.wait_for(|routes| routes.contains_key(key) == has_one).await);
+}
+
+/// Waits until the streams are to end, and returns their grace period.
+async fn until_ended(guard: &TopicGuard, topic: &StreamTopic) -> Duration {
+    let mut stop = topic.stop.subscribe();
+    loop {
+        tokio::select! {
+            // The sender is in `topic`.
+            stopped = stop.wait_for(Option::is_some) => {
+                return stopped.ok().and_then(|grace| *grace).unwrap_or_default();
+            }
+            () = topic.listeners.empty() => {
+                if guard.close_if_empty(&topic.listeners) {
+                    return Duration::ZERO;
+                }
+            }
+        }
+    }
+}

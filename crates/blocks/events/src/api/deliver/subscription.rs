@@ -1,0 +1,359 @@
+//! The definition of a subscription (broker, topic, routes), how duplicates are merged, and its retry defaults.
+//!
+//! Subscriptions have three sources and one form: resource files ([`Subscription::declared`]), the app's response
+//! (`discovery`), and streams that the app opens. Two subscriptions to the same broker and topic are merged:
+//!
+//! | wanted by | against | wins |
+//! |---|---|---|
+//! | the app, when asked | a resource file | the app |
+//! | a resource file | a later resource file | the first, with a warning |
+//! | the app, when asked | a later entry of the same response | the last, with a warning |
+//! | a stream | anything | neither: each gets all events |
+//!
+//! The retries of a failed message:
+//!
+//! | policy `inbound` | dead-letter topic | a message that fails |
+//! |---|---|---|
+//! | given | either | is retried as the policy says, then dead-lettered, or dropped with a warning |
+//! | none | yes | is retried 3 times, 100 ms to 10 s apart, then dead-lettered |
+//! | none | no | is retried for ever, 100 ms to 10 s apart |
+//!
+//! With a `circuitBreaker`, an app that fails too often is not called for a while: deliveries in flight wait until
+//! their timeout, and only then count as failed.
+//!
+//! The reference implementation dead-letters on the first failure if there is no policy. Three quick retries cost a
+//! second and save a message that met a restart or a lock; a policy with `maxRetries: 0` turns them off.
+
+use crate::{Batch, SubscribeOptions, api::PubsubComponent};
+use outrigger_proto::runtime::v1 as pb;
+use outrigger_resilience::{Backoff, Matching, Retry};
+use outrigger_resources as resources;
+use outrigger_server::names;
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
+
+/// The default size of a bulk delivery.
+pub(crate) const BULK_MESSAGES: u32 = 100;
+/// The default time that a bulk delivery waits to fill.
+pub(crate) const BULK_WAIT: Duration = Duration::from_secs(1);
+/// The largest size of a bulk delivery.
+pub(crate) const BULK_MESSAGES_MAX: u32 = 10_000;
+/// The longest time that a bulk delivery may wait to fill.
+pub(crate) const BULK_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// Retries before a message without a policy is dead-lettered.
+const RETRIES: u32 = 3;
+/// First and longest backoff if there is no policy.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
+/// The default in-flight limit.
+const IN_FLIGHT: u32 = 64;
+
+/// Where a subscription comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// A resource file.
+    Declarative,
+    /// The app's response to discovery.
+    Programmatic,
+    /// A stream that the app has opened.
+    Streaming,
+}
+
+/// Events for which the condition holds go to the path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Rule {
+    /// CEL over `event`.
+    pub(crate) condition: String,
+    /// The app's path.
+    pub(crate) path: String,
+}
+
+/// One topic that an app subscribes to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Subscription {
+    /// The broker component's name.
+    pub(crate) pubsub: Arc<str>,
+    /// The topic.
+    pub(crate) topic: Arc<str>,
+    /// Routing rules; the first match wins.
+    pub(crate) rules: Vec<Rule>,
+    /// The path if no rule matches; with `None` such events are not delivered.
+    pub(crate) default: Option<String>,
+    /// Options, such as `rawPayload`.
+    pub(crate) metadata: BTreeMap<String, String>,
+    /// The topic for events that are given up.
+    pub(crate) dead_letter_topic: Option<String>,
+    /// Several events per delivery; `None` for one at a time.
+    pub(crate) bulk: Option<Batch>,
+    /// Where the subscription comes from.
+    pub(crate) kind: Kind,
+}
+
+impl Subscription {
+    /// A subscription without options: everything to `path`.
+    pub(crate) fn new(kind: Kind, pubsub: &str, topic: &str, path: &str) -> Self {
+        Self {
+            pubsub: pubsub.into(),
+            topic: topic.into(),
+            rules: Vec::new(),
+            default: Some(path.to_owned()),
+            metadata: BTreeMap::new(),
+            dead_letter_topic: None,
+            bulk: None,
+            kind,
+        }
+    }
+
+    /// The subscription that a resource file declares.
+    pub(crate) fn declared(resource: &resources::Subscription) -> Self {
+        let rule = |rule: &resources::RouteRule| Rule {
+            condition: rule.condition.clone(),
+            path: rule.path.clone(),
+        };
+        Self {
+            pubsub: resource.pubsub_name.as_str().into(),
+            topic: resource.topic.as_str().into(),
+            rules: resource.routes.rules.iter().map(rule).collect(),
+            default: resource.routes.default.clone(),
+            metadata: resource.metadata.clone(),
+            dead_letter_topic: resource.dead_letter_topic.clone(),
+            bulk: resource.bulk.map(|bulk| batch(bulk.max_messages, bulk.max_wait)),
+            kind: Kind::Declarative,
+        }
+    }
+
+    /// Whether its messages are taken as bytes without an envelope.
+    pub(crate) fn is_raw(&self) -> bool {
+        self.is_set(names::RAW_PAYLOAD)
+    }
+
+    /// Whether the option `name` is true.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        let option = self.metadata.iter().find(|(option, _)| option.eq_ignore_ascii_case(name));
+        option.is_some_and(|(_, value)| {
+            matches!(value.trim(), "1" | "t" | "T" | "true" | "True" | "TRUE")
+        })
+    }
+
+    /// Its broker and topic.
+    pub(crate) fn key(&self) -> Key {
+        (Arc::clone(&self.pubsub), Arc::clone(&self.topic))
+    }
+
+    /// The reason for refusing its topic, if that is a wildcard pattern as some brokers have them.
+    pub(crate) fn refused_pattern(&self) -> Option<String> {
+        let mut levels = self.topic.split(['/', '.']);
+        let is_pattern =
+            self.topic.ends_with('*') || levels.any(|level| matches!(level, "*" | "#" | "+" | ">"));
+        is_pattern.then(|| {
+            format!(
+                "the topic {} is a pattern, and patterns are not served: subscribe to each topic",
+                self.topic
+            )
+        })
+    }
+
+    /// The options with which to subscribe at the broker of `component`.
+    pub(crate) fn options(&self, component: &PubsubComponent) -> SubscribeOptions {
+        let group = component.consumer_group.clone();
+        SubscribeOptions {
+            max_in_flight: in_flight(component),
+            batch: self.bulk,
+            retry: retry(component, self.dead_letter_topic.is_some()),
+            dead_letter_topic: self.dead_letter_topic.clone(),
+            delivery_timeout: component.inbound.timeout,
+            metadata: self.metadata.clone(),
+            ..SubscribeOptions::new(self.topic.to_string(), group)
+        }
+    }
+
+    /// Its form in the metadata API, with the reason why it is not served. The default path is a rule with an empty
+    /// condition.
+    pub(crate) fn listed(&self, not_served: Option<&str>) -> pb::PubsubSubscription {
+        let rule = |condition: &str, path: &str| pb::PubsubSubscriptionRule {
+            r#match: condition.to_owned(),
+            path: path.to_owned(),
+        };
+        let rules = self.rules.iter().map(|one| rule(&one.condition, &one.path));
+        let rules = rules.chain(self.default.iter().map(|path| rule("", path))).collect();
+        let kind = match self.kind {
+            Kind::Declarative => pb::PubsubSubscriptionType::Declarative,
+            Kind::Programmatic => pb::PubsubSubscriptionType::Programmatic,
+            Kind::Streaming => pb::PubsubSubscriptionType::Streaming,
+        };
+        let mut metadata = self.metadata.clone();
+        metadata.extend(not_served.map(|why| (names::NOT_SERVED.to_owned(), why.to_owned())));
+        pb::PubsubSubscription {
+            pubsub_name: self.pubsub.to_string(),
+            topic: self.topic.to_string(),
+            metadata,
+            rules: Some(pb::PubsubSubscriptionRules { rules }),
+            dead_letter_topic: self.dead_letter_topic.clone().unwrap_or_default(),
+            r#type: kind.into(),
+        }
+    }
+}
+
+/// The in-flight limit of each subscription.
+pub(crate) fn in_flight(component: &PubsubComponent) -> u32 {
+    if component.max_in_flight == 0 { IN_FLIGHT } else { component.max_in_flight }
+}
+
+/// The retry policy for events of `component`. The default is a few retries with `dead_letters`, and unlimited without.
+pub(crate) fn retry(component: &PubsubComponent, dead_letters: bool) -> Retry {
+    component.inbound.retry.clone().unwrap_or_else(|| without_policy(dead_letters))
+}
+
+fn without_policy(dead_letters: bool) -> Retry {
+    Retry {
+        backoff: Backoff::exponential(PAUSES.0, PAUSES.1),
+        max_retries: dead_letters.then_some(RETRIES),
+        matching: Matching::default(),
+    }
+}
+
+/// Whether a subscription on `old` can continue unchanged when the component becomes `new`.
+pub(crate) fn is_same(old: &Arc<PubsubComponent>, new: &Arc<PubsubComponent>) -> bool {
+    Arc::ptr_eq(old, new)
+        || (old.broker.is(&new.broker)
+            && old.scopes == new.scopes
+            && old.consumer_group == new.consumer_group
+            && old.inbound == new.inbound
+            && old.max_in_flight == new.max_in_flight)
+}
+
+/// Batch settings clamped to the limits; zero means the default, as on the wire.
+pub(crate) fn batch(max_messages: u32, max_wait: Duration) -> Batch {
+    Batch {
+        max_messages: if max_messages == 0 {
+            BULK_MESSAGES
+        } else {
+            max_messages.min(BULK_MESSAGES_MAX)
+        },
+        max_wait: if max_wait.is_zero() { BULK_WAIT } else { max_wait.min(BULK_WAIT_MAX) },
+    }
+}
+
+/// Identifies a subscription: broker and topic.
+pub(crate) type Key = (Arc<str>, Arc<str>);
+
+/// Merges the subscriptions `declared` in resource files with the `programmatic` ones of the app: one per topic, those
+/// of the files first, as the reference implementation lists them.
+pub(crate) fn merge(
+    declared: &[Arc<Subscription>],
+    programmatic: &[Arc<Subscription>],
+) -> Vec<Arc<Subscription>> {
+    let mut wanted: Vec<Arc<Subscription>> = Vec::new();
+    let mut places = HashMap::new();
+    for one in declared.iter().chain(programmatic) {
+        let place = *places.entry(one.key()).or_insert(wanted.len());
+        match wanted.get_mut(place) {
+            None => wanted.push(Arc::clone(one)),
+            Some(other) if one.kind == Kind::Programmatic => *other = Arc::clone(one),
+            Some(_) => {}
+        }
+    }
+    wanted
+}
+
+/// Logs a warning for each topic that `subscriptions`, all from one source, name twice; `used` says which one counts.
+pub(crate) fn warn_of_duplicates<'a>(
+    subscriptions: impl IntoIterator<Item = &'a Subscription>,
+    used: &str,
+) {
+    let mut seen = HashSet::new();
+    for one in subscriptions {
+        if !seen.insert(one.key()) {
+            let (pubsub, topic) = (&one.pubsub, &one.topic);
+            tracing::warn!(%pubsub, %topic, "there are two subscriptions to this topic; {used} is used");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BULK_MESSAGES, BULK_WAIT, Kind, Rule, Subscription, batch, merge, without_policy};
+    use std::{sync::Arc, time::Duration};
+
+    fn wanted(kind: Kind, topic: &str, path: &str) -> Arc<Subscription> {
+        Arc::new(Subscription::new(kind, "broker", topic, path))
+    }
+
+    #[test]
+    fn the_app_overrides_files_and_the_first_file_wins() {
+        let declared = [
+            wanted(Kind::Declarative, "b", "/file"),
+            wanted(Kind::Declarative, "a", "/first"),
+            wanted(Kind::Declarative, "a", "/second"),
+        ];
+        let programmatic = [("c", "/new"), ("b", "/app"), ("b", "/late")]
+            .map(|(topic, path)| wanted(Kind::Programmatic, topic, path));
+        let merged = merge(&declared, &programmatic);
+        let paths: Vec<_> =
+            merged.iter().map(|one| (&*one.topic, one.default.as_deref())).collect();
+        assert_eq!(paths, [("b", Some("/late")), ("a", Some("/first")), ("c", Some("/new"))]);
+    }
+
+    #[test]
+    fn raw_payload_accepts_several_spellings() {
+        for (name, value, raw) in [
+            ("rawPayload", "true", true),
+            ("rawpayload", "1", true),
+            ("rawPayload", "false", false),
+            ("rawPayload", "yes", false),
+            ("other", "true", false),
+        ] {
+            let mut one = Subscription::new(Kind::Streaming, "broker", "t", "/");
+            one.metadata.insert(name.to_owned(), value.to_owned());
+            assert_eq!(one.is_raw(), raw, "{name}={value}");
+        }
+    }
+
+    #[test]
+    fn the_default_path_is_listed_as_the_last_rule() {
+        let mut one = Subscription::new(Kind::Programmatic, "broker", "t", "/rest");
+        one.rules.push(Rule { condition: "event.type == 'x'".to_owned(), path: "/x".to_owned() });
+        assert_eq!(one.listed(Some("why")).metadata["notServed"], "why");
+        let rules = one.listed(None).rules.unwrap_or_default().rules;
+        let rules: Vec<_> = rules.iter().map(|r| (r.r#match.as_str(), r.path.as_str())).collect();
+        assert_eq!(rules, [("event.type == 'x'", "/x"), ("", "/rest")]);
+    }
+
+    #[test]
+    fn wildcard_patterns_are_refused() {
+        for (topic, refused) in [
+            ("orders", false),
+            ("orders/eu.v1", false),
+            ("c#", false),
+            ("a+b", false),
+            ("orders*", true),
+            ("orders/*", true),
+            ("orders.*.paid", true),
+            ("orders/+/paid", true),
+            ("orders/#", true),
+            ("orders.>", true),
+        ] {
+            let one = wanted(Kind::Streaming, topic, "/");
+            assert_eq!(one.refused_pattern().is_some(), refused, "{topic}");
+        }
+    }
+
+    #[test]
+    fn zero_is_the_default_of_a_batch() {
+        let zero = batch(0, Duration::ZERO);
+        assert_eq!((zero.max_messages, zero.max_wait), (BULK_MESSAGES, BULK_WAIT));
+        assert!(batch(u32::MAX, Duration::MAX).max_wait < Duration::from_secs(3601));
+    }
+
+    #[test]
+    fn default_retries_back_off_and_are_limited_only_with_dead_letters() {
+        assert_eq!(without_policy(false).max_retries, None);
+        let retry = without_policy(true);
+        assert_eq!(retry.max_retries, Some(3));
+        assert!(retry.backoff.delay(1, 0) < Duration::from_millis(151));
+        assert!(retry.backoff.delay(100, u64::MAX) <= Duration::from_secs(15));
+    }
+}

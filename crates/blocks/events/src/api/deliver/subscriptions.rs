@@ -1,0 +1,276 @@
+//! The handle to all subscriptions of one app: start, reload, pause and stop.
+//!
+//! Callers set the desired state ([`Desired`]); a task (`reconciler.rs`) applies it, and keeps retrying what fails. Changes
+//! overwrite each other, so a burst of reloads is one change, and no caller waits for the app.
+
+use super::{
+    delivery::DeliveryTarget,
+    reconciler::Reconciler,
+    stream::{StreamOpening, StreamRefused, StreamingSubscriptions},
+    stream_channel::{Events, Verdicts},
+    subscription::{Subscription, warn_of_duplicates},
+};
+use crate::api::PubsubComponent;
+use arc_swap::ArcSwap;
+use outrigger_calls::Health;
+use outrigger_kernel::{Deadline, within};
+use outrigger_proto::runtime::v1 as pb;
+use outrigger_resources as resources;
+use outrigger_schemas::Checker;
+use outrigger_server::{Components, Host};
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use tokio::sync::watch;
+
+/// How long, beyond the grace period, the last verdicts may take to be committed.
+const SETTLING_MAX: Duration = Duration::from_secs(10);
+
+/// The desired state.
+#[derive(Clone, Debug)]
+pub(crate) struct Desired {
+    /// Grows with every change.
+    pub(crate) number: u64,
+    pub(crate) declared: Arc<[Arc<Subscription>]>,
+    pub(crate) components: Arc<Components>,
+    /// The app's health, where it is watched.
+    pub(crate) health: Option<watch::Receiver<Health>>,
+    /// Whether new deliveries are paused.
+    pub(crate) paused: bool,
+    pub(crate) stage: Stage,
+}
+
+/// Whether the app is served at all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// Not served; deliveries in flight have this grace period.
+    Rest(Duration),
+    /// Served.
+    Serve,
+    /// The last owner of [`Subscriptions`] is gone.
+    Gone,
+}
+
+/// The reconciler's progress.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Progress {
+    /// The last change that was acted upon.
+    pub(crate) number: u64,
+    /// Whether nothing is left to do: discovery has ended and all valid subscriptions are served, or the app listens
+    /// but is unhealthy.
+    pub(crate) settled: bool,
+}
+
+/// State shared by callers and the reconciler.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) target: DeliveryTarget,
+    pub(crate) desired: watch::Sender<Desired>,
+    pub(crate) progress: watch::Sender<Progress>,
+    /// The wanted subscriptions and their status, without streams.
+    pub(crate) listed: ArcSwap<Vec<pb::PubsubSubscription>>,
+    pub(crate) streams: Arc<StreamingSubscriptions>,
+    started: AtomicBool,
+}
+
+/// The subscriptions of one app.
+pub struct Subscriptions {
+    shared: Arc<Shared>,
+}
+
+impl Subscriptions {
+    /// The subscriptions of the app of `host`.
+    #[must_use]
+    pub fn of(host: &Host) -> &Self {
+        host.part().get_or_init(|| {
+            Self::new(DeliveryTarget {
+                schemas: Checker::of(host).cloned(),
+                app_id: Arc::clone(&host.app_id),
+                world: Arc::clone(&host.world),
+                app: host.app.clone(),
+                metrics: host.metrics.clone(),
+                telemetry: Arc::clone(&host.telemetry),
+                sampling_rate: host.settings.sampling_rate.clone(),
+                ask_for_subscriptions: host.settings.ask_for_subscriptions,
+            })
+        })
+    }
+
+    /// Creates an empty set. Streams can be opened at once; other subscriptions wait for [`Subscriptions::start`].
+    #[must_use]
+    pub fn new(target: DeliveryTarget) -> Self {
+        let desired = Desired {
+            number: 0,
+            declared: Arc::new([]),
+            components: Arc::default(),
+            health: None,
+            paused: false,
+            stage: Stage::Rest(Duration::ZERO),
+        };
+        Self {
+            shared: Arc::new(Shared {
+                target,
+                desired: watch::channel(desired).0,
+                progress: watch::channel(Progress::default()).0,
+                listed: ArcSwap::default(),
+                streams: Arc::default(),
+                started: AtomicBool::new(false),
+            }),
+        }
+    }
+
+    /// Waits until the app listens (and is healthy, if that is watched), asks it for its subscriptions, and serves them
+    /// together with the `declared` ones. Later changes of health pause and resume deliveries; a recovered app is asked
+    /// again, as it may be a newer version.
+    ///
+    /// Returns once that is done, or once the app listens but is unhealthy; false if [`Subscriptions::detach`] or
+    /// [`Subscriptions::stop`] came in between. Dropping the future stops nothing. May be called again after either of
+    /// them. Entries of `declared` that are scoped to other apps are ignored.
+    pub async fn start(
+        &self,
+        declared: Vec<resources::Subscription>,
+        components: Arc<Components>,
+        health: Option<watch::Receiver<Health>>,
+    ) -> bool {
+        self.shared.streams.reopen();
+        let declared = self.for_this_app(&declared);
+        self.change(|desired| {
+            desired.declared = declared;
+            desired.components = components;
+            desired.health = health;
+            desired.stage = Stage::Serve;
+        });
+        if !self.shared.started.swap(true, Ordering::AcqRel) {
+            let reconciler = Reconciler::new(Arc::clone(&self.shared));
+            let _task = self.shared.target.world.spawn("subscriptions", Box::pin(reconciler.run()));
+        }
+        self.settled().await;
+        self.shared.desired.borrow().stage == Stage::Serve
+    }
+
+    /// Updates the declared subscriptions and the components. Unchanged subscriptions continue; removed ones may finish
+    /// their deliveries. Returns once the reconciler has acted on the change.
+    pub async fn reconcile(
+        &self,
+        declared: Vec<resources::Subscription>,
+        components: Arc<Components>,
+    ) {
+        let declared = self.for_this_app(&declared);
+        self.apply(|desired| {
+            desired.declared = declared;
+            desired.components = components;
+        })
+        .await;
+    }
+
+    /// Stops new deliveries until [`Subscriptions::resume`]. Deliveries in flight continue, and so do streams, which
+    /// end by themselves when the app fails.
+    pub async fn pause(&self) {
+        self.apply(|desired| desired.paused = true).await;
+    }
+
+    /// Ends the streams once their events in flight are settled, or after `grace`, and refuses new ones.
+    pub fn end_streams(&self, grace: Duration) {
+        self.shared.streams.begin_close(grace);
+    }
+
+    /// Ends a pause.
+    pub async fn resume(&self) {
+        self.apply(|desired| desired.paused = false).await;
+    }
+
+    /// Waits until nothing is left to do, as [`Subscriptions::start`] does; forever if the app never listens.
+    pub async fn settled(&self) {
+        let number = self.shared.desired.borrow().number;
+        let mut progress = self.shared.progress.subscribe();
+        // The sender lives as long as this does.
+        drop(progress.wait_for(|now| now.number >= number && now.settled).await);
+    }
+
+    /// Ends the deliveries to the app's port at once, after its process has exited. Messages in flight are redelivered
+    /// without the attempt being counted. Streams end by themselves with the process, and a new process may open new
+    /// ones.
+    pub async fn detach(&self) {
+        self.apply(|desired| desired.stage = Stage::Rest(Duration::ZERO)).await;
+    }
+
+    /// Ends all subscriptions: starts no new deliveries, gives those in flight `drain` to finish, then requeues the
+    /// rest for the next start. New streams are refused.
+    pub async fn stop(&self, drain: Duration) {
+        let world = &*self.shared.target.world;
+        let all = async {
+            let rest = self.apply(|desired| desired.stage = Stage::Rest(drain));
+            tokio::join!(rest, self.shared.streams.close(drain));
+        };
+        let deadline = Deadline::after(world, drain.saturating_add(SETTLING_MAX));
+        if within(world, deadline, all).await.is_err() {
+            tracing::warn!(app = %self.shared.target.app_id, "subscriptions did not end in time");
+        }
+    }
+
+    /// All wanted subscriptions as the metadata API shows them, each with the reason if it is not served.
+    pub(crate) fn list(&self) -> Vec<pb::PubsubSubscription> {
+        let mut list = Vec::clone(&self.shared.listed.load());
+        list.extend(self.shared.streams.list().iter().map(|one| one.listed(None)));
+        list
+    }
+
+    /// Opens a stream of the events of one topic.
+    ///
+    /// # Errors
+    /// See [`StreamRefused`].
+    pub(crate) async fn open_stream(
+        &self,
+        component: Arc<PubsubComponent>,
+        opening: StreamOpening,
+    ) -> Result<(Events, Verdicts), StreamRefused> {
+        self.shared.streams.begin(&self.shared.target, component, opening).await
+    }
+
+    /// The entries of `declared` that apply to this app. The namespace was checked when the files were read.
+    fn for_this_app(&self, declared: &[resources::Subscription]) -> Arc<[Arc<Subscription>]> {
+        let app_id = &*self.shared.target.app_id;
+        let for_this_app = declared.iter().filter(|one| one.head.applies_to(app_id, None));
+        let for_this_app: Arc<[_]> =
+            for_this_app.map(|one| Arc::new(Subscription::declared(one))).collect();
+        warn_of_duplicates(for_this_app.iter().map(|one| &**one), "the first");
+        for_this_app
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Desired)) -> u64 {
+        let mut number = 0;
+        self.shared.desired.send_modify(|desired| {
+            change(desired);
+            desired.number += 1;
+            number = desired.number;
+        });
+        number
+    }
+
+    /// Changes the desired state, and waits until the reconciler has acted on it.
+    async fn apply(&self, change: impl FnOnce(&mut Desired)) {
+        let number = self.change(change);
+        if self.shared.started.load(Ordering::Acquire) {
+            let mut progress = self.shared.progress.subscribe();
+            // The sender lives as long as this does.
+            drop(progress.wait_for(|progress| progress.number >= number).await);
+        }
+    }
+}
+
+impl Drop for Subscriptions {
+    fn drop(&mut self) {
+        self.change(|desired| desired.stage = Stage::Gone);
+    }
+}
+
+impl fmt::Debug for Subscriptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Subscriptions({})", self.shared.target.app_id)
+    }
+}

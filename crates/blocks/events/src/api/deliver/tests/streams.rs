@@ -1,0 +1,258 @@
+//! Streams that an app opens.
+
+use super::{
+    Fixture, Subscriptions, TIMEOUT, components, declared, event, http_server::HttpServer, route,
+};
+use crate::api::deliver::{
+    StreamOpening, StreamRefused,
+    stream_channel::{Events, Verdicts},
+};
+use futures_util::StreamExt;
+use outrigger_calls::AppProtocol;
+use outrigger_proto::runtime::v1 as pb;
+use std::{sync::Arc, time::Duration};
+
+fn opening(topic: &str) -> StreamOpening {
+    StreamOpening { topic: topic.to_owned(), ..StreamOpening::default() }
+}
+
+async fn open(
+    fixture: &Fixture,
+    subscriptions: &Subscriptions,
+    opening: StreamOpening,
+) -> (Events, Verdicts) {
+    let opened = subscriptions.open_stream(Arc::clone(&fixture.component), opening);
+    fixture.soon(opened).await.unwrap()
+}
+
+async fn next(fixture: &Fixture, events: &mut Events) -> pb::TopicEventRequest {
+    fixture.soon(events.next()).await.unwrap()
+}
+
+#[tokio::test]
+async fn events_come_and_verdicts_settle_them() {
+    let fixture = Fixture::new();
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let wish = StreamOpening { dead_letter_topic: Some("dead".to_owned()), ..opening("orders") };
+    let (mut events, judge) = open(&fixture, &subscriptions, wish).await;
+    let (mut dead, dead_judge) = open(&fixture, &subscriptions, opening("dead")).await;
+    let listed = subscriptions.list();
+    assert_eq!(listed.len(), 2);
+    assert_eq!(listed[0].r#type(), pb::PubsubSubscriptionType::Streaming);
+
+    fixture.publish("orders", [event("1", "x")]).await;
+    let first = next(&fixture, &mut events).await;
+    assert_eq!(
+        (first.id.as_str(), first.path.as_str(), first.pubsub_name.as_str()),
+        ("1", "/", "broker")
+    );
+    assert_eq!(first.data, r#"{"n":12345678901234567890}"#);
+    assert!(judge.settle("1", 1));
+    assert!(!judge.settle("1", 0) && !judge.settle("unknown", 0));
+    assert_eq!(next(&fixture, &mut events).await.id, "1");
+    assert!(judge.settle("1", 2));
+    assert_eq!(next(&fixture, &mut dead).await.id, "1");
+    assert!(dead_judge.settle("1", 0));
+    fixture.publish("orders", [event("2", "x")]).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "2");
+    assert!(judge.settle("2", 0));
+}
+
+#[tokio::test]
+async fn events_of_an_ended_stream_are_redelivered_uncounted() {
+    let fixture = Fixture::with(|component| component.inbound.retry = Some(super::retry(0, "")));
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    fixture.publish("orders", [event("1", "x")]).await;
+    // If one of these counted as an attempt, there would be no further one.
+    for half in 0..4 {
+        let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+        assert_eq!(next(&fixture, &mut events).await.id, "1");
+        // Dropping either half ends the stream.
+        if half % 2 == 0 {
+            drop(events);
+            drop(judge);
+        } else {
+            drop(judge);
+            assert!(fixture.soon(events.next()).await.is_none());
+        }
+    }
+    let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "1");
+    assert!(judge.settle("1", 0));
+}
+
+#[tokio::test]
+async fn each_stream_of_a_topic_gets_all() {
+    let fixture = Fixture::with(|component| component.inbound.retry = Some(super::retry(9, "")));
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let (mut first, first_judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    let (mut second, second_judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    assert_eq!(subscriptions.list().len(), 1);
+    fixture.publish("orders", [event("1", "x")]).await;
+    assert_eq!(next(&fixture, &mut first).await.id, "1");
+    assert_eq!(next(&fixture, &mut second).await.id, "1");
+    // Only the stream that asked for a retry gets the event again.
+    assert!(first_judge.settle("1", 0) && second_judge.settle("1", 1));
+    assert_eq!(next(&fixture, &mut second).await.id, "1");
+    assert!(second_judge.settle("1", 0));
+    fixture.publish("orders", [event("2", "x")]).await;
+    assert_eq!(next(&fixture, &mut second).await.id, "2");
+    assert_eq!(next(&fixture, &mut first).await.id, "2");
+    // The verdict of a stream that ended is not needed.
+    assert!(second_judge.settle("2", 0));
+    drop((first, first_judge));
+    fixture.publish("orders", [event("3", "x")]).await;
+    assert_eq!(next(&fixture, &mut second).await.id, "3");
+    assert!(second_judge.settle("3", 0));
+    fixture.soon(subscriptions.stop(TIMEOUT)).await;
+    let stats = fixture.embedded().stats().await.unwrap();
+    assert_eq!(stats[0].groups[0].lag, 0);
+}
+
+#[tokio::test]
+async fn a_route_and_the_streams_of_its_topic_get_all() {
+    let fixture = Fixture::new();
+    let mut server = HttpServer::start(&fixture, |call| {
+        (if call.path == "/dapr/subscribe" { 404 } else { 200 }, String::new())
+    })
+    .await;
+    let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
+    let (mut early, early_judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    let files = declared(&[("orders", &route("/orders"))]);
+    fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
+    let (mut late, late_judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    let ids: Vec<String> = (0..20).map(|number| number.to_string()).collect();
+    for id in &ids {
+        fixture.publish("orders", [event(id, "x")]).await;
+        assert_eq!(server.call(&fixture).await.event_id(), *id);
+        for (events, judge) in [(&mut early, &early_judge), (&mut late, &late_judge)] {
+            assert_eq!(next(&fixture, events).await.id, *id);
+            assert!(judge.settle(id, 0));
+        }
+    }
+    // Without the route the streams go on.
+    fixture.soon(subscriptions.reconcile(Vec::new(), fixture.components())).await;
+    fixture.publish("orders", [event("last", "x")]).await;
+    assert_eq!(next(&fixture, &mut early).await.id, "last");
+    assert!(server.is_quiet());
+}
+
+#[tokio::test]
+async fn a_stalled_stream_holds_up_no_other() {
+    for in_flight in [1, 4] {
+        let fixture = Fixture::with(|component| component.max_in_flight = in_flight);
+        let subscriptions = Subscriptions::new(fixture.target(None));
+        let (mut stalled, stalled_judge) = open(&fixture, &subscriptions, opening("orders")).await;
+        let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+        let ids: Vec<String> = (0..50).map(|number| number.to_string()).collect();
+        for id in &ids {
+            fixture.publish("orders", [event(id, "x")]).await;
+            assert_eq!(next(&fixture, &mut events).await.id, *id);
+            assert!(judge.settle(id, 0));
+        }
+        // It has missed none.
+        let mut seen = Vec::new();
+        for _ in &ids {
+            let event = next(&fixture, &mut stalled).await;
+            assert!(stalled_judge.settle(&event.id, 0));
+            seen.push(event.id);
+        }
+        assert_eq!(seen, ids);
+    }
+}
+
+#[tokio::test]
+async fn a_slow_stream_has_its_event_delivered_again() {
+    let fixture = Fixture::with(|component| {
+        component.inbound.timeout = Some(Duration::from_millis(100));
+    });
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    fixture.publish("orders", [event("1", "x")]).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "1");
+    assert_eq!(next(&fixture, &mut events).await.id, "1");
+    assert!(judge.settle("1", 0));
+}
+
+#[tokio::test]
+async fn invalid_events_never_reach_a_stream() {
+    let fixture = Fixture::new();
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    let bad_data = r#"{"id":"x","data_base64":"%%%"}"#.to_owned();
+    fixture.publish("orders", ["junk".to_owned(), "7".to_owned(), bad_data, "{}".to_owned()]).await;
+    let event = next(&fixture, &mut events).await;
+    assert!(!event.id.is_empty(), "an event without an id gets one to be settled by");
+    assert!(judge.settle(&event.id, 0));
+}
+
+#[tokio::test]
+async fn stopping_lets_streams_finish() {
+    let fixture = Fixture::new();
+    let subscriptions = Arc::new(Subscriptions::new(fixture.target(None)));
+    let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    fixture.publish("orders", [event("1", "x")]).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "1");
+    let mut stopping = {
+        let subscriptions = subscriptions.clone();
+        Box::pin(async move { subscriptions.stop(TIMEOUT).await })
+    };
+    tokio::select! {
+        biased;
+        () = &mut stopping => panic!("an event is under way"),
+        () = std::future::ready(()) => {}
+    }
+    assert!(judge.settle("1", 0));
+    fixture.soon(stopping).await;
+    assert!(fixture.soon(events.next()).await.is_none());
+    let refused =
+        subscriptions.open_stream(Arc::clone(&fixture.component), opening("orders")).await;
+    assert_eq!(refused.err(), Some(StreamRefused::Stopping));
+}
+
+#[tokio::test]
+async fn streams_end_when_their_component_is_removed() {
+    let fixture = Fixture::new();
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    fixture.soon(subscriptions.start(Vec::new(), fixture.components(), None)).await;
+    let (mut events, _judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    fixture.soon(subscriptions.reconcile(Vec::new(), fixture.components())).await;
+    fixture.publish("orders", [event("1", "x")]).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "1");
+    assert!(_judge.settle("1", 0));
+    let other = fixture.changed(|component| component.consumer_group = "another".to_owned());
+    fixture.soon(subscriptions.reconcile(Vec::new(), components(&other))).await;
+    assert!(fixture.soon(events.next()).await.is_none());
+}
+
+#[tokio::test]
+async fn refusals() {
+    let fixture =
+        Fixture::with(|component| component.scopes.protected = ["secret".to_owned()].into());
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let refuse = async |opening: StreamOpening| {
+        let opened = subscriptions.open_stream(Arc::clone(&fixture.component), opening).await;
+        opened.map(drop).unwrap_err()
+    };
+    assert_eq!(refuse(opening("")).await, StreamRefused::NoTopic);
+    assert!(matches!(refuse(opening("secret")).await, StreamRefused::Forbidden { .. }));
+    assert!(matches!(refuse(opening("orders/#")).await, StreamRefused::Pattern(_)));
+    let loops = StreamOpening { dead_letter_topic: Some("orders".to_owned()), ..opening("orders") };
+    assert!(matches!(refuse(loops).await, StreamRefused::Broker(_)));
+    assert!(subscriptions.list().is_empty());
+}
+
+#[tokio::test]
+async fn streams_that_are_ended_finish_their_events_and_get_no_more() {
+    let fixture = Fixture::new();
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    fixture.publish("orders", [event("1", "x")]).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "1");
+    subscriptions.end_streams(Duration::from_secs(600));
+    let another = subscriptions.open_stream(Arc::clone(&fixture.component), opening("orders"));
+    assert_eq!(another.await.err(), Some(StreamRefused::Stopping));
+    fixture.publish("orders", [event("2", "x")]).await;
+    assert!(judge.settle("1", 0));
+    assert!(fixture.soon(events.next()).await.is_none());
+}

@@ -1,0 +1,193 @@
+//! Pub/sub over gRPC: publishing, and streaming subscriptions.
+//!
+//! ```text
+//!   app: initial_request -->              <-- initial_response
+//!                                         <-- event_message (id)
+//!   app: event_processed (id, status) -->
+//! ```
+//!
+//! This file only moves messages; subscriptions and unacknowledged events are handled in `deliver`. The stream ends
+//! when either side ends it, or the server stops.
+
+use super::{
+    deliver::{Events as Incoming, StreamOpening, StreamRefused, Verdicts},
+    operation::{Topic, find, metadata_of},
+};
+use crate::{
+    NewMessage,
+    api::{Subscriptions, codes},
+};
+use futures_util::{Stream, StreamExt, stream};
+use http::StatusCode;
+use outrigger_kernel::{Deadline, World, within};
+use outrigger_proto::runtime::v1::{
+    self as pb,
+    subscribe_topic_events_request_alpha1::SubscribeTopicEventsRequestType as RequestKind,
+    subscribe_topic_events_response_alpha1::SubscribeTopicEventsResponseType as ResponseKind,
+};
+use outrigger_server::{
+    errors::Fault,
+    grpc::{Answer, Call, Rpc, rpc},
+};
+use std::{
+    collections::HashSet,
+    pin::Pin,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+use tokio_util::sync::CancellationToken;
+use tonic::{Code, Request, Response, Status, Streaming};
+
+pub(crate) static RPCS: &[Rpc] = &[
+    rpc("PublishEvent", "publish", |x, request| x.unary(request, publish)).light(),
+    rpc("BulkPublishEvent", "publish", |x, request| x.unary(request, publish_all)),
+    rpc("BulkPublishEventAlpha1", "publish", |x, request| x.unary(request, publish_all)),
+    rpc("SubscribeTopicEventsAlpha1", "subscribe", |x, request| {
+        x.both_streaming(request, subscribe)
+    }),
+];
+
+async fn publish(x: Call, request: Request<pb::PublishEventRequest>) -> Answer<()> {
+    let request = request.into_inner();
+    let topic = Topic::find(&x.host, &request.pubsub_name, &request.topic)?;
+    let (data, content_type) = (request.data, request.data_content_type);
+    let event =
+        NewMessage { data, content_type, metadata: request.metadata, ..NewMessage::default() };
+    Ok(Response::new(topic.publish(event, &x.trace, x.deadline).await?))
+}
+
+async fn publish_all(
+    x: Call,
+    request: Request<pb::BulkPublishRequest>,
+) -> Answer<pb::BulkPublishResponse> {
+    let request = request.into_inner();
+    let topic = Topic::find(&x.host, &request.pubsub_name, &request.topic)?;
+    let mut seen = HashSet::new();
+    let mut events = Vec::with_capacity(request.entries.len());
+    for (index, entry) in request.entries.into_iter().enumerate() {
+        let id = entry.entry_id;
+        if id.is_empty() || !seen.insert(id.clone()) {
+            let message = format!("entry id {id:?} is missing or not unique");
+            return Err(topic.fault(&codes::PUBSUB_MARSHAL_EVENTS, message).into());
+        }
+        let metadata = metadata_of(&request.metadata, entry.metadata, index);
+        let (data, content_type) = (entry.event, entry.content_type);
+        events.push(NewMessage { data, content_type, metadata, ..NewMessage::default() });
+    }
+    // All or nothing: there are never failed entries to report.
+    topic.publish_all(events, &x.trace, x.deadline).await?;
+    Ok(Response::new(pb::BulkPublishResponse::default()))
+}
+
+type Message = pb::SubscribeTopicEventsResponseAlpha1;
+
+/// The response stream.
+type ResponseStream = Pin<Box<dyn Stream<Item = Result<Message, Status>> + Send>>;
+
+/// The timeout for the app's initial request.
+const OPENING_MAX: Duration = Duration::from_secs(30);
+
+/// Opens a subscription; the response is the stream of its events.
+async fn subscribe(
+    x: Call,
+    request: Request<Streaming<pb::SubscribeTopicEventsRequestAlpha1>>,
+) -> Answer<ResponseStream> {
+    let (host, mut incoming) = (&x.host, request.into_inner());
+    let (pubsub, opening) = initial(&*host.world, &mut incoming).await?;
+    let opened = Subscriptions::of(host).open_stream(find(host, &pubsub)?, opening).await;
+    let opened = opened.map_err(|why| refused(&pubsub, &why))?;
+    tracing::info!(app_id = &*host.app_id, pubsub, "the app has opened a stream of events");
+    let (events, verdicts) = opened;
+    let refusal = Arc::<OnceLock<Status>>::default();
+    let listening = Box::pin(listen(incoming, verdicts, Arc::clone(&refusal), x.stop.clone()));
+    let _task = host.world.spawn("event stream", listening);
+    Ok(Response::new(responses(events, refusal, x.stop)))
+}
+
+/// Reads the initial request of a stream.
+async fn initial(
+    world: &dyn World,
+    incoming: &mut Streaming<pb::SubscribeTopicEventsRequestAlpha1>,
+) -> Result<(String, StreamOpening), Status> {
+    let first = within(world, Deadline::after(world, OPENING_MAX), incoming.message()).await;
+    let first = first.map_err(|_| Status::deadline_exceeded("no initial request came"))??;
+    let kind = first.and_then(|message| message.subscribe_topic_events_request_type);
+    let Some(RequestKind::InitialRequest(initial)) = kind else {
+        return Err(Status::invalid_argument("a stream begins with its initial request"));
+    };
+    let opening = StreamOpening {
+        topic: initial.topic,
+        metadata: initial.metadata,
+        dead_letter_topic: initial.dead_letter_topic.filter(|topic| !topic.is_empty()),
+    };
+    Ok((initial.pubsub_name, opening))
+}
+
+fn refused(pubsub: &str, why: &StreamRefused) -> Fault {
+    let entry = match why {
+        StreamRefused::NoTopic => &codes::TOPIC_EMPTY,
+        StreamRefused::Forbidden { .. } => &codes::PUBSUB_FORBIDDEN,
+        StreamRefused::Pattern(_) => {
+            let fault = Fault::new(&codes::PUBSUB_SUBSCRIBE, why.to_string());
+            return fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument);
+        }
+        StreamRefused::TooMany | StreamRefused::Stopping | StreamRefused::Broker(_) => {
+            &codes::PUBSUB_SUBSCRIBE
+        }
+    };
+    Fault::new(entry, why.to_string()).about("pubsub", pubsub, true)
+}
+
+/// Receives the app's verdicts until it disconnects or the server stops. Dropping `verdicts` ends the subscription.
+async fn listen(
+    mut incoming: Streaming<pb::SubscribeTopicEventsRequestAlpha1>,
+    verdicts: Verdicts,
+    refusal: Arc<OnceLock<Status>>,
+    stop: CancellationToken,
+) {
+    loop {
+        let message = tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            message = incoming.message() => message,
+        };
+        let Ok(Some(message)) = message else { return };
+        match message.subscribe_topic_events_request_type {
+            Some(RequestKind::EventProcessed(processed)) => {
+                // Protobuf omits the default status, which is success.
+                let status = processed.status.unwrap_or_default().status;
+                if !verdicts.settle(&processed.id, status) {
+                    tracing::debug!(
+                        id = processed.id,
+                        "ignored a response to an event that is already settled or timed out"
+                    );
+                }
+            }
+            Some(RequestKind::InitialRequest(_)) => {
+                let why = "duplicate initial request received: open a stream for each subscription";
+                refusal.get_or_init(|| Status::invalid_argument(why));
+                return;
+            }
+            None => {
+                tracing::debug!(
+                    "ignored a message on an event stream that is not a response to an event"
+                );
+            }
+        }
+    }
+}
+
+/// The response stream: the initial response, then the events, then the `refusal` that has ended them, if any.
+fn responses(
+    events: Incoming,
+    refusal: Arc<OnceLock<Status>>,
+    stop: CancellationToken,
+) -> ResponseStream {
+    let opened = ResponseKind::InitialResponse(pb::SubscribeTopicEventsResponseInitialAlpha1 {});
+    let opened = stream::once(std::future::ready(opened));
+    let all = opened
+        .chain(events.map(ResponseKind::EventMessage))
+        .map(|kind| Ok(Message { subscribe_topic_events_response_type: Some(kind) }));
+    let last = stream::once(async move { refusal.get().cloned().map(Err) });
+    Box::pin(all.chain(last.filter_map(std::future::ready)).take_until(stop.cancelled_owned()))
+}

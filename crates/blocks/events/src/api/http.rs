@@ -1,0 +1,226 @@
+//! HTTP routes for publishing events, singly and in bulk.
+
+use super::operation::{Topic, metadata_of};
+use crate::{
+    NewMessage,
+    api::codes,
+    envelope::{EnvelopeError, Form},
+};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use http::{StatusCode, header};
+use outrigger_resources::json::without_bom;
+use outrigger_server::{
+    errors::Fault,
+    http::{
+        ErrorCode, Exchange, Reply, Request,
+        answer::{Answer, Empty},
+        json::{Metadata, any_case, json_as, why_unread},
+        openapi::Responses,
+    },
+    names, routes,
+};
+use percent_encoding::percent_decode;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use std::collections::{BTreeMap, HashSet};
+
+// The bulk route takes precedence, so a component called "bulk" cannot be published to singly.
+routes! {
+    /// Publishes several events. If that fails, the response lists every entry as failed.
+    BulkPublishEvent: App WRITE V1_AND_ALPHA1 "publish/bulk/{pubsub}/{topic+}" {
+        json: Vec<BulkEntry<'a>>,
+        answer: Result<Empty, BulkPublishFailure>,
+        handler: bulk,
+    }
+    /// Publishes an event. The body is wrapped in a CloudEvent, unless `Content-Type` says that it is one or a batch of
+    /// them, or `metadata.rawPayload` is `true`. A header `ce-NAME` sets an attribute of the CloudEvent.
+    PublishEvent: App WRITE V1 "publish/{pubsub?}/{topic*}" {
+        content: "*/*",
+        answer: Empty,
+        handler: one,
+    }
+}
+
+any_case! {
+    /// An event of a bulk publish.
+    BulkEntry<'a> besides [] {
+        /// An id that is unique in the request. It is required.
+        entry_id: String = "entryId",
+        /// The payload: JSON, text, or Base64, as its content type demands.
+        event: &'a RawValue = "event",
+        /// The media type of the payload. Without it, a string is text and any other value is JSON.
+        content_type: String = "contentType",
+        /// Metadata that overrides that of the request.
+        metadata: Metadata = "metadata",
+    }
+}
+
+/// The response when a bulk publish has failed.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BulkPublishFailure {
+    /// Every entry of the request.
+    failed_entries: Vec<FailedBulkEntry>,
+    /// The code of the error.
+    error_code: &'static str,
+    #[serde(skip)]
+    status: StatusCode,
+}
+
+/// An entry of a bulk publish that has failed.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct FailedBulkEntry {
+    /// Its id in the request.
+    entry_id: String,
+    /// What went wrong.
+    error: String,
+}
+
+impl Answer for BulkPublishFailure {
+    fn into_reply(self) -> Result<Reply, Fault> {
+        let mut reply = json_as(self.status, &self)?;
+        reply.extensions_mut().insert(ErrorCode(self.error_code));
+        Ok(reply)
+    }
+
+    fn document(responses: &mut Responses<'_>) {
+        for status in [400, 413, 500, 503, 504, 507] {
+            responses.json::<Self>(status);
+        }
+    }
+}
+
+async fn one(x: &Exchange<'_>, request: Request<'_, PublishEvent>) -> Result<Empty, Fault> {
+    let [pubsub, topic] = request.path()?;
+    let topic = Topic::find(x.host, &pubsub, &topic)?.over_http();
+    let data = request.bytes().await?.clone();
+    let content_type = x.parts.headers.get(header::CONTENT_TYPE);
+    let content_type =
+        content_type.and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
+    let mut metadata = x.metadata();
+    for (name, value) in &x.parts.headers {
+        // An event in binary mode: its attributes are headers, and the body is the payload.
+        let Some(name) = name.as_str().strip_prefix(names::CLOUD_EVENT_HEADER) else { continue };
+        let value = percent_decode(value.as_bytes()).decode_utf8_lossy().into_owned();
+        if name == "id" && value.is_empty() {
+            return Err(topic.invalid_event(&EnvelopeError::NoId));
+        }
+        metadata.entry(format!("{}{name}", names::CLOUD_EVENT_METADATA)).or_insert(value);
+    }
+    let event = NewMessage { data, content_type, metadata, ..NewMessage::default() };
+    topic.publish(event, x.trace, x.deadline).await?;
+    Ok(Empty)
+}
+
+async fn bulk(
+    x: &Exchange<'_>,
+    request: Request<'_, BulkPublishEvent>,
+) -> Result<Result<Empty, BulkPublishFailure>, Fault> {
+    let [pubsub, topic] = request.path()?;
+    let topic = Topic::find(x.host, &pubsub, &topic)?.over_http();
+    let reading = request.json_with(|body| {
+        serde_json::from_slice(without_bom(body)).map_err(|error| {
+            let why = why_unread(body, &error);
+            let message = format!("could not read the entries for topic {}: {why}", topic.name);
+            topic.fault(&codes::PUBSUB_UNMARSHAL_EVENTS, message)
+        })
+    });
+    let entries = reading.await?;
+    let (ids, events) = events(&topic, &entries, &x.metadata())?;
+    match topic.publish_all(events, x.trace, x.deadline).await {
+        Ok(()) => Ok(Ok(Empty)),
+        Err(fault) => refused(fault, &ids).map(Err),
+    }
+}
+
+/// An invalid request gets the usual error response; a failed publish is reported for each entry.
+fn refused(fault: Fault, ids: &[&str]) -> Result<BulkPublishFailure, Fault> {
+    if fault.code() != codes::PUBSUB_PUBLISH.code {
+        return Err(fault);
+    }
+    let failed = |id: &&str| FailedBulkEntry {
+        entry_id: (*id).to_owned(),
+        error: fault.message().to_owned(),
+    };
+    let failed_entries = ids.iter().map(failed).collect();
+    Ok(BulkPublishFailure { failed_entries, error_code: fault.code(), status: fault.http() })
+}
+
+fn events<'a>(
+    topic: &Topic<'_>,
+    entries: &'a [BulkEntry<'_>],
+    metadata: &BTreeMap<String, String>,
+) -> Result<(Vec<&'a str>, Vec<NewMessage>), Fault> {
+    let fault = |message: String| {
+        let message = format!("could not read the events for topic {}: {message}", topic.name);
+        topic.fault(&codes::PUBSUB_MARSHAL_EVENTS, message)
+    };
+    let mut seen = HashSet::new();
+    let mut events = Vec::with_capacity(entries.len());
+    for (index, entry) in entries.iter().enumerate() {
+        let id = entry.entry_id.as_deref().unwrap_or_default();
+        if id.is_empty() || !seen.insert(id) {
+            return Err(fault(format!("entryId {id:?} is missing or not unique")));
+        }
+        let raw = entry.event.map_or("null", RawValue::get);
+        let (data, content_type) = payload(raw, entry.content_type.as_deref())
+            .map_err(|why| fault(format!("entry {id:?} {why}")))?;
+        let own = entry.metadata.iter().flat_map(|metadata| metadata.0.clone());
+        let all = metadata_of(metadata, own, index);
+        events.push(NewMessage { data, content_type, metadata: all, ..NewMessage::default() });
+    }
+    let id = |entry: &'a BulkEntry<'_>| entry.entry_id.as_deref().unwrap_or_default();
+    Ok((entries.iter().map(id).collect(), events))
+}
+
+/// Decodes an entry's event according to its content type.
+fn payload(event: &str, content_type: Option<&str>) -> Result<(Bytes, String), String> {
+    let json = Bytes::copy_from_slice(event.as_bytes());
+    let text = serde_json::from_str::<String>(event);
+    let Some(content_type) = content_type.filter(|given| !given.is_empty()) else {
+        return Ok(match text {
+            Ok(text) => (text.into(), "text/plain".to_owned()),
+            Err(_) => (json, names::JSON.to_owned()),
+        });
+    };
+    let form = Form::of(content_type);
+    if form == Form::Json {
+        return Ok((json, content_type.to_owned()));
+    }
+    let text = text.map_err(|_| format!("is not a string, as {content_type} asks for"))?;
+    if form == Form::Base64 {
+        let bytes = STANDARD
+            .decode(text)
+            .map_err(|_| format!("is not base64, as {content_type} asks for"))?;
+        return Ok((bytes.into(), content_type.to_owned()));
+    }
+    Ok((text.into(), content_type.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::payload;
+
+    #[test]
+    fn payload_by_content_type() {
+        let cases = [
+            (r#"{"a": 1.0}"#, Some("application/json"), Ok(r#"{"a": 1.0}"#)),
+            (r#""text""#, Some("application/json; charset=utf-8"), Ok(r#""text""#)),
+            (r#""text""#, Some("text/plain"), Ok("text")),
+            (r#""aGk=""#, Some("application/octet-stream"), Ok("hi")),
+            (r#"{"a":1}"#, Some("application/vnd.api+json"), Ok(r#"{"a":1}"#)),
+            (r#""aGk=""#, Some("image/png"), Ok("hi")),
+            (r#""text""#, None, Ok("text")),
+            ("[1]", None, Ok("[1]")),
+            ("[1]", Some("text/plain"), Err(())),
+            (r#""%""#, Some("application/octet-stream"), Err(())),
+        ];
+        for (event, content_type, expected) in cases {
+            let got = payload(event, content_type).map(|(bytes, _)| bytes).map_err(|_| ());
+            assert_eq!(got.as_deref(), expected.map(str::as_bytes).as_deref(), "{event}");
+        }
+    }
+}

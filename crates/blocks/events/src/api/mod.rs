@@ -1,0 +1,26 @@
+//! Pub/sub API over HTTP and gRPC: publishing events, and delivering them to the app's subscriptions.
+
+pub mod asyncapi;
+pub(crate) mod codes;
+pub mod dead_letters;
+mod deliver;
+mod grpc;
+pub mod http;
+pub mod messages;
+mod operation;
+pub mod pull;
+mod schema_check;
+pub mod topics;
+mod upcast;
+
+pub use deliver::attach;
+pub use deliver::{DeliveryTarget, Subscriptions};
+pub use operation::{CAPABILITIES as PUBSUB_CAPABILITIES, PubsubComponent};
+pub use operation::{Topic, key_of};
+pub(crate) use pull::Pullers;
+
+use outrigger_server::{grpc::Rpc, http::route::Route};
+
+pub(crate) static ROUTES: &[&[Route]] =
+    &[http::ROUTES, topics::ROUTES, pull::ROUTES, dead_letters::ROUTES, asyncapi::ROUTES];
+pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS];

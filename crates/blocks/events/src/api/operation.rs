@@ -1,0 +1,677 @@
+//! Publishing shared by HTTP and gRPC: checks topic scopes and schema, builds the CloudEvents envelope, and appends in one
+//! commit.
+
+use crate::{
+    AnyBroker, NewMessage, Once, PublishError, Relay,
+    api::{codes, schema_check},
+    envelope::{self, Envelope, EnvelopeError, Origin},
+    metrics,
+};
+use bytes::Bytes;
+use http::StatusCode;
+use outrigger_kernel::{Deadline, Mono, Wall};
+use outrigger_keyspace::{Space, Write};
+use outrigger_resilience::{Class, Policy, header};
+use outrigger_resources::{TopicScopes, json::without_bom, spellings};
+use outrigger_schemas::{Checker, Mismatch};
+use outrigger_server::{
+    Component, Host, clock,
+    errors::{Entry, Fault},
+    fresh_id,
+    http::json::why_unread,
+    names,
+    policies::{ComponentPolicy, given_up},
+    trace::Trace,
+};
+use serde_json::value::RawValue;
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+use tonic::Code;
+
+/// The metadata entries that delay an event.
+const DELAYS: [&str; 2] = [names::DELIVER_AT, names::DELIVER_AFTER];
+/// The longest delay.
+const DELAY_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+
+/// The capabilities of every pub/sub component.
+pub const CAPABILITIES: &[&str] = &["MESSAGE_TTL", "BULK_PUBSUB"];
+
+/// A pub/sub component: a broker and its settings.
+pub struct PubsubComponent {
+    /// The component's name.
+    pub name: Arc<str>,
+    /// The broker.
+    pub broker: AnyBroker,
+    /// Which apps may publish and subscribe to which topics.
+    pub scopes: TopicScopes,
+    /// The consumer group: `consumerID`, or the app's id.
+    pub consumer_group: String,
+    /// `components.<name>.outbound`.
+    pub outbound: ComponentPolicy,
+    /// `components.<name>.inbound`. If it has no retry policy, a failed event gets a few quick retries before it is
+    /// dead-lettered, or unlimited retries if there is no dead-letter topic.
+    pub inbound: Policy,
+    /// The names of the resiliency resources that the policies may come from, for metrics.
+    pub policies: Vec<String>,
+    /// The in-flight limit of each subscription; 0 for the default.
+    pub max_in_flight: u32,
+    /// How long the id of an event is remembered.
+    pub deduplication_window: Duration,
+}
+
+impl Component for PubsubComponent {
+    fn keep(&mut self, old: &Self) {
+        self.outbound = self.outbound.with_state_of(&old.outbound);
+    }
+
+    fn shares_connections(&self, old: &Self) -> bool {
+        self.broker.is(&old.broker)
+    }
+
+    fn outbound(&self) -> Option<&ComponentPolicy> {
+        Some(&self.outbound)
+    }
+}
+
+impl fmt::Debug for PubsubComponent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "PubsubComponent({})", self.name)
+    }
+}
+
+/// A topic that the app may publish to.
+pub struct Topic<'a> {
+    host: &'a Host,
+    component: Arc<PubsubComponent>,
+    pub(super) name: String,
+    /// Whether the request came over HTTP, so that a policy matches the broker's errors as HTTP statuses.
+    is_http: bool,
+}
+
+/// The broker called `name`.
+pub(super) fn find(host: &Host, name: &str) -> Result<Arc<PubsubComponent>, Fault> {
+    let components = host.components.load();
+    if let Some(component) = components.of::<PubsubComponent>().get(name) {
+        return Ok(Arc::clone(component));
+    }
+    let (entry, message) = if name.is_empty() {
+        (&codes::PUBSUB_EMPTY, "pubsub name is empty".to_owned())
+    } else {
+        let why = components.why_left_out(name);
+        (&codes::PUBSUB_NOT_FOUND, format!("pubsub {name} is not found{why}"))
+    };
+    Err(Fault::new(entry, message).about("pubsub", name, true))
+}
+
+/// The default attributes of the envelopes that the app of `host` publishes.
+fn envelope_names(host: &Host) -> &envelope::Names {
+    host.part().get_or_init(|| envelope::Names {
+        event_type: names::EVENT_TYPE.to_owned(),
+        source: host.app_id.to_string(),
+    })
+}
+
+/// The ordering key of an event with this metadata and content.
+#[must_use]
+pub fn key_of(metadata: &BTreeMap<String, String>, content_type: &str, data: &Bytes) -> String {
+    let is_event = envelope::is_content_type(content_type, envelope::CONTENT_TYPE);
+    key(metadata, is_event.then(|| Envelope::parse(data).ok()).flatten().as_ref())
+}
+
+impl<'a> Topic<'a> {
+    /// The topic `name` of the broker `pubsub`.
+    pub fn find(host: &'a Host, pubsub: &str, name: &str) -> Result<Self, Fault> {
+        let topic =
+            Self { host, component: find(host, pubsub)?, name: name.to_owned(), is_http: false };
+        if name.is_empty() {
+            let message = format!("topic is empty in pubsub {pubsub}");
+            return Err(topic.fault(&codes::TOPIC_EMPTY, message));
+        }
+        if !topic.component.scopes.can_publish(&host.app_id, name) {
+            let message = format!("topic {name} is not allowed for app id {}", host.app_id);
+            return Err(topic.fault(&codes::PUBSUB_FORBIDDEN, message).with("topic", name));
+        }
+        Ok(topic)
+    }
+
+    /// This topic for a request over HTTP.
+    pub(super) fn over_http(self) -> Self {
+        Self { is_http: true, ..self }
+    }
+
+    pub(super) fn fault(&self, entry: &'static Entry, message: String) -> Fault {
+        Fault::new(entry, message).about("pubsub", &self.component.name, true)
+    }
+
+    /// The error for a payload that cannot be made into an event.
+    pub(super) fn invalid_event(&self, error: &EnvelopeError) -> Fault {
+        let message = format!("could not make an event for topic {}: {error}", self.name);
+        let fault = self.fault(&codes::PUBSUB_EVENT_CREATION, message);
+        match error {
+            EnvelopeError::NotJson(_) | EnvelopeError::NoId => {
+                fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
+            }
+            EnvelopeError::NotAnObject(_) | EnvelopeError::NotBase64 => fault,
+        }
+    }
+
+    /// The same error for an entry of a bulk publish.
+    fn invalid_entry(&self, error: &EnvelopeError) -> Fault {
+        let message = format!("could not make an event for topic {}: {error}", self.name);
+        self.fault(&codes::PUBSUB_MARSHAL_EVENTS, message)
+    }
+
+    /// Publishes one event, or the events of a CloudEvents batch.
+    pub async fn publish(
+        &self,
+        event: NewMessage,
+        trace: &Trace,
+        deadline: Deadline,
+    ) -> Result<(), Fault> {
+        if envelope::is_content_type(&event.content_type, names::CLOUD_EVENTS_BATCH) {
+            return Box::pin(self.publish_all(self.of_batch(event)?, trace, deadline)).await;
+        }
+        let message = self.checked(event, trace, Self::invalid_event).await?;
+        let (result, took) = self.append(vec![message], deadline).await;
+        metrics::published(
+            &self.host.metrics,
+            &self.component.name,
+            &self.name,
+            result.is_ok(),
+            took,
+        );
+        result
+    }
+
+    /// The events of a batch.
+    fn of_batch(&self, batch: NewMessage) -> Result<Vec<NewMessage>, Fault> {
+        let events: Vec<&RawValue> =
+            serde_json::from_slice(without_bom(&batch.data)).map_err(|error| {
+                let why = why_unread(&batch.data, &error);
+                let message = format!("could not read the events for topic {}: {why}", self.name);
+                self.fault(&codes::PUBSUB_UNMARSHAL_EVENTS, message)
+            })?;
+        let event = |(index, event): (usize, &&RawValue)| NewMessage {
+            data: batch.data.slice_ref(event.get().as_bytes()),
+            content_type: envelope::CONTENT_TYPE.to_owned(),
+            metadata: metadata_of(&batch.metadata, [], index),
+            ..NewMessage::default()
+        };
+        Ok(events.iter().enumerate().map(event).collect())
+    }
+
+    /// Publishes several events in one commit: all of them or none.
+    pub(super) async fn publish_all(
+        &self,
+        events: Vec<NewMessage>,
+        trace: &Trace,
+        deadline: Deadline,
+    ) -> Result<(), Fault> {
+        let messages = self.messages(events, trace).await?;
+        let count = messages.len();
+        let (result, took) = self.append(messages, deadline).await;
+        let published = if result.is_ok() { count } else { 0 };
+        let component = &self.component.name;
+        metrics::bulk_published(
+            &self.host.metrics,
+            component,
+            &self.name,
+            published,
+            result.is_ok(),
+            took,
+        );
+        result
+    }
+
+    /// Validates an event against the topic's schema, if it has one, and builds the message to store.
+    async fn checked(
+        &self,
+        event: NewMessage,
+        trace: &Trace,
+        refused: fn(&Self, &EnvelopeError) -> Fault,
+    ) -> Result<NewMessage, Fault> {
+        let mismatch = |error: Mismatch| match &error {
+            Mismatch::Store(fault) => self.failed(&error).of_store(fault),
+            _ => self.fault(&codes::PUBSUB_SCHEMA, error.to_string()).with("topic", &self.name),
+        };
+        let mut version = None;
+        let subject = match Checker::of(self.host) {
+            Some(checker) if self.component.broker.is_external() => {
+                checker.subject_promptly(&self.name).await
+            }
+            Some(checker) => checker.subject(&self.name).await,
+            None => Ok(None),
+        };
+        if let Some(subject) = subject.map_err(mismatch)?
+            && !self.is_tombstone(&event)
+        {
+            let is_old = |text: &str| subject.upcasts() && text.parse() != Ok(subject.version());
+            let envelope = schema_check::envelope_of(&event);
+            let envelope = envelope.as_ref();
+            let declared =
+                match find_entry(&event.metadata, names::SCHEMA_VERSION) {
+                    Some(declared) => Some(declared.to_owned()),
+                    None => schema_check::recorded_version(envelope, &self.name, is_old).map_err(
+                        |why| self.fault(&codes::PUBSUB_SCHEMA, why).with("topic", &self.name),
+                    )?,
+                };
+            let checked = schema_check::check(&subject, &event.data, envelope, declared.as_deref());
+            version = match checked {
+                // The broker's connector encodes it. Like a serializer's output, it is not upcast.
+                Err(_)
+                    if self.component.broker.is_external()
+                        && find_entry(&event.metadata, names::VALUE_SCHEMA_TYPE).is_some()
+                        && subject.allows_avro_json(&event.data) =>
+                {
+                    None
+                }
+                checked => checked.map_err(mismatch)?,
+            };
+        }
+        let mut message = self.message(event, trace, refused)?;
+        // The version that the publisher declared is never stored, only the checked one.
+        message.metadata.retain(|name, _| !name.eq_ignore_ascii_case(names::SCHEMA_VERSION));
+        if let Some(version) = version {
+            schema_check::record_version(&mut message, version);
+        }
+        Ok(message)
+    }
+
+    /// Whether `event` removes its key from a compacted topic, and so has no payload to validate. Whether another system
+    /// compacts the topic is not known.
+    fn is_tombstone(&self, event: &NewMessage) -> bool {
+        let NewMessage { data, content_type, metadata, .. } = event;
+        let AnyBroker::Embedded(broker) = &self.component.broker else {
+            return matches!(data.trim_ascii(), b"" | b"null")
+                && is_raw(metadata) == Ok(true)
+                && !key(metadata, None).is_empty();
+        };
+        if !broker.is_compacted(&self.name) {
+            return false;
+        }
+        let is_event = envelope::is_content_type(content_type, envelope::CONTENT_TYPE);
+        let event = is_event.then(|| Envelope::parse(data).ok()).flatten();
+        is_empty(data, event.as_ref()) && !key(metadata, event.as_ref()).is_empty()
+    }
+
+    /// Builds the messages of several events, each with its own span.
+    pub async fn messages(
+        &self,
+        events: Vec<NewMessage>,
+        trace: &Trace,
+    ) -> Result<Vec<NewMessage>, Fault> {
+        let mut messages = Vec::with_capacity(events.len());
+        for event in events {
+            let mut trace = trace.clone();
+            if self.host.telemetry.exports() {
+                // Every event is a span of its own below the request's.
+                trace.parent = Some(trace.context.span_id);
+                trace.context = trace.context.child(&*self.host.world);
+            }
+            messages.push(self.checked(event, &trace, Self::invalid_entry).await?);
+        }
+        Ok(messages)
+    }
+
+    /// Refuses messages that reach the broker only after their commit, if it is known to refuse them then.
+    pub async fn check(&self, messages: &[NewMessage]) -> Result<(), Fault> {
+        let checked = self.component.broker.check(&self.name, messages).await;
+        checked.map_err(|error| self.not_published(&error))
+    }
+
+    /// The writes with which a commit in `space` publishes `messages`: directly to the topic if it is in the same space,
+    /// and through `relay` otherwise.
+    pub async fn plan(
+        &self,
+        messages: Vec<NewMessage>,
+        space: Option<&Space>,
+        relay: Option<&Relay>,
+    ) -> Result<Vec<Write>, Fault> {
+        let planned = match (&self.component.broker, relay, space) {
+            (AnyBroker::Embedded(broker), _, Some(space)) if broker.is_in(space) => {
+                broker.plan(&self.name, messages).await
+            }
+            (_, Some(relay), Some(space)) if relay.is_in(space) => relay.plan(messages).await,
+            _ => {
+                let error = "its topics are not in the same store as the state, and no relay to them is available yet";
+                return Err(self.failed(&error));
+            }
+        };
+        planned.map_err(|error| self.not_published(&error))
+    }
+
+    /// Records the metrics of events that another block has committed, or failed to commit.
+    pub fn planned(&self, count: usize, ok: bool, since: Mono) {
+        let (component, took) = (&self.component.name, self.host.world.mono().since(since));
+        let count = if ok { count } else { 0 };
+        metrics::bulk_published(&self.host.metrics, component, &self.name, count, ok, took);
+    }
+
+    /// Builds the message to store: in an envelope, unless the payload is raw.
+    fn message(
+        &self,
+        event: NewMessage,
+        trace: &Trace,
+        refused: fn(&Self, &EnvelopeError) -> Fault,
+    ) -> Result<NewMessage, Fault> {
+        let invalid_metadata = |why: String| {
+            let message = format!("could not read the metadata: {why}");
+            self.fault(&codes::PUBSUB_METADATA, message)
+        };
+        let raw = is_raw(&event.metadata).map_err(invalid_metadata)?;
+        let now = self.host.world.wall();
+        let parent = trace.passed_on(self.host.telemetry.exports()).to_string();
+        let baggage = trace.baggage.as_ref().and_then(|baggage| baggage.to_str().ok());
+        let NewMessage { data, content_type, mut metadata, .. } = event;
+        let is_event = envelope::is_content_type(&content_type, envelope::CONTENT_TYPE);
+        let event = is_event.then(|| Envelope::parse(&data).ok()).flatten();
+        let mut delivery_options =
+            self.delivery_options(&metadata, event.as_ref(), now).map_err(invalid_metadata)?;
+        delivery_options.removes =
+            !delivery_options.key.is_empty() && is_empty(&data, event.as_ref());
+        if self.component.broker.is_external() {
+            // The external broker gets the event when it is due, and must not delay it again.
+            metadata.retain(|name, _| !DELAYS.iter().any(|delay| name.eq_ignore_ascii_case(delay)));
+        }
+        if raw {
+            // Without an envelope the trace context goes into the metadata.
+            metadata.entry(names::TRACEPARENT.to_owned()).or_insert(parent);
+            for (name, text) in [(names::TRACESTATE, trace.state_text()), (names::BAGGAGE, baggage)]
+            {
+                if let Some(text) = text {
+                    metadata.entry(name.to_owned()).or_insert_with(|| text.to_owned());
+                }
+            }
+            return Ok(NewMessage { data, content_type, metadata, ..delivery_options });
+        }
+        let id = fresh_id(&*self.host.world);
+        let origin = Origin {
+            id: &id,
+            source: &self.host.app_id,
+            topic: &self.name,
+            broker: &self.component.name,
+            trace_parent: Some(&parent),
+            trace_state: trace.state_text(),
+            baggage,
+            time: now,
+            // External brokers do not expire messages themselves.
+            expires_at: delivery_options.expires_at.filter(|_| self.component.broker.is_external()),
+        };
+        let wrapped = envelope_names(self.host).wrap(&origin, &content_type, &data, &metadata);
+        let data = wrapped.map_err(|error| refused(self, &by_encoding(error, &data)))?;
+        let content_type = envelope::CONTENT_TYPE.to_owned();
+        Ok(NewMessage { data, content_type, metadata, ..delivery_options })
+    }
+
+    /// A message with only the delivery options of an event: priority, expiry, key, id and delay.
+    fn delivery_options(
+        &self,
+        metadata: &BTreeMap<String, String>,
+        event: Option<&Envelope>,
+        now: Wall,
+    ) -> Result<NewMessage, String> {
+        // An event may carry its own time to live.
+        let ttl = event.and_then(lifetime).map(|ttl| now.plus(ttl));
+        let id = find_entry(metadata, names::MESSAGE_ID).filter(|id| !id.is_empty());
+        let within = self.component.deduplication_window;
+        Ok(NewMessage {
+            urgent: is_urgent(metadata),
+            expires_at: expiry(metadata, now)?.into_iter().chain(ttl).min(),
+            key: key(metadata, event),
+            once: id.map(|id| Once { id: id.to_owned(), within }),
+            not_before: delivery_time(metadata, now)?,
+            ..NewMessage::default()
+        })
+    }
+
+    /// Publishes messages under the component's outbound policy. Also returns the duration.
+    async fn append(
+        &self,
+        mut messages: Vec<NewMessage>,
+        deadline: Deadline,
+    ) -> (Result<(), Fault>, Duration) {
+        let Self { host, component, name, is_http } = self;
+        let class = if *is_http { http_class } else { class };
+        let once = component.outbound.is_idle();
+        let publishing = |due| {
+            let messages = if once { std::mem::take(&mut messages) } else { messages.clone() };
+            component.broker.publish(name, messages, due)
+        };
+        let started = host.world.mono();
+        let place = ("Pubsub", &*component.name);
+        let result = component.outbound.run(host, place, deadline, class, publishing).await;
+        let result = match result {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(error)) => Err(self.not_published(&error)),
+            Err(gave_up) => Err(given_up(self.failed(&gave_up), &gave_up)),
+        };
+        (result, host.world.mono().since(started))
+    }
+
+    fn failed(&self, error: &dyn fmt::Display) -> Fault {
+        let (topic, name) = (&self.name, &self.component.name);
+        let message = format!("could not publish to topic {topic} in pubsub {name}: {error}");
+        self.fault(&codes::PUBSUB_PUBLISH, message)
+            .with("topic", topic)
+            .with("error", error.to_string())
+    }
+
+    fn not_published(&self, error: &PublishError) -> Fault {
+        let fault = self.failed(error);
+        match error {
+            PublishError::Topic(_) | PublishError::TooLong { .. } | PublishError::Invalid(_) => {
+                fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
+            }
+            PublishError::MessageTooLarge { .. }
+            | PublishError::BulkTooMany { .. }
+            | PublishError::BulkTooLarge { .. } => {
+                fault.status(StatusCode::PAYLOAD_TOO_LARGE, Code::ResourceExhausted)
+            }
+            PublishError::Full(_) => {
+                fault.status(StatusCode::INSUFFICIENT_STORAGE, Code::ResourceExhausted)
+            }
+            PublishError::Unavailable(why) => {
+                fault.of_store(&outrigger_keyspace::StoreFault::Unavailable(why.clone()))
+            }
+            PublishError::External(_) | PublishError::Partly { .. } => fault.refused(),
+            PublishError::Unknown(_) | PublishError::Status { .. } => fault,
+        }
+    }
+}
+
+/// Adds to a payload's error that its text encoding is wrong, if that is the cause.
+fn by_encoding(error: EnvelopeError, payload: &[u8]) -> EnvelopeError {
+    match error {
+        EnvelopeError::NotJson(why) => EnvelopeError::NotJson(why_unread(payload, &why)),
+        EnvelopeError::NotAnObject(why) => EnvelopeError::NotAnObject(why_unread(payload, &why)),
+        EnvelopeError::NoId | EnvelopeError::NotBase64 => error,
+    }
+}
+
+fn http_class<T>(result: &Result<T, PublishError>) -> Class {
+    match class(result) {
+        Class::Grpc(code) => {
+            Class::Http(outrigger_server::errors::http_of(i32::from(code).into()).as_u16())
+        }
+        class => class,
+    }
+}
+
+fn class<T>(result: &Result<T, PublishError>) -> Class {
+    match result {
+        Ok(_) => Class::Success,
+        Err(PublishError::Unavailable(_)) => Class::Failure,
+        Err(PublishError::Status { code, .. }) => Class::Grpc(*code),
+        Err(
+            PublishError::Unknown(_)
+            | PublishError::External(_)
+            | PublishError::Partly { .. }
+            | PublishError::Full(_),
+        ) => Class::Permanent,
+        Err(_) => Class::Ignored,
+    }
+}
+
+/// Whether the payload is published without an envelope.
+fn is_raw(metadata: &BTreeMap<String, String>) -> Result<bool, String> {
+    match find_entry(metadata, names::RAW_PAYLOAD) {
+        None | Some("") => Ok(false),
+        Some("true" | "True" | "TRUE" | "t" | "T" | "1") => Ok(true),
+        Some("false" | "False" | "FALSE" | "f" | "F" | "0") => Ok(false),
+        Some(other) => Err(format!("rawPayload is true or false, not {other:?}")),
+    }
+}
+
+fn expiry(metadata: &BTreeMap<String, String>, now: Wall) -> Result<Option<Wall>, String> {
+    let lifetime = find_entry(metadata, names::TTL_IN_SECONDS).map(clock::lifetime).transpose()?;
+    Ok(lifetime.flatten().map(|lifetime| now.plus(lifetime)))
+}
+
+/// The time to live in an event's attribute. An invalid value is ignored, since the event belongs to the app.
+fn lifetime(event: &Envelope) -> Option<Duration> {
+    // A number or a string, depending on the publisher.
+    let millis = event.raw(header::EVENT_TIMEOUT_MS)?.trim_matches('"').parse().ok()?;
+    // An event that has expired already is published all the same, and expires when it is read.
+    Some(Duration::from_millis(millis))
+}
+
+/// Whether the priority is `high`, or a number above 0 as other brokers take it. Any other value is left to the app.
+fn is_urgent(metadata: &BTreeMap<String, String>) -> bool {
+    let priority = find_entry(metadata, names::PRIORITY).map(str::trim).unwrap_or_default();
+    priority.eq_ignore_ascii_case("high") || priority.parse().is_ok_and(|number: i64| number > 0)
+}
+
+/// The earliest delivery time of a delayed event.
+fn delivery_time(metadata: &BTreeMap<String, String>, now: Wall) -> Result<Option<Wall>, String> {
+    let given = |name| find_entry(metadata, name).filter(|text| !text.is_empty());
+    let time = match (given(names::DELIVER_AT), given(names::DELIVER_AFTER)) {
+        (None, None) => return Ok(None),
+        (Some(at), None) => clock::instant(at).ok_or_else(|| {
+            format!("deliverAt is a time such as 2026-01-31T08:00:00Z, not {at:?}")
+        })?,
+        (None, Some(after)) => now.plus(spellings::duration(after.trim()).map_err(|_| {
+            format!("deliverAfter is a duration such as 90s or 1h30m, not {after:?}")
+        })?),
+        (Some(_), Some(_)) => return Err("give deliverAt or deliverAfter, not both".to_owned()),
+    };
+    if time.since(now) > DELAY_MAX {
+        return Err("an event can be delayed for a year at most".to_owned());
+    }
+    Ok(Some(time))
+}
+
+/// The ordering key of an event: from its metadata, or else from its attribute.
+fn key(metadata: &BTreeMap<String, String>, event: Option<&Envelope>) -> String {
+    let attribute = [names::CLOUD_EVENT_METADATA, names::PARTITION_KEY_ATTRIBUTE].concat();
+    let in_metadata = names::PARTITION_KEYS.iter().find_map(|name| find_entry(metadata, name));
+    let in_event = || event.and_then(|event| event.text(names::PARTITION_KEY_ATTRIBUTE));
+    let in_metadata =
+        in_metadata.or_else(|| find_entry(metadata, &attribute).filter(|_| event.is_none()));
+    in_metadata.map(str::to_owned).or_else(in_event).unwrap_or_default()
+}
+
+/// Whether an event has no payload, which with a key makes it a tombstone.
+fn is_empty(data: &[u8], event: Option<&Envelope>) -> bool {
+    let Some(event) = event else { return data.is_empty() };
+    let payloads = ["data", "data_base64"].map(|name| event.raw(name));
+    payloads.into_iter().flatten().all(|json| matches!(json, "null" | "\"\""))
+}
+
+/// The metadata of event number `index` of a request: the request's, plus its own. A message id of the request gets the
+/// suffix `/index`, also if the client repeats the request's metadata in each event.
+pub(super) fn metadata_of(
+    request: &BTreeMap<String, String>,
+    own: impl IntoIterator<Item = (String, String)>,
+    index: usize,
+) -> BTreeMap<String, String> {
+    let mut metadata = request.clone();
+    metadata.extend(own);
+    if let Some(of_all) = find_entry(request, names::MESSAGE_ID).filter(|id| !id.is_empty()) {
+        let ids = metadata
+            .iter_mut()
+            .filter(|(name, id)| name.eq_ignore_ascii_case(names::MESSAGE_ID) && *id == of_all);
+        ids.for_each(|(_, id)| *id = format!("{id}/{index}"));
+    }
+    metadata
+}
+
+/// Keys of metadata are compared without regard to case: SDKs differ.
+fn find_entry<'a>(metadata: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
+    metadata.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{delivery_time, is_empty, is_urgent, key, metadata_of};
+    use crate::envelope::Envelope;
+    use outrigger_kernel::Wall;
+    use std::collections::BTreeMap;
+
+    fn metadata(entries: &[(&str, &str)]) -> BTreeMap<String, String> {
+        entries.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect()
+    }
+
+    #[test]
+    fn times_of_delivery() {
+        let now = Wall(1_767_225_600_000);
+        let time = |entries| delivery_time(&metadata(entries), now);
+        assert_eq!(time(&[]), Ok(None));
+        assert_eq!(time(&[("DeliverAfter", "1m30s")]), Ok(Some(Wall(now.0 + 90_000))));
+        let at = [("deliverAt", "2026-01-01T01:00:00+01:00")];
+        assert_eq!(time(&at), Ok(Some(now)));
+        assert_eq!(time(&[("deliverAt", "1999-01-01T00:00:00Z")]), Ok(Some(Wall(915_148_800_000))));
+        for bad in [
+            &[("deliverAfter", "soon")][..],
+            &[("deliverAfter", "-1s")],
+            &[("deliverAfter", "9000h")],
+            &[("deliverAt", "tomorrow")],
+            &[("deliverAt", "2027-06-01T00:00:00Z")],
+            &[("deliverAt", "2026-02-01T00:00:00Z"), ("deliverAfter", "1s")],
+        ] {
+            assert!(time(bad).is_err(), "{bad:?}");
+        }
+    }
+
+    #[test]
+    fn keys_of_events() {
+        let event = Envelope::parse(b"\xEF\xBB\xBF{\"partitionkey\": \"inside\"}").unwrap();
+        let in_metadata = metadata(&[("partitionkey", "beside")]);
+        assert_eq!(key(&in_metadata, Some(&event)), "beside");
+        assert_eq!(key(&metadata(&[]), Some(&event)), "inside");
+        assert_eq!(key(&metadata(&[("cloudevent.partitionkey", "header")]), None), "header");
+        assert_eq!(key(&metadata(&[]), None), "");
+    }
+
+    #[test]
+    fn priorities() {
+        for (text, expected) in [("High", true), ("9", true), ("normal", false), ("0", false)] {
+            assert_eq!(is_urgent(&metadata(&[("Priority", text)])), expected, "{text}");
+        }
+        assert!(!is_urgent(&metadata(&[])));
+    }
+
+    #[test]
+    fn events_without_a_payload() {
+        for (event, expected) in [
+            (r#"{"id": "1"}"#, true),
+            (r#"{"data": null}"#, true),
+            (r#"{"data": "", "data_base64": ""}"#, true),
+            (r#"{"data": 0}"#, false),
+            (r#"{"data_base64": "eA=="}"#, false),
+        ] {
+            let envelope = Envelope::parse(event.as_bytes()).unwrap();
+            assert_eq!(is_empty(event.as_bytes(), Some(&envelope)), expected, "{event}");
+        }
+        assert!(is_empty(b"", None));
+        assert!(!is_empty(b"0", None));
+    }
+
+    #[test]
+    fn each_event_derives_its_id_from_the_request_id() {
+        let request = metadata(&[("messageId", "r"), ("a", "b")]);
+        let id =
+            |own: &[(&str, &str)]| metadata_of(&request, metadata(own), 3)["messageId"].clone();
+        assert_eq!(id(&[]), "r/3");
+        assert_eq!(id(&[("messageId", "r")]), "r/3");
+        assert_eq!(id(&[("messageId", "own")]), "own");
+    }
+}

@@ -1,0 +1,215 @@
+//! HTTP routes for topic administration: list topics, show the statistics of consumer groups, and replay, pause or resume a
+//! group.
+
+use super::{
+    messages::topics::{
+        ConsumerGroupPause, ConsumerGroupPosition, PauseBody, ReplayBody, TopicDetails, TopicList,
+        TopicSummary,
+    },
+    operation::{PubsubComponent, find},
+};
+use crate::{AnyBroker, Broker, GroupError, Place, StoreError, api::codes};
+use outrigger_kernel::World;
+use outrigger_server::{
+    Host,
+    clock::past,
+    errors::{Fault, malformed},
+    http::{Exchange, Request, answer::Json, json::parse_object},
+    routes,
+};
+use std::{borrow::Cow, sync::Arc};
+
+routes! {
+    /// Lists the topics of an embedded broker.
+    ListTopics: Read GET ALPHA1 "topics/{pubsub}" {
+        answer: Json<TopicList>,
+        handler: list,
+    }
+    /// Returns the state of a topic and its consumer groups.
+    GetTopic: Read GET ALPHA1 "topics/{pubsub}/{topic}" {
+        answer: Json<TopicDetails>,
+        handler: get,
+    }
+    /// Moves a consumer group to another position, while its consumers run.
+    ReplayTopic: Admin POST ALPHA1 "topics/{pubsub}/{topic}/replay" {
+        json: ReplayBody,
+        answer: Json<ConsumerGroupPosition>,
+        handler: replay,
+    }
+    /// Pauses the deliveries to a consumer group until it is resumed.
+    PauseGroup: Admin POST ALPHA1 "topics/{pubsub}/{topic}/pause" {
+        json: PauseBody,
+        answer: Json<ConsumerGroupPause>,
+        handler: pause,
+    }
+    /// Resumes a paused consumer group.
+    ResumeGroup: Admin POST ALPHA1 "topics/{pubsub}/{topic}/resume" {
+        json: PauseBody,
+        answer: Json<ConsumerGroupPause>,
+        handler: resume,
+    }
+}
+
+/// A component with its embedded broker.
+pub(super) struct EmbeddedBroker {
+    pub(super) component: Arc<PubsubComponent>,
+    pub(super) broker: Arc<Broker>,
+}
+
+impl EmbeddedBroker {
+    /// The broker called `name`; fails for an external broker, whose topics cannot be inspected.
+    pub(super) fn find(host: &Host, name: &str) -> Result<Self, Fault> {
+        let component = find(host, name)?;
+        let AnyBroker::Embedded(broker) = &component.broker else {
+            let message = format!("another system keeps the topics of {name}");
+            let fault = Fault::new(&codes::TOPIC_NOT_SUPPORTED, message);
+            return Err(fault.about("pubsub", name, true));
+        };
+        Ok(Self { broker: Arc::clone(broker), component })
+    }
+
+    /// Like [`Self::find`], and checks that the app may subscribe to `topic`.
+    pub(super) fn of_topic(host: &Host, name: &str, topic: &str) -> Result<Self, Fault> {
+        let embedded = Self::find(host, name)?;
+        subscribable(host, name, topic)?;
+        Ok(embedded)
+    }
+
+    /// Like [`Self::of_topic`] for a dead-letter topic; for an external broker, the store of its copies.
+    pub(super) fn of_dead_letters(host: &Host, name: &str, topic: &str) -> Result<Self, Fault> {
+        let component = subscribable(host, name, topic)?;
+        match component.broker.dead_letter_store() {
+            Some(broker) => Ok(Self { broker: Arc::clone(broker), component }),
+            None => Self::find(host, name),
+        }
+    }
+
+    /// Checks that the app may publish to `topic`.
+    pub(super) fn may_publish(&self, host: &Host, topic: &str) -> Result<(), Fault> {
+        let may = self.component.scopes.can_publish(&host.app_id, topic);
+        if may { Ok(()) } else { Err(forbidden(host, &self.component.name, topic)) }
+    }
+}
+
+/// The broker called `name`, for an app that may subscribe to the topic.
+pub(super) fn subscribable(
+    host: &Host,
+    name: &str,
+    topic: &str,
+) -> Result<Arc<PubsubComponent>, Fault> {
+    let component = find(host, name)?;
+    let may = component.scopes.can_subscribe(&host.app_id, topic);
+    if may { Ok(component) } else { Err(forbidden(host, name, topic)) }
+}
+
+fn forbidden(host: &Host, pubsub: &str, topic: &str) -> Fault {
+    let message = format!("topic {topic} is not allowed for app id {}", host.app_id);
+    Fault::new(&codes::PUBSUB_FORBIDDEN, message).about("pubsub", pubsub, true)
+}
+
+pub(crate) fn unreadable(error: &StoreError) -> Fault {
+    Fault::new(&codes::TOPIC, format!("the topic could not be read or written: {error}"))
+}
+
+async fn list(
+    x: &Exchange<'_>,
+    request: Request<'_, ListTopics>,
+) -> Result<Json<TopicList>, Fault> {
+    let [pubsub] = request.path()?;
+    let EmbeddedBroker { component, broker } = EmbeddedBroker::find(x.host, &pubsub)?;
+    let stats = broker.stats().await.map_err(|error| unreadable(&error))?;
+    let seen =
+        stats.iter().filter(|one| component.scopes.can_subscribe(&x.host.app_id, &one.topic));
+    let topics = seen.map(|one| TopicSummary { counts: one.into(), groups: one.groups.len() });
+    Ok(Json(TopicList { topics: topics.collect() }))
+}
+
+async fn get(
+    x: &Exchange<'_>,
+    request: Request<'_, GetTopic>,
+) -> Result<Json<TopicDetails>, Fault> {
+    let [pubsub, topic] = request.path()?;
+    let embedded = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
+    let found = embedded.broker.topic_stats(&topic).await.map_err(|error| unreadable(&error))?;
+    let found = found.ok_or_else(|| {
+        Fault::new(&codes::TOPIC_NOT_FOUND, format!("{pubsub} has no topic {topic:?}"))
+    })?;
+    let counts = (&found).into();
+    Ok(Json(TopicDetails { counts, groups: found.groups.into_iter().map(Into::into).collect() }))
+}
+
+impl ReplayBody {
+    fn place(self, world: &dyn World) -> Result<Place, Fault> {
+        const USAGE: &str =
+            "say where the group resumes, with one of: place (start or end), offset, time, event";
+        let place = self.place.map(|word| match &*word {
+            "start" => Ok(Place::Start),
+            "end" => Ok(Place::End),
+            _ => Err(malformed(USAGE)),
+        });
+        let time = self.time.map(|text| past(world, &text).map(Place::Time));
+        let (offset, event) = (self.offset.map(Place::Offset), self.event.map(Place::Event));
+        let places = [place.transpose()?, offset, time.transpose()?, event];
+        let mut places = places.into_iter().flatten();
+        match (places.next(), places.next()) {
+            (Some(place), None) => Ok(place),
+            _ => Err(malformed(USAGE)),
+        }
+    }
+}
+
+async fn replay(
+    x: &Exchange<'_>,
+    request: Request<'_, ReplayTopic>,
+) -> Result<Json<ConsumerGroupPosition>, Fault> {
+    let [pubsub, topic] = request.path()?;
+    let embedded = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
+    let wanted = request.json_with(|body| parse_object(body, "a valid replay request")).await?;
+    let group = wanted.group.clone();
+    let place = wanted.place(&*x.host.world)?;
+    let replayed = embedded.broker.replay(&topic, &group, &place).await;
+    let replayed = replayed.map_err(|error| fault(&error))?;
+    tracing::info!(%pubsub, %topic, group, ?place, "an operator moved a group's cursor");
+    Ok(Json(ConsumerGroupPosition { group, offset: replayed.offset, events: replayed.messages }))
+}
+
+async fn pause(
+    x: &Exchange<'_>,
+    request: Request<'_, PauseGroup>,
+) -> Result<Json<ConsumerGroupPause>, Fault> {
+    set_paused(x, request.path()?, request.json_with(parse_group), true).await
+}
+
+async fn resume(
+    x: &Exchange<'_>,
+    request: Request<'_, ResumeGroup>,
+) -> Result<Json<ConsumerGroupPause>, Fault> {
+    set_paused(x, request.path()?, request.json_with(parse_group), false).await
+}
+
+fn parse_group(body: &[u8]) -> Result<PauseBody, Fault> {
+    parse_object(body, "the name of a group")
+}
+
+async fn set_paused(
+    x: &Exchange<'_>,
+    [pubsub, topic]: [Cow<'_, str>; 2],
+    body: impl Future<Output = Result<PauseBody, Fault>>,
+    paused: bool,
+) -> Result<Json<ConsumerGroupPause>, Fault> {
+    let embedded = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
+    let PauseBody { group } = body.await?;
+    let set = embedded.broker.set_paused(&topic, &group, paused).await;
+    set.map_err(|error| fault(&error))?;
+    tracing::info!(%pubsub, %topic, group, paused, "a group was paused or resumed by an operator");
+    Ok(Json(ConsumerGroupPause { group, paused }))
+}
+
+fn fault(error: &GroupError) -> Fault {
+    let message = error.to_string();
+    match error {
+        GroupError::Name(_) | GroupError::NoId(_) => malformed(&message),
+        GroupError::NoGroup { .. } => Fault::new(&codes::TOPIC_NOT_FOUND, message),
+        GroupError::Store(error) => unreadable(error),
+    }
+}

@@ -1,0 +1,157 @@
+//! The subcommands of `outrigger topic` that list topics, show the state of consumer groups and move their cursors.
+
+use crate::api::{
+    messages::topics::{PauseBody, ReplayBody},
+    topics::{GetTopic, ListTopics, PauseGroup, ReplayTopic, ResumeGroup},
+};
+use outrigger_command::{
+    Context, Outcome,
+    failure::Failure,
+    output::{self, Column, OutputArgs},
+    target::{TargetArgs, without_from_alias},
+};
+use outrigger_resources::json::Json;
+use outrigger_server::http::Operation;
+use std::process::ExitCode;
+
+// The subcommands of `outrigger topic` that use the HTTP API.
+#[expect(missing_docs, reason = "clap would show a doc comment as the help of the command")]
+#[derive(Clone, Debug, clap::Subcommand)]
+pub enum AdminCommand {
+    /// Print the topics of a broker.
+    List {
+        /// The broker.
+        pubsub: String,
+        #[command(flatten)]
+        target: TargetArgs,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Print the state of a topic and its groups.
+    Show {
+        /// The broker.
+        pubsub: String,
+        /// The topic.
+        topic: String,
+        #[command(flatten)]
+        target: TargetArgs,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Move a group to another position, while its consumers run.
+    #[command(mut_arg("app_id", without_from_alias))]
+    Replay {
+        /// The broker.
+        pubsub: String,
+        /// The topic.
+        topic: String,
+        /// The group.
+        group: String,
+        #[command(flatten)]
+        position: Position,
+        #[command(flatten)]
+        target: TargetArgs,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Pause deliveries to a group until it is resumed.
+    Pause(ConsumerGroupArgs),
+    /// Resume a paused group.
+    Resume(ConsumerGroupArgs),
+}
+
+/// A group of a topic.
+#[derive(Clone, Debug, clap::Args)]
+pub struct ConsumerGroupArgs {
+    /// The broker.
+    pubsub: String,
+    /// The topic.
+    topic: String,
+    /// The group.
+    group: String,
+    #[command(flatten)]
+    target: TargetArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// The position that a group continues from.
+#[derive(Clone, Debug, clap::Args)]
+#[group(required = true, multiple = false)]
+pub struct Position {
+    /// At the earliest event that is stored.
+    #[arg(long)]
+    start: bool,
+    /// After the last event: the backlog is skipped.
+    #[arg(long)]
+    end: bool,
+    /// At the event with this number, counted from 0.
+    #[arg(long, value_name = "NUMBER")]
+    offset: Option<u64>,
+    /// At the first event published since then: a time, or how long ago.
+    #[arg(long, value_name = "TIME")]
+    from: Option<String>,
+    /// At the event with this id.
+    #[arg(long, value_name = "ID")]
+    event: Option<String>,
+}
+
+const TOPICS: [Column; 6] = [
+    Column("TOPIC", "topic"),
+    Column("STORED", "stored"),
+    Column("PUBLISHED", "published"),
+    Column("GROUPS", "groups"),
+    Column("LAG", "lag"),
+    Column("FAILED", "failed"),
+];
+
+impl AdminCommand {
+    /// Runs the command.
+    pub async fn run(self, context: Context) -> Outcome {
+        match self {
+            Self::List { pubsub, target, output } => {
+                let client = target.client(&context)?;
+                let list = ListTopics::call(&client, [&pubsub]).send("topics").await?;
+                output::rows(output.format(), &TOPICS, &list.topics);
+            }
+            Self::Show { pubsub, topic, target, output } => {
+                let (client, what) = (target.client(&context)?, format!("topic {topic}"));
+                let details = GetTopic::call(&client, [&pubsub, &topic]).send(&what).await?;
+                output::detail(output.format(), "topic", &Json::of(&details));
+            }
+            Self::Replay { pubsub, topic, group, position, target, output } => {
+                let Position { start, end, offset, from: time, event } = position;
+                let place = if start { Some("start") } else { end.then_some("end") };
+                let place = place.map(str::to_owned);
+                let request = ReplayBody { group: group.clone(), place, offset, time, event };
+                let (client, what) = (target.client(&context)?, format!("group {group}"));
+                let call = ReplayTopic::call(&client, [&pubsub, &topic]).json(&request);
+                let reply = call.send(&what).await?;
+                let (offset, events) = (reply.offset, reply.events);
+                let text =
+                    format!("{group} resumes at offset {offset}, with {events} events to come");
+                output::done(output.format(), &text, "group", &Json::of(&reply));
+            }
+            Self::Pause(args) => set_paused(args, true, &context).await?,
+            Self::Resume(args) => set_paused(args, false, &context).await?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+async fn set_paused(
+    args: ConsumerGroupArgs,
+    paused: bool,
+    context: &Context,
+) -> Result<(), Failure> {
+    let ConsumerGroupArgs { pubsub, topic, group, target, output } = args;
+    let (client, what) = (target.client(context)?, format!("group {group}"));
+    let (path, request) = ([&*pubsub, &*topic], PauseBody { group: group.clone() });
+    let (reply, done) = if paused {
+        (PauseGroup::call(&client, path).json(&request).send(&what).await?, "is paused")
+    } else {
+        (ResumeGroup::call(&client, path).json(&request).send(&what).await?, "goes on")
+    };
+    output::done(output.format(), &format!("{group} {done}"), "group", &Json::of(&reply));
+    Ok(())
+}

@@ -1,0 +1,534 @@
+//! Envelopes: CloudEvents 1.0 in JSON.
+//!
+//! A publisher's payload is wrapped, unless it is a CloudEvent already; then only missing attributes are added.
+//! Consumers get the envelope as it was stored, byte for byte: embedded JSON is kept as text, so numbers keep all their
+//! digits and members their order, and unknown fields survive.
+//!
+//! The payload's content type, never its bytes, decides how it is embedded ([`Form`]); only
+//! `application/cloudevents+json` is taken as the envelope itself.
+//!
+//! Source: <https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md>.
+
+mod bulk;
+
+pub use bulk::{BulkEntry, bulk};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use outrigger_kernel::Wall;
+use outrigger_resources::json::without_bom;
+use serde::{
+    Deserialize, Serialize,
+    de::{Deserializer, MapAccess, Visitor},
+};
+use serde_json::value::{RawValue, to_raw_value};
+use std::{borrow::Cow, collections::BTreeMap, fmt, ops::Range};
+
+/// The content type of an envelope.
+pub const CONTENT_TYPE: &str = "application/cloudevents+json";
+
+/// Whether `content_type` is `media_type`, whatever its parameters and letter case.
+#[must_use]
+pub fn is_content_type(content_type: &str, media_type: &str) -> bool {
+    let bare = content_type.split(';').next().unwrap_or_default();
+    bare.trim().eq_ignore_ascii_case(media_type)
+}
+
+/// How a payload is embedded in its envelope. The content type decides, never the bytes, so that a consumer finds all
+/// payloads of a type in the same member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// `data`, as JSON: `application/json` and types that end in `+json`.
+    Json,
+    /// `data`, as a string: `text/*`, XML, forms and other textual types, any type with a `charset`, and payloads
+    /// without a type. Invalid UTF-8 falls back to [`Form::Base64`].
+    Text,
+    /// `data_base64`: everything else.
+    Base64,
+}
+
+impl Form {
+    /// The form of payloads of this type.
+    #[must_use]
+    pub fn of(content_type: &str) -> Self {
+        const TEXT: [&str; 10] = [
+            "",
+            "application/xml",
+            "application/x-www-form-urlencoded",
+            "application/javascript",
+            "application/yaml",
+            "application/x-yaml",
+            "application/toml",
+            "application/graphql",
+            "application/sql",
+            "application/x-ndjson",
+        ];
+        let lower = content_type.to_ascii_lowercase();
+        let (media_type, parameters) = lower.split_once(';').unwrap_or((&lower, ""));
+        let media_type = media_type.trim();
+        if media_type == "application/json" || media_type.ends_with("+json") {
+            Self::Json
+        } else if media_type.starts_with("text/")
+            || media_type.ends_with("+xml")
+            || TEXT.contains(&media_type)
+            || parameters.contains("charset=")
+        {
+            Self::Text
+        } else {
+            Self::Base64
+        }
+    }
+}
+
+/// Defaults for attributes that the publisher omits. They are vendor names, so the caller supplies them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Names {
+    /// The default `type`.
+    pub event_type: String,
+    /// The default `source`.
+    pub source: String,
+}
+
+/// Where and when an event is published.
+#[derive(Clone, Debug)]
+pub struct Origin<'a> {
+    /// Its `id`, unless the publisher gives one; see [`outrigger_server::fresh_id`].
+    pub id: &'a str,
+    /// The publisher; empty for [`Names::source`].
+    pub source: &'a str,
+    /// The topic.
+    pub topic: &'a str,
+    /// The name of the broker.
+    pub broker: &'a str,
+    /// The publisher's position in its trace, as a `traceparent`.
+    pub trace_parent: Option<&'a str>,
+    /// The `tracestate`.
+    pub trace_state: Option<&'a str>,
+    /// The publisher's `baggage`, unchanged.
+    pub baggage: Option<&'a str>,
+    /// When it was published.
+    pub time: Wall,
+    /// When it expires, for brokers without their own expiry. The embedded broker uses
+    /// [`crate::NewMessage::expires_at`].
+    pub expires_at: Option<Wall>,
+}
+
+/// The serialized form of a new envelope.
+#[derive(Default, Serialize)]
+struct NewEnvelope<'a> {
+    id: &'a str,
+    source: &'a str,
+    r#type: &'a str,
+    specversion: &'a str,
+    datacontenttype: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subject: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<String>,
+    topic: &'a str,
+    pubsubname: &'a str,
+    /// The older name of `traceparent`, which older consumers look for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    traceid: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    traceparent: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tracestate: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    baggage: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expiration: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data: Option<Data<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data_base64: Option<String>,
+}
+
+/// JSON as its publisher wrote it, or a string.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Data<'a> {
+    Json(&'a RawValue),
+    Text(&'a str),
+    Base64(String),
+}
+
+impl Names {
+    /// Wraps a payload in an envelope. `metadata` may override attributes and add others: `cloudevent.id`,
+    /// `cloudevent.source`, `cloudevent.mine`, in any letter case; it is ignored if the payload is a CloudEvent
+    /// already.
+    ///
+    /// # Errors
+    /// When the payload does not match its content type.
+    pub fn wrap(
+        &self,
+        origin: &Origin<'_>,
+        content_type: &str,
+        data: &Bytes,
+        metadata: &BTreeMap<String, String>,
+    ) -> Result<Bytes, EnvelopeError> {
+        if is_content_type(content_type, CONTENT_TYPE) {
+            return self.complete(origin, data);
+        }
+        let content_type = if content_type.is_empty() { "text/plain" } else { content_type };
+        let mut out = NewEnvelope {
+            id: origin.id,
+            source: self.source(origin),
+            r#type: &self.event_type,
+            specversion: "1.0",
+            datacontenttype: content_type,
+            time: Some(rfc3339(origin.time)),
+            topic: origin.topic,
+            pubsubname: origin.broker,
+            // Also when empty: the event types of apps have it as a required field.
+            tracestate: Some(origin.trace_state.unwrap_or_default()),
+            baggage: origin.baggage,
+            expiration: origin.expires_at.map(rfc3339),
+            ..NewEnvelope::default()
+        };
+        let mut others = Vec::new();
+        for (key, value) in metadata.iter().filter(|(_, value)| !value.is_empty()) {
+            let key = key.to_ascii_lowercase();
+            match &*key {
+                "cloudevent.id" => out.id = value,
+                "cloudevent.source" => out.source = value,
+                "cloudevent.type" => out.r#type = value,
+                "cloudevent.subject" => out.subject = Some(value),
+                "cloudevent.traceid" => out.traceid = Some(value),
+                "cloudevent.traceparent" => out.traceparent = Some(value),
+                "cloudevent.tracestate" => out.tracestate = Some(value),
+                _ => others.extend(extension(&key).map(|name| (name.to_owned(), value))),
+            }
+        }
+        out.traceparent = out.traceparent.or(out.traceid).or(origin.trace_parent);
+        out.traceid = out.traceparent;
+        match (Form::of(content_type), std::str::from_utf8(data)) {
+            (Form::Json, _) if !data.is_empty() => {
+                let json = serde_json::from_slice(without_bom(data));
+                out.data =
+                    Some(Data::Json(json.map_err(|e| EnvelopeError::NotJson(e.to_string()))?));
+            }
+            (Form::Json | Form::Text, Ok(text)) => out.data = Some(Data::Text(text)),
+            // Also invalid UTF-8, which a string would alter unnoticed.
+            _ => out.data_base64 = Some(STANDARD.encode(data)),
+        }
+        let json = json_of(&out, 512 + data.len());
+        if others.is_empty() {
+            return Ok(json);
+        }
+        let mut envelope = Envelope::parse(&json)?;
+        others.iter().for_each(|(name, value)| envelope.set_text(name, value));
+        Ok(envelope.to_json())
+    }
+
+    /// Wraps a raw payload on the consumer's side. Its type is unknown, so it is embedded as Base64. `id` should be the
+    /// same at every attempt, as [`crate::Delivery::id`] is.
+    #[must_use]
+    pub fn wrap_raw(&self, id: &str, topic: &str, broker: &str, data: &[u8]) -> Bytes {
+        let out = NewEnvelope {
+            id,
+            source: &self.source,
+            r#type: &self.event_type,
+            specversion: "1.0",
+            datacontenttype: "application/octet-stream",
+            topic,
+            pubsubname: broker,
+            data_base64: Some(STANDARD.encode(data)),
+            ..NewEnvelope::default()
+        };
+        json_of(&out, 256 + data.len() * 4 / 3)
+    }
+
+    /// Adds missing attributes to a CloudEvent.
+    fn complete(&self, origin: &Origin<'_>, event: &Bytes) -> Result<Bytes, EnvelopeError> {
+        let mut envelope = Envelope::parse(event)?;
+        if envelope.raw("id") == Some("\"\"") {
+            return Err(EnvelopeError::NoId);
+        }
+        envelope.set_text("topic", origin.topic);
+        envelope.set_text("pubsubname", origin.broker);
+        // Keep the event's own trace context: ours would take it out of its trace.
+        let (traced, own) = (envelope.has("traceparent"), envelope.text("traceparent"));
+        let (parent, state) = (origin.trace_parent, origin.trace_state);
+        let (time, expiration) = (rfc3339(origin.time), origin.expires_at.map(rfc3339));
+        for (name, text) in [
+            ("id", Some(origin.id)),
+            ("source", Some(self.source(origin))),
+            ("type", Some(&*self.event_type)),
+            ("specversion", Some("1.0")),
+            ("time", Some(&time)),
+            ("traceid", own.as_deref().or(parent.filter(|_| !traced))),
+            ("traceparent", parent.filter(|_| !traced)),
+            ("tracestate", Some(state.filter(|_| !traced).unwrap_or_default())),
+            ("baggage", origin.baggage),
+            ("expiration", expiration.as_deref()),
+        ] {
+            if let Some(text) = text
+                && !envelope.has(name)
+            {
+                envelope.set_text(name, text);
+            }
+        }
+        Ok(envelope.to_json())
+    }
+
+    fn source<'a>(&'a self, origin: &Origin<'a>) -> &'a str {
+        if origin.source.is_empty() { &self.source } else { origin.source }
+    }
+}
+
+/// A parsed envelope: members in their order, each value as its original JSON text. A member with an unexpected value
+/// does not affect reading the others.
+#[derive(Clone, Debug)]
+pub struct Envelope {
+    /// All names and values, concatenated: every delivery parses an envelope, and this way it takes two allocations.
+    text: String,
+    /// Where in `text` each member's name and value are.
+    members: Vec<(Range<usize>, Range<usize>)>,
+}
+
+/// Why an envelope could not be built or read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EnvelopeError {
+    /// Not a JSON object.
+    #[error("not a CloudEvent: {0}")]
+    NotAnObject(String),
+    /// The content type is JSON, but the payload is not.
+    #[error("the payload is declared as JSON but is not valid JSON: {0}")]
+    NotJson(String),
+    /// Its `id` is empty.
+    #[error("the attribute id of the CloudEvent is empty: give it one, or leave it out")]
+    NoId,
+    /// Its `data_base64` is not base64.
+    #[error("the attribute data_base64 of the CloudEvent is not base64")]
+    NotBase64,
+}
+
+impl Envelope {
+    /// Parses an envelope. Any JSON object is accepted, also after a byte order mark;
+    /// the caller decides about missing attributes.
+    ///
+    /// # Errors
+    /// When it is not a JSON object.
+    pub fn parse(json: &[u8]) -> Result<Self, EnvelopeError> {
+        let mut envelope =
+            Self { text: String::with_capacity(json.len()), members: Vec::with_capacity(16) };
+        let mut reader = serde_json::Deserializer::from_slice(without_bom(json));
+        let read = reader.deserialize_map(&mut envelope).and_then(|()| reader.end());
+        read.map(|()| envelope).map_err(|error| EnvelopeError::NotAnObject(error.to_string()))
+    }
+
+    /// Each member's name and JSON text.
+    fn members(&self) -> impl DoubleEndedIterator<Item = (&str, &str)> {
+        self.members.iter().map(|(name, json)| (&self.text[name.clone()], &self.text[json.clone()]))
+    }
+
+    fn push(&mut self, name: &str, json: &RawValue) {
+        let start = self.text.len();
+        self.text.extend([name, json.get()]);
+        let middle = start + name.len();
+        self.members.push((start..middle, middle..self.text.len()));
+    }
+
+    fn remove(&mut self, name: &str) {
+        self.members.retain(|(member, _)| self.text[member.clone()] != *name);
+    }
+
+    /// The JSON text of the member `name`; the last one, should there be several.
+    #[must_use]
+    pub fn raw(&self, name: &str) -> Option<&str> {
+        self.members().rfind(|(member, _)| *member == name).map(|(_, json)| json)
+    }
+
+    /// The member `name`, if it is a string.
+    #[must_use]
+    pub fn text(&self, name: &str) -> Option<String> {
+        self.raw(name).and_then(|json| serde_json::from_str(json).ok())
+    }
+
+    /// The `id`; empty if it is missing or not a string. The same holds for the other attributes.
+    #[must_use]
+    pub fn id(&self) -> String {
+        self.text("id").unwrap_or_default()
+    }
+
+    /// The `source`.
+    #[must_use]
+    pub fn source(&self) -> String {
+        self.text("source").unwrap_or_default()
+    }
+
+    /// The `type`.
+    #[must_use]
+    pub fn event_type(&self) -> String {
+        self.text("type").unwrap_or_default()
+    }
+
+    /// The `specversion`.
+    #[must_use]
+    pub fn spec_version(&self) -> String {
+        self.text("specversion").unwrap_or_default()
+    }
+
+    /// The `datacontenttype`.
+    #[must_use]
+    pub fn content_type(&self) -> String {
+        self.text("datacontenttype").unwrap_or_default()
+    }
+
+    /// The `traceparent`, or the older `traceid`.
+    #[must_use]
+    pub fn trace_parent(&self) -> Option<String> {
+        self.text("traceparent").or_else(|| self.text("traceid"))
+    }
+
+    /// The `tracestate`, unless it is empty.
+    #[must_use]
+    pub fn trace_state(&self) -> Option<String> {
+        self.text("tracestate").filter(|state| !state.is_empty())
+    }
+
+    /// The payload as bytes: `data_base64` decoded, the text of a string, or the JSON of any other value. If the
+    /// content type is JSON, a string keeps its quotes.
+    ///
+    /// # Errors
+    /// When `data_base64` is not base64.
+    pub fn payload(&self) -> Result<Bytes, EnvelopeError> {
+        if let Some(encoded) = self.text("data_base64") {
+            let decoded = STANDARD.decode(encoded).map_err(|_| EnvelopeError::NotBase64)?;
+            return Ok(decoded.into());
+        }
+        let Some(json) = self.raw("data").filter(|json| *json != "null") else {
+            return Ok(Bytes::new());
+        };
+        let is_json = Form::of(&self.content_type()) == Form::Json;
+        let text = if is_json { None } else { self.text("data") };
+        Ok(text.map_or_else(|| Bytes::copy_from_slice(json.as_bytes()), Bytes::from))
+    }
+
+    /// The members other than the standard attributes and the payload, with their JSON text.
+    pub fn extensions(&self) -> impl Iterator<Item = (&str, &str)> {
+        const KNOWN: [&str; 7] =
+            ["id", "source", "type", "specversion", "datacontenttype", "data", "data_base64"];
+        self.members().filter(|(name, _)| !KNOWN.contains(name))
+    }
+
+    /// Whether its `expiration` lies before `now`. An invalid timestamp is ignored.
+    #[must_use]
+    pub fn is_expired(&self, now: Wall) -> bool {
+        let instant = self.text("expiration").and_then(|text| text.parse::<jiff::Timestamp>().ok());
+        // A time before 1970 counts as 1970.
+        instant.is_some_and(|at| u64::try_from(at.as_millisecond()).unwrap_or(0) < now.0)
+    }
+
+    /// Removes the `expiration`.
+    pub(crate) fn remove_expiration(&mut self) {
+        self.remove("expiration");
+    }
+
+    /// Whether there is a member `name` that is not null.
+    #[must_use]
+    pub fn has(&self, name: &str) -> bool {
+        self.raw(name).is_some_and(|json| json != "null")
+    }
+
+    /// Sets the member `name` to a string.
+    pub fn set_text(&mut self, name: &str, text: &str) {
+        self.remove(name);
+        self.push(name, &to_raw_value(text).expect("a string is JSON"));
+    }
+
+    /// Replaces the payload. A value that is not a string makes the content type JSON.
+    pub fn set_data(&mut self, data: &RawValue) {
+        let is_text = data.get().starts_with('"');
+        if !is_text && Form::of(&self.content_type()) != Form::Json {
+            self.set_text("datacontenttype", "application/json");
+        }
+        if is_text && Form::of(&self.content_type()) == Form::Base64 {
+            self.set_text("datacontenttype", "text/plain");
+        }
+        self.remove("data");
+        self.remove("data_base64");
+        self.push("data", data);
+    }
+
+    /// Replaces the payload by `json` in the form that it had: Base64, a string, or embedded JSON.
+    pub fn replace_payload(&mut self, json: &RawValue) {
+        if self.has("data_base64") {
+            self.set_text("data_base64", &STANDARD.encode(json.get()));
+        } else if Form::of(&self.content_type()) != Form::Json && self.text("data").is_some() {
+            self.set_text("data", json.get());
+        } else {
+            self.set_data(json);
+        }
+    }
+
+    /// The envelope as JSON.
+    #[must_use]
+    pub fn to_json(&self) -> Bytes {
+        let mut out = Vec::with_capacity(self.text.len() + self.members.len() * 4 + 2);
+        out.push(b'{');
+        for (index, (name, json)) in self.members().enumerate() {
+            out.extend((index > 0).then_some(b','));
+            serde_json::to_writer(&mut out, name).expect("a name can be written to memory");
+            out.push(b':');
+            out.extend(json.as_bytes());
+        }
+        out.push(b'}');
+        out.into()
+    }
+
+    /// The envelope as a JSON tree, for [`crate::routes`]. Members that are nested too deeply are omitted.
+    #[must_use]
+    pub fn to_value(&self) -> serde_json::Value {
+        let tree =
+            |(name, json): (&str, &str)| Some((name.to_owned(), serde_json::from_str(json).ok()?));
+        serde_json::Value::Object(self.members().filter_map(tree).collect())
+    }
+}
+
+impl<'de> Visitor<'de> for &mut Envelope {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        /// Borrowed, unless it has escapes.
+        #[derive(Deserialize)]
+        struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+
+        while let Some((Name(name), json)) = map.next_entry()? {
+            self.push(&name, json);
+        }
+        Ok(())
+    }
+}
+
+/// The extension attribute that the lower-case metadata key `cloudevent.name` adds; `None` for an invalid or reserved
+/// name.
+fn extension(key: &str) -> Option<&str> {
+    const RESERVED: [&str; 7] =
+        ["specversion", "datacontenttype", "data", "topic", "pubsubname", "expiration", "baggage"];
+    let name = key.strip_prefix("cloudevent.")?;
+    let is_name = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric());
+    (is_name && !RESERVED.contains(&name)).then_some(name)
+}
+
+/// Serializes `value`; `bytes` is the expected size.
+fn json_of(value: &impl Serialize, bytes: usize) -> Bytes {
+    let mut json = Vec::with_capacity(bytes);
+    serde_json::to_writer(&mut json, value).expect("names and texts can be written to memory");
+    json.into()
+}
+
+/// `at` in RFC 3339 form, with milliseconds unless they are zero.
+fn rfc3339(at: Wall) -> String {
+    let instant =
+        i64::try_from(at.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    instant.unwrap_or(jiff::Timestamp::MAX).to_string()
+}
+
+#[cfg(test)]
+mod tests;

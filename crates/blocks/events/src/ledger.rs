@@ -1,0 +1,418 @@
+//! The ledger: the delivery state of a consumer group's messages, and the changes to commit. Pure: no clock, no store.
+//!
+//! ```text
+//!   log --read--> waiting --take--> in flight --+- acknowledged -> settled           (cursor)
+//!                    ^                          +- given up -----> settled           (cursor + dead letter)
+//!                    +-------- put back --------+
+//!                                               +- failed -------> parked, and settled in the log
+//!                                                                    |               (cursor + attempts + message)
+//!            take <-- due <--load--  ... pause over ...  <-----------+
+//! ```
+//!
+//! Messages with a key pass a [lane](crate::lanes) before they wait: one at a time, in the order of the log.
+//!
+//! This file handles a message that is acknowledged at its first attempt. `parking.rs` handles failed messages,
+//! `urgent.rs` those that overtake a backlog, and `changes.rs` queues the writes of both. `ack_set.rs` holds which
+//! messages are settled.
+
+mod ack_set;
+mod changes;
+mod parking;
+mod urgent;
+
+use crate::{
+    lanes::{Key, Lanes, Turn},
+    tables::{Cursor, GroupKeys, Span, is_urgent, key_of, pack},
+};
+use ack_set::AckSet;
+use bytes::Bytes;
+use changes::Changes;
+use outrigger_kernel::Mono;
+use outrigger_keyspace::{Record, Stamp, Write};
+use parking::Parked;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// A message in memory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Pending {
+    pub(crate) stamp: Stamp,
+    /// Its number in the log; `None` for a parked message, which is settled in the log.
+    pub(crate) ordinal: Option<u64>,
+    /// How many attempts failed so far.
+    pub(crate) failed: u32,
+    /// Its size when it was first deferred, if it ever was. Kept because the note of its first failure makes a message
+    /// grow.
+    pub(crate) deferred: Option<usize>,
+    /// When it came into memory.
+    pub(crate) since: Mono,
+    /// Its ordering key.
+    pub(crate) key: Option<Key>,
+    /// Whether it is delivered before other messages.
+    pub(crate) urgent: bool,
+    /// As stored.
+    pub(crate) value: Bytes,
+}
+
+/// The writes of one commit.
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    pub(crate) writes: Vec<Write>,
+    /// The floor that this commit makes durable.
+    pub(crate) floor: Stamp,
+    /// All verdicts up to this one are durable with it.
+    pub(crate) covers: u64,
+    /// Whether no write needs space, so that a full store accepts the commit.
+    pub(crate) makes_room: bool,
+}
+
+/// Messages that wait, and how many bytes they take.
+#[derive(Debug, Default)]
+struct Queue {
+    messages: VecDeque<Pending>,
+    bytes: usize,
+}
+
+impl Queue {
+    fn push_back(&mut self, message: Pending) {
+        self.bytes += message.value.len();
+        self.messages.push_back(message);
+    }
+
+    fn push_front(&mut self, message: Pending) {
+        self.bytes += message.value.len();
+        self.messages.push_front(message);
+    }
+
+    fn pop_front(&mut self) -> Option<Pending> {
+        let message = self.messages.pop_front()?;
+        self.bytes -= message.value.len();
+        Some(message)
+    }
+
+    fn len(&self) -> usize {
+        self.messages.len()
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Since when the first waits.
+    fn since(&self) -> Option<Mono> {
+        self.messages.front().map(|message| message.since)
+    }
+}
+
+/// The messages of one group on one partition.
+pub(crate) struct Ledger {
+    keys: GroupKeys,
+    settled: AckSet,
+    /// How many messages of the log are settled, since the beginning of the topic.
+    pub(crate) settled_count: u64,
+    /// Stored runs that the reader has not come to yet.
+    restored: VecDeque<Span>,
+    read_to: Stamp,
+    next_ordinal: u64,
+    waiting: Queue,
+    due: Queue,
+    urgent: Queue,
+    /// How many urgent messages are being parked ahead of the read position.
+    overtaking: usize,
+    /// Whether `due` or `waiting` has the next turn.
+    due_first: bool,
+    /// `None` until the first message with a key.
+    lanes: Option<Lanes>,
+    /// Memory limit for messages that wait for earlier ones of their key.
+    held_bytes: usize,
+    parked: BTreeMap<Stamp, Parked>,
+    /// Messages to load, by due time: parked messages, and messages of lanes that are not in memory.
+    parked_until: BTreeSet<(Mono, Stamp)>,
+    deferred_until: BTreeMap<(Mono, Stamp), Pending>,
+    /// The number and bytes of deferred messages that are not settled yet. They count as read ahead, so that failures
+    /// cannot fill memory while the store is full.
+    deferred: (usize, usize),
+    /// The number of the last verdict.
+    verdict_count: u64,
+    /// `None` until the first verdict that does more than move the cursor.
+    changes: Option<Changes>,
+    cursor_dirty: bool,
+    /// Whether the running commit has the cursor, which must be written again if the commit is refused.
+    cursor_underway: bool,
+}
+
+impl Ledger {
+    /// The ledger of a group at `cursor`; `spans` are the cursor's unpacked runs. Messages that wait for their key may
+    /// take `held_bytes` of memory.
+    pub(crate) fn new(
+        keys: GroupKeys,
+        cursor: &Cursor,
+        spans: Vec<Span>,
+        held_bytes: usize,
+    ) -> Self {
+        let floor = Stamp::from(cursor.floor);
+        Self {
+            keys,
+            settled: AckSet::new(floor),
+            settled_count: cursor.settled,
+            restored: spans.into(),
+            read_to: floor,
+            next_ordinal: 0,
+            waiting: Queue::default(),
+            due: Queue::default(),
+            urgent: Queue::default(),
+            overtaking: 0,
+            due_first: false,
+            lanes: None,
+            held_bytes,
+            parked: BTreeMap::new(),
+            parked_until: BTreeSet::new(),
+            deferred_until: BTreeMap::new(),
+            deferred: (0, 0),
+            verdict_count: 0,
+            changes: None,
+            cursor_dirty: false,
+            cursor_underway: false,
+        }
+    }
+
+    fn lanes(&mut self) -> &mut Lanes {
+        self.lanes.get_or_insert_with(|| Lanes::new(self.held_bytes))
+    }
+
+    // Reading.
+
+    /// The range to read next: after the first stamp, and before the second if there is one.
+    pub(crate) fn unread(&self) -> (Stamp, Option<Stamp>) {
+        (self.read_to, self.restored.front().map(|span| span.first))
+    }
+
+    /// Adds messages read from the range of [`Ledger::unread`]; `more` says that the range has more. Returns whether
+    /// another read should follow at once.
+    pub(crate) fn read(&mut self, messages: Vec<(Stamp, Bytes)>, more: bool, now: Mono) -> bool {
+        for (stamp, value) in messages {
+            let ordinal = Some(self.next_ordinal);
+            self.next_ordinal += 1;
+            self.read_to = stamp;
+            let key = key_of(&value).map(|key| self.lanes().key(key));
+            let (failed, deferred, since) = (0, None, now);
+            let urgent = is_urgent(&value);
+            self.enter(Pending { stamp, ordinal, failed, deferred, since, key, urgent, value });
+        }
+        if more {
+            return true;
+        }
+        // The gap before a stored run is read; the run itself counts as one message that is settled already.
+        let Some(span) = self.restored.pop_front() else { return false };
+        self.settled.settle(self.next_ordinal, span);
+        self.next_ordinal += 1;
+        self.read_to = span.last;
+        true
+    }
+
+    /// Queues a message for delivery, unless it has to wait for its key.
+    fn enter(&mut self, message: Pending) {
+        let turn = match message.key.clone() {
+            Some(key) => self.lanes().enter(&key, message),
+            None => Turn::Of(message),
+        };
+        match turn {
+            Turn::Of(message) => self.queue(&message).push_back(message),
+            turn => self.follow(turn),
+        }
+    }
+
+    /// Queues or loads the next messages of a lane. They go first, being older than the queued messages.
+    fn follow(&mut self, turn: Turn) {
+        match turn {
+            Turn::Wait => {}
+            Turn::Of(message) => self.queue(&message).push_front(message),
+            Turn::Read(held) => {
+                self.parked_until.extend(held.into_iter().map(|(stamp, _)| (Mono(0), stamp)));
+            }
+        }
+    }
+
+    fn queue(&mut self, message: &Pending) -> &mut Queue {
+        if message.urgent {
+            return &mut self.urgent;
+        }
+        let is_fresh = message.ordinal.is_some() && message.deferred.is_none();
+        if is_fresh { &mut self.waiting } else { &mut self.due }
+    }
+
+    /// How many messages were read and are not in flight.
+    pub(crate) fn in_memory(&self) -> usize {
+        self.urgent.len() + self.waiting.len() + self.due.len() + self.held()
+    }
+
+    /// How many messages are ready for delivery.
+    pub(crate) fn waiting(&self) -> usize {
+        let followers = self.lanes.as_ref().map_or(0, Lanes::followers);
+        self.urgent.len() + self.waiting.len() + self.due.len() + followers
+    }
+
+    /// How many messages wait for others of their key.
+    pub(crate) fn held(&self) -> usize {
+        self.lanes.as_ref().map_or(0, Lanes::held)
+    }
+
+    /// Whether urgent messages are being parked. The log must not be read meanwhile, or they would be delivered twice.
+    pub(crate) fn is_overtaking(&self) -> bool {
+        self.overtaking > 0
+    }
+
+    /// The number and bytes of messages that were read ahead and are not in flight.
+    pub(crate) fn read_ahead(&self) -> (usize, usize) {
+        let (changes, change_bytes) = self.changes.as_ref().map_or((0, 0), Changes::heavy);
+        let (deferred, deferred_bytes) = self.deferred;
+        (
+            self.urgent.len() + self.waiting.len() + changes + deferred,
+            self.urgent.bytes() + self.waiting.bytes() + change_bytes + deferred_bytes,
+        )
+    }
+
+    /// The number and bytes of reloaded failed messages, plus the urgent messages, which may be such.
+    pub(crate) fn due(&self) -> (usize, usize) {
+        (self.urgent.len() + self.due.len(), self.urgent.bytes() + self.due.bytes())
+    }
+
+    /// How many messages are in the tables of failed messages, including those in memory.
+    pub(crate) fn parked(&self) -> usize {
+        self.parked.len()
+    }
+
+    /// Since when the oldest waiting message waits.
+    pub(crate) fn waiting_since(&self) -> Option<Mono> {
+        [self.urgent.since(), self.waiting.since(), self.due.since()].into_iter().flatten().min()
+    }
+
+    // Delivering and requeueing.
+
+    /// Takes the next message to deliver: an urgent one, else alternately a new one and a retry, so that neither kind
+    /// starves. `with` is the previous message of the same batch; later messages of its key may join that batch.
+    pub(crate) fn take(&mut self, with: Option<&Pending>) -> Option<Pending> {
+        let key = with.and_then(|message| message.key.as_ref());
+        if let Some(message) = key.and_then(|key| self.lanes().follow(key)) {
+            return Some(message);
+        }
+        self.due_first = !self.due_first;
+        let (first, second) = if self.due_first {
+            (&mut self.due, &mut self.waiting)
+        } else {
+            (&mut self.waiting, &mut self.due)
+        };
+        let message = self.urgent.pop_front().or_else(|| first.pop_front());
+        let message = message.or_else(|| second.pop_front())?;
+        if let Some(key) = &message.key {
+            self.lanes().taken(key);
+        }
+        Some(message)
+    }
+
+    /// Requeues messages that got no verdict, at the front.
+    pub(crate) fn put_back(&mut self, messages: Vec<Pending>) {
+        for message in messages.into_iter().rev() {
+            let turn = match message.key.clone() {
+                Some(key) => self.lanes().put_back(&key, message),
+                None => Turn::Of(message),
+            };
+            self.follow(turn);
+        }
+    }
+
+    // Verdicts.
+
+    /// Settles `message` without a dead letter.
+    pub(crate) fn settle(&mut self, message: &Pending) {
+        let Some(ordinal) = message.ordinal else { return self.settle_parked(message) };
+        self.verdict_count += 1;
+        self.settle_in_log(ordinal, message);
+        self.cursor_dirty = true;
+        if let Some(key) = &message.key {
+            let turn = self.lanes().done(key);
+            self.follow(turn);
+        }
+    }
+
+    fn settle_in_log(&mut self, ordinal: u64, message: &Pending) {
+        self.settled.settle(ordinal, Span::of(message.stamp));
+        self.settled_count += 1;
+        if let Some(bytes) = message.deferred {
+            self.deferred.0 -= 1;
+            self.deferred.1 -= bytes;
+        }
+    }
+
+    /// When the next message may be tried again.
+    pub(crate) fn next_due(&self) -> Option<Mono> {
+        let parked_until = self.parked_until.first().map(|&(due, _)| due);
+        let deferred_until = self.deferred_until.first_key_value().map(|(&(due, _), _)| due);
+        [parked_until, deferred_until].into_iter().flatten().min()
+    }
+
+    // Committing.
+
+    /// The number of the last verdict.
+    pub(crate) fn verdict_count(&self) -> u64 {
+        self.verdict_count
+    }
+
+    /// Whether there is anything to commit; changes that need space count only with `room`.
+    pub(crate) fn is_dirty(&self, room: bool) -> bool {
+        self.cursor_dirty || self.changes.as_ref().is_some_and(|changes| changes.any(room))
+    }
+
+    /// Has the cursor committed although it is unchanged.
+    pub(crate) fn touch(&mut self) {
+        self.cursor_dirty = true;
+    }
+
+    /// Whether messages wait for the next commit.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.changes.as_ref().is_some_and(|changes| changes.awaited)
+    }
+
+    /// The number and bytes of uncommitted changes, not counting the cursor.
+    pub(crate) fn backlog(&self) -> (usize, usize) {
+        self.changes.as_ref().map_or((0, 0), Changes::backlog)
+    }
+
+    /// Plans the next commit, of up to `limit` changes. [`Ledger::saved`] or [`Ledger::refused`] must follow before the
+    /// next plan.
+    pub(crate) fn plan(&mut self, room: bool, limit: usize) -> Plan {
+        let mut plan = Plan { covers: self.verdict_count, makes_room: true, ..Plan::default() };
+        // On copies: the messages of the changes are settled only if the commit succeeds.
+        let (mut settled, mut count) = (self.settled.clone(), self.settled_count);
+        let mut unread: Vec<Span> = self.restored.iter().copied().collect();
+        if let Some(changes) = &mut self.changes {
+            changes.take(room, limit, &mut plan);
+            for (ordinal, stamp) in changes.underway() {
+                settled.settle(ordinal, Span::of(stamp));
+                count += 1;
+            }
+            for stamp in changes.underway_unread() {
+                unread.push(Span::of(stamp));
+                count += 1;
+            }
+        }
+        plan.floor = settled.floor();
+        self.cursor_underway = std::mem::take(&mut self.cursor_dirty);
+        if self.cursor_underway || count > self.settled_count {
+            let floor = settled.floor();
+            unread.sort_by_key(|span| span.first);
+            let spans = settled.spans().chain(unread);
+            let runs = pack(floor, spans);
+            let cursor = Cursor { floor: floor.into(), runs, settled: count };
+            let (key, value) = (self.keys.cursor.clone(), cursor.encode_record());
+            plan.writes.push(Write::Put { key, value, expires_at: None });
+        }
+        plan
+    }
+
+    /// Applies the last plan, which was committed.
+    pub(crate) fn saved(&mut self) {
+        for change in self.changes.as_mut().map(Changes::done).unwrap_or_default() {
+            self.apply(change);
+        }
+    }
+}

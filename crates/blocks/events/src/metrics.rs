@@ -1,0 +1,96 @@
+//! The metrics of publishing and delivery. The names are those that existing dashboards query.
+
+use outrigger_server::metrics::{AppMetrics, LabelNames, LabelValue, of_component};
+use std::{sync::Arc, time::Duration};
+
+const EGRESS: LabelNames<3> = of_component(["component", "success", "topic"]);
+const INGRESS: LabelNames<4> = of_component(["component", "process_status", "status", "topic"]);
+const BULK_INGRESS: LabelNames<3> = of_component(["component", "process_status", "topic"]);
+
+outrigger_server::families! {
+    egress: Counters<3> = "dapr_component_pubsub_egress_count", EGRESS, "Messages published";
+    egress_latency: Histograms<3> = "dapr_component_pubsub_egress_latencies", EGRESS, latency_ms, "Publishing, in milliseconds";
+    bulk_egress: Counters<3> = "dapr_component_pubsub_egress_bulk_count", EGRESS, "Bulk publish calls";
+    bulk_egress_events: Counters<3> = "dapr_component_pubsub_egress_bulk_event_count", EGRESS, "Messages published in bulk";
+    bulk_egress_latency: Histograms<3> = "dapr_component_pubsub_egress_bulk_latencies", EGRESS, latency_ms, "Bulk publishing, in milliseconds";
+    ingress: Counters<4> = "dapr_component_pubsub_ingress_count", INGRESS, "Messages delivered, by outcome";
+    ingress_latency: Histograms<4> = "dapr_component_pubsub_ingress_latencies", INGRESS, latency_ms, "Handling of messages by the app, in milliseconds";
+    bulk_ingress: Counters<3> = "dapr_component_pubsub_ingress_bulk_count", BULK_INGRESS, "Bulk deliveries";
+    bulk_ingress_events: Counters<3> = "dapr_component_pubsub_ingress_bulk_event_count", BULK_INGRESS, "Messages delivered in bulk";
+    bulk_ingress_latency: Histograms<3> = "dapr_component_pubsub_ingress_bulk_latencies", BULK_INGRESS, latency_ms, "Handling of bulk deliveries, in milliseconds";
+}
+
+/// The outcome of a delivery, for [`delivered`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Success,
+    Retry,
+    Drop,
+}
+
+impl Outcome {
+    fn word(self) -> &'static str {
+        match self {
+            Self::Success => "success",
+            Self::Retry => "retry",
+            Self::Drop => "drop",
+        }
+    }
+}
+
+pub(crate) fn published(
+    metrics: &AppMetrics,
+    component: &Arc<str>,
+    topic: &str,
+    ok: bool,
+    took: Duration,
+) {
+    let families: &Families = metrics.families();
+    let labels = [component.into(), ok.into(), LabelValue::shared(topic)];
+    metrics.timed(&families.egress, &families.egress_latency, labels, took);
+}
+
+pub(crate) fn bulk_published(
+    metrics: &AppMetrics,
+    component: &Arc<str>,
+    topic: &str,
+    events: usize,
+    ok: bool,
+    took: Duration,
+) {
+    let families: &Families = metrics.families();
+    let labels = [component.into(), ok.into(), LabelValue::shared(topic)];
+    let events = u64::try_from(events).unwrap_or(u64::MAX);
+    families.bulk_egress_events.of(metrics.labels(), labels.clone()).add(events);
+    metrics.timed(&families.bulk_egress, &families.bulk_egress_latency, labels, took);
+}
+
+pub(crate) fn delivered(
+    metrics: &AppMetrics,
+    component: &Arc<str>,
+    topic: &Arc<str>,
+    outcome: Outcome,
+    took: Duration,
+) {
+    let families: &Families = metrics.families();
+    let word = outcome.word();
+    let labels = [component.into(), word.into(), word.into(), topic.into()];
+    metrics.timed(&families.ingress, &families.ingress_latency, labels, took);
+}
+
+pub(crate) fn bulk_delivered(
+    metrics: &AppMetrics,
+    component: &Arc<str>,
+    topic: &Arc<str>,
+    outcomes: &[Outcome],
+    took: Duration,
+) {
+    let families: &Families = metrics.families();
+    let all_succeeded = outcomes.iter().all(|outcome| *outcome == Outcome::Success);
+    let labels = |outcome: Outcome| [component.into(), outcome.word().into(), topic.into()];
+    let all = labels(if all_succeeded { Outcome::Success } else { Outcome::Retry });
+    metrics.timed(&families.bulk_ingress, &families.bulk_ingress_latency, all, took);
+    for outcome in outcomes {
+        families.bulk_ingress_events.of(metrics.labels(), labels(*outcome)).add(1);
+    }
+}

@@ -1,0 +1,16 @@
+//! Jobs API over HTTP and gRPC: scheduling jobs, and calling the app when they are due.
+
+pub(crate) mod codes;
+mod data;
+mod deliver;
+mod grpc;
+pub mod http;
+pub mod messages;
+mod operation;
+
+pub(crate) use deliver::run_jobs;
+
+use outrigger_server::{grpc::Rpc, http::route::Route};
+
+pub(crate) static ROUTES: &[&[Route]] = &[http::ROUTES];
+pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS];

@@ -1,0 +1,39 @@
+//! # Jobs: a durable scheduler that calls an app at set times
+//!
+//! ```text
+//!   add --> waiting --due: the slot's owner stores a claim--> running --> Handler (the app)
+//!              ^                                                 |
+//!              '-- the next run or a retry: one commit, if the claim still stands
+//! ```
+//!
+//! | file | what |
+//! |---|---|
+//! | `tables.rs` | the stored tables and records |
+//! | `operations.rs` | [`Jobs`]: adding, reading and removing jobs |
+//! | `progress.rs` | what becomes of a job when it is due, and after a call: pure |
+//! | `claims.rs` | the commits that claim jobs and end claims |
+//! | `runner.rs` | [`Jobs::run`]: owning the jobs while the app is there, and calling it |
+//!
+//! **Guarantees.** Without a failure the app is called once for each time of a job, however long the call takes and
+//! whichever processes come and go. After a crash during the call it is called again. A job whose app is away waits, and
+//! catches up according to its [`Missed`] policy. Deleting or replacing a job removes its claim, so a call that waits
+//! for the app is not made, and one in flight changes nothing afterwards.
+#![forbid(unsafe_code)]
+
+pub mod api;
+mod block;
+mod claims;
+mod command;
+mod metrics;
+mod operations;
+mod progress;
+mod runner;
+mod tables;
+#[cfg(test)]
+mod tests;
+
+pub use block::JobsBlock;
+pub use operations::{JobError, JobPage, Jobs, NewJob};
+pub use progress::{CallFailure, MISSED_AFTER_MS};
+pub use runner::{Confirm, Handler};
+pub use tables::{Claim, FailurePolicy, Job, LastCall, Missed, Run, WrittenTimes};

@@ -1,0 +1,23 @@
+//! The description of the block.
+
+use crate::{api, command::Command};
+use outrigger_command::CommandSet;
+use outrigger_server::{Block, Description};
+
+/// The block of locks, sessions, barriers and groups.
+#[derive(Debug)]
+pub struct LocksBlock;
+
+impl Block for LocksBlock {
+    fn describe(&self) -> Description {
+        Description {
+            name: "locks",
+            routes: api::ROUTES,
+            rpcs: api::RPCS,
+            errors: api::codes::ALL,
+            metrics: crate::metrics::DECLARED,
+            commands: Some(CommandSet::of::<Command>()),
+            ..Description::default()
+        }
+    }
+}

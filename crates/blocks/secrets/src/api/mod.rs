@@ -1,0 +1,13 @@
+//! Secrets API over HTTP and gRPC.
+
+pub(crate) mod codes;
+mod grpc;
+pub mod http;
+mod operation;
+
+pub use operation::SecretComponent;
+
+use outrigger_server::{grpc::Rpc, http::route::Route};
+
+pub(crate) static ROUTES: &[&[Route]] = &[http::ROUTES];
+pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS];

@@ -1,0 +1,66 @@
+//! Secret operations shared by HTTP and gRPC: get and bulk get, limited to the secrets that the app may read.
+
+use crate::{Metadata, Secret, SecretStore, api::codes, metrics};
+use outrigger_server::{Component, Host, components, errors::Fault};
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+/// A secret store.
+pub struct SecretComponent {
+    /// The component's name.
+    pub name: Arc<str>,
+    /// The backing store.
+    pub store: Arc<dyn SecretStore>,
+}
+
+impl Component for SecretComponent {}
+
+impl fmt::Debug for SecretComponent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "SecretComponent({})", self.name)
+    }
+}
+
+fn find(host: &Host, name: &str) -> Result<Arc<SecretComponent>, Fault> {
+    let entries = [&codes::SECRET_STORES_NOT_CONFIGURED, &codes::SECRET_STORE_NOT_FOUND];
+    components::find(&host.components.load(), "secret", name, entries)
+}
+
+/// The secret called `name`, if the app may read it.
+pub(super) async fn get(
+    host: &Host,
+    store: &str,
+    name: &str,
+    metadata: &Metadata,
+) -> Result<Secret, Fault> {
+    let component = find(host, store)?;
+    if !host.configuration.load().secret_allowed(store, name) {
+        let message = format!("access denied by policy to get {name:?} from {store:?}");
+        return Err(Fault::new(&codes::SECRET_DENIED, message));
+    }
+    let labels = (metrics::OPERATIONS, &component.name);
+    let getting = component.store.get(name, metadata);
+    let result = host.metrics.counted(&*host.world, labels, "get", getting).await;
+    result.map_err(|error| {
+        let message = format!("could not get secret {name} from secret store {store}: {error}");
+        Fault::new(&codes::SECRET_GET, message)
+    })
+}
+
+/// Every secret that the app may read.
+pub(super) async fn get_bulk(
+    host: &Host,
+    store: &str,
+    metadata: &Metadata,
+) -> Result<BTreeMap<String, Secret>, Fault> {
+    let component = find(host, store)?;
+    let labels = (metrics::OPERATIONS, &component.name);
+    let getting = component.store.bulk(metadata);
+    let result = host.metrics.counted(&*host.world, labels, "bulk_get", getting).await;
+    let mut all = result.map_err(|error| {
+        let message = format!("could not get secrets from secret store {store}: {error}");
+        Fault::new(&codes::SECRET_GET, message)
+    })?;
+    let configuration = host.configuration.load();
+    all.retain(|name, _| configuration.secret_allowed(store, name));
+    Ok(all)
+}

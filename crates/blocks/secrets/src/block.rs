@@ -1,0 +1,21 @@
+//! The description of the block.
+
+use crate::api;
+use outrigger_server::{Block, Description};
+
+/// The block of secret stores.
+#[derive(Debug)]
+pub struct SecretsBlock;
+
+impl Block for SecretsBlock {
+    fn describe(&self) -> Description {
+        Description {
+            name: "secrets",
+            routes: api::ROUTES,
+            rpcs: api::RPCS,
+            errors: api::codes::ALL,
+            metrics: crate::metrics::DECLARED,
+            ..Description::default()
+        }
+    }
+}

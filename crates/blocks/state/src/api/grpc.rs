@@ -1,0 +1,214 @@
+//! State over gRPC.
+
+use super::{
+    operation::{
+        self, BULK_DELETE, DELETE, SAVE, StateStore, WriteOptions, find, response_metadata,
+    },
+    outbox::Transaction,
+};
+use crate::{Change, Concurrency};
+use outrigger_events::envelope::is_content_type;
+use outrigger_kernel::Deadline;
+use outrigger_locks::api::fences;
+use outrigger_proto::{
+    common::v1::{
+        Etag, StateItem, StateOptions,
+        state_options::{StateConcurrency, StateConsistency},
+    },
+    runtime::v1 as pb,
+};
+use outrigger_resources::json::without_bom;
+use outrigger_server::{
+    Host,
+    errors::{Fault, malformed},
+    grpc::{Answer, Call, Rpc, rpc},
+    names,
+};
+use serde::de::IgnoredAny;
+use std::collections::BTreeMap;
+use tonic::{Request, Response, metadata::MetadataValue};
+
+pub(crate) static RPCS: &[Rpc] = &[
+    rpc("GetState", "state", |x, request| x.unary(request, get)),
+    rpc("GetBulkState", "state", |x, request| x.unary(request, get_many)),
+    rpc("SaveState", "state", |x, request| x.unary(request, save)),
+    rpc("DeleteState", "state", |x, request| x.unary(request, delete)),
+    rpc("DeleteBulkState", "state", |x, request| x.unary(request, delete_many)),
+    rpc("ExecuteStateTransaction", "state", |x, request| x.unary(request, transact)),
+    rpc("QueryStateAlpha1", "state", |x, request| x.unary(request, query)),
+];
+
+async fn get(x: Call, request: Request<pb::GetStateRequest>) -> Answer<pb::GetStateResponse> {
+    let (headers, _, request) = request.into_parts();
+    let consistency = match request.consistency() {
+        StateConsistency::ConsistencyUnspecified => consistency_in(&request.metadata),
+        StateConsistency::ConsistencyEventual => Some("eventual"),
+        StateConsistency::ConsistencyStrong => Some("strong"),
+    };
+    let store = find(&x.host, &request.store_name)?
+        .with_consistency(consistency, headers.as_ref())?
+        .with_metadata(&request.metadata);
+    let item = store.get(&request.key, x.deadline).await?;
+    Ok(respond(
+        &store,
+        item.map_or_else(Default::default, |item| {
+            let metadata = response_metadata(&item);
+            pb::GetStateResponse { data: item.data, etag: item.etag, metadata }
+        }),
+    ))
+}
+
+async fn get_many(
+    x: Call,
+    request: Request<pb::GetBulkStateRequest>,
+) -> Answer<pb::GetBulkStateResponse> {
+    let (headers, _, request) = request.into_parts();
+    let consistency = consistency_in(&request.metadata);
+    let store = find(&x.host, &request.store_name)?
+        .with_consistency(consistency, headers.as_ref())?
+        .with_metadata(&request.metadata);
+    let found = store.get_many(&request.keys, x.deadline).await?;
+    let items = request.keys.into_iter().zip(found).map(|(key, item)| match item {
+        Err(fault) => {
+            pb::BulkStateItem { key, error: operation::item_error(&fault), ..Default::default() }
+        }
+        Ok(None) => pb::BulkStateItem { key, ..Default::default() },
+        Ok(Some(item)) => {
+            let metadata = response_metadata(&item);
+            let error = String::new();
+            pb::BulkStateItem { key, data: item.data, etag: item.etag, error, metadata }
+        }
+    });
+    Ok(respond(&store, pb::GetBulkStateResponse { items: items.collect() }))
+}
+
+async fn save(x: Call, request: Request<pb::SaveStateRequest>) -> Answer<()> {
+    let fences = fences(&x.host, request.metadata().as_ref())?;
+    let request = request.into_inner();
+    let store = find(&x.host, &request.store_name)?;
+    let changes = request.states.into_iter().map(|item| set(&store, item, &BTreeMap::new()));
+    let changes = changes.collect::<Result<_, _>>()?;
+    store.apply(SAVE, changes, fences, x.deadline).await?;
+    Ok(respond(&store, ()))
+}
+
+/// Saves the state items of an app's response.
+pub async fn save_items(
+    host: &Host,
+    store: &str,
+    items: Vec<StateItem>,
+    deadline: Deadline,
+) -> Result<(), Fault> {
+    let store = find(host, store)?;
+    let changes = items.into_iter().map(|item| set(&store, item, &BTreeMap::new()));
+    store.apply(SAVE, changes.collect::<Result<_, _>>()?, Vec::new(), deadline).await
+}
+
+async fn delete(x: Call, request: Request<pb::DeleteStateRequest>) -> Answer<()> {
+    let fences = fences(&x.host, request.metadata().as_ref())?;
+    let request = request.into_inner();
+    let store = find(&x.host, &request.store_name)?;
+    let write_options =
+        write_options(request.etag, request.options, request.metadata, &BTreeMap::new());
+    let change = store.delete(&request.key, write_options)?;
+    store.apply(DELETE, vec![change], fences, x.deadline).await?;
+    Ok(respond(&store, ()))
+}
+
+async fn delete_many(x: Call, request: Request<pb::DeleteBulkStateRequest>) -> Answer<()> {
+    let fences = fences(&x.host, request.metadata().as_ref())?;
+    let request = request.into_inner();
+    let store = find(&x.host, &request.store_name)?;
+    let changes = request.states.into_iter().map(|item| remove(&store, item, &BTreeMap::new()));
+    let changes = changes.collect::<Result<_, _>>()?;
+    store.apply(BULK_DELETE, changes, fences, x.deadline).await?;
+    Ok(respond(&store, ()))
+}
+
+async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>) -> Answer<()> {
+    let fences = fences(&x.host, request.metadata().as_ref())?;
+    let request = request.into_inner();
+    let store = find(&x.host, &request.store_name)?.with_metadata(&request.metadata);
+    let mut changes = Transaction::new(&store);
+    for step in request.operations {
+        let item = step.request.ok_or_else(|| malformed("an operation has no request"))?;
+        let change = if operation::is_upsert(&step.operation_type)? { set } else { remove };
+        let own = store.outbox().map(|_| item.metadata.clone()).unwrap_or_default();
+        let metadata = || operation::merged(own, &request.metadata);
+        changes.add(change(&store, item, &request.metadata)?, metadata)?;
+    }
+    let committing = changes.commit_once(&request.metadata, fences, &x.trace, x.deadline);
+    let is_duplicate = committing.await?;
+    let mut response = respond(&store, ());
+    if is_duplicate {
+        let metadata = response.metadata_mut();
+        metadata.insert(names::ALREADY_DONE, MetadataValue::from_static("true"));
+    }
+    Ok(response)
+}
+
+async fn query(x: Call, request: Request<pb::QueryStateRequest>) -> Answer<pb::QueryStateResponse> {
+    Err(find(&x.host, &request.into_inner().store_name)?.no_queries().into())
+}
+
+/// A response with the revision that was read or written.
+fn respond<T>(store: &StateStore<'_>, message: T) -> Response<T> {
+    let mut response = Response::new(message);
+    if let Some(revision) = store.revision() {
+        response.metadata_mut().insert(names::REVISION, revision.into());
+    }
+    response
+}
+
+/// The consistency named in request metadata: for bulk reads, and for SDKs whose reads have no such argument.
+fn consistency_in(metadata: &Metadata) -> Option<&str> {
+    metadata
+        .get("consistency")
+        .map(String::as_str)
+        .filter(|word| ["strong", "eventual"].contains(word))
+}
+
+type Metadata = BTreeMap<String, String>;
+
+/// Builds the change that sets `item`. The request's `metadata` applies unless the item overrides it.
+fn set(store: &StateStore<'_>, item: StateItem, metadata: &Metadata) -> Result<Change, Fault> {
+    let content_type = content_type(&item.metadata);
+    // A value declared as JSON must be valid: HTTP clients will receive it as JSON.
+    if content_type.as_deref().is_some_and(|given| is_content_type(given, names::JSON))
+        && let Err(error) = serde_json::from_slice::<IgnoredAny>(without_bom(&item.value))
+    {
+        let key = item.key;
+        return Err(malformed(&format!(
+            "the value of key {key} is declared as JSON but is not valid JSON: {error}"
+        )));
+    }
+    let StateItem { key, value, etag, options, metadata: own } = item;
+    store.set(&key, value, content_type, write_options(etag, options, own, metadata))
+}
+
+fn remove(store: &StateStore<'_>, item: StateItem, metadata: &Metadata) -> Result<Change, Fault> {
+    store.delete(&item.key, write_options(item.etag, item.options, item.metadata, metadata))
+}
+
+fn write_options(
+    etag: Option<Etag>,
+    options: Option<StateOptions>,
+    own: Metadata,
+    metadata: &Metadata,
+) -> WriteOptions {
+    let own = operation::merged(own, metadata);
+    let concurrency = options.and_then(|options| match options.concurrency() {
+        StateConcurrency::ConcurrencyUnspecified => None,
+        StateConcurrency::ConcurrencyFirstWrite => Some(Concurrency::FirstWrite),
+        StateConcurrency::ConcurrencyLastWrite => Some(Concurrency::LastWrite),
+    });
+    let is_strong =
+        options.is_some_and(|options| options.consistency() == StateConsistency::ConsistencyStrong);
+    WriteOptions { etag: etag.map(|etag| etag.value), concurrency, is_strong, metadata: own }
+}
+
+fn content_type(metadata: &Metadata) -> Option<String> {
+    let mut named =
+        metadata.iter().filter(|(key, _)| key.eq_ignore_ascii_case(names::CONTENT_TYPE));
+    named.next().map(|(_, value)| value.clone()).filter(|value| !value.is_empty())
+}

@@ -1,0 +1,225 @@
+//! State over HTTP.
+
+use super::{
+    answers::{AtRevision, BulkValues, StoredValue, Unsupported},
+    messages::{BulkGet, DeleteQuery, ReadQuery, StateItem, TransactionBody},
+    operation::{self, DELETE, SAVE, StateStore, WriteOptions, check_consistency, find},
+    outbox::Transaction,
+};
+use crate::{Change, Concurrency};
+use bytes::Bytes;
+use http::{HeaderName, header};
+use outrigger_kernel::Deadline;
+use outrigger_locks::api::fences;
+use outrigger_server::{
+    Host,
+    errors::{Fault, malformed},
+    http::{
+        Exchange, Request,
+        answer::{Empty, WithHeaders},
+        json::{Metadata, parse_list},
+    },
+    names, routes,
+};
+use std::collections::BTreeMap;
+
+routes! {
+    /// Returns the value of a key, or 204 if it has none. The response has the headers `ETag` and `outrigger-revision`,
+    /// and `metadata.ttlExpireTime` if the value expires. With `outrigger-revision` a request accepts any state that is at
+    /// least as new.
+    GetState: Read GET V1 "state/{store}/{key+}" {
+        headers: ["outrigger-revision"],
+        query: ReadQuery,
+        answer: AtRevision<Option<StoredValue>>,
+        handler: get,
+    }
+    /// Deletes a key. The header `If-Match` names the etag that it must have, and `If-Fence` a lock that must still be
+    /// held. The response has the header `outrigger-revision`.
+    DeleteState: App DELETE V1 "state/{store}/{key+}" {
+        headers: ["If-Match", "If-Fence"],
+        query: DeleteQuery,
+        answer: AtRevision<Empty>,
+        handler: delete,
+    }
+    /// Sets the values of keys. The header `If-Fence` names a lock that must still be held. The response has the header
+    /// `outrigger-revision`.
+    SaveState: App WRITE V1 "state/{store}" {
+        headers: ["If-Fence"],
+        json: Vec<StateItem<'a>>,
+        answer: AtRevision<Empty>,
+        handler: save,
+    }
+    /// Returns the values of several keys, in the order asked for. The header `outrigger-revision` works as for one key.
+    GetBulkState: Read WRITE V1 "state/{store}/bulk" {
+        headers: ["outrigger-revision"],
+        query: ReadQuery,
+        json: BulkGet<'a>,
+        answer: AtRevision<BulkValues>,
+        handler: get_many,
+    }
+    /// Sets and deletes keys atomically. The header `If-Fence` names a lock that must still be held. The response has the
+    /// header `outrigger-revision`, and `outrigger-already-done` if the inbox has seen the transaction before.
+    ExecuteStateTransaction: App WRITE V1 "state/{store}/transaction" {
+        headers: ["If-Fence"],
+        json: TransactionBody<'a>,
+        answer: AtRevision<WithHeaders<Empty>>,
+        handler: transact,
+    }
+    /// Refuses a query, since no store supports them.
+    QueryStateAlpha1: Read WRITE ALPHA1 "state/{store}/query" {
+        answer: Unsupported,
+        handler: query,
+    }
+}
+
+async fn get(
+    x: &Exchange<'_>,
+    request: Request<'_, GetState>,
+) -> Result<AtRevision<Option<StoredValue>>, Fault> {
+    let [store, key] = x.name_and_key()?;
+    let store = find(x.host, &store)?
+        .with_consistency(request.query().consistency.get(), &x.parts.headers)?
+        .with_metadata(&x.metadata());
+    let item = store.get(&key, x.deadline).await?;
+    Ok(AtRevision::of(&store, item.map(StoredValue)))
+}
+
+async fn delete(
+    x: &Exchange<'_>,
+    request: Request<'_, DeleteState>,
+) -> Result<AtRevision<Empty>, Fault> {
+    let ([store, key], query) = (x.name_and_key()?, request.query());
+    let store = find(x.host, &store)?;
+    let mut tags = x.parts.headers.get_all(header::IF_MATCH).iter();
+    let etag = tags.next().map(|value| {
+        let text = value.to_str().map_err(|_| malformed("If-Match is not text"))?;
+        // Accepts the etag quoted, as in HTTP, or bare, as it was returned.
+        Ok::<_, Fault>(text.trim().trim_matches('"').to_owned())
+    });
+    if tags.next().is_some() {
+        return Err(malformed("If-Match is given more than once"));
+    }
+    let is_strong = check_consistency(query.consistency.get())?;
+    let concurrency = concurrency(query.concurrency.get())?;
+    let write_options =
+        WriteOptions { etag: etag.transpose()?, concurrency, is_strong, metadata: x.metadata() };
+    let fences = fences(x.host, &x.parts.headers)?;
+    store.apply(DELETE, vec![store.delete(&key, write_options)?], fences, x.deadline).await?;
+    Ok(AtRevision::of(&store, Empty))
+}
+
+async fn save(
+    x: &Exchange<'_>,
+    request: Request<'_, SaveState>,
+) -> Result<AtRevision<Empty>, Fault> {
+    let store = find(x.host, &request.path()?[0])?;
+    let items = request.json_with(parse_list).await?;
+    let changes = changes(&store, items, x.content(), &x.metadata())?;
+    let fences = fences(x.host, &x.parts.headers)?;
+    store.apply(SAVE, changes, fences, x.deadline).await?;
+    Ok(AtRevision::of(&store, Empty))
+}
+
+/// Saves a JSON list of items, in the format of `POST state/{store}`.
+pub async fn save_json(
+    host: &Host,
+    store: &str,
+    list: &Bytes,
+    deadline: Deadline,
+) -> Result<(), Fault> {
+    let store = find(host, store)?;
+    let changes = changes(&store, parse_list(list)?, list, &BTreeMap::new())?;
+    store.apply(SAVE, changes, Vec::new(), deadline).await
+}
+
+/// The changes that set `items`, which were parsed from `list`.
+fn changes(
+    store: &StateStore<'_>,
+    items: Vec<StateItem<'_>>,
+    list: &Bytes,
+    metadata: &BTreeMap<String, String>,
+) -> Result<Vec<Change>, Fault> {
+    items.into_iter().map(|item| change(store, item, Some(list), metadata)).collect()
+}
+
+async fn transact(
+    x: &Exchange<'_>,
+    request: Request<'_, ExecuteStateTransaction>,
+) -> Result<AtRevision<WithHeaders<Empty>>, Fault> {
+    let store = find(x.host, &request.path()?[0])?;
+    let transaction = request.json().await?;
+    let Metadata(mut metadata) = transaction.metadata.unwrap_or_default();
+    metadata.extend(x.metadata());
+    let store = store.with_metadata(&metadata);
+    let mut changes = Transaction::new(&store);
+    for step in transaction.operations.unwrap_or_default() {
+        let is_upsert = operation::is_upsert(step.operation.as_deref().unwrap_or_default())?;
+        let (item, body) = (step.request.unwrap_or_default(), is_upsert.then_some(x.content()));
+        let own = store.outbox().and(item.metadata.as_ref()).map(|own| own.0.clone());
+        changes.add(change(&store, item, body, &metadata)?, || {
+            operation::merged(own.unwrap_or_default(), &metadata)
+        })?;
+    }
+    let fences = fences(x.host, &x.parts.headers)?;
+    let is_duplicate = changes.commit_once(&metadata, fences, x.trace, x.deadline).await?;
+    let mut answer = WithHeaders::new(Empty);
+    if is_duplicate {
+        answer.set(HeaderName::from_static(names::ALREADY_DONE), "true");
+    }
+    Ok(AtRevision::of(&store, answer))
+}
+
+async fn get_many(
+    x: &Exchange<'_>,
+    request: Request<'_, GetBulkState>,
+) -> Result<AtRevision<BulkValues>, Fault> {
+    let store = find(x.host, &request.path()?[0])?;
+    let store = store.with_consistency(request.query().consistency.get(), &x.parts.headers)?;
+    let wanted = request.json().await?;
+    let Metadata(mut metadata) = wanted.metadata.unwrap_or_default();
+    metadata.extend(x.metadata());
+    let store = store.with_metadata(&metadata);
+    let keys = wanted.keys.unwrap_or_default();
+    let items = store.get_many(&keys, x.deadline).await?;
+    Ok(AtRevision::of(&store, BulkValues { keys, items }))
+}
+
+async fn query(
+    x: &Exchange<'_>,
+    request: Request<'_, QueryStateAlpha1>,
+) -> Result<Unsupported, Fault> {
+    Err(find(x.host, &request.path()?[0])?.no_queries())
+}
+
+/// Builds the change for `item`: with `body` (which contains the value) a set, without it a delete.
+fn change(
+    store: &StateStore<'_>,
+    item: StateItem<'_>,
+    body: Option<&Bytes>,
+    metadata: &BTreeMap<String, String>,
+) -> Result<Change, Fault> {
+    let Some(key) = item.key.filter(|key| !key.is_empty()) else {
+        return Err(malformed("\"key\" is a required field"));
+    };
+    let options = item.options.unwrap_or_default();
+    let is_strong = check_consistency(options.consistency.as_deref())?;
+    let Metadata(mut own) = item.metadata.unwrap_or_default();
+    own.extend(metadata.iter().map(|(name, value)| (name.clone(), value.clone())));
+    let concurrency = concurrency(options.concurrency.as_deref())?;
+    let write_options = WriteOptions { etag: item.etag, concurrency, is_strong, metadata: own };
+    let Some(body) = body else { return store.delete(&key, write_options) };
+    let value = item.value.map(|value| body.slice_ref(value.get().as_bytes()));
+    let value = value.unwrap_or(Bytes::from_static(b"null"));
+    store.set(&key, value, Some(names::JSON.to_owned()), write_options)
+}
+
+fn concurrency(word: Option<&str>) -> Result<Option<Concurrency>, Fault> {
+    match word {
+        None | Some("") => Ok(None),
+        Some("last-write") => Ok(Some(Concurrency::LastWrite)),
+        Some("first-write") => Ok(Some(Concurrency::FirstWrite)),
+        Some(other) => {
+            Err(malformed(&format!("concurrency is first-write or last-write, not {other:?}")))
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! State stores over HTTP and gRPC.
+
+pub mod answers;
+pub(crate) mod codes;
+mod grpc;
+pub mod http;
+mod inbox;
+pub mod messages;
+mod operation;
+mod outbox;
+mod outbox_publisher;
+
+pub use grpc::save_items;
+pub use http::save_json;
+pub use operation::{CAPABILITIES as STATE_CAPABILITIES, StateComponent};
+pub use outbox::Outbox;
+pub use outbox_publisher::OutboxPublisher;
+
+use outrigger_server::{grpc::Rpc, http::route::Route};
+
+pub(crate) static ROUTES: &[&[Route]] = &[http::ROUTES];
+pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS];

@@ -1,0 +1,585 @@
+//! State operations shared by HTTP and gRPC: applies key prefix, TTL and encryption, the store's resiliency policy, and metrics.
+
+use super::outbox::Outbox;
+use crate::{
+    AnyStore, ApplyError, Change, Concurrency, Delete, Encryption, EncryptionError, GetError,
+    IllegalKey, Item, KeyPrefix, Set, StoreStatus, Ttl, api::codes, metrics,
+};
+use bytes::Bytes;
+use http::{HeaderMap, StatusCode};
+use outrigger_coordination::Fence;
+use outrigger_kernel::Deadline;
+use outrigger_keyspace::{Space, StoreFault, Write};
+use outrigger_resilience::{Class, GaveUp};
+use outrigger_resources::spellings;
+use outrigger_server::{
+    Component, Host,
+    clock::lifetime,
+    components,
+    errors::{Entry, Fault, malformed},
+    names,
+    policies::{ComponentPolicy, given_up},
+};
+use std::{
+    collections::BTreeMap,
+    fmt::{self, Display},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering},
+    },
+};
+use tonic::Code;
+
+/// The capabilities of an embedded state store.
+pub const CAPABILITIES: &[&str] = &["ETAG", "TRANSACTIONAL", "TTL"];
+
+/// Most bytes of metadata that one request passes to a store. Each key gets a copy of the request's.
+const METADATA_BYTES_MAX: usize = 32 << 20;
+/// What an entry of metadata takes besides its text.
+const METADATA_ENTRY_BYTES: usize = 64;
+
+/// A state store.
+pub struct StateComponent {
+    /// The component's name.
+    pub name: Arc<str>,
+    /// The backing store.
+    pub store: AnyStore,
+    /// How its values are encrypted.
+    pub encryption: Encryption,
+    /// The key prefix.
+    pub prefix: KeyPrefix,
+    /// The TTL of values that are written without one.
+    pub ttl_default_seconds: Option<i64>,
+    /// The outbox that publishes the values that transactions set.
+    pub outbox: Option<Outbox>,
+    /// `components.<name>.outbound` of the resiliency resources.
+    pub outbound: ComponentPolicy,
+}
+
+impl Component for StateComponent {
+    fn keep(&mut self, old: &Self) {
+        self.outbound = self.outbound.with_state_of(&old.outbound);
+    }
+
+    fn outbound(&self) -> Option<&ComponentPolicy> {
+        Some(&self.outbound)
+    }
+}
+
+impl fmt::Debug for StateComponent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "StateComponent({})", self.name)
+    }
+}
+
+/// A state store, bound to one app.
+pub(super) struct StateStore<'a> {
+    host: &'a Host,
+    component: Arc<StateComponent>,
+    /// The oldest revision that a read accepts; `None` for the newest.
+    oldest: Option<u64>,
+    /// The revision that was read or written; 0 for none.
+    revision: AtomicU64,
+    /// Whether a read asks for strong consistency.
+    is_strong: bool,
+    /// The store with the request's metadata, if it takes metadata.
+    for_request: Option<AnyStore>,
+    /// The size of the request's metadata.
+    request_bytes: usize,
+    /// The size of all metadata for the store so far.
+    passed_bytes: AtomicUsize,
+}
+
+/// The options of a change, besides key and value.
+#[derive(Debug, Default)]
+pub(super) struct WriteOptions {
+    pub(super) etag: Option<String>,
+    /// `None` if the client gave none: then an etag is checked, as with first-write concurrency.
+    pub(super) concurrency: Option<Concurrency>,
+    /// Whether the client asked for strong consistency.
+    pub(super) is_strong: bool,
+    pub(super) metadata: BTreeMap<String, String>,
+}
+
+/// The kind of write: its name in metrics, its error code, and the start of its error message.
+pub(super) struct WriteKind(&'static str, &'static Entry, &'static str);
+
+pub(super) const SAVE: WriteKind =
+    WriteKind("set", &codes::STATE_SAVE, "save state in state store");
+pub(super) const DELETE: WriteKind =
+    WriteKind("delete", &codes::STATE_DELETE, "delete state in state store");
+pub(super) const BULK_DELETE: WriteKind =
+    WriteKind("bulk_delete", &codes::STATE_BULK_DELETE, "delete state in state store");
+pub(super) const TRANSACT: WriteKind =
+    WriteKind("transaction", &codes::STATE_TRANSACTION, "execute the transaction on");
+
+/// Finds the store called `name`.
+pub(super) fn find<'a>(host: &'a Host, name: &str) -> Result<StateStore<'a>, Fault> {
+    let entries = [&codes::STATE_STORE_NOT_CONFIGURED, &codes::STATE_STORE_NOT_FOUND];
+    let component = components::find(&host.components.load(), "state", name, entries);
+    let component = component.map_err(|fault| fault.with("appID", &*host.app_id))?;
+    let store = StateStore {
+        host,
+        component,
+        oldest: None,
+        revision: AtomicU64::new(0),
+        is_strong: false,
+        for_request: None,
+        request_bytes: 0,
+        passed_bytes: AtomicUsize::new(0),
+    };
+    Ok(store.with_metadata(&BTreeMap::new()))
+}
+
+fn size(metadata: &BTreeMap<String, String>) -> usize {
+    metadata.iter().map(|(name, value)| name.len() + value.len() + METADATA_ENTRY_BYTES).sum()
+}
+
+/// Whether `consistency` is `strong`; rejects anything but that and `eventual`.
+pub(super) fn check_consistency(consistency: Option<&str>) -> Result<bool, Fault> {
+    match consistency {
+        None | Some("" | "strong" | "eventual") => Ok(consistency == Some("strong")),
+        Some(other) => Err(malformed(&format!("consistency is strong or eventual, not {other:?}"))),
+    }
+}
+
+/// Whether an operation of a transaction is an upsert (true) or a delete (false).
+pub(super) fn is_upsert(operation: &str) -> Result<bool, Fault> {
+    match operation {
+        "upsert" => Ok(true),
+        "delete" => Ok(false),
+        other => {
+            let message = format!("operation type {other} is not supported");
+            Err(Fault::new(&codes::STATE_OPERATION, message))
+        }
+    }
+}
+
+impl StateStore<'_> {
+    pub(super) fn host(&self) -> &Host {
+        self.host
+    }
+
+    /// Sets the consistency of reads: the newest state, unless the request says `eventual` or names a revision.
+    pub(super) fn with_consistency(
+        self,
+        consistency: Option<&str>,
+        headers: &HeaderMap,
+    ) -> Result<Self, Fault> {
+        let is_strong = check_consistency(consistency)?;
+        let seen = headers.get(names::REVISION).filter(|value| !value.is_empty()).map(|value| {
+            let revision = value.to_str().ok().and_then(|text| text.trim().parse().ok());
+            revision.ok_or_else(|| {
+                malformed(&format!(
+                    "{} must be the revision number from an earlier response",
+                    names::REVISION
+                ))
+            })
+        });
+        let oldest = match (consistency, seen.transpose()?) {
+            (Some("strong"), _) => None,
+            (Some("eventual"), None) => Some(0),
+            (_, seen) => seen,
+        };
+        Ok(Self { oldest, is_strong, ..self })
+    }
+
+    /// Passes the metadata of a read or a transaction, and the consistency set before, to a store that takes them.
+    pub(super) fn with_metadata(self, metadata: &BTreeMap<String, String>) -> Self {
+        let AnyStore::External(store) = &self.component.store else { return self };
+        let Some(store) = store.for_request(metadata, self.is_strong) else { return self };
+        Self { for_request: Some(AnyStore::External(store)), request_bytes: size(metadata), ..self }
+    }
+
+    fn store(&self) -> &AnyStore {
+        self.for_request.as_ref().unwrap_or(&self.component.store)
+    }
+
+    /// The metadata of a change if the store takes it, else none.
+    fn passed(
+        &self,
+        metadata: BTreeMap<String, String>,
+    ) -> Result<BTreeMap<String, String>, Fault> {
+        if self.for_request.is_none() {
+            return Ok(BTreeMap::new());
+        }
+        self.count_metadata(size(&metadata)).map(|()| metadata)
+    }
+
+    fn count_metadata(&self, bytes: usize) -> Result<(), Fault> {
+        let before = self.passed_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if before.saturating_add(bytes) > METADATA_BYTES_MAX {
+            return Err(malformed(&format!(
+                "the metadata of all keys together has more than {METADATA_BYTES_MAX} bytes: send fewer keys, or less metadata"
+            )));
+        }
+        Ok(())
+    }
+
+    /// The revision that was read or written, if the store has revisions.
+    pub(super) fn revision(&self) -> Option<u64> {
+        Some(self.revision.load(Ordering::Relaxed)).filter(|revision| *revision > 0)
+    }
+
+    /// The store's outbox, if it has one.
+    pub(super) fn outbox(&self) -> Option<&Outbox> {
+        self.component.outbox.as_ref()
+    }
+
+    /// The key space of the store; `None` for an external store.
+    pub(super) fn space(&self) -> Option<&Space> {
+        match &self.component.store {
+            AnyStore::Embedded(store) => Some(store.space()),
+            AnyStore::External(_) => None,
+        }
+    }
+
+    /// The error for the unsupported query API.
+    pub(super) fn no_queries(&self) -> Fault {
+        let message = "state store does not support querying";
+        let name = &self.component.name;
+        Fault::new(&codes::STATE_NO_QUERIES, message).about("state", name, false)
+    }
+
+    /// Reads one key.
+    pub(super) async fn get(&self, key: &str, deadline: Deadline) -> Result<Option<Item>, Fault> {
+        self.decrypt(key, self.get_stored(key, deadline).await?)
+    }
+
+    /// Reads one key, without decrypting its value.
+    pub(super) async fn get_stored(
+        &self,
+        key: &str,
+        deadline: Deadline,
+    ) -> Result<Option<Item>, Fault> {
+        let physical = [self.physical(key)?];
+        let reading = |_| self.store().read(&physical, self.oldest);
+        let result = self.run("get", deadline, read_class, reading).await;
+        Ok(self.read(result, &codes::STATE_GET, &format!("get {key} from"))?.pop().flatten())
+    }
+
+    /// Reads several keys in one snapshot, in the order asked for. A value that cannot be decrypted is an error of its key.
+    pub(super) async fn get_many(
+        &self,
+        keys: &[String],
+        deadline: Deadline,
+    ) -> Result<Vec<Result<Option<Item>, Fault>>, Fault> {
+        self.count_metadata(self.request_bytes.saturating_mul(keys.len()))?;
+        let physical = keys.iter().map(|key| self.physical(key)).collect::<Result<Vec<_>, _>>()?;
+        let reading = |_| self.store().read(&physical, self.oldest);
+        let result = self.run("bulk_get", deadline, read_class, reading).await;
+        let items = self.read(result, &codes::STATE_BULK_GET, "get keys from")?;
+        Ok(keys.iter().zip(items).map(|(key, item)| self.decrypt(key, item)).collect())
+    }
+
+    fn decrypt(&self, key: &str, stored: Option<Item>) -> Result<Option<Item>, Fault> {
+        let StateComponent { name, encryption, .. } = &*self.component;
+        stored.map(|item| encryption.decrypt(item)).transpose().map_err(|error| {
+            let message = format!("could not get {key} from state store {name}: {error}");
+            Fault::new(&codes::STATE_DECRYPT, message)
+        })
+    }
+
+    /// The change that sets a key to a value.
+    pub(super) fn set(
+        &self,
+        key: &str,
+        data: Bytes,
+        content_type: Option<String>,
+        mut write_options: WriteOptions,
+    ) -> Result<Change, Fault> {
+        let is_ttl =
+            |(name, _): &(&String, &String)| name.eq_ignore_ascii_case(names::TTL_IN_SECONDS);
+        let ttl = match write_options.metadata.iter().find(is_ttl).map(|(_, text)| text) {
+            None => self.component.ttl_default_seconds.map_or(Ttl::Never, Ttl::from_seconds),
+            Some(text) => lifetime(text)
+                .map_err(|error| malformed(&format!("the lifetime of key {key}: {error}")))?
+                .map_or(Ttl::Never, Ttl::After),
+        };
+        let is_strong = write_options.is_strong;
+        let metadata = self.passed(std::mem::take(&mut write_options.metadata))?;
+        let (key, (etag, concurrency)) = (self.physical(key)?, write_options.condition());
+        Ok(Change::Set(Set {
+            key,
+            data,
+            content_type,
+            etag,
+            concurrency,
+            ttl,
+            is_strong,
+            metadata,
+        }))
+    }
+
+    /// The change that removes a key.
+    pub(super) fn delete(
+        &self,
+        key: &str,
+        mut write_options: WriteOptions,
+    ) -> Result<Change, Fault> {
+        let is_strong = write_options.is_strong;
+        let metadata = self.passed(std::mem::take(&mut write_options.metadata))?;
+        let (key, (etag, concurrency)) = (self.physical(key)?, write_options.condition());
+        Ok(Change::Delete(Delete { key, etag, concurrency, is_strong, metadata }))
+    }
+
+    /// Applies the changes atomically, and only if all `fences` hold.
+    pub(super) async fn apply(
+        &self,
+        kind: WriteKind,
+        changes: Vec<Change>,
+        fences: Vec<Fence>,
+        deadline: Deadline,
+    ) -> Result<(), Fault> {
+        self.apply_with(kind, changes, fences, Vec::new(), deadline).await
+    }
+
+    /// Like `apply`, and writes `also` in the same commit.
+    pub(super) async fn apply_with(
+        &self,
+        kind: WriteKind,
+        mut changes: Vec<Change>,
+        fences: Vec<Fence>,
+        mut also: Vec<Write>,
+        deadline: Deadline,
+    ) -> Result<(), Fault> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let store = self.store();
+        if kind.0 == TRANSACT.0 && !store.is_transactional() {
+            let name = &self.component.name;
+            let message = format!("state store {name} doesn't support transactions");
+            let fault = Fault::new(&codes::STATE_NO_TRANSACTIONS, message);
+            return Err(fault.about("state", name, false));
+        }
+        let WriteKind(operation, entry, what) = kind;
+        let what = || format!("could not {what} {}", self.component.name);
+        self.component.encryption.encrypt(&mut changes).map_err(|error| {
+            let is_input = error == EncryptionError::Ambiguous;
+            let entry = if is_input { &codes::STATE_ENCRYPT } else { entry };
+            Fault::new(entry, format!("{}: {error}", what()))
+        })?;
+        let once = self.component.outbound.is_idle();
+        let applying = |deadline| {
+            let (changes, also) = if once {
+                (std::mem::take(&mut changes), std::mem::take(&mut also))
+            } else {
+                (changes.clone(), also.clone())
+            };
+            let (is_plain, fences) = (fences.is_empty() && also.is_empty(), fences.clone());
+            async move {
+                match store {
+                    AnyStore::External(store) if is_plain && operation != TRANSACT.0 => {
+                        store.apply_bulk(changes, deadline).await.map(|()| 0)
+                    }
+                    _ => store.apply_with(changes, fences, also, deadline).await,
+                }
+            }
+        };
+        let result = self.run(operation, deadline, apply_class, applying).await;
+        let fault = |gave_up: &GaveUp| Fault::new(entry, format!("{}: {gave_up}", what()));
+        let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
+        let revision = result.map_err(|error| self.apply_fault(error, entry, &what()))?;
+        self.revision.store(revision, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Runs an operation under the store's policy and records its metrics. `attempt` is given its deadline.
+    async fn run<T, E, F>(
+        &self,
+        operation: &'static str,
+        deadline: Deadline,
+        class: fn(&Result<T, E>) -> Class,
+        attempt: impl FnMut(Deadline) -> F,
+    ) -> Result<Result<T, E>, GaveUp>
+    where
+        F: Future<Output = Result<T, E>>,
+    {
+        let Self { host, component, .. } = self;
+        let target = ("Statestore", &*component.name);
+        let started = host.world.mono();
+        let result = component.outbound.run(host, target, deadline, class, attempt).await;
+        let ok = matches!(result, Ok(Ok(_)));
+        if ok {
+            // An app that can use the store again must not find it listed as away.
+            host.component_answered(target.1, matches!(operation, "get" | "bulk_get"));
+        }
+        let took = host.world.mono().since(started);
+        host.metrics.component_operation(
+            (metrics::OPERATIONS, &component.name),
+            operation,
+            ok,
+            took,
+        );
+        result
+    }
+
+    fn physical(&self, key: &str) -> Result<String, Fault> {
+        let Self { host, component, .. } = self;
+        component
+            .prefix
+            .physical(&host.app_id, &host.namespace, &component.name, key)
+            .map_err(|error| self.illegal_key(key, &error))
+    }
+
+    /// The key without its prefix, as the app knows it.
+    pub(super) fn logical_key<'a>(&self, physical: &'a str) -> &'a str {
+        let Self { host, component, .. } = self;
+        let (prefix, name) = (&component.prefix, &component.name);
+        prefix.strip(&host.app_id, &host.namespace, name, physical).unwrap_or(physical)
+    }
+
+    fn illegal_key(&self, key: &str, error: &IllegalKey) -> Fault {
+        let message = format!("input key {key:?} is illegal: {error}");
+        let fault = Fault::new(&codes::STATE_ILLEGAL_KEY, message);
+        let fault = fault.about("state", &self.component.name, false);
+        let IllegalKey::Separator { key } = error else {
+            return fault.violation(key, error.to_string());
+        };
+        let known = format!("input key/keyPrefix '{key}' can't contain '||'");
+        fault.violation(key, known.as_str()).worded(known)
+    }
+
+    fn read<T>(
+        &self,
+        result: Result<Result<(T, u64), GetError>, GaveUp>,
+        entry: &'static Entry,
+        what: &str,
+    ) -> Result<T, Fault> {
+        let what = format!("could not {what} state store {}", self.component.name);
+        let fault = |reason: &dyn Display| Fault::new(entry, format!("{what}: {reason}"));
+        let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
+        let (found, revision) = result.map_err(|error| {
+            let fault = fault(&error);
+            match error {
+                GetError::Key(key) => self.illegal_key("", &key),
+                GetError::TooManyKeys { .. } => {
+                    fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
+                }
+                GetError::AnswerTooLarge => {
+                    fault.status(StatusCode::PAYLOAD_TOO_LARGE, Code::ResourceExhausted)
+                }
+                GetError::Store(failure) if failure.lacks_majority() => fault.of_store(&failure),
+                GetError::Store(_) => fault,
+                GetError::Status(status) => with_status(fault, &status),
+            }
+        })?;
+        self.revision.store(revision, Ordering::Relaxed);
+        Ok(found)
+    }
+
+    fn apply_fault(&self, error: ApplyError, entry: &'static Entry, what: &str) -> Fault {
+        let fault_with_status = |reason: String, http, grpc| {
+            Fault::new(entry, format!("{what}: {reason}")).status(http, grpc)
+        };
+        let fault = |reason: &dyn Display| Fault::new(entry, format!("{what}: {reason}"));
+        match error {
+            ApplyError::EtagMismatch { key } => {
+                let reason = format!(
+                    "possible etag mismatch for key {}: it was changed since it was read, or is not there",
+                    self.logical_key(&key)
+                );
+                fault_with_status(reason, StatusCode::CONFLICT, Code::Aborted)
+            }
+            ApplyError::EtagMalformed { key, etag } => {
+                let reason =
+                    format!("invalid etag value {etag:?} for key {}", self.logical_key(&key));
+                fault_with_status(reason, StatusCode::BAD_REQUEST, Code::InvalidArgument)
+            }
+            ApplyError::Fenced { .. } => {
+                Fault::new(&codes::STATE_FENCED, format!("{what}: {error}"))
+            }
+            ApplyError::SomeEtagMismatch => {
+                fault(&error).status(StatusCode::CONFLICT, Code::Aborted)
+            }
+            ApplyError::SomeEtagMalformed | ApplyError::FenceElsewhere { .. } => {
+                fault(&error).status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
+            }
+            ApplyError::Key(key) => self.illegal_key("", &key),
+            ApplyError::TooManyOperations { count } => {
+                let max = crate::OPERATIONS_MAX;
+                let message = format!(
+                    "the request has {count} operations, more than the {max} that the store takes at once"
+                );
+                Fault::new(&codes::STATE_TOO_MANY_OPERATIONS, message)
+                    .about("state", &self.component.name, false)
+                    .with("currentOpsTransaction", count.to_string())
+                    .with("maxOpsPerTransaction", max.to_string())
+            }
+            ApplyError::ValueTooLarge { .. } | ApplyError::TooLarge { .. } => {
+                fault(&error).status(StatusCode::PAYLOAD_TOO_LARGE, Code::ResourceExhausted)
+            }
+            ApplyError::TooLate => {
+                fault(&error).status(StatusCode::GATEWAY_TIMEOUT, Code::DeadlineExceeded)
+            }
+            ApplyError::Store(ref failure) => fault(&error).of_store(failure),
+            ApplyError::Status(ref status) => with_status(fault(&error), status),
+        }
+    }
+}
+
+impl WriteOptions {
+    /// The etag that the key must have, and the concurrency mode. With last-write concurrency no etag is compared.
+    fn condition(self) -> (Option<String>, Concurrency) {
+        let etag = self.etag.filter(|_| self.concurrency != Some(Concurrency::LastWrite));
+        (etag, self.concurrency.unwrap_or_default())
+    }
+}
+
+/// The metadata of an item, with the metadata of its request as defaults.
+pub(super) fn merged(
+    mut own: BTreeMap<String, String>,
+    request: &BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    for (name, value) in request {
+        own.entry(name.clone()).or_insert_with(|| value.clone());
+    }
+    own
+}
+
+/// Parses a boolean in the metadata; false if it is absent.
+pub(super) fn flag(metadata: &BTreeMap<String, String>, name: &str) -> Result<bool, Fault> {
+    let found = metadata.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+    let Some((_, text)) = found else { return Ok(false) };
+    let wrong = || malformed(&format!("{name} is true or false, not {text:?}"));
+    spellings::switch(text).map_err(|_| wrong())
+}
+
+/// The error of one key of a bulk read, which has no field for a code.
+pub(super) fn item_error(fault: &Fault) -> String {
+    format!("{}: {}", fault.code(), fault.message())
+}
+
+/// The response metadata of a value.
+pub(super) fn response_metadata(item: &Item) -> BTreeMap<String, String> {
+    let expiry = item.expires_at.map(outrigger_server::clock::rfc3339);
+    expiry.map(|time| (names::TTL_EXPIRE_TIME.to_owned(), time)).into_iter().collect()
+}
+
+fn with_status(fault: Fault, status: &StoreStatus) -> Fault {
+    let http = StatusCode::from_u16(status.http).unwrap_or(fault.http());
+    fault.status(http, i32::from(status.grpc).into())
+}
+
+fn read_class<T>(result: &Result<T, GetError>) -> Class {
+    match result {
+        Ok(_) => Class::Success,
+        Err(GetError::Store(StoreFault::Unavailable(_)) | GetError::Status(_)) => Class::Failure,
+        Err(GetError::Store(_)) => Class::Permanent,
+        Err(_) => Class::Ignored,
+    }
+}
+
+fn apply_class<T>(result: &Result<T, ApplyError>) -> Class {
+    match result {
+        Ok(_) => Class::Success,
+        Err(ApplyError::Store(StoreFault::Unavailable(_) | StoreFault::Contended)) => {
+            Class::Failure
+        }
+        Err(ApplyError::Status(status)) if status.may_retry => Class::Failure,
+        // The outcome is unknown, or a retry would not change it.
+        Err(ApplyError::Store(_) | ApplyError::Status(_)) => Class::Permanent,
+        Err(_) => Class::Ignored,
+    }
+}

@@ -1,0 +1,145 @@
+//! The publishers of one component of an app, listed under one key of the external store.
+//!
+//! The instances of an app may share nothing but that store, so they cannot use the slots of our own. Each publisher
+//! counts up a heartbeat in the list, by compare-and-set, and removes those whose count stands still; no clock is
+//! compared. The oldest member publishes the records of publishers that are not listed. A publisher that was removed, as
+//! after a pause, forgets its records and joins under a new name.
+
+use super::{Shared, TIMEOUT};
+use crate::{ApplyError, Change, Delete, Set};
+use outrigger_kernel::Deadline;
+use outrigger_keyspace::StoreFault;
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, time::Duration};
+
+/// The interval of heartbeats.
+const HEARTBEAT: Duration = Duration::from_secs(2);
+/// A member that misses this many heartbeats is removed.
+const MISSED_MAX: u32 = 3;
+/// How long after a heartbeat was sent its member publishes: less than the others take to remove it.
+const LEASE: Duration = Duration::from_secs(5);
+/// How often a change of the list is tried while others change it too.
+const ATTEMPTS: u32 = 10;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Members {
+    /// Oldest first.
+    members: Vec<Member>,
+    /// How many have left or were removed.
+    departures: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Member {
+    id: u32,
+    heartbeats: u64,
+}
+
+impl Members {
+    pub(super) fn has(&self, id: u32) -> bool {
+        self.members.iter().any(|member| member.id == id)
+    }
+
+    pub(super) fn is_led_by(&self, id: u32) -> bool {
+        self.members.first().is_some_and(|oldest| oldest.id == id)
+    }
+
+    fn remove(&mut self, is_gone: impl Fn(&Member) -> bool) {
+        self.departures += self.members.extract_if(.., |member| is_gone(member)).count() as u64;
+    }
+}
+
+impl Shared {
+    fn members_key(&self) -> String {
+        format!("{}publishers{}", self.prefix, self.scope)
+    }
+
+    /// The list, and its etag if it is stored.
+    pub(super) async fn members(&self) -> Result<(Members, Option<String>), String> {
+        let found = self.store.get_many(&[self.members_key()]).await;
+        let Some(item) = found.map_err(|error| error.to_string())?.pop().flatten() else {
+            return Ok((Members::default(), None));
+        };
+        Ok((serde_json::from_slice(&item.data).unwrap_or_default(), Some(item.etag)))
+    }
+
+    /// Stays a member, and returns if the others have removed it. Asks for a scan when it leads and someone may have left records.
+    pub(super) async fn stay_member(&self) {
+        // In a store that cannot list its keys, nobody could take over.
+        while self.store.list(&self.prefix, None, 1).await.is_err() {
+            self.world.sleep(HEARTBEAT).await;
+        }
+        let (mut missed, mut departures) = (BTreeMap::<Member, u32>::new(), None);
+        let (id, mut is_failing) = (self.id(), false);
+        loop {
+            let (sent_at, has_joined) = (self.world.mono(), self.backlog().member_until.is_some());
+            let beat = |all: &mut Members| {
+                all.remove(|one| missed.get(one).is_some_and(|times| *times >= MISSED_MAX));
+                match all.members.iter_mut().find(|member| member.id == id) {
+                    Some(own) => own.heartbeats += 1,
+                    // The leader scans again, for records that were written since the removal.
+                    None if has_joined => all.departures += 1,
+                    None => all.members.push(Member { id, heartbeats: 0 }),
+                }
+            };
+            let changed = self.change_members(beat).await;
+            let was_failing = std::mem::replace(&mut is_failing, changed.is_err());
+            match changed {
+                Ok(all) if !all.has(id) => return,
+                Ok(all) => {
+                    self.backlog().member_until = Some(sent_at.plus(LEASE));
+                    self.changed.notify_one();
+                    let count = |one: &Member| (*one, missed.get(one).map_or(1, |times| times + 1));
+                    missed = all.members.iter().map(count).collect();
+                    let now = all.is_led_by(id).then_some(all.departures);
+                    if std::mem::replace(&mut departures, now) != now && now.is_some() {
+                        self.scan_within(Duration::ZERO);
+                    }
+                }
+                Err(_) if was_failing => {}
+                Err(why) => tracing::warn!(
+                    why,
+                    "committed events wait: the outbox cannot store its heartbeat"
+                ),
+            }
+            self.world.sleep(HEARTBEAT).await;
+        }
+    }
+
+    /// Leaves the list, so that the others take over at once.
+    pub(super) async fn leave(&self) {
+        if let Err(why) = self.change_members(|all| all.remove(|one| one.id == self.id())).await {
+            tracing::debug!(why, "the outbox could not leave; the others will remove it");
+        }
+    }
+
+    async fn change_members(&self, change: impl Fn(&mut Members)) -> Result<Members, String> {
+        for _ in 0..ATTEMPTS {
+            let ((mut all, etag), key) = (self.members().await?, self.members_key());
+            change(&mut all);
+            let write = match (all.members.is_empty(), etag) {
+                (true, None) => return Ok(all),
+                (true, etag) => Change::Delete(Delete { etag, ..Delete::new(key) }),
+                (false, etag) => {
+                    let set = Set::new(key, serde_json::to_vec(&all).unwrap_or_default());
+                    let content_type = Some("application/json".to_owned());
+                    Change::Set(Set { etag, content_type, ..set.first_write() })
+                }
+            };
+            let due = Deadline::after(&*self.world, TIMEOUT);
+            let mut applied = self.store.apply(vec![write.clone()], due).await;
+            if matches!(applied, Err(ApplyError::Store(StoreFault::Full(_)))) {
+                // Only publishing makes room. Redis takes a transaction that begins by deleting, and checks its etags first.
+                let delete = Change::Delete(Delete::new(self.members_key()));
+                applied = self.store.apply(vec![delete, write], due).await;
+            }
+            match applied {
+                Ok(()) => return Ok(all),
+                Err(ApplyError::EtagMismatch { .. }) => {}
+                Err(error) => return Err(error.to_string()),
+            }
+            self.world.sleep(Duration::from_millis(self.world.random() % 50)).await;
+        }
+        Err("other publishers kept changing the list".to_owned())
+    }
+}

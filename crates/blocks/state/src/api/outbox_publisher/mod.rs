@@ -1,0 +1,227 @@
+//! Transactional outbox for an external state store: a transaction also writes its events as a *record* under a key of
+//! its own, and a background task publishes them from there.
+//!
+//! ```text
+//!   transaction: the changed state ++ record --> external store --> publisher --> topic
+//!                                                      ^--- key deleted ---+
+//! ```
+//!
+//! State and events are in one transaction of that store, so the events exist exactly when the state does, and they are
+//! published at least once. The key of a record names the publisher that wrote it, and only that one publishes it while
+//! it lives, however slow the broker is. It also names the namespace and the component, since several of them may use one
+//! database and publish to different places.
+//!
+//! | file | what |
+//! |---|---|
+//! | `record.rs` | the key and value of a record |
+//! | `members.rs` | which publishers live, and which one sees to the records of the others |
+//! | `task.rs` | publishing records, from memory or from a scan of the store |
+
+mod members;
+mod record;
+mod task;
+#[cfg(test)]
+mod tests;
+
+use crate::{Change, Encryption, ExternalStore, KeyPrefix};
+use outrigger_events::{AnyBroker, NewMessage};
+use outrigger_kernel::{Mono, Wall, World};
+use record::Record;
+use std::{
+    collections::{BTreeSet, VecDeque},
+    fmt,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+/// Most records, and most bytes of them, that wait in memory; a scan finds the others.
+const QUEUED_MAX: (usize, usize) = (1_000, 32 * 1024 * 1024);
+/// How long a transaction may take effect after its client has gone, or its answer was lost.
+const LATE_COMMIT: Duration = Duration::from_secs(5);
+/// Timeout of a publish or a store operation.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Publishes the events of one state store, until it is closed or dropped.
+pub struct OutboxPublisher(Arc<Shared>);
+
+/// What a publisher shares with its task.
+struct Shared {
+    store: Arc<dyn ExternalStore>,
+    /// Applies to records, which hold values. The list of members stays readable for all, whatever keys they have.
+    encryption: Encryption,
+    world: Arc<dyn World>,
+    /// The start of the keys of the app's records.
+    prefix: String,
+    /// The part of a key that names the namespace and the component.
+    scope: String,
+    app: String,
+    /// The start of the keys of the component's state.
+    key_prefix: String,
+    backlog: Mutex<Backlog>,
+    /// Wakes the task when the backlog has changed.
+    changed: Notify,
+    closing: CancellationToken,
+    /// Cancelled when the task has ended.
+    closed: CancellationToken,
+}
+
+/// A publisher and the records that it knows of. It begins anew when the others have taken its records over.
+#[derive(Default)]
+struct Backlog {
+    /// The name of the publisher, and since when it has had it.
+    id: u32,
+    started: Wall,
+    /// Until when the others cannot have removed it from the list of members; `None` if it was never in there.
+    member_until: Option<Mono>,
+    /// The time and the sequence number in the newest key.
+    newest: (u64, u32),
+    /// The keys of records that are queued, or whose transaction is under way. A scan passes over them.
+    known: BTreeSet<String>,
+    queue: VecDeque<Record>,
+    queued_bytes: usize,
+    /// Whether a record did not fit into the queue. Later ones are then left to the scan too, to keep their order.
+    has_overflowed: bool,
+    scan_at: Option<Mono>,
+}
+
+/// The record of a transaction that is under way. If it is dropped, the outcome is unknown, and a scan looks for it.
+pub(super) struct PendingRecord<'a> {
+    shared: &'a Shared,
+    record: Option<Record>,
+}
+
+impl OutboxPublisher {
+    /// Starts publishing to `topic` of `broker` the events of the transactions of `app` in `namespace` on `store`, which
+    /// it knows as `component`. That includes events that ended publishers have left there.
+    #[must_use]
+    pub fn start(
+        (store, encryption): (Arc<dyn ExternalStore>, Encryption),
+        (broker, topic): (AnyBroker, String),
+        (namespace, app, component): (&str, &str, &str),
+        key_prefix: &KeyPrefix,
+        world: Arc<dyn World>,
+    ) -> Self {
+        let key_prefix = key_prefix.start(app, namespace, component);
+        let namespace = if namespace.is_empty() { "default" } else { namespace };
+        let shared = Arc::new(Shared {
+            store,
+            encryption,
+            // Keys of apps have at most one such separator, so they cannot collide with these.
+            prefix: format!("outbox||{app}||"),
+            scope: format!("||{namespace}||{component}"),
+            app: app.to_owned(),
+            key_prefix,
+            backlog: Mutex::new(Backlog::new(&*world)),
+            world,
+            changed: Notify::new(),
+            closing: CancellationToken::new(),
+            closed: CancellationToken::new(),
+        });
+        let task = task::run(Arc::clone(&shared), broker, topic);
+        drop(shared.world.spawn("outbox publisher", Box::pin(task)));
+        Self(shared)
+    }
+
+    /// Whether a key of an external store belongs to a publisher, and so is no state. Only the value of the list of members is a JSON object.
+    #[must_use]
+    pub fn owns(key: &str) -> bool {
+        key.strip_prefix("outbox||").is_some_and(|rest| rest.contains("||"))
+    }
+
+    /// Publishes the events in memory, unless that fails, and leaves the rest to the app's other publishers.
+    pub async fn close(&self) {
+        self.0.closing.cancel();
+        self.0.closed.cancelled().await;
+    }
+
+    /// Returns the change that stores `events`, to be committed with the rest of a transaction, and their record.
+    /// `sibling_key` is a key of that transaction.
+    pub(super) fn pack(
+        &self,
+        events: Vec<NewMessage>,
+        sibling_key: &str,
+    ) -> (Change, PendingRecord<'_>) {
+        let shared = &*self.0;
+        let mut backlog = shared.backlog();
+        let (time, sequence) = backlog.newest;
+        backlog.newest = (time.max(shared.world.wall().0), sequence.wrapping_add(1));
+        let key = shared.record_key(backlog.id, backlog.newest, sibling_key);
+        backlog.known.insert(key.clone());
+        drop(backlog);
+        let record = Record { key, events };
+        (record.change(), PendingRecord { shared, record: Some(record) })
+    }
+}
+
+impl PendingRecord<'_> {
+    /// Queues the record of a transaction that was committed.
+    pub(super) fn committed(mut self) {
+        let Some(record) = self.record.take() else { return };
+        let mut backlog = self.shared.backlog();
+        backlog.has_overflowed |=
+            backlog.queue.len() >= QUEUED_MAX.0 || backlog.queued_bytes >= QUEUED_MAX.1;
+        if backlog.has_overflowed {
+            backlog.known.remove(&record.key);
+            drop(backlog);
+            self.shared.scan_within(Duration::ZERO);
+        } else {
+            backlog.queued_bytes += record.bytes();
+            backlog.queue.push_back(record);
+            self.shared.changed.notify_one();
+        }
+    }
+
+    /// Forgets the record of a transaction that certainly had no effect.
+    pub(super) fn refused(mut self) {
+        if let Some(record) = self.record.take() {
+            self.shared.backlog().known.remove(&record.key);
+        }
+    }
+}
+
+impl Drop for PendingRecord<'_> {
+    fn drop(&mut self) {
+        if let Some(record) = self.record.take() {
+            self.shared.backlog().known.remove(&record.key);
+            self.shared.scan_within(LATE_COMMIT);
+        }
+    }
+}
+
+impl Backlog {
+    fn new(world: &dyn World) -> Self {
+        let (id, started) = (u32::try_from(world.random() >> 32).unwrap_or_default(), world.wall());
+        Self { id, started, newest: (started.0, 0), ..Self::default() }
+    }
+}
+
+impl Shared {
+    fn id(&self) -> u32 {
+        self.backlog().id
+    }
+
+    fn backlog(&self) -> MutexGuard<'_, Backlog> {
+        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Has the store scanned after `time` at the latest.
+    fn scan_within(&self, time: Duration) {
+        let (mut backlog, at) = (self.backlog(), self.world.mono().plus(time));
+        backlog.scan_at = Some(backlog.scan_at.map_or(at, |earlier| earlier.min(at)));
+        self.changed.notify_one();
+    }
+}
+
+impl Drop for OutboxPublisher {
+    fn drop(&mut self) {
+        self.0.closing.cancel();
+    }
+}
+
+impl fmt::Debug for OutboxPublisher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "OutboxPublisher({})", self.0.prefix)
+    }
+}

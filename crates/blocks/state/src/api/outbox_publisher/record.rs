@@ -1,0 +1,126 @@
+//! The stored form of the events of one transaction.
+//!
+//! The key is the app's prefix, 16 hexadecimal digits for the time in milliseconds, 8 for the publisher, 8 for its
+//! sequence number, the scope (namespace and component), and a hash tag. So the keys of one publisher sort in the order of
+//! its transactions. A stored key may lack the scope; then its tag and its events are the only signs of whose it is.
+
+use super::Shared;
+use crate::{Change, Delete, Set};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use outrigger_events::NewMessage;
+use outrigger_kernel::Wall;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The events of one transaction, and the key under which they are stored.
+pub(super) struct Record {
+    pub(super) key: String,
+    pub(super) events: Vec<NewMessage>,
+}
+
+/// An event as it is written to the store.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct StoredEvent {
+    data: String,
+    content_type: String,
+    metadata: BTreeMap<String, String>,
+    #[serde(default)]
+    key: String,
+    /// In milliseconds since 1970.
+    #[serde(default)]
+    not_before: Option<u64>,
+}
+
+/// What the key of a record says.
+pub(super) struct Origin {
+    pub(super) time: Wall,
+    pub(super) publisher: u32,
+    pub(super) has_scope: bool,
+}
+
+impl Shared {
+    /// The key of a record. Clusters keep it with `sibling_key`, since both have the same hash tag in braces.
+    pub(super) fn record_key(
+        &self,
+        id: u32,
+        (time, sequence): (u64, u32),
+        sibling_key: &str,
+    ) -> String {
+        let Self { prefix, scope, .. } = self;
+        let braced = sibling_key.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
+        let tag = braced.map(|(tag, _)| tag).filter(|tag| !tag.is_empty()).unwrap_or(sibling_key);
+        format!("{prefix}{time:016x}{id:08x}{sequence:08x}{scope}{{{tag}}}")
+    }
+
+    /// `None` if `key` is not that of a record, or shows that it belongs to another namespace or component.
+    pub(super) fn origin(&self, key: &str) -> Option<Origin> {
+        let (digits, rest) = key.strip_prefix(&self.prefix)?.split_at_checked(32)?;
+        let time = Wall(u64::from_str_radix(digits.get(..16)?, 16).ok()?);
+        let publisher = u32::from_str_radix(digits.get(16..24)?, 16).ok()?;
+        let (is_ours, has_scope) = if let Some(tag) = rest.strip_prefix('{') {
+            // With `keyPrefix: namespace`, the tag starts with the namespace and the app.
+            let start = tag.split_once("||").and_then(|(start, _)| start.strip_suffix(&self.app));
+            let has_namespace = start.is_some_and(|start| start.ends_with('.'));
+            (!has_namespace || tag.starts_with(&self.key_prefix), false)
+        } else {
+            (rest.strip_prefix(&self.scope)?.starts_with('{'), true)
+        };
+        is_ours.then_some(Origin { time, publisher, has_scope })
+    }
+}
+
+impl Record {
+    pub(super) fn read(key: String, value: &[u8]) -> Option<Self> {
+        let stored: Vec<StoredEvent> = serde_json::from_slice(value).ok()?;
+        let message = |stored: StoredEvent| {
+            let StoredEvent { data, content_type, metadata, key, not_before } = stored;
+            let (data, not_before) = (STANDARD.decode(data).ok()?.into(), not_before.map(Wall));
+            let rest = NewMessage::default();
+            Some(NewMessage { data, content_type, metadata, key, not_before, ..rest })
+        };
+        Some(Self { key, events: stored.into_iter().map(message).collect::<Option<_>>()? })
+    }
+
+    /// Whether an envelope in the record names a topic other than `topic`.
+    pub(super) fn names_other_topic(&self, topic: &str) -> bool {
+        #[derive(Deserialize)]
+        struct Address {
+            topic: String,
+            #[serde(rename = "pubsubname")]
+            _broker: String,
+        }
+        let address = |event: &NewMessage| serde_json::from_slice::<Address>(&event.data).ok();
+        self.events.iter().filter_map(address).any(|address| address.topic != topic)
+    }
+
+    /// The change that stores the record, or deletes it if it has no events.
+    pub(super) fn change(&self) -> Change {
+        if self.events.is_empty() {
+            return Change::Delete(Delete::new(&self.key));
+        }
+        let content_type = Some("application/json".to_owned());
+        Change::Set(Set { content_type, ..Set::new(&self.key, self.value()) })
+    }
+
+    fn value(&self) -> Vec<u8> {
+        let stored = self.events.iter().map(|event| StoredEvent {
+            data: STANDARD.encode(&event.data),
+            content_type: event.content_type.clone(),
+            metadata: event.metadata.clone(),
+            key: event.key.clone(),
+            not_before: event.not_before.map(|time| time.0),
+        });
+        serde_json::to_vec(&stored.collect::<Vec<_>>()).unwrap_or_default()
+    }
+
+    /// The size of the payloads.
+    pub(super) fn bytes(&self) -> usize {
+        self.events.iter().map(|event| event.data.len()).sum()
+    }
+
+    /// The ordering keys of the events.
+    pub(super) fn ordering_keys(&self) -> impl Iterator<Item = &String> {
+        self.events.iter().map(|event| &event.key).filter(|key| !key.is_empty())
+    }
+}

@@ -1,0 +1,349 @@
+//! Several publishers of one app on one store, on simulated time.
+
+use super::{OutboxPublisher, QUEUED_MAX};
+use crate::{
+    ApplyError, Change, Encryption, EncryptionKey, ExternalStore, GetError, Item, KeyPrefix,
+    Listing, Store,
+};
+use outrigger_events::{
+    AnyBroker, External, ExternalBroker, NewMessage, PublishError, Reader, SubscribeError,
+};
+use outrigger_kernel::{BoxFuture, Deadline, World};
+use outrigger_keyspace::{Space, StoreFault, memory::Memory};
+use outrigger_sim::SimWorld;
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+/// The store and the broker that all instances share.
+struct Systems {
+    world: Arc<dyn World>,
+    store: Store,
+    latency: Duration,
+    /// The broker refuses an event with this text.
+    refused: Mutex<&'static str>,
+    published: Mutex<Vec<String>>,
+    /// That of the publishers that start next.
+    encryption: Mutex<Encryption>,
+}
+
+/// One instance's connections to the systems. While it is dead, nothing that it does has an effect.
+struct Link {
+    systems: Arc<Systems>,
+    is_dead: AtomicBool,
+    can_list: bool,
+    /// What is put before the events that it publishes.
+    label: String,
+}
+
+impl Link {
+    async fn store(&self) -> &Store {
+        while self.is_dead.load(Ordering::Relaxed) {
+            self.systems.world.sleep(Duration::from_secs(1)).await;
+        }
+        &self.systems.store
+    }
+}
+
+impl ExternalStore for Link {
+    fn get_many<'a>(
+        &'a self,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<Option<Item>>, GetError>> {
+        Box::pin(async move { self.store().await.get_many(keys).await })
+    }
+
+    fn apply(&self, changes: Vec<Change>, due: Deadline) -> BoxFuture<'_, Result<(), ApplyError>> {
+        Box::pin(async move { self.store().await.apply(changes, due).await.map(drop) })
+    }
+
+    fn list<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Listing, GetError>> {
+        Box::pin(async move {
+            if !self.can_list {
+                return Err(GetError::Store(StoreFault::Unavailable("no list".to_owned())));
+            }
+            self.store().await.list(prefix, after, limit).await
+        })
+    }
+
+    fn capabilities(&self) -> &'static [&'static str] {
+        &["ETAG", "TRANSACTIONAL"]
+    }
+}
+
+impl ExternalBroker for Link {
+    fn publish<'a>(
+        &'a self,
+        _: &'a str,
+        messages: Vec<NewMessage>,
+        _: Deadline,
+    ) -> BoxFuture<'a, Result<(), PublishError>> {
+        Box::pin(async move {
+            let Systems { world, latency, refused, published, .. } = &*self.systems;
+            world.sleep(*latency).await;
+            self.store().await;
+            if messages.iter().any(|one| one.data == *refused.lock().unwrap()) {
+                return Err(PublishError::External("it is too large".to_owned()));
+            }
+            let text = |one: NewMessage| self.label.clone() + str::from_utf8(&one.data).unwrap();
+            published.lock().unwrap().extend(messages.into_iter().map(text));
+            Ok(())
+        })
+    }
+
+    fn read<'a>(
+        &'a self,
+        _: &'a str,
+        _: &'a str,
+        _: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
+        Box::pin(async { Err(SubscribeError::Closed) })
+    }
+}
+
+impl Systems {
+    fn new(latency_seconds: u64) -> Arc<Self> {
+        let world: Arc<dyn World> = SimWorld::new(1);
+        let space = Space::new(Memory::new(Arc::clone(&world)), Arc::clone(&world));
+        Arc::new(Self {
+            world,
+            store: Store::new(space, "s".to_owned()),
+            latency: Duration::from_secs(latency_seconds),
+            refused: Mutex::new("nothing"),
+            published: Mutex::default(),
+            encryption: Mutex::new(Encryption { is_external: true, ..Encryption::default() }),
+        })
+    }
+
+    fn start(self: &Arc<Self>, can_list: bool) -> (OutboxPublisher, Arc<Link>) {
+        self.start_as(("", "s"), "", can_list)
+    }
+
+    /// Starts a publisher for a namespace and a component, whose topic has the component's name.
+    fn start_as(
+        self: &Arc<Self>,
+        (namespace, name): (&str, &str),
+        label: &str,
+        can_list: bool,
+    ) -> (OutboxPublisher, Arc<Link>) {
+        let (systems, label) = (Arc::clone(self), label.to_owned());
+        let link = Arc::new(Link { systems, is_dead: false.into(), can_list, label });
+        let world = || Arc::clone(&self.world);
+        let broker = AnyBroker::External(External::new(Arc::clone(&link) as _, world(), ""));
+        let to = (broker, name.to_owned());
+        (
+            OutboxPublisher::start(
+                (Arc::clone(&link) as _, self.encryption.lock().unwrap().clone()),
+                to,
+                (namespace, "app", name),
+                &KeyPrefix::Namespace,
+                world(),
+            ),
+            link,
+        )
+    }
+
+    /// Commits a transaction with one event. Without `is_answered`, its outcome stays unknown to the publisher.
+    async fn commit(&self, publisher: &OutboxPublisher, event: (&str, &str), is_answered: bool) {
+        let (key, data) = (event.0.to_owned(), event.1.to_owned().into());
+        let (change, record) =
+            publisher.pack(vec![NewMessage { key, data, ..Default::default() }], "k");
+        let due = Deadline::after(&*self.world, Duration::from_secs(1));
+        let mut changes = vec![change];
+        publisher.0.encryption.encrypt(&mut changes).unwrap();
+        self.store.apply(changes, due).await.unwrap();
+        if is_answered {
+            record.committed();
+        }
+    }
+
+    /// What is published after `seconds` more.
+    async fn after(&self, seconds: u64) -> Vec<String> {
+        self.world.sleep(Duration::from_secs(seconds)).await;
+        self.published.lock().unwrap().clone()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_broker_gets_each_event_once_while_instances_come_and_go() {
+    let systems = Systems::new(25);
+    let (mut instances, mut expected) = (vec![systems.start(true).0], Vec::new());
+    for round in 0..4 {
+        instances.push(systems.start(true).0);
+        for n in 0..6 {
+            expected.push(format!("{round}.{n}"));
+            systems.commit(&instances[n % 2], ("", &expected[expected.len() - 1]), true).await;
+            systems.after(3).await;
+        }
+        instances.remove(round % 2).close().await;
+    }
+    let mut published = systems.after(700).await;
+    published.sort();
+    assert_eq!(published, expected);
+    instances[0].close().await;
+    assert!(systems.store.list("", None, 10).await.unwrap().entries.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_events_of_a_dead_instance_are_published_once_within_seconds() {
+    for dying in 0..3 {
+        let systems = Systems::new(1);
+        let instances = [(); 3].map(|()| systems.start(true));
+        systems.after(60).await;
+        for text in ["0", "1", "2"] {
+            systems.commit(&instances[dying].0, ("k", text), true).await;
+        }
+        instances[dying].1.is_dead.store(true, Ordering::Relaxed);
+        assert_eq!(systems.after(12).await, ["0", "1", "2"]);
+        assert_eq!(systems.after(700).await.len(), 3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_comes_back_repeats_no_event_that_another_has_taken_over() {
+    let systems = Systems::new(0);
+    let [(first, link), _second] = [(); 2].map(|()| systems.start(true));
+    systems.after(61).await;
+    link.is_dead.store(true, Ordering::Relaxed);
+    systems.after(4).await;
+    systems.commit(&first, ("k", "0"), true).await;
+    assert_eq!(systems.after(30).await, ["0"]);
+    systems.commit(&first, ("k", "1"), true).await;
+    link.is_dead.store(false, Ordering::Relaxed);
+    systems.after(2).await;
+    systems.commit(&first, ("k", "2"), true).await;
+    assert_eq!(systems.after(15).await, ["0", "1", "2"]);
+    assert_eq!(systems.after(700).await.len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_events_than_memory_holds_keep_their_order() {
+    let systems = Systems::new(1);
+    let (publisher, _) = systems.start(true);
+    let texts: Vec<String> = (0..QUEUED_MAX.0 + 500).map(|n| n.to_string()).collect();
+    for (n, text) in texts.iter().enumerate() {
+        systems.commit(&publisher, ("k", text), true).await;
+        if n > QUEUED_MAX.0 + 200 && n % 20 == 0 {
+            systems.after(1).await;
+        }
+    }
+    assert_eq!(systems.after(30).await, texts);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unanswered_transaction_is_found_and_a_refused_event_delays_only_its_key() {
+    let systems = Systems::new(0);
+    let (publisher, _) = systems.start(true);
+    systems.after(60).await;
+    systems.commit(&publisher, ("", "unanswered"), false).await;
+    assert_eq!(systems.after(6).await, ["unanswered"]);
+    *systems.refused.lock().unwrap() = "bad";
+    for event in [("k", "bad"), ("k", "behind"), ("j", "other")] {
+        systems.commit(&publisher, event, true).await;
+    }
+    assert_eq!(systems.after(100).await, ["unanswered", "other"]);
+    *systems.refused.lock().unwrap() = "nothing";
+    assert_eq!(systems.after(31).await, ["unanswered", "other", "bad", "behind"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_cannot_list_its_keys_publishes_too() {
+    let systems = Systems::new(0);
+    let (publisher, _) = systems.start(false);
+    systems.after(1).await;
+    systems.commit(&publisher, ("", "0"), true).await;
+    assert_eq!(systems.after(1).await, ["0"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_are_not_taken_over_by_another_namespace_or_component() {
+    let systems = Systems::new(1);
+    let _others = [("staging", "s"), ("", "s"), ("prod", "s2")]
+        .map(|it| systems.start_as(it, "wrong ", true));
+    let (first, link) = systems.start_as(("prod", "s"), "", true);
+    systems.after(5).await;
+    systems.commit(&first, ("", "paid"), true).await;
+    link.is_dead.store(true, Ordering::Relaxed);
+    assert_eq!(systems.after(700).await, [""; 0]);
+    let _second = systems.start_as(("prod", "s"), "", true);
+    assert_eq!(systems.after(12).await, ["paid"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_without_a_scope_go_where_their_tag_and_envelope_point() {
+    let systems = Systems::new(1);
+    let event = |topic: &str| format!(r#"{{"pubsubname":"p","topic":"{topic}"}}"#);
+    for (n, (tag, topic)) in [("app", "s2"), ("prod.app", "s"), ("app", "gone")].iter().enumerate()
+    {
+        let events = vec![NewMessage { data: event(topic).into(), ..Default::default() }];
+        let record = super::Record { key: format!("outbox||app||{n:032x}{{{tag}||k}}"), events };
+        let due = Deadline::after(&*systems.world, Duration::from_secs(1));
+        let set = record.change();
+        systems.store.apply(vec![set], due).await.unwrap();
+    }
+    let _other = systems.start_as(("staging", "s"), "", true);
+    assert_eq!(systems.after(20).await, [""; 0]);
+    for (count, (namespace, name)) in [("staging", "s2"), ("prod", "s")].into_iter().enumerate() {
+        let _owner = systems.start_as((namespace, name), "", true);
+        assert_eq!(systems.after(20).await[count..], [event(name)]);
+    }
+    assert_eq!(systems.after(700).await[2..], [event("gone")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_keeps_the_order_of_a_key() {
+    for is_crash in [false, true] {
+        let systems = Systems::new(0);
+        let (first, link) = systems.start(true);
+        systems.after(5).await;
+        systems.commit(&first, ("k", "0"), false).await;
+        link.is_dead.store(is_crash, Ordering::Relaxed);
+        drop(first);
+        systems.after(1).await;
+        let (second, _) = systems.start(true);
+        for event in [("k", "1"), ("j", "other"), ("k", "2")] {
+            systems.commit(&second, event, true).await;
+        }
+        assert_eq!(systems.after(12).await, ["other", "0", "1", "2"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn encrypted_events_wait_for_a_publisher_that_has_their_key() {
+    let systems = Systems::new(0);
+    let key = |name: &str| EncryptionKey::from_hex(name, &name.repeat(32));
+    let start = |primary, secondary| {
+        let encryption = Encryption { primary, secondary, is_external: true };
+        *systems.encryption.lock().unwrap() = encryption;
+        systems.start(true).0
+    };
+    // One of two events is refused, so the record is written again.
+    let first = start(key("a"), None);
+    *systems.refused.lock().unwrap() = "late";
+    let event = |text: &'static str| NewMessage { data: text.into(), ..Default::default() };
+    let (change, record) = first.pack(vec![event("early"), event("late")], "k");
+    let due = Deadline::after(&*systems.world, Duration::from_secs(1));
+    systems.store.apply(vec![change], due).await.unwrap();
+    record.committed();
+    assert_eq!(systems.after(5).await, ["early"]);
+    first.close().await;
+    let waiting = systems.store.list("", None, 10).await.unwrap().entries;
+    assert!(waiting.iter().any(|entry| entry.item.data.ends_with(b"||a")), "{waiting:?}");
+    *systems.refused.lock().unwrap() = "nothing";
+
+    let second = start(key("b"), None);
+    systems.commit(&second, ("", "own"), false).await;
+    assert_eq!(systems.after(60).await, ["early", "own"]);
+    second.close().await;
+    let _third = start(key("b"), key("a"));
+    assert_eq!(systems.after(60).await, ["early", "own", "late"]);
+}

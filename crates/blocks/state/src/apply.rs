@@ -1,0 +1,208 @@
+//! State writes: applies a list of changes atomically, in one commit.
+//!
+//! The list is first *planned*, without touching the store: keys, etags and sizes are checked, records encoded, expiry
+//! times fixed. A plan without conditions is committed as a blind write, since no concurrent write could invalidate it.
+//! A plan with conditions (or fences) runs as a transaction: its conditions are checked against one snapshot, and the
+//! commit is refused if any of those keys has changed since.
+
+use crate::{ApplyError, Change, Concurrency, Set, Store, Ttl, etag, tables::Entry};
+use bytes::Bytes;
+use outrigger_coordination::Fence;
+use outrigger_kernel::{
+    Deadline, Wall,
+    logical::{self, HybridStamp},
+    within,
+};
+use outrigger_keyspace::{Committed, Record, StoreFault, TransactError, Tx, Write, limits};
+use prost::Message;
+
+/// Most changes of one request.
+pub const OPERATIONS_MAX: usize = 10_000;
+
+/// 9999-12-31T23:59:59.999Z, the last instant RFC 3339 can write.
+const EXPIRY_MAX: Wall = Wall(253_402_300_799_999);
+
+/// A request, checked and encoded.
+struct Plan {
+    writes: Vec<Write>,
+    conditions: Vec<Condition>,
+    fences: Vec<Fence>,
+}
+
+/// The condition that a key must meet before the request.
+struct Condition {
+    stored_key: Bytes,
+    key: String,
+    expected: Expected,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expected {
+    Absent,
+    Revision(u64),
+}
+
+impl Store {
+    /// Applies all of `changes` in one commit, or none of them.
+    ///
+    /// Conditions are checked against the state before the request; then the changes apply in order. An empty list
+    /// succeeds and returns the revision it found.
+    ///
+    /// # Errors
+    /// See [`ApplyError`].
+    pub async fn apply(
+        &self,
+        changes: Vec<Change>,
+        deadline: Deadline,
+    ) -> Result<Committed, ApplyError> {
+        self.apply_with(changes, Vec::new(), Vec::new(), deadline).await
+    }
+
+    /// Like [`Store::apply`], with two additions.
+    ///
+    /// All of `fences` have to hold until the commit: a writer whose lock or slot has expired or changed owner changes
+    /// nothing. And `also` is written in the same commit, after the changes, which makes saving state and publishing an
+    /// event atomic. Both must be of the same space.
+    ///
+    /// # Errors
+    /// [`ApplyError::Fenced`] for the first fence that does not hold; see [`ApplyError`].
+    pub async fn apply_with(
+        &self,
+        changes: Vec<Change>,
+        fences: Vec<Fence>,
+        also: Vec<Write>,
+        deadline: Deadline,
+    ) -> Result<Committed, ApplyError> {
+        if let Some(fence) = fences.iter().find(|fence| !fence.is_of(self.space())) {
+            return Err(ApplyError::FenceElsewhere { what: fence.to_string() });
+        }
+        let mut plan = Plan { fences, ..self.plan(changes)? };
+        plan.writes.extend(also);
+        self.commit_plan(plan, deadline).await
+    }
+
+    async fn commit_plan(&self, plan: Plan, deadline: Deadline) -> Result<Committed, ApplyError> {
+        self.check_deadline(deadline)?;
+        let is_blind = plan.conditions.is_empty() && plan.fences.is_empty();
+        if is_blind && !plan.writes.is_empty() {
+            return self.commit_blind(plan.writes, deadline).await;
+        }
+        let plan = &plan;
+        let body = |tx: Tx| async move {
+            for fence in &plan.fences {
+                if !fence.holds(&tx).await? {
+                    let (what, token) = (fence.to_string(), fence.token());
+                    return Err(TransactError::Refused(ApplyError::Fenced { what, token }));
+                }
+            }
+            self.check(&plan.conditions, &tx).await?;
+            for write in &plan.writes {
+                tx.write(write.clone());
+            }
+            Ok(())
+        };
+        // Boxed: most writes are blind, and their futures should not be as large as a transaction's.
+        let transaction = Box::pin(self.space().transact::<_, ApplyError, _, _>(deadline, body));
+        let ((), committed) = transaction.await.map_err(TransactError::into_error)?;
+        Ok(committed)
+    }
+
+    /// Commits writes that depend on no read.
+    pub(crate) async fn commit_blind(
+        &self,
+        writes: Vec<Write>,
+        deadline: Deadline,
+    ) -> Result<Committed, ApplyError> {
+        let commit = self.space().write(writes);
+        match within(&**self.space().world(), deadline, commit).await {
+            Ok(committed) => Ok(committed?),
+            Err(_) => Err(StoreFault::Elapsed.into()),
+        }
+    }
+
+    fn plan(&self, changes: Vec<Change>) -> Result<Plan, ApplyError> {
+        if changes.len() > OPERATIONS_MAX {
+            return Err(ApplyError::TooManyOperations { count: changes.len() });
+        }
+        let now = self.space().now();
+        // One stamp for all changes: they become visible together.
+        let stamp = logical::stamp(&**self.space().world(), now);
+        let mut plan = Plan {
+            writes: Vec::with_capacity(changes.len()),
+            conditions: Vec::new(),
+            fences: Vec::new(),
+        };
+        for change in changes {
+            let stored_key = self.stored_key(change.key()).map_err(ApplyError::Key)?;
+            if let Some(expected) = expected(&change)? {
+                let (key, stored_key) = (change.key().to_owned(), stored_key.clone());
+                plan.conditions.push(Condition { stored_key, key, expected });
+            }
+            plan.writes.push(match change {
+                Change::Set(set) => put(stored_key, set, now, stamp)?,
+                Change::Delete(_) => Write::Delete { key: stored_key },
+            });
+        }
+        Ok(plan)
+    }
+
+    async fn check(
+        &self,
+        conditions: &[Condition],
+        tx: &Tx,
+    ) -> Result<(), TransactError<ApplyError>> {
+        for condition in conditions {
+            let value = tx.get_raw(&condition.stored_key).await?;
+            let found = match value.filter(|value| self.is_live(value)) {
+                Some(value) => Expected::Revision(value.revision),
+                None => Expected::Absent,
+            };
+            if found != condition.expected {
+                let key = condition.key.clone();
+                return Err(TransactError::Refused(ApplyError::EtagMismatch { key }));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The condition of `change` on its key; `None` if it is unconditional.
+fn expected(change: &Change) -> Result<Option<Expected>, ApplyError> {
+    match (change.etag(), change.concurrency()) {
+        (Some(given), _) => match etag::parse(given) {
+            Some(revision) => Ok(Some(Expected::Revision(revision))),
+            None => Err(ApplyError::EtagMalformed {
+                key: change.key().to_owned(),
+                etag: given.to_owned(),
+            }),
+        },
+        (None, Concurrency::FirstWrite) => Ok(Some(Expected::Absent)),
+        (None, Concurrency::LastWrite) => Ok(None),
+    }
+}
+
+fn put(stored_key: Bytes, set: Set, now: Wall, stamp: HybridStamp) -> Result<Write, ApplyError> {
+    let content_type = set.content_type.unwrap_or_default();
+    let entry = Entry { data: set.data, content_type, stamp: stamp.to_bits() };
+    // Checked before encoding, so that a value over the limit is not copied first.
+    let bytes = entry.encoded_len();
+    if bytes > limits::VALUE_BYTES_MAX {
+        return Err(ApplyError::ValueTooLarge { key: set.key, bytes });
+    }
+    Ok(Write::Put {
+        key: stored_key,
+        value: entry.encode_record(),
+        expires_at: expiry(set.ttl, now),
+    })
+}
+
+fn expiry(ttl: Ttl, now: Wall) -> Option<Wall> {
+    match ttl {
+        Ttl::After(lifetime) if !lifetime.is_zero() => {
+            // A lifetime of less than a millisecond still expires after `now`.
+            let at = now.plus(lifetime).max(Wall(now.0.saturating_add(1)));
+            (at <= EXPIRY_MAX).then_some(at)
+        }
+        Ttl::After(_) | Ttl::Never => None,
+    }
+}

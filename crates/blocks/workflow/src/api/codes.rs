@@ -1,0 +1,27 @@
+//! The error codes of workflows.
+
+outrigger_server::catalogue! {
+    WORKFLOW_ENGINE = "ERR_WORKFLOW_COMPONENT_NOT_FOUND", "", 400, InvalidArgument,
+        "See in the log why the data folder cannot be used.";
+    WORKFLOW_UNNAMED = "ERR_WORKFLOW_NAME_MISSING", "", 400, InvalidArgument,
+        "Name the workflow that is to run.";
+    WORKFLOW_ID = "ERR_INSTANCE_ID_INVALID", "", 400, InvalidArgument,
+        "Give the instance a short id, or none.";
+    WORKFLOW_NOT_FOUND = "ERR_INSTANCE_ID_NOT_FOUND", "", 404, NotFound,
+        "Check the id; see with outrigger workflow list which instances there are.";
+    WORKFLOW_NAMESPACE = "ERR_WORKFLOW_OTHER_NAMESPACE", "", 403, PermissionDenied,
+        "Name an app of the caller's own namespace, by its id alone.";
+    WORKFLOW_EVENT_UNNAMED = "ERR_WORKFLOW_EVENT_NAME_MISSING", "", 400, InvalidArgument,
+        "Give the event the name that the workflow's code waits for.";
+    WORKFLOW_ANSWER = "ERR_WORKFLOW_ANSWER_UNEXPECTED", "", 409, Aborted,
+        "Do not send it again: the work is done already, or is given to a worker again.";
+    WORKFLOW_DENIED = "ERR_WORKFLOW_ACCESS_DENIED", "", 403, PermissionDenied,
+        "Allow the operation in a WorkflowAccessPolicy of the app that has the workflow.";
+    WORKFLOW_START = "ERR_START_WORKFLOW", "", 500, Internal, "";
+    WORKFLOW_GET = "ERR_GET_WORKFLOW", "", 500, Internal, "";
+    WORKFLOW_PAUSE = "ERR_PAUSE_WORKFLOW", "", 500, Internal, "";
+    WORKFLOW_RESUME = "ERR_RESUME_WORKFLOW", "", 500, Internal, "";
+    WORKFLOW_TERMINATE = "ERR_TERMINATE_WORKFLOW", "", 500, Internal, "";
+    WORKFLOW_PURGE = "ERR_PURGE_WORKFLOW", "", 500, Internal, "";
+    WORKFLOW_RAISE = "ERR_RAISE_EVENT_WORKFLOW", "", 500, Internal, "";
+}

@@ -1,0 +1,253 @@
+//! HTTP routes of the workflow management API.
+//!
+//! The component name in the path is ignored: there is one engine.
+
+use super::{
+    grpc::{event_data, text},
+    list::list,
+    messages::{
+        RerunBody, StartedWorkflow, StuckWorkflow, StuckWorkflows, WorkflowHistory, WorkflowPage,
+        WorkflowStatus,
+    },
+    operation::{counted, fault, find, properties, start_instance, status, unknown},
+    parameters::{
+        AppQuery, PurgeQuery, SearchQuery, StartQuery, StatusQuery, SuspendQuery, TerminateQuery,
+    },
+    timeline::timeline,
+    waits::wait,
+};
+use crate::{Rerun, Start, Stuck, Until, api::codes};
+use outrigger_kernel::Wall;
+use outrigger_server::{
+    clock::rfc3339,
+    errors::Fault,
+    http::{
+        Exchange, Operation, Request,
+        answer::{Empty, Json},
+        query::Parameter,
+        route::Route,
+    },
+    routes,
+};
+
+routes! {
+    /// Starts an instance of a workflow. The body is its input. The component in the path may have any name.
+    StartWorkflow: App POST ["v1.0", "v1.0-beta1", "v1.0-alpha1"] "workflows/{component}/{name}/start" {
+        query: StartQuery,
+        content: "application/json",
+        answer: Json<StartedWorkflow, 202>,
+        handler: start,
+    }
+    /// Returns an instance.
+    GetWorkflow: Read GET ["v1.0", "v1.0-beta1", "v1.0-alpha1"] "workflows/{component}/{id}" {
+        query: StatusQuery,
+        answer: Json<WorkflowStatus>,
+        handler: get,
+    }
+    /// Terminates an instance and its child workflows.
+    TerminateWorkflow: Owner POST ["v1.0", "v1.0-beta1", "v1.0-alpha1"] "workflows/{component}/{id}/terminate" {
+        query: TerminateQuery,
+        answer: Empty<202>,
+        handler: terminate,
+    }
+    /// Suspends an instance.
+    PauseWorkflow: Owner POST ["v1.0", "v1.0-beta1", "v1.0-alpha1"] "workflows/{component}/{id}/pause" {
+        query: SuspendQuery,
+        answer: Empty<202>,
+        handler: pause,
+    }
+    /// Resumes a suspended instance.
+    ResumeWorkflow: Owner POST ["v1.0", "v1.0-beta1", "v1.0-alpha1"] "workflows/{component}/{id}/resume" {
+        query: SuspendQuery,
+        answer: Empty<202>,
+        handler: resume,
+    }
+    /// Deletes the data of an instance that has ended, and of its child workflows.
+    PurgeWorkflow: Owner POST ["v1.0", "v1.0-beta1", "v1.0-alpha1"] "workflows/{component}/{id}/purge" {
+        query: PurgeQuery,
+        answer: Empty<202>,
+        handler: purge,
+    }
+    /// Lists the instances that match a search, in pages.
+    ListWorkflows: Read GET ALPHA1 "workflows" {
+        query: SearchQuery,
+        answer: Json<WorkflowPage>,
+        handler: list,
+    }
+    /// Lists the instances that make no progress, with the reason.
+    ListStuckWorkflows: Read GET ALPHA1 "workflows/stuck" {
+        query: AppQuery,
+        answer: Json<StuckWorkflows>,
+        handler: stuck,
+    }
+    /// Returns what has happened to an instance.
+    GetWorkflowHistory: Read GET ALPHA1 "workflows/{component}/{id}/history" {
+        query: AppQuery,
+        answer: Json<WorkflowHistory>,
+        handler: history,
+    }
+    /// Starts a copy of an instance that has ended. The copy continues from one of its steps.
+    RerunWorkflow: Owner POST ALPHA1 "workflows/{component}/{id}/rerun" {
+        query: AppQuery,
+        json: RerunBody<'a>,
+        answer: Json<StartedWorkflow, 202>,
+        handler: rerun,
+    }
+    /// Sends an event to an instance. The body is its data; plain text becomes a JSON string.
+    RaiseEventWorkflow: App POST ["v1.0", "v1.0-beta1", "v1.0-alpha1"] "workflows/{component}/{id+}/raiseEvent/{event+}" {
+        query: AppQuery,
+        content: "application/json",
+        answer: Empty<202>,
+        handler: raise,
+    }
+}
+
+/// Any other `POST` is taken for an event too: its slashes are percent-encoded, or it is told what its path lacks.
+pub(super) static OTHER_POSTS: &[Route] = &[Route {
+    path: "workflows/{component}/{event+}",
+    document: |_, _| {},
+    ..RaiseEventWorkflow::ROUTE
+}];
+
+fn is_true(switch: &Parameter<bool>) -> bool {
+    switch.get() == Some("true")
+}
+
+async fn start(
+    x: &Exchange<'_>,
+    request: Request<'_, StartWorkflow>,
+) -> Result<Json<StartedWorkflow, 202>, Fault> {
+    let ([_, name], query) = (request.path()?, request.query());
+    let start = Start {
+        id: query.id.get().unwrap_or_default().to_owned(),
+        name: name.into_owned(),
+        input: text(request.bytes().await?)?,
+        tags: query.tags.0,
+        ..Start::default()
+    };
+    let workflows = find(x.host, query.app_id.get())?;
+    let id = start_instance(x.host, x.trace, &workflows, start).await?;
+    Ok(Json(StartedWorkflow { id }))
+}
+
+async fn get(
+    x: &Exchange<'_>,
+    request: Request<'_, GetWorkflow>,
+) -> Result<Json<WorkflowStatus>, Fault> {
+    let ([_, id], query) = (request.path()?, request.query());
+    let workflows = find(x.host, query.app_id.get())?;
+    let failed = |error| fault(&codes::WORKFLOW_GET, &error);
+    let found = workflows.get(&id, Until::Now, true).await.map_err(failed)?;
+    let found = found.ok_or_else(|| unknown(&id))?;
+    // On request only, since it reads the history, and clients poll this route.
+    let waits = if is_true(&query.waits) {
+        Some(workflows.waits(&id).await.map_err(failed)?)
+    } else {
+        None
+    };
+    Ok(Json(WorkflowStatus {
+        id: id.into_owned(),
+        runtime_status: status(&found.instance).to_owned(),
+        created_at: rfc3339(Wall(found.instance.created_us / 1_000)),
+        last_updated_at: rfc3339(Wall(found.instance.updated_us / 1_000)),
+        properties: properties(&found),
+        workflow_name: found.instance.name.clone(),
+        waits_for: waits.map(|waits| waits.into_iter().map(wait).collect()),
+    }))
+}
+
+async fn stuck(
+    x: &Exchange<'_>,
+    request: Request<'_, ListStuckWorkflows>,
+) -> Result<Json<StuckWorkflows>, Fault> {
+    let found = find(x.host, request.query().app_id.get())?.stuck().await;
+    let (stuck, is_complete) = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
+    let shown =
+        |Stuck { id, name, why }| StuckWorkflow { id, workflow_name: name, why: why.to_string() };
+    Ok(Json(StuckWorkflows { workflows: stuck.into_iter().map(shown).collect(), is_complete }))
+}
+
+async fn history(
+    x: &Exchange<'_>,
+    request: Request<'_, GetWorkflowHistory>,
+) -> Result<Json<WorkflowHistory>, Fault> {
+    let [_, id] = request.path()?;
+    let events = find(x.host, request.query().app_id.get())?.history(&id).await;
+    let events = events.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
+    Ok(Json(WorkflowHistory { events: timeline(&events) }))
+}
+
+async fn rerun(
+    x: &Exchange<'_>,
+    request: Request<'_, RerunWorkflow>,
+) -> Result<Json<StartedWorkflow, 202>, Fault> {
+    let ([_, id], query) = (request.path()?, request.query());
+    let parsed = request.json().await?;
+    let rerun = Rerun {
+        of: id.into_owned(),
+        event: parsed.event.unwrap_or_default(),
+        id: parsed.id.unwrap_or_default(),
+        input: parsed.input.map(|input| Some(input.get().to_owned())),
+        child: None,
+    };
+    let started = find(x.host, query.app_id.get())?.rerun(rerun).await;
+    let id = started.map_err(|error| fault(&codes::WORKFLOW_START, &error))?;
+    Ok(Json(StartedWorkflow { id }))
+}
+
+async fn terminate(
+    x: &Exchange<'_>,
+    request: Request<'_, TerminateWorkflow>,
+) -> Result<Empty<202>, Fault> {
+    let ([_, id], query) = (request.path()?, request.query());
+    let workflows = find(x.host, query.app_id.get())?;
+    let terminating = workflows.terminate(&id, None, !is_true(&query.non_recursive));
+    counted(x.host, &codes::WORKFLOW_TERMINATE, terminating).await?;
+    Ok(Empty)
+}
+
+async fn pause(x: &Exchange<'_>, request: Request<'_, PauseWorkflow>) -> Result<Empty<202>, Fault> {
+    let ([_, id], query) = (request.path()?, request.query());
+    let workflows = find(x.host, query.app_id.get())?;
+    let pausing = workflows.set_suspended(&id, true, is_true(&query.recursive));
+    counted(x.host, &codes::WORKFLOW_PAUSE, pausing).await?;
+    Ok(Empty)
+}
+
+async fn resume(
+    x: &Exchange<'_>,
+    request: Request<'_, ResumeWorkflow>,
+) -> Result<Empty<202>, Fault> {
+    let ([_, id], query) = (request.path()?, request.query());
+    let workflows = find(x.host, query.app_id.get())?;
+    let resuming = workflows.set_suspended(&id, false, is_true(&query.recursive));
+    counted(x.host, &codes::WORKFLOW_RESUME, resuming).await?;
+    Ok(Empty)
+}
+
+async fn purge(x: &Exchange<'_>, request: Request<'_, PurgeWorkflow>) -> Result<Empty<202>, Fault> {
+    let ([_, id], query) = (request.path()?, request.query());
+    let workflows = find(x.host, query.app_id.get())?;
+    let purging = workflows.purge(&id, !is_true(&query.non_recursive), is_true(&query.force));
+    counted(x.host, &codes::WORKFLOW_PURGE, purging).await?;
+    Ok(Empty)
+}
+
+async fn raise(
+    x: &Exchange<'_>,
+    request: Request<'_, RaiseEventWorkflow>,
+) -> Result<Empty<202>, Fault> {
+    const BETWEEN: &str = "/raiseEvent/";
+    let ([_, id, event], query) = (request.path()?, request.query());
+    // The decoded path is what counts. For `OTHER_POSTS`, all of it is in `id`.
+    let path = if event.is_empty() { id } else { format!("{id}{BETWEEN}{event}").into() };
+    let Some((id, event)) = path.split_once(BETWEEN).filter(|(_, name)| !name.is_empty()) else {
+        let message =
+            format!("{path:?} is not an instance id followed by {BETWEEN} and an event name");
+        return Err(Fault::new(&codes::WORKFLOW_EVENT_UNNAMED, message));
+    };
+    let input = event_data(request.bytes().await?)?;
+    let workflows = find(x.host, query.app_id.get())?;
+    counted(x.host, &codes::WORKFLOW_RAISE, workflows.raise(id, event, input)).await?;
+    Ok(Empty)
+}

@@ -1,0 +1,167 @@
+//! The requests and responses of the workflow API over HTTP.
+
+use outrigger_server::any_case;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+
+any_case! {
+    /// Where a copy of an instance continues.
+    RerunBody<'a> besides [] {
+        /// The number of the activity, timer or child workflow in the history.
+        event: u32 = "event",
+        /// The id of the copy; by default a new one.
+        id: String = "instanceID",
+        /// Replaces the input of that step.
+        input: &'a RawValue = "input",
+    }
+}
+
+/// An instance that has been started.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StartedWorkflow {
+    /// The id of the instance.
+    #[serde(rename = "instanceID")]
+    pub id: String,
+}
+
+/// An instance of a workflow.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct WorkflowStatus {
+    /// The id of the instance.
+    #[serde(rename = "instanceID")]
+    pub id: String,
+    /// The name of its workflow.
+    pub workflow_name: String,
+    /// Its state, such as `RUNNING` or `COMPLETED`.
+    pub runtime_status: String,
+    /// When it was created.
+    pub created_at: String,
+    /// When it last changed.
+    pub last_updated_at: String,
+    /// Its input, output, custom status and failure, under names such as `dapr.workflow.input`.
+    pub properties: BTreeMap<String, String>,
+    /// What it waits for; only if that was asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waits_for: Option<Vec<WorkflowWait>>,
+}
+
+/// Something that an instance waits for. Fields that do not apply are left out.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct WorkflowWait {
+    /// `resume`, `turn`, `start`, `timer`, `retry`, `event`, `activity` or `child`.
+    pub kind: String,
+    /// The name of the event, activity or child workflow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The id of the child.
+    #[serde(rename = "instanceID", skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// The app that runs the activity or child, if that is another one.
+    #[serde(rename = "appID", skip_serializing_if = "Option::is_none")]
+    pub app_id: Option<String>,
+    /// The number of the activity's attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attempt: Option<u32>,
+    /// Whether the activity is `queued` or `running`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<String>,
+    /// When the wait began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<String>,
+    /// When it ends at the latest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+}
+
+/// A page of instances.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct WorkflowPage {
+    /// The instances. A page may have fewer than the limit although more follow.
+    pub workflows: Vec<ListedWorkflow>,
+    /// The parameter `after` for the next page; null on the last one.
+    pub next: Option<String>,
+}
+
+/// An instance in a list.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ListedWorkflow {
+    /// The id of the instance.
+    #[serde(rename = "instanceID")]
+    pub id: String,
+    /// The name of its workflow.
+    pub workflow_name: String,
+    /// Its state, such as `RUNNING` or `COMPLETED`.
+    pub runtime_status: String,
+    /// When it was created.
+    pub created_at: String,
+    /// When it last changed.
+    pub last_updated_at: String,
+    /// How many events its history has.
+    pub events: u32,
+    /// The tags that it was started with.
+    pub tags: BTreeMap<String, String>,
+}
+
+/// The instances that make no progress.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StuckWorkflows {
+    /// The instances.
+    pub workflows: Vec<StuckWorkflow>,
+    /// Whether all running instances were checked.
+    #[serde(rename = "all")]
+    pub is_complete: bool,
+}
+
+/// An instance that makes no progress.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StuckWorkflow {
+    /// The id of the instance.
+    #[serde(rename = "instanceID")]
+    pub id: String,
+    /// The name of its workflow.
+    pub workflow_name: String,
+    /// The reason, in words.
+    pub why: String,
+}
+
+/// What has happened to an instance.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct WorkflowHistory {
+    /// The events, oldest first.
+    pub events: Vec<WorkflowEvent>,
+}
+
+/// An event in the history of an instance.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct WorkflowEvent {
+    /// When it happened.
+    pub at: String,
+    /// What happened, such as `activity done`.
+    pub event: String,
+    /// The number of the activity, timer or child workflow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub number: Option<i32>,
+    /// The name of what it concerns, or the state in which the instance ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The milliseconds since the step began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub took_ms: Option<u64>,
+    /// Its input, result, due time or instance id, as text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data: Option<String>,
+    /// Why the step failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}

@@ -1,0 +1,20 @@
+//! Workflow API: management over HTTP and gRPC, and the durabletask service that workers and the workflow SDKs use.
+
+pub(crate) mod codes;
+mod grpc;
+pub mod http;
+mod list;
+pub mod messages;
+mod observer;
+mod operation;
+pub mod parameters;
+mod tasks;
+mod timeline;
+mod waits;
+
+pub(crate) use observer::Telemetry;
+
+use outrigger_server::{grpc::Rpc, http::route::Route};
+
+pub(crate) static ROUTES: &[&[Route]] = &[http::ROUTES, http::OTHER_POSTS];
+pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS, tasks::RPCS];

@@ -1,0 +1,208 @@
+//! Metrics and traces of workflows. Spans have Dapr's names: `create_orchestration||order` for the start, below it
+//! `orchestration||order` for the instance, and below that its child workflows and `activity||charge`.
+
+use crate::{Action, Instance, Observer, metrics};
+use outrigger_kernel::{TraceContext, Wall, World};
+use outrigger_proto::workflows::{self as pb, OrchestrationStatus, history_event::EventType};
+use outrigger_server::{
+    Host,
+    metrics::AppMetrics,
+    trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, TelemetrySink, Trace},
+};
+use prost::Message;
+use std::{sync::Arc, time::Duration};
+
+/// Records the metrics and spans of one app's workflows.
+pub(crate) struct Telemetry {
+    world: Arc<dyn World>,
+    app_id: Arc<str>,
+    metrics: AppMetrics,
+    spans: Arc<dyn TelemetrySink>,
+    body_bytes_max: usize,
+}
+
+/// What a span is about.
+#[derive(Clone, Copy)]
+pub(super) enum Step {
+    /// The request that starts an instance.
+    Start,
+    /// An instance that has ended with this status.
+    Workflow(&'static str),
+    /// The activity with this event number.
+    Activity(i32),
+}
+
+/// A span that ends now.
+pub(super) struct Span<'a> {
+    pub(super) step: Step,
+    /// The name of the workflow or activity.
+    pub(super) name: &'a str,
+    pub(super) version: Option<&'a str>,
+    pub(super) instance: &'a str,
+    pub(super) took: Duration,
+    pub(super) failure: Option<String>,
+}
+
+impl Telemetry {
+    pub(crate) fn of(host: &Host) -> Self {
+        Self {
+            world: Arc::clone(&host.world),
+            app_id: Arc::clone(&host.app_id),
+            metrics: host.metrics.clone(),
+            spans: Arc::clone(&host.telemetry),
+            body_bytes_max: host.settings.max_body_bytes,
+        }
+    }
+
+    /// Records a span with these ids, which must be those of a sampled trace.
+    pub(super) fn record(&self, (context, parent): (TraceContext, Option<u64>), span: Span<'_>) {
+        let Span { step, name, version, instance, took, failure } = span;
+        let (prefix, kind, detail) = match step {
+            Step::Start => ("create_orchestration", SpanKind::Client, None),
+            Step::Workflow(status) => (
+                "orchestration",
+                SpanKind::Server,
+                Some(("durabletask.runtime_status", status.into())),
+            ),
+            Step::Activity(number) => {
+                let number = AttributeValue::Number(number.into());
+                ("activity", SpanKind::Server, Some(("durabletask.task.task_id", number)))
+            }
+        };
+        let version = version.filter(|version| !version.is_empty());
+        let mut attributes = vec![
+            ("durabletask.type", prefix.trim_start_matches("create_").into()),
+            ("durabletask.task.name", name.into()),
+            ("durabletask.task.instance_id", instance.into()),
+            ("outrigger.workflow.instance", instance.into()),
+        ];
+        attributes.extend(detail);
+        attributes.extend(version.map(|version| ("durabletask.task.version", version.into())));
+        let parts: Vec<&str> = [prefix, name].into_iter().chain(version).collect();
+        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+        self.spans.span(FinishedSpan {
+            name: parts.join("||").into(),
+            kind,
+            app_id: Arc::clone(&self.app_id),
+            context,
+            parent,
+            start: Wall(self.world.wall().0.saturating_sub(took_ms)),
+            duration: took,
+            attributes,
+            status: failure.map_or(SpanStatus::Unset, SpanStatus::Error),
+            links: Vec::new(),
+        });
+    }
+}
+
+/// The trace of the span that starts an instance. It continues `given`, the context in the request's message, if that
+/// is valid, and otherwise the trace of the request.
+pub(super) fn start_trace(host: &Host, request: &Trace, given: Option<&pb::TraceContext>) -> Trace {
+    let continued = given.and_then(|given| {
+        let parent = match given.trace_parent.as_str() {
+            // The Go SDK sends the trace id and the span id apart, without flags.
+            id if !id.contains('-') => format!("00-{id}-{}-01", given.span_id),
+            whole => whole.to_owned(),
+        };
+        TraceContext::parse(&parent)?;
+        let state = given.trace_state.as_deref().filter(|state| !state.is_empty());
+        let sampling = host.settings.sampling_rate.get();
+        Some(Trace::from_event(&*host.world, Some(&parent), state, sampling))
+    });
+    continued.unwrap_or_else(|| Trace {
+        context: request.context.child(&*host.world),
+        parent: Some(request.context.span_id),
+        ..request.clone()
+    })
+}
+
+/// The stored form of a new span below `parent`: its context, and in `span_id` the id of its parent.
+pub(super) fn below(
+    world: &dyn World,
+    parent: TraceContext,
+    state: Option<String>,
+) -> pb::TraceContext {
+    let (own, span_id) = (parent.child(world), format!("{:016x}", parent.span_id));
+    pb::TraceContext { trace_parent: own.to_string(), span_id, trace_state: state }
+}
+
+/// The context of a stored span and the id of its parent span, if the trace is sampled.
+fn sampled(trace: Option<&pb::TraceContext>) -> Option<(TraceContext, Option<u64>)> {
+    let trace = trace?;
+    let context = TraceContext::parse(&trace.trace_parent).filter(|context| context.sampled)?;
+    Some((context, u64::from_str_radix(&trace.span_id, 16).ok()))
+}
+
+impl Observer for Telemetry {
+    fn started(&self, instance: &Instance) {
+        let due_us = instance.created_us.max(instance.scheduled_us);
+        let waited = Duration::from_micros(instance.started_us.saturating_sub(due_us));
+        metrics::workflow_started(&self.metrics, &instance.name, waited);
+    }
+
+    fn turn_ended(&self, instance: &Instance, bytes: usize, events: &[pb::HistoryEvent]) {
+        let (workflow, limit) = (&instance.name, self.body_bytes_max);
+        metrics::workflow_payload(&self.metrics, workflow, bytes, limit);
+        for event in events {
+            if let Some(EventType::TaskScheduled(task)) = &event.event_type {
+                metrics::activity_payload(
+                    &self.metrics,
+                    workflow,
+                    &task.name,
+                    event.encoded_len(),
+                    limit,
+                );
+            }
+        }
+    }
+
+    fn ended(&self, id: &str, instance: &Instance) {
+        let took = Duration::from_micros(instance.ended_us.saturating_sub(instance.created_us));
+        let is_completed = instance.status() == OrchestrationStatus::Completed;
+        metrics::workflow_ended(&self.metrics, &instance.name, is_completed, took);
+        if let Some(ids) = sampled(instance.trace.as_ref()) {
+            let span = Span {
+                step: Step::Workflow(super::operation::status(instance)),
+                name: &instance.name,
+                version: Some(&instance.version),
+                instance: id,
+                took,
+                failure: instance.failure.as_ref().map(|failure| failure.error_message.clone()),
+            };
+            self.record(ids, span);
+        }
+    }
+
+    fn activity_started(&self, request: &mut pb::ActivityRequest, waited: Duration) {
+        metrics::activity_started(&self.metrics, &request.name, waited);
+        // The worker's own spans belong below the activity's.
+        if let Some((workflow, _)) = sampled(request.parent_trace_context.as_ref()) {
+            let state = request.parent_trace_context.take().and_then(|trace| trace.trace_state);
+            request.parent_trace_context = Some(below(&*self.world, workflow, state));
+        }
+    }
+
+    fn activity_ended(&self, request: &pb::ActivityRequest, succeeded: bool, took: Duration) {
+        metrics::activity_ended(&self.metrics, &request.name, succeeded, took);
+        if let Some(ids) = sampled(request.parent_trace_context.as_ref()) {
+            let span = Span {
+                step: Step::Activity(request.task_id),
+                name: &request.name,
+                version: request.version.as_deref(),
+                instance: request.workflow_instance.as_ref().map_or("", |one| &one.instance_id),
+                took,
+                failure: (!succeeded).then(|| "the activity failed".to_owned()),
+            };
+            self.record(ids, span);
+        }
+    }
+
+    fn access_decided(&self, caller: &str, action: Action, is_allowed: bool) {
+        metrics::workflow_access(
+            &self.metrics,
+            caller,
+            [action.operation(), action.kind()],
+            is_allowed,
+        );
+    }
+}

@@ -1,0 +1,133 @@
+//! Workflow operations shared by HTTP and gRPC: finding the app's engine, status names, mapping errors.
+
+use super::observer::{Span, Step, Telemetry, below, start_trace};
+use crate::{Found, Instance, Start, WorkflowError, Workflows, api::codes, metrics};
+use http::StatusCode;
+use outrigger_keyspace::StoreFault;
+use outrigger_proto::workflows::OrchestrationStatus;
+use outrigger_server::{
+    Host,
+    errors::{Entry, Fault},
+    grpc::Call,
+    trace::Trace,
+};
+use std::{collections::BTreeMap, time::Duration};
+use tonic::Code;
+
+/// The workflows of `app`, or of the app itself.
+pub(super) fn find(host: &Host, app: Option<&str>) -> Result<Workflows, Fault> {
+    let own = Workflows::of(host)
+        .ok_or_else(|| Fault::new(&codes::WORKFLOW_ENGINE, "the workflow engine has no store"))?;
+    own.for_app(app).map_err(|error| fault(&codes::WORKFLOW_GET, &error))
+}
+
+/// Like [`find`], for a gRPC call, which can change another app's instances only as an operator's or by that app's policy.
+pub(super) fn find_for(x: &Call, app: Option<&str>) -> Result<Workflows, Fault> {
+    if x.is_of_operator {
+        return find(&x.host, app);
+    }
+    let found = find(&x.host, None)?.for_app_as_granted(app);
+    found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))
+}
+
+/// Starts an instance for a request with this trace. `start.trace` is the parent context that the client sent, if any.
+pub(super) async fn start_instance(
+    host: &Host,
+    request: &Trace,
+    workflows: &Workflows,
+    mut start: Start,
+) -> Result<String, Fault> {
+    let (began, trace) = (host.world.mono(), start_trace(host, request, start.trace.as_ref()));
+    start.trace = Some(below(&*host.world, trace.context, trace.state_text().map(str::to_owned)));
+    let (name, version, id) = (start.name.clone(), start.version.clone(), start.id.clone());
+    let started = counted(host, &codes::WORKFLOW_START, workflows.start(start)).await;
+    if trace.context.sampled {
+        let span = Span {
+            step: Step::Start,
+            name: &name,
+            version: version.as_deref(),
+            instance: started.as_ref().unwrap_or(&id),
+            took: host.world.mono().since(began),
+            failure: started.as_ref().err().map(|fault| fault.code().to_owned()),
+        };
+        Telemetry::of(host).record((trace.context, trace.parent), span);
+    }
+    started
+}
+
+/// Runs an operation that changes an instance, and records it in the metrics. `entry` is the operation's error code.
+pub(super) async fn counted<T>(
+    host: &Host,
+    entry: &'static Entry,
+    operation: impl Future<Output = Result<T, WorkflowError>>,
+) -> Result<T, Fault> {
+    let name = match entry.code {
+        code if code == codes::WORKFLOW_START.code => "create_workflow",
+        code if code == codes::WORKFLOW_PURGE.code => "purge_workflow",
+        _ => "add_event",
+    };
+    let began = host.world.mono();
+    let done = operation.await;
+    metrics::workflow_operation(&host.metrics, name, done.is_ok(), host.world.mono().since(began));
+    done.map_err(|error| fault(entry, &error))
+}
+
+/// Converts a workflow error to a fault. `entry` is the operation's code, used unless the error has its own.
+pub(super) fn fault(entry: &'static Entry, error: &WorkflowError) -> Fault {
+    let fault = Fault::new(entry, error.to_string());
+    match error {
+        WorkflowError::Id(_) => Fault::new(&codes::WORKFLOW_ID, error.to_string()),
+        WorkflowError::Unnamed => Fault::new(&codes::WORKFLOW_UNNAMED, error.to_string()),
+        WorkflowError::NotFound(_) => Fault::new(&codes::WORKFLOW_NOT_FOUND, error.to_string()),
+        WorkflowError::Exists(_) => fault.status(StatusCode::CONFLICT, Code::AlreadyExists),
+        WorkflowError::NotEnded(_) => fault.status(StatusCode::CONFLICT, Code::FailedPrecondition),
+        WorkflowError::Denied(_) => Fault::new(&codes::WORKFLOW_DENIED, error.to_string()),
+        WorkflowError::Namespace(_) => Fault::new(&codes::WORKFLOW_NAMESPACE, error.to_string()),
+        WorkflowError::NoEvent { .. }
+        | WorkflowError::NotReplaceable { .. }
+        | WorkflowError::Position(_) => {
+            fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
+        }
+        WorkflowError::Store(failure @ StoreFault::Unavailable(_)) if !failure.lacks_majority() => {
+            fault
+                .status(StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable)
+                .retry_after(Duration::from_secs(1))
+        }
+        WorkflowError::Store(failure) => fault.of_store(failure),
+    }
+}
+
+/// The prefix of status names in the protocol.
+const STATUS: &str = "ORCHESTRATION_STATUS_";
+
+/// The status of an instance as clients name it, such as `RUNNING`.
+pub(super) fn status(instance: &Instance) -> &'static str {
+    let name = instance.status().as_str_name();
+    name.strip_prefix(STATUS).unwrap_or(name)
+}
+
+/// The inverse of [`status`], in any case.
+pub(super) fn status_named(name: &str) -> Option<OrchestrationStatus> {
+    OrchestrationStatus::from_str_name(&format!("{STATUS}{}", name.to_ascii_uppercase()))
+}
+
+/// The input, output, custom status and failure of an instance, as response properties.
+pub(super) fn properties(found: &Found) -> BTreeMap<String, String> {
+    let Found { instance, input } = found;
+    let failure = instance.failure.as_ref();
+    let known = [
+        ("dapr.workflow.input", input.clone()),
+        ("dapr.workflow.output", instance.output.clone()),
+        ("dapr.workflow.custom_status", instance.custom_status.clone()),
+        ("dapr.workflow.failure.error_type", failure.map(|failure| failure.error_type.clone())),
+        ("dapr.workflow.failure.error_message", failure.map(|one| one.error_message.clone())),
+        ("dapr.workflow.failure.stack_trace", failure.and_then(|one| one.stack_trace.clone())),
+    ];
+    let known = known.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    known.collect()
+}
+
+/// The error for an instance that does not exist.
+pub(super) fn unknown(id: &str) -> Fault {
+    fault(&codes::WORKFLOW_GET, &WorkflowError::NotFound(id.to_owned()))
+}

@@ -1,0 +1,138 @@
+//! Renders the history of a workflow instance as a readable timeline: what happened when, how long it took, and what
+//! failed.
+
+use super::messages::WorkflowEvent;
+use crate::micros;
+use bytes::Bytes;
+use outrigger_kernel::Wall;
+use outrigger_proto::workflows::{
+    HistoryEvent, TimerCreatedEvent, history_event::EventType, timer_created_event::Origin,
+};
+use outrigger_server::clock::rfc3339;
+use prost::Message;
+use std::collections::HashMap;
+
+/// The last day of the year 9999, which is the due time of a wait without a timeout.
+const NEVER_US: u64 = 253_402_214_400_000_000;
+
+/// One entry for each event, in their order.
+pub(super) fn timeline(events: &[Bytes]) -> Vec<WorkflowEvent> {
+    let events = events.iter().filter_map(|event| HistoryEvent::decode(event.clone()).ok());
+    let mut scheduled: HashMap<i32, (u64, String)> = HashMap::new();
+    let mut out = Vec::new();
+    for event in events {
+        let at_us = event.timestamp.as_ref().map(micros).unwrap_or_default();
+        let Some((kind, number, name, data, error)) = summary(&event) else { continue };
+        let begun = number.and_then(|number| scheduled.get(&number).cloned());
+        let name =
+            if name.is_empty() { begun.as_ref().map(|one| one.1.clone()) } else { Some(name) };
+        let took_ms = begun.map(|(since, _)| at_us.saturating_sub(since) / 1_000);
+        if let (Some(number), None) = (number, took_ms) {
+            scheduled.insert(number, (at_us, name.clone().unwrap_or_default()));
+        }
+        let (at, event) = (rfc3339(Wall(at_us / 1_000)), kind.to_owned());
+        out.push(WorkflowEvent { at, event, number, name, took_ms, data, error });
+    }
+    out
+}
+
+/// An event's kind, number, name, data and error.
+type EventSummary = (&'static str, Option<i32>, String, Option<String>, Option<String>);
+
+fn summary(event: &HistoryEvent) -> Option<EventSummary> {
+    let none = String::new;
+    let number = Some(event.event_id);
+    let failed = |details: &Option<outrigger_proto::workflows::TaskFailureDetails>| {
+        let details = details.as_ref()?;
+        Some(format!("{}: {}", details.error_type, details.error_message))
+    };
+    Some(match event.event_type.as_ref()? {
+        // These only mark the start or end of a turn.
+        EventType::WorkflowStarted(_) | EventType::WorkflowCompleted(_) => return None,
+        EventType::ExecutionStarted(it) => {
+            ("started", None, it.name.clone(), it.input.clone(), None)
+        }
+        EventType::ExecutionCompleted(it) => {
+            let status = it.workflow_status().as_str_name();
+            let status = status.trim_start_matches("ORCHESTRATION_STATUS_").to_lowercase();
+            ("ended", None, status, it.result.clone(), failed(&it.failure_details))
+        }
+        EventType::ExecutionTerminated(it) => ("terminated", None, none(), it.input.clone(), None),
+        EventType::ExecutionSuspended(it) => ("suspended", None, none(), it.input.clone(), None),
+        EventType::ExecutionResumed(it) => ("resumed", None, none(), it.input.clone(), None),
+        EventType::ExecutionStalled(it) => ("stalled", None, none(), None, it.description.clone()),
+        EventType::TaskScheduled(it) => {
+            ("activity wanted", number, it.name.clone(), it.input.clone(), None)
+        }
+        EventType::TaskCompleted(it) => {
+            ("activity done", Some(it.task_scheduled_id), none(), it.result.clone(), None)
+        }
+        EventType::TaskFailed(it) => {
+            let error = failed(&it.failure_details);
+            ("activity failed", Some(it.task_scheduled_id), none(), None, error)
+        }
+        EventType::TimerCreated(it) => timer(it, number),
+        EventType::TimerFired(it) => ("timer fired", Some(it.timer_id), none(), None, None),
+        EventType::ChildWorkflowInstanceCreated(it) => {
+            ("workflow wanted", number, it.name.clone(), Some(it.instance_id.clone()), None)
+        }
+        EventType::ChildWorkflowInstanceCompleted(it) => {
+            ("workflow done", Some(it.task_scheduled_id), none(), it.result.clone(), None)
+        }
+        EventType::ChildWorkflowInstanceFailed(it) => {
+            let error = failed(&it.failure_details);
+            ("workflow failed", Some(it.task_scheduled_id), none(), None, error)
+        }
+        EventType::DetachedWorkflowInstanceCreated(it) => {
+            ("workflow started", None, none(), Some(it.instance_id.clone()), None)
+        }
+        EventType::EventSent(it) => ("event sent", None, it.name.clone(), it.input.clone(), None),
+        EventType::EventRaised(it) => ("event", None, it.name.clone(), it.input.clone(), None),
+        EventType::ContinueAsNew(it) => ("began anew", None, none(), it.input.clone(), None),
+    })
+}
+
+/// A timer that the code set, or the timeout of its wait for an event.
+fn timer(set: &TimerCreatedEvent, number: Option<i32>) -> EventSummary {
+    let due_us = set.fire_at.as_ref().map(micros);
+    let until = |due_us| rfc3339(Wall(due_us / 1_000));
+    match &set.origin {
+        Some(Origin::ExternalEvent(awaited)) => {
+            let until = due_us.filter(|due_us| *due_us < NEVER_US).map(until);
+            ("event awaited", number, awaited.name.clone(), until, None)
+        }
+        _ => ("timer set", number, set.name.clone().unwrap_or_default(), due_us.map(until), None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NEVER_US, timeline};
+    use crate::timestamp;
+    use outrigger_proto::workflows::{
+        HistoryEvent, TimerCreatedEvent, TimerOriginExternalEvent, history_event::EventType,
+        timer_created_event::Origin,
+    };
+    use prost::Message;
+    use serde_json::{Value, json};
+
+    /// The timeline entry of a timer with this due time.
+    fn summary(due_us: u64, origin: Option<Origin>) -> Value {
+        let set =
+            TimerCreatedEvent { fire_at: Some(timestamp(due_us)), origin, ..Default::default() };
+        let event =
+            HistoryEvent { event_type: Some(EventType::TimerCreated(set)), ..Default::default() };
+        let summary = timeline(&[event.encode_to_vec().into()]).remove(0);
+        json!([summary.event, summary.name, summary.data])
+    }
+
+    #[test]
+    fn a_wait_for_an_event_differs_from_a_timer() {
+        let awaited =
+            || Some(Origin::ExternalEvent(TimerOriginExternalEvent { name: "packed".to_owned() }));
+        let soon = "1970-01-01T00:00:01Z";
+        assert_eq!(summary(NEVER_US, awaited()), json!(["event awaited", "packed", null]));
+        assert_eq!(summary(1_000_000, awaited()), json!(["event awaited", "packed", soon]));
+        assert_eq!(summary(1_000_000, None), json!(["timer set", null, soon]));
+    }
+}

@@ -1,0 +1,311 @@
+//! `outrigger workflow`: lists workflow instances, shows their history, and controls them.
+
+mod purge;
+mod search;
+
+use crate::api::{
+    http::{
+        GetWorkflow, GetWorkflowHistory, PauseWorkflow, RaiseEventWorkflow, RerunWorkflow,
+        ResumeWorkflow, StartWorkflow, TerminateWorkflow,
+    },
+    messages::{RerunBody, StartedWorkflow},
+    parameters::{StartQuery, StatusQuery, SuspendQuery, Tags},
+};
+use outrigger_command::{
+    Context, Outcome, ProgramName,
+    failure::{Exit, Failure},
+    output::{self, Column, OutputFormat},
+    target::{ClientArgs, TargetArgs, data, without_from_alias},
+};
+use outrigger_resources::json::Json;
+use outrigger_server::http::{Operation, answer::Empty};
+use search::{Search, export, list};
+use serde_json::{
+    json,
+    value::{RawValue, to_raw_value},
+};
+use std::process::ExitCode;
+
+/// The component in the paths of the API.
+const COMPONENT: &str = "dapr";
+
+/// Start, inspect and control workflows.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct WorkflowArgs {
+    #[command(subcommand)]
+    subcommand: WorkflowCommand,
+}
+
+/// Parses `NAME=VALUE`.
+fn tag(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+/// Of tags with the same name, the first counts.
+fn by_name(tags: &[(String, String)]) -> Tags {
+    Tags(tags.iter().rev().cloned().collect())
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum WorkflowCommand {
+    /// Print the app's instances, the newest first.
+    #[command(alias = "ls")]
+    List {
+        #[command(flatten)]
+        search: Search,
+        /// Maximum number of instances [default: 100].
+        #[arg(long, value_name = "COUNT")]
+        limit: Option<u32>,
+        #[command(flatten)]
+        client_args: ClientArgs,
+    },
+    /// Print instances with their input, output and history, as one line of JSON each.
+    Export {
+        #[command(flatten)]
+        search: Search,
+        #[command(flatten)]
+        runtime: TargetArgs,
+    },
+    /// Print one instance with its input and output, and what it waits for.
+    Show {
+        /// The instance.
+        id: String,
+        #[command(flatten)]
+        client_args: ClientArgs,
+    },
+    /// Print what happened to an instance, with waits, attempts and errors.
+    History {
+        /// The instance.
+        id: String,
+        #[command(flatten)]
+        client_args: ClientArgs,
+    },
+    /// Start an instance.
+    #[command(alias = "run")]
+    Start {
+        /// The workflow.
+        name: String,
+        /// The input: JSON, `@file` or `-`.
+        #[arg(long, short = 'x', value_name = "JSON")]
+        input: Option<String>,
+        /// The id of the instance [default: generated].
+        #[arg(long, short = 'i', alias = "instance-id", value_name = "ID")]
+        id: Option<String>,
+        /// A tag by which `list` finds it.
+        #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = tag)]
+        tags: Vec<(String, String)>,
+        #[command(flatten)]
+        client_args: ClientArgs,
+    },
+    /// Send an event to an instance.
+    #[command(alias = "raise-event")]
+    Raise {
+        /// The instance; or INSTANCE/EVENT in one word.
+        id: String,
+        /// The event name that the workflow waits for.
+        event: Option<String>,
+        /// The event's data: JSON, `@file` or `-`.
+        #[arg(long, short = 'x', alias = "input", value_name = "JSON")]
+        data: Option<String>,
+        #[command(flatten)]
+        client_args: ClientArgs,
+    },
+    /// Suspend an instance.
+    Suspend {
+        /// The instance.
+        id: String,
+        /// Also its child workflows.
+        #[arg(long)]
+        recursive: bool,
+        /// Accepted for Dapr's CLI, and not kept.
+        #[arg(long = "reason", short = 'r', hide = true)]
+        _reason: Option<String>,
+        #[command(flatten)]
+        client_args: ClientArgs,
+    },
+    /// Resume a suspended instance.
+    Resume {
+        /// The instance.
+        id: String,
+        /// Also its child workflows.
+        #[arg(long)]
+        recursive: bool,
+        /// Accepted for Dapr's CLI, and not kept.
+        #[arg(long = "reason", short = 'r', hide = true)]
+        _reason: Option<String>,
+        #[command(flatten)]
+        client_args: ClientArgs,
+    },
+    /// Terminate an instance and its child workflows.
+    Terminate {
+        /// The instance.
+        id: String,
+        #[command(flatten)]
+        client_args: ClientArgs,
+    },
+    /// Start a copy of a finished instance that continues from one of its activities, timers or child workflows.
+    #[command(mut_arg("app_id", without_from_alias))]
+    Rerun {
+        /// The instance.
+        id: String,
+        /// The number of the activity, timer or workflow, as `history` prints it.
+        #[arg(long, short = 'e', alias = "event-id", value_name = "NUMBER")]
+        from: Option<u32>,
+        /// The id of the copy [default: generated].
+        #[arg(long, alias = "new-instance-id", value_name = "ID")]
+        new_id: Option<String>,
+        /// Replacement input for that step: JSON, `@file` or `-`.
+        #[arg(long, short = 'x', value_name = "JSON")]
+        input: Option<String>,
+        #[command(flatten)]
+        client_args: ClientArgs,
+    },
+    Purge(purge::PurgeArgs),
+}
+
+const EVENTS: [Column; 7] = [
+    Column("AT", "at"),
+    Column("EVENT", "event"),
+    Column("NO.", "number"),
+    Column("NAME", "name"),
+    Column("TOOK MS", "tookMs"),
+    Column("DATA", "data"),
+    Column("ERROR", "error"),
+];
+
+pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
+    match args.subcommand {
+        WorkflowCommand::List { search, limit, client_args } => {
+            let client = client_args.runtime.client(&context)?;
+            // Dapr's CLI lists all, and its scripts rely on that.
+            let limit =
+                limit.unwrap_or(if context.name == ProgramName::Dapr { u32::MAX } else { 100 });
+            list(&client, &search, limit as usize, client_args.output.format()).await?;
+        }
+        WorkflowCommand::Export { search, runtime } => {
+            export(&runtime.client(&context)?, &search).await?
+        }
+        WorkflowCommand::Show { id, client_args } => show(&client_args, &context, &id).await?,
+        WorkflowCommand::History { id, client_args } => {
+            let client = client_args.runtime.client(&context)?;
+            let history =
+                GetWorkflowHistory::call(&client, [COMPONENT, &id]).send(&what(&id)).await?;
+            output::rows(client_args.output.format(), &EVENTS, &history.events);
+        }
+        WorkflowCommand::Start { name, input, id, tags, client_args } => {
+            let query = StartQuery { id: id.into(), tags: by_name(&tags), ..StartQuery::default() };
+            let given = input.as_deref().map(data).transpose()?.unwrap_or_default();
+            let client = client_args.runtime.client(&context)?;
+            let call =
+                StartWorkflow::call(&client, [COMPONENT, &name]).query(&query).content(given);
+            print_started(client_args.output.format(), &call.send(&what(&name)).await?);
+        }
+        WorkflowCommand::Rerun { id, from, new_id, input, client_args } => {
+            let from = from.or((context.name == ProgramName::Dapr).then_some(0));
+            let from =
+                from.ok_or_else(|| usage("--from NUMBER is missing: the step to begin with"))?;
+            let input = input.as_deref().map(data).transpose()?.and_then(|given| as_json(&given));
+            let body = RerunBody {
+                event: Some(from),
+                id: new_id,
+                input: input.as_deref(),
+                ..RerunBody::default()
+            };
+            let client = client_args.runtime.client(&context)?;
+            let call = RerunWorkflow::call(&client, [COMPONENT, &id]).json(&body);
+            print_started(client_args.output.format(), &call.send(&what(&id)).await?);
+        }
+        WorkflowCommand::Raise { id, event, data: given, client_args } => {
+            let (id, event) = instance_and_event(id, event)?;
+            let given = given.as_deref().map(data).transpose()?.unwrap_or_default();
+            let client = client_args.runtime.client(&context)?;
+            let call = RaiseEventWorkflow::call(&client, [COMPONENT, &id, &event]);
+            call.content(given).send(&what(&id)).await?;
+            done(client_args.output.format(), &id, &format!("{event} was sent to {id}"));
+        }
+        WorkflowCommand::Suspend { id, recursive, client_args, .. } => {
+            let query = suspend_query(recursive);
+            control::<PauseWorkflow>(&client_args, &context, &id, &query, "pauses").await?;
+        }
+        WorkflowCommand::Resume { id, recursive, client_args, .. } => {
+            let query = suspend_query(recursive);
+            control::<ResumeWorkflow>(&client_args, &context, &id, &query, "goes on").await?;
+        }
+        WorkflowCommand::Terminate { id, client_args } => {
+            let query = Default::default();
+            control::<TerminateWorkflow>(&client_args, &context, &id, &query, "has ended").await?;
+        }
+        WorkflowCommand::Purge(args) => return purge::run(args, &context).await,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn show(client_args: &ClientArgs, context: &Context, id: &str) -> Result<(), Failure> {
+    let client = client_args.runtime.client(context)?;
+    let query = StatusQuery { waits: Some(true).into(), ..StatusQuery::default() };
+    let found = GetWorkflow::call(&client, [COMPONENT, id]).query(&query).send(&what(id)).await?;
+    output::detail(client_args.output.format(), "instanceID", &Json::of(&found));
+    Ok(())
+}
+
+fn usage(what: &str) -> Failure {
+    Failure::new("OUTR-0001", Exit::Usage, what)
+}
+
+/// The two words of `raise`, which Dapr's CLI writes as one with a slash.
+fn instance_and_event(id: String, event: Option<String>) -> Result<(String, String), Failure> {
+    match (event, id.split_once('/')) {
+        (Some(event), _) => Ok((id, event)),
+        (None, Some((id, event))) => Ok((id.to_owned(), event.to_owned())),
+        (None, None) => Err(usage("the name of the event is missing after the instance")),
+    }
+}
+
+/// `given` as it is written, so that long numbers keep their digits; as a string if it is not JSON.
+fn as_json(given: &[u8]) -> Option<Box<RawValue>> {
+    serde_json::from_slice(given).or_else(|_| to_raw_value(&String::from_utf8_lossy(given))).ok()
+}
+
+/// Names an instance or a workflow in a failure.
+fn what(name: &str) -> String {
+    format!("workflow {name}")
+}
+
+fn suspend_query(recursive: bool) -> SuspendQuery {
+    SuspendQuery { recursive: Some(recursive).into(), ..SuspendQuery::default() }
+}
+
+/// Applies the operation `O` to an instance, and says so with `message`.
+async fn control<'a, O>(
+    client_args: &ClientArgs,
+    context: &Context,
+    id: &'a str,
+    query: &O::Query,
+    message: &str,
+) -> Result<(), Failure>
+where
+    O: Operation<Path<&'a str> = [&'a str; 2], Answer = Empty<202>>,
+{
+    let client = client_args.runtime.client(context)?;
+    O::call(&client, [COMPONENT, id]).query(query).send(&what(id)).await?;
+    done(client_args.output.format(), id, &format!("{id} {message}"));
+    Ok(())
+}
+
+fn print_started(format: OutputFormat, started: &StartedWorkflow) {
+    done(format, &started.id, &started.id);
+}
+
+fn done(format: OutputFormat, id: &str, message: &str) {
+    output::done(format, message, "instanceID", &json!({ "instanceID": id }));
+}
+
+#[cfg(test)]
+#[test]
+fn the_input_of_a_rerun_is_sent_as_written() {
+    let long = "[1234567890123456789, 1234567890123456789012345]";
+    for (given, sent) in [(long, long), ("a \"b\"", r#""a \"b\"""#)] {
+        assert_eq!(as_json(given.as_bytes()).unwrap().get(), sent);
+    }
+}

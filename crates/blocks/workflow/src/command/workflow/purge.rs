@@ -1,0 +1,76 @@
+//! `outrigger workflow purge`: deletes the instances that are named, or all that have ended.
+
+use super::{COMPONENT, Search, done, what};
+use crate::api::{http::PurgeWorkflow, parameters::PurgeQuery};
+use http::StatusCode;
+use outrigger_command::{
+    Context, Outcome, client::Client, failure::Failure, output, target::ClientArgs,
+};
+use outrigger_server::http::Operation;
+use std::process::ExitCode;
+
+/// The states of an instance that has ended.
+const ENDED: [&str; 4] = ["COMPLETED", "FAILED", "TERMINATED", "CANCELED"];
+
+/// Delete the data of finished instances and of their child workflows.
+#[derive(Clone, Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("which").required(true).args(["ids", "all", "older_than"]))]
+pub(super) struct PurgeArgs {
+    /// The instances.
+    #[arg(value_name = "ID")]
+    ids: Vec<String>,
+    /// All instances that have ended.
+    #[arg(long)]
+    all: bool,
+    /// All that have ended and were created before this time: a timestamp, or how long ago, such as 24h.
+    #[arg(long = "all-older-than", value_name = "TIME")]
+    older_than: Option<String>,
+    /// With --all-older-than: those in this state instead.
+    #[arg(long = "all-filter-status", value_name = "STATE", conflicts_with_all = ["ids", "all"])]
+    status: Option<String>,
+    /// Also delete a selected instance that has not ended.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    client_args: ClientArgs,
+}
+
+/// Purges each instance. One that cannot be purged does not stop the others; the last such failure is the result.
+pub(super) async fn run(args: PurgeArgs, context: &Context) -> Outcome {
+    let PurgeArgs { ids, older_than, status, force, client_args, .. } = args;
+    let client = client_args.runtime.client(context)?;
+    let is_search = ids.is_empty();
+    let search = Search { status, until: older_than, ..Search::default() };
+    let ids = if is_search { select(&client, &search).await? } else { ids };
+    let query = PurgeQuery { force: Some(force).into(), ..PurgeQuery::default() };
+    let mut failed = None;
+    for id in ids {
+        let reply = PurgeWorkflow::call(&client, [COMPONENT, &id]).query(&query).response().await?;
+        // A child is gone with its parent.
+        if is_search && reply.status == StatusCode::NOT_FOUND {
+            continue;
+        }
+        match reply.success(&what(&id)) {
+            Ok(_) => done(client_args.output.format(), &id, &format!("{id} is removed")),
+            Err(failure) => {
+                if let Some(earlier) = failed.replace(failure) {
+                    output::note(&earlier.to_string());
+                }
+            }
+        }
+    }
+    failed.map_or(Ok(ExitCode::SUCCESS), Err)
+}
+
+/// The ids of the instances that match; without a state in `search`, only of those that have ended.
+async fn select(client: &Client, search: &Search) -> Result<Vec<String>, Failure> {
+    let (mut ids, mut after) = (Vec::new(), Some(String::new()));
+    while after.is_some() {
+        for listed in search.page(client, ("id", &mut after), 1_000).await? {
+            if search.status.is_some() || ENDED.contains(&&*listed.runtime_status) {
+                ids.push(listed.id);
+            }
+        }
+    }
+    Ok(ids)
+}

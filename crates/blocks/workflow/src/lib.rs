@@ -1,0 +1,86 @@
+//! # Workflow: durable execution by event sourcing and replay
+//!
+//! A workflow is a function of an app whose every step is stored: when its worker or this runtime exits, another worker
+//! replays the function over the history, which restores its position.
+//!
+//! ```text
+//!   start, raise, ... --+                                             +-- turn ----> a worker of the app
+//!                       v                                             |
+//!   store: inbox --> Runner (one task per instance that has work) <---+-- response
+//!     ^                 |                                             '-- activities --> workers
+//!     |                 v
+//!     '--- one commit per turn: history, record, timers, messages to other instances
+//! ```
+//!
+//! | file | what |
+//! |---|---|
+//! | `access.rs` | what other apps may do |
+//! | `tables/` | the stored tables and records |
+//! | `turn/` | the result of a turn: pure |
+//! | `runner/` | the task that drives one instance |
+//! | `admission.rs`, `limits.rs` | when a turn or activity may start; the queues of instances that wait for that |
+//! | `workers.rs`, `activity.rs`, `refusal.rs` | the connected workers, and their work in flight |
+//! | `ownership.rs`, `offers.rs` | which instances this process drives, and what wakes them |
+//! | `family.rs`, `namespace.rs` | which instances are children; which apps an id reaches |
+//! | `operations.rs`, `purge.rs`, `rerun.rs`, `read.rs`, `waits.rs`, `listing.rs`, `stuck.rs` | client operations |
+//! | `api/`, `command/` | the routes and gRPC services; the command `workflow` |
+//!
+//! **One owner per instance.** The instances of an app are spread over [slots](outrigger_work::Slots), which the
+//! processes with workers of the app share. Each commit is conditional on the instance's record being unchanged since it
+//! was read, and an owner's commit on its fence.
+//!
+//! **Guarantees.** A turn takes effect once. An activity starts once, and again only if its worker or its process has
+//! failed; it keeps its execution id, which lets it detect a repetition. No effect of a turn (activities, messages,
+//! completion) is visible before the turn is on disk.
+#![forbid(unsafe_code)]
+
+mod access;
+mod activity;
+mod admission;
+pub mod api;
+mod block;
+mod command;
+mod error;
+mod family;
+mod history;
+mod hub;
+mod limits;
+mod listing;
+mod metrics;
+mod namespace;
+mod offers;
+mod operations;
+mod ownership;
+mod purge;
+mod read;
+mod refusal;
+mod rerun;
+mod runner;
+mod stuck;
+mod tables;
+#[cfg(test)]
+mod tests;
+mod time;
+mod turn;
+mod waits;
+mod wire;
+mod work_stream;
+mod workers;
+
+pub use access::Action;
+pub use block::WorkflowBlock;
+pub use error::WorkflowError;
+pub use hub::{Observer, Retention, Workflows};
+pub use limits::{Limit, Limits};
+pub use listing::Order;
+pub use operations::Start;
+pub use purge::Purge;
+pub use read::{Found, Until};
+pub use rerun::Rerun;
+pub use stuck::{Obstacle, Stuck};
+pub use tables::{Claim, Instance, Offer, PendingTimer, Replacement};
+pub use time::{micros, timestamp};
+pub use waits::{Awaited, Wait};
+pub use wire::{TurnRequest, Work, WorkItem};
+pub use work_stream::WorkStream;
+pub use workers::WORKER_CONCURRENCY;

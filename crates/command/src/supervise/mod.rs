@@ -1,0 +1,24 @@
+//! Supervision of apps as child processes: start, log forwarding, readiness and stop.
+//!
+//! ```text
+//!   start -> running -> ended -> (restart after a pause, or report)
+//!               |
+//!               +- lines of stdout and stderr, each with the app's name before it
+//!               +- SIGTERM, grace, SIGKILL, to the whole process group
+//! ```
+//!
+//! The invariants: every child leads its own process group, so that what it starts ends with it; a child never outlives
+//! the runtime, not even one killed with SIGKILL (the kernel sends SIGTERM on the parent's death); a child's output is
+//! never lost between its last line and its end.
+
+mod log_forwarding;
+mod orphans;
+mod port_watch;
+mod process;
+mod shim;
+
+pub use log_forwarding::{LogForwarder, Prefix};
+pub use orphans::reap_orphans;
+pub use port_watch::{AppPort, wait_for_port};
+pub use process::{Command, ExitInfo, Process};
+pub use shim::{SHIM, exec};

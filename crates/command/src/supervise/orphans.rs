@@ -1,0 +1,62 @@
+//! Reaps zombie processes: as process 1 of a container this program inherits orphans, and one that has ended stays in the
+//! process table until it is waited for.
+
+use crate::procfs;
+use nix::{
+    sys::wait::{WaitPidFlag, waitpid},
+    unistd::Pid,
+};
+use outrigger_kernel::World;
+use std::{collections::BTreeSet, time::Duration};
+use tokio::signal::unix::{SignalKind, signal};
+
+/// A zombie that remains after this time is not being waited for by other code.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Reaps the orphans that this process inherits, for as long as it runs.
+pub async fn reap_orphans(world: &dyn World) {
+    let Ok(mut ended) = signal(SignalKind::child()) else { return };
+    loop {
+        // Scan before the first signal too, since a child may have exited already.
+        let mut seen = procfs::zombie_children();
+        while !seen.is_empty() {
+            world.sleep(PAUSE).await;
+            let now = procfs::zombie_children();
+            for pid in now.intersection(&seen) {
+                let _ = waitpid(Pid::from_raw(*pid), Some(WaitPidFlag::WNOHANG));
+            }
+            seen = now.difference(&seen).copied().collect::<BTreeSet<_>>();
+        }
+        ended.recv().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::reap_orphans;
+    use crate::procfs;
+    use outrigger_kernel::TokioWorld;
+    use std::process::Command;
+
+    #[tokio::test]
+    async fn an_orphaned_zombie_is_reaped() {
+        // Inherit orphaned descendants, as process 1 of a container does.
+        nix::sys::prctl::set_child_subreaper(true).unwrap();
+        let world = TokioWorld::new();
+        let shell =
+            Command::new("sh").args(["-c", "sleep 0.2 >/dev/null & echo $!"]).output().unwrap();
+        let orphan: i32 = String::from_utf8(shell.stdout).unwrap().trim().parse().unwrap();
+        while !procfs::zombie_children().contains(&orphan) {
+            tokio::task::yield_now().await;
+        }
+        let gone = async {
+            while procfs::zombie_children().contains(&orphan) {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::select! {
+            () = reap_orphans(&*world) => unreachable!("it never ends by itself"),
+            () = gone => {}
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! Starts, waits for and stops one child process with its process group.
+
+use super::{
+    SHIM,
+    log_forwarding::{LogForwarder, Prefix},
+};
+use crate::failure::{Exit, Failure};
+use nix::{
+    sys::signal::{Signal, killpg},
+    unistd::Pid,
+};
+use outrigger_kernel::World;
+use std::{
+    collections::BTreeMap,
+    fmt,
+    io::IsTerminal,
+    os::unix::process::{CommandExt, ExitStatusExt},
+    path::{Path, PathBuf},
+    process::{ExitStatus, Stdio},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::process::Child;
+
+/// A command to start. Data only.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Command {
+    /// The program and its arguments; not empty.
+    pub line: Vec<String>,
+    /// The working directory.
+    pub folder: PathBuf,
+    /// Environment variables in addition to the inherited ones.
+    pub env: BTreeMap<String, String>,
+}
+
+/// How a process ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ExitInfo {
+    /// Its exit code, unless a signal ended it.
+    pub code: Option<i32>,
+    /// The signal that ended it.
+    pub signal: Option<i32>,
+}
+
+impl ExitInfo {
+    fn of(status: ExitStatus) -> Self {
+        Self { code: status.code(), signal: status.signal() }
+    }
+
+    /// Whether the process exited with code 0.
+    pub fn is_success(self) -> bool {
+        self.code == Some(0)
+    }
+
+    /// The code a shell would report.
+    pub fn exit_code(self) -> u8 {
+        let signalled = || self.signal.map_or(1, |signal| 128 + signal);
+        u8::try_from(self.code.unwrap_or_else(signalled)).unwrap_or(1)
+    }
+}
+
+impl fmt::Display for ExitInfo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.code, self.signal) {
+            (Some(code), _) => write!(f, "exit code {code}"),
+            (None, Some(number)) => match Signal::try_from(number) {
+                Ok(signal) => write!(f, "{signal}"),
+                Err(_) => write!(f, "signal {number}"),
+            },
+            (None, None) => f.write_str("an unknown ending"),
+        }
+    }
+}
+
+/// A running child, the leader of its own process group.
+pub struct Process {
+    child: Child,
+    group: Pid,
+    log: Arc<LogForwarder>,
+    world: Arc<dyn World>,
+}
+
+impl Process {
+    /// Starts `command` as an app: without the tokens of operators and hosts, its output going to `log`.
+    /// It does not inherit the variables `withheld`.
+    ///
+    /// # Errors
+    /// When the folder or the program does not exist or may not be run.
+    pub fn start(
+        command: &Command,
+        withheld: &[String],
+        log: Arc<LogForwarder>,
+        world: Arc<dyn World>,
+    ) -> Result<Self, Failure> {
+        let streams = [Stdio::null(), Stdio::piped(), Stdio::piped()];
+        Self::begin(command, withheld, log, world, streams)
+    }
+
+    /// Starts `command` with this process's output, and with its input unless that is a terminal, which only the
+    /// foreground process group may read.
+    ///
+    /// # Errors
+    /// As for [`Process::start`].
+    pub fn attached(command: &Command, world: Arc<dyn World>) -> Result<Self, Failure> {
+        let name = command.line.first().cloned().unwrap_or_default();
+        let log = LogForwarder::new(&name, Prefix::Banner, false, None);
+        let input = if std::io::stdin().is_terminal() { Stdio::null() } else { Stdio::inherit() };
+        Self::begin(command, &[], log, world, [input, Stdio::inherit(), Stdio::inherit()])
+    }
+
+    fn begin(
+        command: &Command,
+        withheld: &[String],
+        log: Arc<LogForwarder>,
+        world: Arc<dyn World>,
+        [input, output, errors]: [Stdio; 3],
+    ) -> Result<Self, Failure> {
+        let program =
+            command.line.first().ok_or_else(|| Failure::internal("an empty command line"))?;
+        if !command.folder.is_dir() {
+            let what = format!("the folder {} does not exist", command.folder.display());
+            return Err(
+                Failure::new("OUTR-0017", Exit::Usage, what).at(format!("app {}", log.name()))
+            );
+        }
+        check_program(program, command)?;
+        let own = std::env::current_exe()
+            .map_err(|error| Failure::internal("cannot find our own program").why(error))?;
+        let mut start = std::process::Command::new(own);
+        start
+            .arg(SHIM)
+            .arg(std::process::id().to_string())
+            .args(&command.line)
+            .current_dir(&command.folder)
+            .envs(&command.env)
+            .stdin(input)
+            .stdout(output)
+            .stderr(errors)
+            .process_group(0);
+        for name in withheld {
+            start.env_remove(name);
+        }
+        let mut child = tokio::process::Command::from(start).spawn().map_err(|error| {
+            Failure::new("OUTR-0017", Exit::Failed, format!("{program} could not be started"))
+                .why(error)
+        })?;
+        let pid = child.id().and_then(|pid| i32::try_from(pid).ok());
+        let group = Pid::from_raw(pid.ok_or_else(|| Failure::internal("a child without an id"))?);
+        log.forward(&*world, child.stdout.take(), child.stderr.take());
+        Ok(Self { child, group, log, world })
+    }
+
+    /// Its id, which is also the id of its group.
+    pub fn pid(&self) -> i32 {
+        self.group.as_raw()
+    }
+
+    /// Waits until it has ended and its last line is written. Cancel-safe.
+    pub async fn wait(&mut self) -> ExitInfo {
+        let ending = match self.child.wait().await {
+            Ok(status) => ExitInfo::of(status),
+            Err(_) => ExitInfo { code: None, signal: None },
+        };
+        // Kill leftover descendants, which would keep ports and pipes open.
+        let _ = killpg(self.group, Signal::SIGKILL);
+        self.log.drained(&*self.world, Duration::from_secs(1)).await;
+        ending
+    }
+
+    /// Sends SIGTERM to the group, and SIGKILL after `grace`.
+    pub async fn stop(&mut self, grace: Duration) -> ExitInfo {
+        // A group that is gone already needs no signal.
+        let _ = killpg(self.group, Signal::SIGTERM);
+        let timeout = self.world.sleep(grace);
+        tokio::select! {
+            ending = self.wait() => return ending,
+            () = timeout => {}
+        }
+        let _ = killpg(self.group, Signal::SIGKILL);
+        self.wait().await
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        if matches!(self.child.try_wait(), Ok(None)) {
+            let _ = killpg(self.group, Signal::SIGKILL);
+        }
+    }
+}
+
+impl fmt::Debug for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Process({})", self.group)
+    }
+}
+
+/// Checks that the program exists. The shim would report it too, but later and on the app's stderr.
+fn check_program(program: &str, command: &Command) -> Result<(), Failure> {
+    let found = if program.contains('/') {
+        command.folder.join(program).exists()
+    } else {
+        let own = command.env.get("PATH").map(std::ffi::OsString::from);
+        let path = own.or_else(|| std::env::var_os("PATH")).unwrap_or_default();
+        std::env::split_paths(&path)
+            .any(|folder: PathBuf| Path::new(&folder).join(program).exists())
+    };
+    if found {
+        return Ok(());
+    }
+    Err(Failure::new(
+        "OUTR-0017",
+        Exit::NotFound,
+        format!("{program} is not a program that can be found"),
+    )
+    .at(command.line.join(" "))
+    .help("give its path, or check PATH; shell syntax needs `sh -c '...'`"))
+}

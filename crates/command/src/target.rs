@@ -1,0 +1,221 @@
+//! Selects the runtime that a command talks to, and reads data given on the command line.
+
+use crate::{
+    ADMIN_TOKEN_VARIABLES, Context,
+    client::{Address, Client},
+    failure::{Exit, Failure},
+    output::OutputArgs,
+    running::{RunningApp, socket_name},
+};
+use bytes::Bytes;
+use outrigger_resources::spellings;
+use std::{
+    io::Read,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+// The output format, and the runtime to talk to.
+#[expect(missing_docs, reason = "clap would show a doc comment as the help of the command")]
+#[derive(Clone, Debug, clap::Args)]
+pub struct ClientArgs {
+    #[command(flatten)]
+    pub output: OutputArgs,
+    #[command(flatten)]
+    pub runtime: TargetArgs,
+}
+
+/// Which runtime to talk to.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct TargetArgs {
+    /// Talk to the runtime beside this app [default: the only one running, or the first].
+    #[arg(long = "app-id", short = 'a', visible_alias = "from", value_name = "APP")]
+    pub app_id: Option<String>,
+    /// Its address.
+    #[command(flatten)]
+    pub port: PortArgs,
+}
+
+/// `--app-id` for commands that have an option `--from` of their own.
+pub fn without_from_alias(app_id: clap::Arg) -> clap::Arg {
+    app_id.visible_alias(None)
+}
+
+/// The arguments after the command, which are ignored.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Ignored {
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
+    _rest: Vec<String>,
+}
+
+/// The address of the runtime, and the timeout.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct PortArgs {
+    /// Talk to the runtime at this port.
+    #[arg(long = "dapr-http-port", value_name = "PORT", env = "DAPR_HTTP_PORT")]
+    pub http_port: Option<u16>,
+    /// Talk to the runtime that has its sockets in this folder.
+    #[arg(long = "unix-domain-socket", value_name = "FOLDER")]
+    pub sockets: Option<PathBuf>,
+    /// Give up after this time.
+    #[arg(long = "timeout", value_name = "TIME", value_parser = seconds, default_value = "30s")]
+    pub timeout: Duration,
+}
+
+impl TargetArgs {
+    /// A client for the selected runtime.
+    ///
+    /// # Errors
+    /// When the named app is not running.
+    pub fn client(&self, context: &Context) -> Result<Client, Failure> {
+        self.port.client(self.app_id.as_deref(), context)
+    }
+
+    /// A client for the configuration store `name`, or without a name for the store of the feature flags. If no runtime
+    /// is running and none was selected, the client works directly on the data folder.
+    ///
+    /// # Errors
+    /// As [`TargetArgs::client`], and when the settings or resources that locate the store cannot be read.
+    pub fn store_client(&self, name: Option<&str>, context: &Context) -> Result<Client, Failure> {
+        let PortArgs { http_port, sockets, timeout } = &self.port;
+        let is_named = self.app_id.is_some() || http_port.is_some() || sockets.is_some();
+        if is_named || context.running_apps().next().is_some() {
+            return self.client(context);
+        }
+        let address = (context.store_in_folder)(context, name)?;
+        Ok(Client::new(address, None, *timeout, Arc::clone(&context.world) as _))
+    }
+}
+
+impl PortArgs {
+    /// A client for the runtime of `app_id`, else for the one at the given port, else for the first running one.
+    pub fn client(&self, app_id: Option<&str>, context: &Context) -> Result<Client, Failure> {
+        let address = match (&self.sockets, app_id, self.http_port) {
+            (Some(folder), _, _) => Address::Socket(socket(folder, app_id)?),
+            (None, Some(id), _) => find(context, id)?.address(),
+            (None, None, Some(port)) => Address::Port(port),
+            (None, None, None) => {
+                context.running_apps().next().map_or(Address::Port(3500), |app| app.address())
+            }
+        };
+        Ok(client_at(address, self.timeout, context))
+    }
+}
+
+/// A client for the runtime at `address`, with the tokens of the environment.
+pub fn client_at(address: Address, timeout: Duration, context: &Context) -> Client {
+    let token = context.environment.get("DAPR_API_TOKEN").map(ToOwned::to_owned);
+    let admin_token = ADMIN_TOKEN_VARIABLES.iter().find_map(|name| context.environment.get(name));
+    Client::new(address, token, timeout, Arc::clone(&context.world) as _)
+        .with_admin_token(admin_token.map(|token| token.trim().to_owned()))
+}
+
+/// The socket in `folder` of the runtime of `app_id`, or without an id the only HTTP socket there.
+pub fn socket(folder: &Path, app_id: Option<&str>) -> Result<PathBuf, Failure> {
+    if let Some(id) = app_id {
+        return Ok(folder.join(socket_name(id, "http")));
+    }
+    let refused = |what: String| {
+        let failure = Failure::new("OUTR-0022", Exit::NotFound, what);
+        failure.at(format!("--unix-domain-socket {}", folder.display())).help("name the app")
+    };
+    let found = std::fs::read_dir(folder);
+    let found = found.map_err(|error| refused("the folder cannot be read".into()).why(error))?;
+    let paths = found.filter_map(|entry| Some(entry.ok()?.path()));
+    let is_socket = |path: &PathBuf| path.to_string_lossy().ends_with("-http.socket");
+    let mut sockets = paths.filter(is_socket);
+    match (sockets.next(), sockets.next()) {
+        (Some(only), None) => Ok(only),
+        (None, _) => Err(refused("no runtime has a socket in that folder".into())),
+        _ => Err(refused("several runtimes have sockets in that folder".into())),
+    }
+}
+
+/// Parses a duration: `5s`, `1m30s`, or a number of seconds.
+pub fn seconds(text: &str) -> Result<Duration, String> {
+    if let Ok(count) = text.trim().parse::<f64>() {
+        return Duration::try_from_secs_f64(count).map_err(|error| error.to_string());
+    }
+    spellings::duration(text).map_err(|error| error.to_string())
+}
+
+/// The running app called `id`.
+pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
+    let apps: Vec<RunningApp> = context.running_apps().collect();
+    apps.iter().find(|app| app.app_id == id).cloned().ok_or_else(|| {
+        let known: Vec<&str> = apps.iter().map(|app| app.app_id.as_str()).collect();
+        let what = format!("no app called {id:?} is running here");
+        Failure::new("OUTR-0022", Exit::NotFound, what).help(if known.is_empty() {
+            "start one with `outrigger run`; `outrigger list` shows what runs".to_owned()
+        } else {
+            format!("running: {}", known.join(", "))
+        })
+    })
+}
+
+/// Data given on the command line, byte for byte: the text itself, `@file`, or `-` or `@-` for stdin.
+pub fn bytes(given: &str) -> Result<Bytes, Failure> {
+    let read = match given.strip_prefix('@') {
+        Some("-") => {
+            let mut all = Vec::new();
+            std::io::stdin().read_to_end(&mut all).map(|_| all)
+        }
+        Some(path) => std::fs::read(path),
+        None if given == "-" => return bytes("@-"),
+        None => return Ok(Bytes::copy_from_slice(given.as_bytes())),
+    };
+    read.map(Bytes::from).map_err(|error| read_failure(given, &error))
+}
+
+/// Like `bytes`, but decoded to UTF-8 text, since Windows editors and shells write other encodings.
+///
+/// # Errors
+/// Also when the encoding cannot be detected, since the stored text would be garbled.
+pub fn data(given: &str) -> Result<Bytes, Failure> {
+    let given_bytes = bytes(given)?;
+    let text = spellings::text(&given_bytes).map_err(|error| read_failure(given, &error))?;
+    Ok(Bytes::copy_from_slice(text.as_bytes()))
+}
+
+fn read_failure(given: &str, why: &dyn std::error::Error) -> Failure {
+    Failure::new("OUTR-0001", Exit::Usage, "the data cannot be read").at(given).why(why)
+}
+
+/// The default content type of `data`: JSON or plain text.
+pub fn content_type(data: &[u8]) -> &'static str {
+    let json = serde_json::from_slice::<serde::de::IgnoredAny>(data).is_ok();
+    if json { "application/json" } else { "text/plain" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{bytes, data, seconds};
+    use std::time::Duration;
+
+    #[test]
+    fn a_file_is_read_as_text_or_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("value.json");
+        let given = format!("@{}", path.display());
+        let clean = "{\"city\": \"Z\u{fc}rich\"}";
+        let wide = format!("\u{feff}{clean}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for saved in [clean.into(), format!("\u{feff}{clean}").into_bytes(), wide] {
+            std::fs::write(&path, &saved).unwrap();
+            assert_eq!(data(&given).unwrap(), clean);
+            assert_eq!(bytes(&given).unwrap(), saved);
+        }
+        std::fs::write(&path, b"Z\xfcrich").unwrap();
+        assert!(data(&given).unwrap_err().to_string().contains("not UTF-8"));
+    }
+
+    #[test]
+    fn times_with_and_without_a_unit() {
+        for (text, millis) in [("5", 5_000), ("0.5", 500), ("5s", 5_000), ("1m", 60_000)] {
+            assert_eq!(seconds(text), Ok(Duration::from_millis(millis)), "{text}");
+        }
+        for wrong in ["", "soon", "-1", "nan", "1e99"] {
+            assert!(seconds(wrong).is_err(), "{wrong}");
+        }
+    }
+}

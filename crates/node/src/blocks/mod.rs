@@ -1,0 +1,23 @@
+//! The list of blocks that a runtime serves.
+
+#[cfg(test)]
+mod tests;
+
+use outrigger_server::Blocks;
+use std::sync::LazyLock;
+
+/// Every block, each after those that it uses.
+pub static BLOCKS: LazyLock<Blocks> = LazyLock::new(|| {
+    Blocks::new(&[
+        &outrigger_schemas::SchemasBlock,
+        &outrigger_events::EventsBlock,
+        &outrigger_locks::LocksBlock,
+        &outrigger_state::StateBlock,
+        &outrigger_workflow::WorkflowBlock,
+        &outrigger_jobs::JobsBlock,
+        &outrigger_configuration::ConfigurationBlock,
+        &outrigger_secrets::SecretsBlock,
+        &outrigger_bindings::BindingsBlock,
+        &outrigger_cryptography::CryptographyBlock,
+    ])
+});

@@ -1,0 +1,282 @@
+//! Chooses a component's backend from its type, its address and the mode, before anything is opened.
+//!
+//! | type | `real` | `auto` | `embedded` |
+//! |---|---|---|---|
+//! | ours, in-memory, SQLite, local secret stores | served | served | served |
+//! | outside store or broker, something listens there | outside | outside | embedded store |
+//! | the same, silent loopback address | outside | embedded store, with a notice | embedded store, with a notice |
+//! | the same, elsewhere | outside | outside | embedded store, with a notice |
+//! | a type or block this build does not have | left out | left out | left out |
+//! | any type that a pluggable component offers | outside | outside | as without it |
+//!
+//! *Outside* is the external system that the component names; if this build has no connector for it, the start fails. A
+//! component that asks for the [embedded store](EMBEDDED) always gets it. A component that was served externally once
+//! stays external: a Redis that is briefly down must not be replaced by an empty store.
+//!
+//! `ignoreErrors: true` turns "fails" into "left out", and `false` the other way round. What is left out is reported at the
+//! start, and to every caller.
+
+use crate::{resources::is_in_dapr_home, settings::node::ComponentsMode};
+use outrigger_command::failure::{Exit, Failure};
+use outrigger_connectors::pluggable::Offer;
+use outrigger_resources::{
+    Component, ValueSource, spellings,
+    type_catalog::{self, Block, HostPort, Provision},
+};
+
+/// The setting by which a component of another system's type asks for the embedded store.
+pub(super) const EMBEDDED: &str = "embedded";
+
+/// Types of bindings and key stores that need no external system.
+const LOCAL_TYPES: [&str; 4] =
+    ["bindings.cron", "bindings.localstorage", "crypto.dapr.jwks", "crypto.dapr.localstorage"];
+
+/// The backend that serves a component.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Backend {
+    /// The system that the component names, through a connector.
+    External,
+    /// The durable engine.
+    Engine,
+    /// The memory engine.
+    Memory,
+    /// A local source: a file of secrets, the environment.
+    Local,
+}
+
+/// The backend of a component, and a notice for the user if the type alone does not determine it.
+type Decision = (Backend, Option<String>);
+
+/// Why a component is not served.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Unserved {
+    why: String,
+    /// How to change the resource file so that the component is served.
+    instead: Option<String>,
+}
+
+impl Unserved {
+    /// Whether the start must fail. By default it does only for stores, which may hold data elsewhere.
+    pub(super) fn is_fatal(&self, component: &Component) -> bool {
+        component.ignore_errors.map_or(self.instead.is_some(), |ignored| !ignored)
+    }
+
+    /// The reason and the remedy, worded as the end of a sentence.
+    pub(super) fn explanation(&self) -> String {
+        match &self.instead {
+            Some(instead) => format!("{}; {instead}", self.why),
+            None => self.why.clone(),
+        }
+    }
+
+    /// The startup failure for a component that is required.
+    pub(super) fn into_failure(self, component: &Component) -> Failure {
+        let Component { head, type_name, origin, .. } = component;
+        let what =
+            format!("component {} has the type {type_name}, which is not available", head.name);
+        let failure = Failure::new("OUTR-0012", Exit::Usage, what).at(origin).why(self.why);
+        let failure = match self.instead {
+            Some(instead) => failure.help(instead),
+            None => failure,
+        };
+        failure.help("or go without it: spec.ignoreErrors: true")
+    }
+}
+
+/// Facts about the environment that the choice may depend on.
+pub(super) struct Lookups<'a> {
+    /// Whether an address accepts connections. Called only when it matters.
+    pub(super) listens: &'a dyn Fn(&HostPort) -> bool,
+    /// Whether this component was served externally before.
+    pub(super) was_external: bool,
+    /// The pluggable component that offers its type, or why one with the right name does not.
+    pub(super) plugged: Option<Result<&'a Offer, &'a String>>,
+}
+
+/// Chooses the backend of `component`, by the table in the module documentation.
+pub(super) fn decide(
+    component: &Component,
+    mode: ComponentsMode,
+    lookups: &Lookups<'_>,
+) -> Result<Decision, Unserved> {
+    if let Some(Ok(offer)) = lookups.plugged
+        && mode != ComponentsMode::Embedded
+        && !asks_for_embedded(component)
+    {
+        let (name, kind, socket) = (&component.head.name, &component.type_name, &offer.socket);
+        let socket = socket.display();
+        let message = format!("{name} ({kind}) is served by the pluggable component at {socket}");
+        return Ok((Backend::External, Some(message)));
+    }
+    let has_connector = outrigger_connectors::serves(&component.type_name);
+    let known = type_catalog::find(&component.type_name).map(|known| known.provision);
+    let block = Block::of(&component.type_name);
+    let is_store =
+        matches!(block, Some(Block::State | Block::Pubsub | Block::Lock | Block::Configuration));
+    let secrets = block == Some(Block::SecretStores);
+    match known {
+        Some(Provision::Engine | Provision::SingleFile) if is_store || secrets => {
+            Ok((Backend::Engine, None))
+        }
+        Some(Provision::Memory) if is_store || secrets => Ok((Backend::Memory, None)),
+        Some(Provision::Local) if secrets || is_local_type(&component.type_name) => {
+            Ok((Backend::Local, None))
+        }
+        _ if has_connector && !is_store => Ok((Backend::External, None)),
+        _ if is_store && (known.is_some() || mode == ComponentsMode::Embedded) => {
+            decide_external(component, mode, lookups, has_connector)
+        }
+        _ => {
+            let why = lookups.plugged.and_then(Result::err).cloned();
+            let why = why.unwrap_or_else(|| match known {
+                Some(_) => "this build does not serve that type".to_owned(),
+                None => "this build does not serve that type, and no pluggable component offers it"
+                    .to_owned(),
+            });
+            Err(Unserved { why, instead: None })
+        }
+    }
+}
+
+fn is_local_type(type_name: &str) -> bool {
+    LOCAL_TYPES.iter().any(|known| known.eq_ignore_ascii_case(type_name))
+}
+
+fn decide_external(
+    component: &Component,
+    mode: ComponentsMode,
+    lookups: &Lookups<'_>,
+    has_connector: bool,
+) -> Result<Decision, Unserved> {
+    let Component { head, type_name, .. } = component;
+    let embedded = |why: &str| {
+        let message =
+            format!("{} ({type_name}) is served from the embedded store: {why}", head.name);
+        Ok((Backend::Engine, Some(message)))
+    };
+    let addresses = type_catalog::addresses(component);
+    let (why, place) = match mode {
+        ComponentsMode::Embedded => return embedded("--components=embedded"),
+        _ if asks_for_embedded(component) => {
+            return embedded(&format!("its entry {EMBEDDED} says so"));
+        }
+        ComponentsMode::Real => (String::new(), addresses.first()),
+        ComponentsMode::Auto => {
+            let remote = addresses.iter().find(|address| !address.is_loopback());
+            let taken = || addresses.iter().find(|address| (lookups.listens)(address));
+            match (addresses.first(), remote) {
+                (None, _) => ("its address is not written in the file, and ".to_owned(), None),
+                (_, Some(remote)) => (format!("it points at {remote}, and "), Some(remote)),
+                (Some(first), None) => match taken() {
+                    Some(taken) => (format!("something listens at {taken}, and "), Some(taken)),
+                    None if has_connector && lookups.was_external => (String::new(), Some(first)),
+                    None => return embedded(&format!("nothing listens at {first}")),
+                },
+            }
+        }
+    };
+    if has_connector {
+        let place = place.map_or_else(|| "the system it names".to_owned(), ToString::to_string);
+        let message = format!("{} ({type_name}) is served by {place}", head.name);
+        return Ok((Backend::External, Some(message)));
+    }
+    if is_in_dapr_home(&component.origin) && mode == ComponentsMode::Auto {
+        return embedded(
+            "it comes from the home folder, and there is no connector for that system yet",
+        );
+    }
+    let why = format!("{why}this build has no connector for that system yet");
+    let instead = format!(
+        "to keep its data in the embedded store, write `type: {}.outrigger`, or start with --components=embedded",
+        component.block()
+    );
+    Err(Unserved { why, instead: Some(instead) })
+}
+
+fn asks_for_embedded(component: &Component) -> bool {
+    let value = component.entry(EMBEDDED).map(|entry| &entry.value);
+    matches!(value, Some(ValueSource::Literal(text)) if spellings::switch(text) == Ok(true))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Backend, Lookups, decide};
+    use crate::settings::node::ComponentsMode::{self, Auto, Embedded, Real};
+    use outrigger_resources::{Body, Component};
+    use std::path::Path;
+
+    const LISTENS: Lookups<'static> =
+        Lookups { listens: &|_| true, was_external: false, plugged: None };
+
+    fn component(kind: &str, setting: &str, value: &str) -> Component {
+        let text = format!(
+            "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata:\n  name: c\nspec:\n  type: {kind}\n  version: v1\n  \
+             metadata:\n  - name: {setting}\n    value: {value}\n"
+        );
+        let (found, issues) = outrigger_resources::parse(Path::new("c.yaml"), text.as_bytes());
+        assert!(issues.is_empty(), "{issues:?}");
+        match found.into_iter().next().map(|resource| resource.body) {
+            Some(Body::Component(component)) => *component,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn serving(
+        kind: &str,
+        host: &str,
+        mode: ComponentsMode,
+        listens: bool,
+    ) -> Option<(Backend, bool)> {
+        let setting = match kind {
+            "pubsub.kafka" => "brokers",
+            "state.cassandra" => "hosts",
+            _ => "redisHost",
+        };
+        let lookups = Lookups { listens: &|_| listens, was_external: false, plugged: None };
+        let decided = decide(&component(kind, setting, host), mode, &lookups);
+        decided.map(|(backend, message)| (backend, message.is_some())).ok()
+    }
+
+    #[test]
+    fn backends_follow_the_documented_table() {
+        let here = "localhost:6379";
+        let remote = "redis.example.com:6379";
+        assert_eq!(serving("state.in-memory", here, Real, false), Some((Backend::Memory, false)));
+        assert_eq!(serving("state.sqlite", here, Real, false), Some((Backend::Engine, false)));
+        assert_eq!(
+            serving("secretstores.local.env", here, Real, false),
+            Some((Backend::Local, false))
+        );
+        assert_eq!(serving("state.redis", here, Real, false), Some((Backend::External, true)));
+        assert_eq!(serving("state.redis", here, Auto, false), Some((Backend::Engine, true)));
+        assert_eq!(serving("state.redis", here, Auto, true), Some((Backend::External, true)));
+        assert_eq!(serving("state.cassandra", here, Real, false), None);
+        assert_eq!(serving("state.cassandra", here, Auto, false), Some((Backend::Engine, true)));
+        assert_eq!(serving("state.cassandra", here, Auto, true), None);
+        assert_eq!(
+            serving("pubsub.kafka", "127.0.0.1:9092", Auto, false),
+            Some((Backend::Engine, true))
+        );
+        assert_eq!(serving("state.redis", remote, Auto, false), Some((Backend::External, true)));
+        assert_eq!(serving("state.cassandra", remote, Auto, false), None);
+        assert_eq!(serving("state.redis", remote, Embedded, true), Some((Backend::Engine, true)));
+        assert_eq!(serving("bindings.cron", here, Real, false), Some((Backend::Local, false)));
+        assert_eq!(serving("bindings.wasm", here, Auto, false), None);
+        assert_eq!(serving("state.mine", here, Auto, false), None);
+    }
+
+    #[test]
+    fn an_unserved_component_names_the_remedy() {
+        let cassandra = component("state.cassandra", "hosts", "localhost:6379");
+        let unserved = decide(&cassandra, Auto, &LISTENS).unwrap_err();
+        assert!(unserved.explanation().contains("localhost:6379"), "{unserved:?}");
+        assert!(unserved.explanation().contains("write `type: state.outrigger`"), "{unserved:?}");
+        assert!(unserved.is_fatal(&cassandra));
+        assert_eq!(unserved.into_failure(&cassandra).code(), "OUTR-0012");
+        let mut wasm = component("bindings.wasm", "url", "file://a.wasm");
+        let unserved = decide(&wasm, Real, &LISTENS).unwrap_err();
+        assert!(!unserved.is_fatal(&wasm));
+        wasm.ignore_errors = Some(false);
+        assert!(unserved.is_fatal(&wasm));
+    }
+}

@@ -1,0 +1,85 @@
+//! Builds named HTTP endpoints (external services) from their resource documents.
+
+use super::Builder;
+use http::{HeaderName, HeaderValue};
+use outrigger_calls::{
+    Base, ClientTls, ConnectionLimits, HttpEndpoint, ServiceLocation, discovery::FixedList,
+};
+use outrigger_command::failure::{Exit, Failure};
+use outrigger_resources::EndpointRecords;
+use std::net::IpAddr;
+
+impl Builder<'_> {
+    pub(super) fn add_endpoint(
+        &mut self,
+        endpoint: &outrigger_resources::HttpEndpoint,
+    ) -> Result<(), Failure> {
+        let env = |name: &str| self.env(name);
+        let secrets = |store: &str, name: &str, key: &str| self.secret(store, name, key);
+        let name = &endpoint.head.name;
+        let wrong = |reason: &dyn std::fmt::Display| {
+            Failure::new("OUTR-0015", Exit::Usage, format!("HTTP endpoint {name} cannot be used"))
+                .at(&endpoint.origin)
+                .why(reason)
+        };
+        let mut headers = Vec::new();
+        let (values, mut issues) = outrigger_resources::resolve_headers(endpoint, &secrets, &env);
+        for (header, value) in values {
+            let header = HeaderName::try_from(&header).map_err(|error| wrong(&error))?;
+            headers.push((header, HeaderValue::try_from(&value).map_err(|error| wrong(&error))?));
+        }
+        let base = Base::parse(&endpoint.base_url).map_err(|error| wrong(&error))?;
+        let tls = match &endpoint.client_tls {
+            None => None,
+            Some(_) => {
+                let (texts, more) = outrigger_resources::resolve_tls(endpoint, &secrets, &env);
+                issues.extend(more);
+                let root = texts.root_ca.as_ref().map(String::as_bytes);
+                let identity = texts.identity.as_ref();
+                let certificate = identity.map(|(certificate, _)| certificate.as_bytes());
+                let key = identity.map(|(_, key)| key.as_bytes());
+                let tls = ClientTls::from_pem(root, certificate, key);
+                Some(tls.map_err(|error| wrong(&error))?)
+            }
+        };
+        let places = FixedList::parse(&endpoint.addresses.join("\n"));
+        let places = places.map_err(|error| wrong(&error))?;
+        let outbound = self.node.invoker.outbound();
+        let limits = endpoint.connections.map(|limits| ConnectionLimits {
+            max: limits.max,
+            per_second: limits.per_second,
+            age_max: limits.max_age,
+            idle_for: limits.idle_for,
+        });
+        let service = service(&endpoint.records, &base).map_err(|reason| wrong(&reason))?;
+        let location = match &service {
+            Some(name) => ServiceLocation::Records(name),
+            None if places.endpoints().is_empty() => ServiceLocation::Url,
+            None => ServiceLocation::Endpoints(places.endpoints()),
+        };
+        // An endpoint with its own limits or addresses gets its own connection pool.
+        let own = limits.is_some() || !matches!(location, ServiceLocation::Url);
+        let limits = limits.unwrap_or_default();
+        let external = || outbound.external(name, &base, tls.as_ref(), location, limits);
+        let own = own.then(external);
+        self.endpoints.push(HttpEndpoint { name: name.clone(), base, headers, tls, own });
+        self.built.endpoints.push(name.clone());
+        self.issues.extend(issues);
+        Ok(())
+    }
+}
+
+/// The DNS name whose SRV records locate `base`; `None` if SRV records are not used.
+fn service(records: &EndpointRecords, base: &Base) -> Result<Option<String>, &'static str> {
+    match records {
+        EndpointRecords::Address => Ok(None),
+        EndpointRecords::Srv(Some(name)) => Ok(Some(name.clone())),
+        EndpointRecords::Srv(None) if base.host().parse::<IpAddr>().is_ok() => {
+            Err("an IP address has no SRV records; give the DNS name that has them")
+        }
+        EndpointRecords::Srv(None) => {
+            let scheme = if base.https() { "https" } else { "http" };
+            Ok(Some(format!("_{scheme}._tcp.{}", base.host())))
+        }
+    }
+}

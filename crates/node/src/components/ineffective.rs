@@ -1,0 +1,179 @@
+//! Warnings about resources that have no effect because of what they name: policy targets, configurations and scopes.
+
+use crate::settings::app::AppSettings;
+use outrigger_resources::{
+    Body, PolicyTarget, Resource, default_policy_names, spellings::nearest, type_catalog::Block,
+};
+use std::path::PathBuf;
+
+/// All warnings for `app`. `bodies` are the resources that apply to it, `all` the resources of every app.
+pub fn warnings(bodies: &[&Body], all: &[Resource], app: &AppSettings) -> Vec<String> {
+    let mut lines = policies(bodies, all);
+    lines.extend(configurations(all, &app.configuration));
+    lines.extend(scopes(all, &app.id));
+    lines
+}
+
+/// A warning for each policy target in `bodies` that has no effect. `all` are the resources of every app.
+fn policies(bodies: &[&Body], all: &[Resource]) -> Vec<String> {
+    let components = || {
+        all.iter().filter_map(|resource| match &resource.body {
+            Body::Component(found) => Some(&**found),
+            _ => None,
+        })
+    };
+    let mut lines = Vec::new();
+    for body in bodies {
+        let Body::Resiliency(resource) = body else { continue };
+        let (policies, targets) = (&resource.policies, &resource.targets);
+        let resource = &resource.head.name;
+        for name in targets.components.keys() {
+            let block = components().find(|one| one.head.name == *name);
+            let why = match block.map(|found| Block::of(&found.type_name)) {
+                Some(Some(Block::State | Block::Pubsub | Block::Bindings | Block::Crypto)) => {
+                    continue;
+                }
+                Some(_) => {
+                    "policies apply only to state stores, brokers, bindings and cryptography"
+                        .to_owned()
+                }
+                None => {
+                    let near = nearest(name, components().map(|one| &*one.head.name));
+                    let near = near.map(|near| format!(". Did you mean {near}?"));
+                    format!("there is no such component{}", near.unwrap_or_default())
+                }
+            };
+            lines.push(format!(
+                "the policies that {resource} names for the component {name} have no effect: {why}"
+            ));
+        }
+        for (id, target) in &targets.apps {
+            let named = &target.policies.names;
+            let unused = policies.keys().filter(|(kind, name)| {
+                let defaults = default_policy_names(PolicyTarget::App, *kind);
+                !named.is_empty() && !named.contains_key(kind) && defaults.contains(name)
+            });
+            lines.extend(unused.map(|(_, name)| {
+                format!("{name} does not apply to the app {id}, for which {resource} names other policies")
+            }));
+        }
+        for name in targets.actors.keys() {
+            lines.push(format!(
+                "the policies that {resource} names for actors of the type {name} have no effect: this build has no actors"
+            ));
+        }
+    }
+    lines
+}
+
+/// A warning for each configuration that is among the resource files but not in use. Dapr ignores those too.
+fn configurations(all: &[Resource], used: &[PathBuf]) -> Vec<String> {
+    let stray = all.iter().filter(|resource| {
+        let is_used = || used.iter().any(|path| same(path, &resource.origin.file));
+        matches!(resource.body, Body::Configuration(_)) && !is_used()
+    });
+    stray
+        .map(|resource| {
+            let (name, file) = (&resource.head().name, resource.origin.file.display());
+            format!(
+                "the configuration {name} in {file} is not in force: start with --config {file}"
+            )
+        })
+        .collect()
+}
+
+fn same(one: &std::path::Path, other: &std::path::Path) -> bool {
+    one == other || one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|o| o == one))
+}
+
+/// A warning for each resource whose scopes exclude `app` through a likely typo.
+fn scopes(all: &[Resource], app: &str) -> Vec<String> {
+    let mut lines = Vec::new();
+    for head in all.iter().map(Resource::head) {
+        if head.scopes.is_empty() || head.scopes.iter().any(|scope| scope == app) {
+            continue;
+        }
+        let scopes = head.scopes.iter().map(String::as_str);
+        match nearest(app, scopes).filter(|scope| !are_siblings(scope, app)) {
+            Some(scope) => lines.push(format!(
+                "{} is for the app {scope} and not for {app}: correct its scopes if that is a slip",
+                head.name
+            )),
+            None => tracing::info!("{} is for other apps: {}", head.name, head.scopes.join(", ")),
+        }
+    }
+    lines
+}
+
+/// Whether two names are alike on purpose: `cart1` and `cart2`, `service-a` and `service-b`.
+fn are_siblings(one: &str, other: &str) -> bool {
+    let stem = |name: &str| name.trim_end_matches(|c: char| c.is_ascii_digit()).to_owned();
+    let but_last =
+        |name: &str| name.char_indices().next_back().map(|(at, _)| name[..at].to_owned());
+    stem(one) == stem(other) || but_last(one) == but_last(other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{configurations, policies, scopes};
+    use outrigger_resources::Body;
+    use std::path::Path;
+
+    const FILE: &str = "\
+apiVersion: dapr.io/v1alpha1
+kind: Component
+metadata: {name: locks}
+spec: {type: lock.outrigger, version: v1}
+---
+apiVersion: dapr.io/v1alpha1
+kind: Component
+metadata: {name: store}
+spec: {type: state.outrigger, version: v1}
+---
+apiVersion: dapr.io/v1alpha1
+kind: Resiliency
+metadata: {name: shop}
+spec:
+  policies:
+    timeouts: {short: 2s, DefaultTimeoutPolicy: 9s}
+    retries: {DefaultAppRetryPolicy: {duration: 1s}, other: {duration: 1s}}
+  targets:
+    apps:
+      pay: {timeout: short}
+    actors:
+      Cart: {timeout: short}
+    components:
+      stor: {outbound: {timeout: short}}
+      locks: {outbound: {timeout: short}}
+      store: {outbound: {timeout: short}}
+";
+
+    #[test]
+    fn a_policy_without_effect_is_reported() {
+        let (found, issues) = outrigger_resources::parse(Path::new("r.yaml"), FILE.as_bytes());
+        assert!(issues.is_empty(), "{issues:?}");
+        let bodies: Vec<&Body> = found.iter().map(|document| &document.body).collect();
+        let mut lines = policies(&bodies, &found);
+        assert_eq!(lines.len(), 4, "{lines:?}");
+        let unused =
+            lines.iter().position(|line| line.starts_with("DefaultAppRetryPolicy does not"));
+        lines.remove(unused.expect("a default that does not apply"));
+        assert!(lines[0].contains("component locks") && lines[2].contains("type Cart"));
+        assert!(lines[1].ends_with("there is no such component. Did you mean store?"), "{lines:?}");
+    }
+
+    #[test]
+    fn misspelt_scopes_and_unused_configurations_are_reported() {
+        let file = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: store}\n\
+                    spec: {type: state.outrigger}\nscopes: [helo, cart1]\n---\n\
+                    apiVersion: dapr.io/v1alpha1\nkind: Configuration\nmetadata: {name: guard}\n";
+        let (found, _) = outrigger_resources::parse(Path::new("r.yaml"), file.as_bytes());
+        assert_eq!(scopes(&found, "hello").len(), 1);
+        for app in ["helo", "cart1", "cart2", "other"] {
+            assert_eq!(scopes(&found, app), Vec::<String>::new(), "{app}");
+        }
+        let lines = configurations(&found, &[]);
+        assert!(lines.len() == 1 && lines[0].contains("--config r.yaml"), "{lines:?}");
+        assert!(configurations(&found, &["r.yaml".into()]).is_empty());
+    }
+}

@@ -1,0 +1,604 @@
+//! Opens a node's storage engines, and the brokers on them.
+//!
+//! The durable engine belongs to the data folder, not to this process: the process that holds the folder runs the
+//! engine, the others reach it through that process, and one of them takes over when it exits ([`Shared`]). If the
+//! folder cannot be opened, a runtime whose components store nothing runs without it.
+
+use super::{
+    cluster::{self, ClusterFile, NotStarted},
+    components::{backend::Backend, served_externally::ServedExternally},
+    identity::seal_file,
+    peers::PeerProcesses,
+};
+use crate::{
+    logging::STANDBY,
+    settings::{
+        cluster::ClusterSettings,
+        node::{DataLocation, IdentitySource, NodeSettings, StoreHost},
+    },
+    topic_tail,
+};
+use futures_util::future::join_all;
+use outrigger_command::{
+    failure::{Exit, Failure},
+    procfs,
+};
+use outrigger_connectors::postgres;
+use outrigger_coordination::SharedLimits;
+use outrigger_engine_local::{Local, OpenError, Options, replica};
+use outrigger_engine_postgres::{self as postgres_engine, Postgres};
+use outrigger_engine_raft::Cluster;
+use outrigger_engine_remote::{Changes, Opened as Engine, Refused, ShareError, Shared};
+use outrigger_events::{Broker, BrokerSettings};
+use outrigger_kernel::World;
+use outrigger_keyspace::{KeySpace, Space, memory::Memory};
+use outrigger_server::metrics::{ClusterReport, EngineReport, FolderReport};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex, OnceLock, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use tokio::runtime::Handle;
+
+/// The engines of a node.
+pub(crate) struct Engines {
+    location: DataLocation,
+    cluster: ClusterSettings,
+    /// Whether this process uses the certificate authority in the store.
+    needs_seal: bool,
+    /// The folder with the sockets of the processes that share the data; `None` if the data is in memory.
+    folder: Option<PathBuf>,
+    world: Arc<dyn World>,
+    opened: Mutex<Opened>,
+    /// The result of opening the folder.
+    durable: OnceLock<Result<Durable, ShareError>>,
+    /// The other processes that share the folder; `None` without a folder.
+    peers: Option<Arc<PeerProcesses>>,
+    limits: OnceLock<Arc<SharedLimits>>,
+    served_externally: ServedExternally,
+}
+
+/// The engine of the data folder.
+struct Durable {
+    shared: Arc<Shared>,
+    space: Space,
+    /// The engine itself, once this process holds the folder.
+    local: EngineSlot,
+}
+
+type EngineSlot = Arc<Mutex<(Weak<Local>, Weak<Cluster>)>>;
+
+/// Total size limit of all in-memory components; beyond it, writes fail as on a full disk.
+const MEMORY_BYTES_MAX: usize = 1024 * 1024 * 1024;
+
+/// Delay after a failed attempt to claim the database.
+const CLAIM_PAUSE: Duration = Duration::from_millis(500);
+
+/// How long the tasks of a closed node get to release its folder and its port.
+const RELEASE_PAUSE: Duration = Duration::from_secs(1);
+
+const OTHER_HOST: &str = "the runtime that has the data needs --enable-mtls and --peer-listen-address to serve other hosts; `outrigger ca token --store` there makes a token; a cluster needs --cluster-secret instead, with its secret or a token of `outrigger cluster token --host NAME`";
+const DATABASE: &str = "check the URL and the server";
+const ELSEWHERE: &str = "use another folder with --data-dir, or keep nothing with --ephemeral";
+
+/// Whether this process holds or shares the data folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FolderRole {
+    /// This process holds the folder and serves the others.
+    Holds,
+    /// Another process holds the folder; has its process id, if known.
+    Shares(Option<u32>),
+}
+
+#[derive(Default)]
+struct Opened {
+    memory: Option<Space>,
+    brokers: BTreeMap<(Backend, String), Arc<Broker>>,
+}
+
+impl Engines {
+    pub(crate) fn new(settings: &NodeSettings, world: Arc<dyn World>) -> Self {
+        let (location, cluster) = (settings.data.clone(), settings.cluster.clone());
+        let served_externally = ServedExternally::of(&location);
+        let folder = match &location {
+            DataLocation::Folder(folder) => Some(folder.clone()),
+            // One folder per process; it contains only sockets.
+            DataLocation::Host(host) => Some(host.folder.join(std::process::id().to_string())),
+            DataLocation::Database(database) => Some(database.folder.clone()),
+            DataLocation::Memory => None,
+        };
+        let peers = folder.as_deref();
+        let peers = peers.map(|folder| {
+            PeerProcesses::new(folder, settings.heartbeat_settings, Arc::clone(&world))
+        });
+        let (durable, limits) = (OnceLock::new(), OnceLock::new());
+        let identity = &settings.identity;
+        let needs_seal = match identity.source {
+            IdentitySource::Unset => identity.enabled == Some(true),
+            IdentitySource::Local => identity.enabled != Some(false),
+            IdentitySource::Joined { .. } | IdentitySource::Files(_) => false,
+        };
+        Self {
+            location,
+            cluster,
+            needs_seal,
+            folder,
+            world,
+            opened: Mutex::default(),
+            durable,
+            peers,
+            limits,
+            served_externally,
+        }
+    }
+
+    /// The record of components that external systems serve.
+    pub(super) fn served_externally(&self) -> &ServedExternally {
+        &self.served_externally
+    }
+
+    /// The other processes of the folder.
+    pub(super) fn peers(&self) -> Option<&Arc<PeerProcesses>> {
+        self.peers.as_ref()
+    }
+
+    /// Opens the data folder, or joins the process that holds it. A failure is reported where the folder is needed.
+    pub(super) async fn prepare(&self) {
+        let (Some(folder), Some(peers)) = (&self.folder, &self.peers) else { return };
+        // The sockets must be open before anything in the store names this process.
+        peers.open_sockets();
+        let local = EngineSlot::default();
+        let shared = match &self.location {
+            DataLocation::Host(host) => join_host(host, peers).await,
+            DataLocation::Database(database) => self.open_database(&database.url, folder).await,
+            DataLocation::Folder(_) | DataLocation::Memory => {
+                let (path, world) = (folder.clone(), Arc::clone(&self.world));
+                let (cluster, slot) = (self.cluster.clone(), Arc::clone(&local));
+                let open = move || open_folder(&path, &cluster, &world, &slot);
+                Shared::open(folder, Arc::clone(&self.world), open).await
+            }
+        };
+        peers.reach_cluster(&self.cluster);
+        if shared.is_ok() && self.cluster.asks_for_node() && !ClusterFile::exists(folder) {
+            tracing::warn!(
+                "another process holds the data folder on its own; it becomes a node of a cluster when this process takes it over"
+            );
+        }
+        let durable = shared.map(|shared| {
+            let space =
+                Space::new(Arc::clone(&shared) as Arc<dyn KeySpace>, Arc::clone(&self.world));
+            Durable { shared, space, local }
+        });
+        // A node is opened once; a second attempt would keep the first result.
+        drop(self.durable.set(durable));
+    }
+
+    /// Claims the database, or joins the process on this machine that has claimed it, or else stands by.
+    async fn open_database(&self, url: &str, folder: &Path) -> Result<Arc<Shared>, ShareError> {
+        let failed = |error: String| ShareError::Failed(error.into());
+        let server = postgres::Server::read(url).map_err(failed)?;
+        let (world, has_started) = (Arc::clone(&self.world), Arc::new(AtomicBool::new(false)));
+        let started = Arc::clone(&has_started);
+        let (needs_seal, own, wrong_seal) = (self.needs_seal, folder.to_owned(), Mutex::new(None));
+        let open = move || {
+            let (server, world) = (server.clone(), Arc::clone(&world));
+            let has_started = has_started.load(Ordering::Relaxed);
+            let seal = (needs_seal && has_started).then(|| seal_file::text(&own));
+            let mut wrong_seal = wrong_seal.lock().unwrap_or_else(PoisonError::into_inner);
+            if seal.is_none() || *wrong_seal != seal {
+                let tried = seal.clone();
+                let opened = block_on(async move {
+                    let engine = open_postgres(&server, has_started, &world).await?;
+                    Ok(unless_sealed(engine, tried, world).await)
+                });
+                if let Some(engine) = opened?? {
+                    return Ok(engine);
+                }
+                *wrong_seal = seal;
+                tracing::error!(
+                    "this standby does not take over until {} is a copy of the holder's",
+                    own.join(seal_file::NAME).display()
+                );
+            }
+            Err(Refused::InUse(
+                format!("{STANDBY} without the holder's {}", seal_file::NAME).into(),
+            ))
+        };
+        let shared = Shared::open_or_stand_by(folder, Arc::clone(&self.world), open).await;
+        started.store(true, Ordering::Relaxed);
+        shared
+    }
+
+    /// While another host holds the database, waits until this one does.
+    pub(super) async fn stand_by(&self) {
+        let (DataLocation::Database(_), Some(shared)) = (&self.location, self.shared()) else {
+            return;
+        };
+        let mut changes = shared.changes();
+        if shared.missing().is_none() {
+            return;
+        }
+        tracing::warn!(
+            "another runtime holds the database; this one waits as a standby, and starts its apps when it takes over"
+        );
+        while shared.missing().is_some() {
+            changes.next().await;
+        }
+        tracing::info!("the wait as a standby is over");
+    }
+
+    /// The folder whose sockets give access to the data; `None` if the data is in memory or on another host.
+    pub(super) fn shared_folder(&self) -> Option<&Path> {
+        self.folder.as_deref().filter(|_| !matches!(self.location, DataLocation::Host(_)))
+    }
+
+    /// The durable key space, where there is a folder.
+    pub(super) fn durable(&self) -> Result<Option<Space>, Failure> {
+        let Some(folder) = &self.folder else { return Ok(None) };
+        match self.durable.get() {
+            Some(Ok(durable)) => Ok(Some(durable.space.clone())),
+            Some(Err(error)) => Err(match &self.location {
+                DataLocation::Host(host) => not_joined(&host.to_string(), error).help(OTHER_HOST),
+                DataLocation::Database(_) => not_joined("in PostgreSQL", error).help(DATABASE),
+                DataLocation::Folder(_) | DataLocation::Memory => not_shared(folder, error),
+            }),
+            None => Err(Failure::internal("the data folder was not opened")),
+        }
+    }
+
+    /// Rate limits that are shared by all processes of the folder. Without a folder, they are local to this process.
+    pub(super) fn limits(&self) -> Arc<SharedLimits> {
+        let limits = self.limits.get_or_init(|| match self.durable() {
+            Ok(Some(space)) => SharedLimits::over(space),
+            // Calls must keep working when the folder is unavailable.
+            Ok(None) | Err(_) => SharedLimits::alone(Arc::clone(&self.world)),
+        });
+        Arc::clone(limits)
+    }
+
+    /// The status of the data folder; `None` where there is none.
+    pub(super) fn report(&self) -> Option<FolderReport> {
+        let Some(Ok(durable)) = self.durable.get() else { return None };
+        let shared = &durable.shared;
+        let status = shared.status();
+        let (local, cluster) = durable.local.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        Some(FolderReport {
+            cluster: cluster.upgrade().as_deref().map(cluster_report),
+            holds: shared.holds(),
+            failed: status.failed.is_some(),
+            disk_bytes: status.disk_bytes,
+            engine: local.upgrade().map(|local| {
+                let stats = local.stats();
+                EngineReport {
+                    commits: stats.commits,
+                    flushes: stats.flushes,
+                    log_bytes_written: stats.log_bytes_written,
+                    log_bytes_prepared: stats.log_bytes_prepared,
+                    index_bytes_written: stats.index_bytes_written,
+                    checkpoints: stats.checkpoints,
+                    log_bytes: stats.log_bytes,
+                    index_bytes: stats.index_bytes,
+                    recent_bytes: stats.layer_bytes + stats.sealed_bytes,
+                    queued_bytes: stats.queued_bytes,
+                    checkpoint_age: stats.checkpoint_age,
+                }
+            }),
+        })
+    }
+
+    /// The name of the durability level of acknowledged writes to `space`.
+    pub(super) fn durability(&self, space: &Space) -> &'static str {
+        let durable = self.durable.get().and_then(|durable| durable.as_ref().ok());
+        match durable {
+            Some(durable) if Arc::ptr_eq(durable.space.engine(), space.engine()) => {
+                space.durability().name()
+            }
+            _ => "memory",
+        }
+    }
+
+    /// Whether this process holds or shares the data folder; `None` where it has none.
+    pub(crate) fn folder_role(&self) -> Option<FolderRole> {
+        let Some(Ok(Durable { shared, .. })) = self.durable.get() else { return None };
+        Some(if shared.holds() { FolderRole::Holds } else { FolderRole::Shares(shared.holder()) })
+    }
+
+    /// The broker that other processes know by `name`, if it is open here.
+    pub(super) fn shared_broker(&self, name: &str) -> Option<Arc<Broker>> {
+        let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        opened.brokers.get(&(Backend::Engine, name.to_owned())).cloned()
+    }
+
+    /// The key space that serves a component.
+    pub(crate) fn space(&self, backend: Backend) -> Result<Space, Failure> {
+        let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        self.space_in(&mut opened, backend)
+    }
+
+    /// The broker called `name`; one per name, so that all apps of the process share its dispatchers.
+    pub(crate) fn broker(&self, backend: Backend, name: &str) -> Result<Arc<Broker>, Failure> {
+        let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = (backend, name.to_owned());
+        if let Some(broker) = opened.brokers.get(&key) {
+            return Ok(Arc::clone(broker));
+        }
+        let space = self.space_in(&mut opened, backend)?;
+        // A broker in memory drops messages of topics without a subscription, as Dapr's does.
+        let keeps_without_subscribers = backend != Backend::Memory;
+        let settings = BrokerSettings { keeps_without_subscribers, ..BrokerSettings::default() };
+        let peers = self.peers.as_ref().filter(|_| backend == Backend::Engine);
+        let broker = match peers.and_then(|peers| peers.for_brokers()) {
+            None => Broker::open(space, name, settings),
+            Some(others) => Broker::open_among(space, name, settings, others),
+        };
+        let (swept, peers) = (Arc::clone(&broker), peers.cloned());
+        let sweep = async move { topic_tail::forget_tails(&swept, peers.as_deref()).await };
+        drop(self.world.spawn("forgotten tails", Box::pin(sweep)));
+        opened.brokers.insert(key, Arc::clone(&broker));
+        Ok(broker)
+    }
+
+    /// Flushes pending writes and releases the folder.
+    pub(crate) async fn close(&self, grace: Duration) {
+        // They stay known while they close: a process that found none would take over groups with events in flight.
+        let opened = || self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let brokers: Vec<_> = opened().brokers.values().cloned().collect();
+        join_all(brokers.iter().map(|broker| broker.close(grace))).await;
+        drop((brokers, std::mem::take(&mut *opened())));
+        if let Some(limits) = self.limits.get() {
+            limits.close().await;
+        }
+        if let Some(Ok(durable)) = self.durable.get() {
+            durable.shared.close(grace).await;
+        }
+        self.peers.iter().for_each(|peers| peers.leave_host());
+        if let (DataLocation::Host(_), Some(folder)) = (&self.location, &self.folder) {
+            // The folder contained only sockets.
+            drop(fs::remove_dir_all(folder));
+        }
+    }
+
+    /// The shared data folder, if it is open.
+    pub(super) fn shared(&self) -> Option<&Arc<Shared>> {
+        let Some(Ok(durable)) = self.durable.get() else { return None };
+        Some(&durable.shared)
+    }
+
+    /// A stream of changes among the processes of the data folder.
+    pub(super) fn changes(&self) -> Option<Changes> {
+        self.shared().map(|shared| shared.changes())
+    }
+
+    fn space_in(&self, opened: &mut Opened, backend: Backend) -> Result<Space, Failure> {
+        if backend != Backend::Memory
+            && let Some(durable) = self.durable()?
+        {
+            return Ok(durable);
+        }
+        let memory = || {
+            let engine = Memory::bounded(Arc::clone(&self.world), MEMORY_BYTES_MAX);
+            Space::new(engine, Arc::clone(&self.world))
+        };
+        Ok(opened.memory.get_or_insert_with(memory).clone())
+    }
+}
+
+impl std::fmt::Debug for Engines {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Engines({:?})", self.location)
+    }
+}
+
+/// Joins the data folder of another host.
+async fn join_host(host: &StoreHost, peers: &PeerProcesses) -> Result<Arc<Shared>, ShareError> {
+    remove_stale_folders(&host.folder);
+    let shared = peers.join_host(host).await?;
+    tracing::info!("using the store at {host}");
+    Ok(shared)
+}
+
+/// Claims the database for this process. Once the runtime `has_started`, it outlasts a server that is away.
+async fn open_postgres(
+    server: &postgres::Server,
+    has_started: bool,
+    world: &Arc<dyn World>,
+) -> Result<Engine, Refused> {
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    let name = format!("process {} of the host {}", std::process::id(), host.display());
+    let connects = (server.clone(), Arc::clone(world));
+    let connect = Arc::new(move || connects.0.connect(&connects.1));
+    let opened = Postgres::open(connect, &name, Arc::clone(world)).await;
+    let engine = match opened {
+        Ok(engine) => engine,
+        Err(error) => {
+            // The current claim may belong to a killed process, and expire soon.
+            world.sleep(CLAIM_PAUSE).await;
+            let is_held = match error {
+                postgres_engine::OpenError::InUse { .. } => true,
+                postgres_engine::OpenError::Database(_) => has_started,
+                postgres_engine::OpenError::Newer { .. } => false,
+            };
+            let is_standby =
+                has_started && matches!(error, postgres_engine::OpenError::InUse { .. });
+            let role = if is_standby { format!("{STANDBY}: ") } else { String::new() };
+            let message = format!("{role}{}: {error}", server.place()).into();
+            return Err(if is_held { Refused::InUse(message) } else { Refused::Failed(message) });
+        }
+    };
+    let (failing, closed) = (Arc::clone(&engine), Arc::clone(&engine));
+    Ok(Engine {
+        engine,
+        failure: Box::pin(async move { failing.failure().await }),
+        close: Box::new(move || Box::pin(async move { closed.close().await })),
+    })
+}
+
+/// Releases the database if `seal` does not open its authority: this process could serve no other host, and another standby may.
+async fn unless_sealed(
+    engine: Engine,
+    seal: Option<String>,
+    world: Arc<dyn World>,
+) -> Option<Engine> {
+    if let Some(seal) = seal
+        && seal_file::is_wrong(&seal, Space::new(Arc::clone(&engine.engine), world)).await
+    {
+        (engine.close)().await;
+        return None;
+    }
+    Some(engine)
+}
+
+/// Waits for `work` from a blocking thread. It is spawned as a task, because polled here its timers would panic at
+/// shutdown.
+fn block_on<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> Result<T, Refused> {
+    let runtime = Handle::current();
+    runtime.block_on(runtime.spawn(work)).map_err(|error| Refused::Failed(error.into()))
+}
+
+fn cluster_report(node: &Cluster) -> ClusterReport {
+    let status = node.node_status();
+    ClusterReport {
+        is_leader: status.leader == Some(status.node),
+        has_leader: status.leader.is_some(),
+        term: status.term,
+        revision: status.revision,
+        voters: status.members.iter().filter(|member| member.is_voter).count() as u64,
+        sync_time: Duration::from_micros(status.sync_us),
+    }
+}
+
+/// Opens the engine of `folder` in this process: on its own, or as a node of a cluster.
+fn open_folder(
+    folder: &Path,
+    settings: &ClusterSettings,
+    world: &Arc<dyn World>,
+    slot: &EngineSlot,
+) -> Result<Engine, Refused> {
+    let refused = |error: OpenError| match error {
+        OpenError::InUse { .. } => Refused::InUse(Box::new(error)),
+        _ => Refused::Failed(Box::new(error)),
+    };
+    let slot = || slot.lock().unwrap_or_else(PoisonError::into_inner);
+    if settings.asks_for_node() || ClusterFile::exists(folder) {
+        let opened = loop {
+            let replica = replica::open(folder, &**world, &Options::default()).map_err(refused)?;
+            let (folder, settings, own) = (folder.to_owned(), settings.clone(), Arc::clone(world));
+            match block_on(async move { cluster::open(&folder, replica, &settings, &own).await })? {
+                Err(error) if error.is_replaced() => tracing::warn!("{error}; joining that one"),
+                opened => break opened,
+            }
+            let world = Arc::clone(world);
+            block_on(async move { world.sleep(RELEASE_PAUSE).await })?;
+        };
+        let (node, engine) = opened.map_err(|error| Refused::Failed(Box::new(error)))?;
+        slot().1 = Arc::downgrade(&node);
+        return Ok(engine);
+    }
+    let local = Local::open(folder, Arc::clone(world), Options::default()).map_err(refused)?;
+    slot().0 = Arc::downgrade(&local);
+    let (failing, closed) = (Arc::clone(&local), Arc::clone(&local));
+    Ok(Engine {
+        engine: local,
+        failure: Box::pin(async move { failing.failure().await }),
+        close: Box::new(move || Box::pin(async move { closed.close().await })),
+    })
+}
+
+/// Opens the data folder, or joins the process that holds it, for commands that need no full node.
+pub async fn share(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Shared>, Failure> {
+    let (path, given) = (folder.to_owned(), Arc::clone(&world));
+    let open =
+        move || open_folder(&path, &ClusterSettings::default(), &given, &EngineSlot::default());
+    Shared::open(folder, world, open).await.map_err(|error| not_shared(folder, &error))
+}
+
+/// Removes the socket folders that killed processes have left behind.
+fn remove_stale_folders(stores: &Path) {
+    for entry in fs::read_dir(stores).into_iter().flatten().flatten() {
+        let pid = entry.file_name().to_str().and_then(|name| name.parse().ok());
+        if pid.is_some_and(|pid| procfs::started(pid).is_none()) {
+            drop(fs::remove_dir_all(entry.path()));
+        }
+    }
+}
+
+/// Joins the runtime on this machine that holds the database, for commands that need no full node.
+pub async fn follow(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Shared>, Failure> {
+    let followed = Shared::follow(folder, world).await;
+    followed.map_err(|error| {
+        not_joined("in PostgreSQL", &error).help("run this on the machine whose runtime holds the database, not on a standby; start one if none runs")
+    })
+}
+
+fn not_joined(store: &str, error: &ShareError) -> Failure {
+    let why = match error {
+        ShareError::InUse(source) | ShareError::Failed(source) => source.to_string(),
+        error => error.to_string(),
+    };
+    Failure::new("OUTR-0036", Exit::Unavailable, format!("the store {store} cannot be used"))
+        .at("--store")
+        .why(why)
+}
+
+fn not_shared(folder: &Path, error: &ShareError) -> Failure {
+    if let ShareError::InUse(source) | ShareError::Failed(source) = error
+        && let Some(error) = source.downcast_ref::<OpenError>()
+    {
+        return open_failure(folder, error);
+    }
+    if let ShareError::Failed(source) = error
+        && source.is::<NotStarted>()
+    {
+        return Failure::new("OUTR-0037", Exit::Unavailable, "the node of the cluster cannot start")
+            .at(format!("--data-dir {}", folder.display()))
+            .why(source)
+            .help("all nodes need the same secret, and must reach each other at their --cluster addresses");
+    }
+    let what = format!("the data folder {} cannot be shared", folder.display());
+    Failure::new("OUTR-0006", Exit::Failed, what)
+        .at(format!("--data-dir {}", folder.display()))
+        .why(error)
+        .help(ELSEWHERE)
+}
+
+fn open_failure(folder: &Path, error: &OpenError) -> Failure {
+    let folder = folder.display();
+    let (code, what, help) = match error {
+        OpenError::InUse { .. } => (
+            "OUTR-0006",
+            "is held by a process that does not answer",
+            "runtimes share a folder as long as the one that holds it answers: if it is stopped, resume it; if it hangs, end it",
+        ),
+        OpenError::NewerFormat { .. } => {
+            ("OUTR-0007", "belongs to a newer version", "use that version or a later one")
+        }
+        OpenError::EarlyFormat { .. } => (
+            "OUTR-0007",
+            "has a layout that was never released",
+            "move it away and begin with an empty one",
+        ),
+        OpenError::ReadOnly { .. } => ("OUTR-0008", "cannot be written", "correct its permissions"),
+        OpenError::Full { .. } => ("OUTR-0009", "has no room", "make room"),
+        OpenError::Damaged { .. } => (
+            "OUTR-0010",
+            "is damaged",
+            "keep a copy of the folder, check the disk, restore a backup",
+        ),
+        OpenError::Occupied { .. } | OpenError::Io { .. } => {
+            ("OUTR-0011", "cannot be opened", ELSEWHERE)
+        }
+    };
+    let failure = Failure::new(code, Exit::Failed, format!("the data folder {folder} {what}"))
+        .at(format!("--data-dir {folder}"))
+        .why(error)
+        .help(help);
+    let elsewhere = !matches!(error, OpenError::Damaged { .. }) && help != ELSEWHERE;
+    if elsewhere { failure.help(ELSEWHERE) } else { failure }
+}

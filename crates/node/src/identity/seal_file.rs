@@ -1,0 +1,106 @@
+//! The key that encrypts (seals) private keys at rest: a file in the data folder, beside the store and never in it, so that
+//! a backup of the store alone holds no usable key.
+
+use crate::cluster::ClusterFile;
+use outrigger_command::failure::{Exit, Failure};
+use outrigger_engine_raft::tls;
+use outrigger_identity::{Authority, AuthorityError, AuthoritySettings, SealKey};
+use outrigger_keyspace::Space;
+use std::{
+    fs,
+    io::{self, Write},
+    os::unix::fs::{DirBuilderExt, PermissionsExt},
+    path::Path,
+};
+use tempfile::NamedTempFile;
+
+/// The name of the file.
+pub(crate) const NAME: &str = "identity.seal";
+
+/// The seal key of the data folder `folder`; created if it is missing.
+pub fn load_or_create(folder: &Path) -> Result<SealKey, Failure> {
+    let path = folder.join(NAME);
+    let failed = |error: io::Error| {
+        Failure::new("OUTR-0034", Exit::Failed, format!("{} cannot be used", path.display()))
+            .why(error)
+            .help("it must be a file of 64 hexadecimal digits that only its user reads; put back the one that belongs to this data")
+    };
+    let open = fs::metadata(&path).is_ok_and(|found| found.permissions().mode() & 0o077 != 0);
+    if open {
+        return Err(failed(io::Error::other("other users can read it")));
+    }
+    match fs::read_to_string(&path) {
+        Ok(text) => read(&text).ok_or_else(|| failed(io::ErrorKind::InvalidData.into())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            create(folder, &path).map_err(failed)?;
+            let text = fs::read_to_string(&path).map_err(failed)?;
+            read(&text).ok_or_else(|| failed(io::ErrorKind::InvalidData.into()))
+        }
+        Err(error) => Err(failed(error)),
+    }
+}
+
+/// The text of the file in `folder`; empty if it cannot be read.
+pub fn text(folder: &Path) -> String {
+    fs::read_to_string(folder.join(NAME)).unwrap_or_default()
+}
+
+/// Whether `space` has an authority whose keys a file with this `text` does not open.
+pub(crate) async fn is_wrong(text: &str, space: Space) -> bool {
+    let key = read(text).unwrap_or_else(|| SealKey::from_bytes([0; 32]));
+    let authority = Authority::new(space, key, AuthoritySettings::default());
+    matches!(authority.server().await, Err(AuthorityError::Sealed))
+}
+
+/// Creates the file. If several processes do so at once, one wins and all read its key.
+fn create(folder: &Path, path: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    let key = match ClusterFile::read(folder)? {
+        // The nodes of a cluster share one store, so they need one key.
+        Some(node) => SealKey::from_bytes(tls::derive(&node.secret.0, "outrigger seal")),
+        None => SealKey::new().map_err(io::Error::other)?,
+    };
+    let text: String = key.bytes().iter().map(|byte| format!("{byte:02x}")).collect();
+    let mut file = NamedTempFile::with_prefix_in(NAME, folder)?;
+    writeln!(file, "{text}")?;
+    file.as_file().sync_all()?;
+    match file.persist_noclobber(path) {
+        Err(error) if error.error.kind() != io::ErrorKind::AlreadyExists => Err(error.error),
+        _ => fs::File::open(folder)?.sync_all(),
+    }
+}
+
+fn read(text: &str) -> Option<SealKey> {
+    let text = text.trim();
+    let mut bytes = [0; 32];
+    if text.len() != 64 || !text.is_ascii() {
+        return None;
+    }
+    for (at, byte) in bytes.iter_mut().enumerate() {
+        *byte = u8::from_str_radix(&text[at * 2..at * 2 + 2], 16).ok()?;
+    }
+    Some(SealKey::from_bytes(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NAME, load_or_create};
+    use std::{fs, os::unix::fs::PermissionsExt};
+
+    #[test]
+    fn the_key_is_created_once_and_must_be_private() {
+        let folder = tempfile::tempdir().unwrap();
+        let data = folder.path().join("data");
+        let made = load_or_create(&data).unwrap();
+        assert_eq!(load_or_create(&data).unwrap().bytes(), made.bytes());
+        let mode = fs::metadata(data.join(NAME)).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        assert_eq!(fs::read_dir(&data).unwrap().count(), 1);
+        fs::write(data.join(NAME), "short").unwrap();
+        assert_eq!(load_or_create(&data).unwrap_err().code(), "OUTR-0034");
+        fs::write(data.join(NAME), "0".repeat(64)).unwrap();
+        assert!(load_or_create(&data).is_ok());
+        fs::set_permissions(data.join(NAME), fs::Permissions::from_mode(0o640)).unwrap();
+        assert_eq!(load_or_create(&data).unwrap_err().code(), "OUTR-0034");
+    }
+}

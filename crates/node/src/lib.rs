@@ -1,0 +1,682 @@
+//! # Node: a runtime, built from settings, resources and the list of blocks
+//!
+//! Everything that the apps of one process share is wired here. The binary decides the order of start and shutdown.
+//!
+//! ```text
+//!   Node -- engines (the data folder, shared with other processes), directory of apps, metrics, trace export, reload
+//!     |
+//!     +- Sidecar of app A -- ports, host (API), components, channel to the app, subscriptions, health
+//!     +- Sidecar of app B -- ...
+//! ```
+//!
+//! The invariant: this crate is the only one that knows both a concrete engine and the API. What is
+//! built here is handed down as a key space, a world, a directory; nothing below looks back up.
+#![forbid(unsafe_code)]
+
+mod blocks;
+mod breaker_condition;
+pub mod cluster;
+mod components;
+mod engines;
+pub mod identity;
+mod listeners;
+pub mod logging;
+pub mod peers;
+pub mod policies;
+pub mod ports;
+mod reload;
+pub mod resolution;
+pub mod resources;
+pub mod settings;
+mod sidecar;
+pub mod state_stores;
+pub mod stop_request;
+mod telemetry;
+pub mod topic_tail;
+
+pub use blocks::BLOCKS;
+pub use components::ineffective::warnings as ineffective;
+pub(crate) use engines::Engines;
+pub use engines::{FolderRole, follow, share};
+pub use listeners::Ports;
+pub use resources::{find_resources, resource_paths};
+pub use sidecar::Sidecar;
+
+use crate::{
+    logging::NOTICE,
+    ports::{ReservedPorts, WhenTaken},
+    settings::{
+        app::AppSettings,
+        node::{DataLocation, NodeSettings},
+    },
+    telemetry::Exporter,
+};
+use futures_util::future::{join, join_all};
+use outrigger_calls::{Directory, Invoker, OutboundClient, OutboundSettings};
+use outrigger_command::{ADMIN_TOKEN_VARIABLES, Environment, failure::Failure};
+use outrigger_connectors::pluggable::{FOLDER_VARIABLE, Sockets};
+use outrigger_coordination::App;
+use outrigger_events::{
+    AnyBroker,
+    api::{PubsubComponent, Subscriptions},
+};
+use outrigger_kernel::{Deadline, World};
+use outrigger_locks::api::LockComponent;
+use outrigger_resources::{Configuration, Issue, NameResolution, Tracing};
+use outrigger_server::{
+    BodyMemory, HostStatus, RegisteredNode, RegistryView, Shutdown,
+    metrics::{Metrics, NodesReport, StoreReport},
+    trace::{NoTelemetry, TelemetrySink},
+    watch_store,
+};
+use outrigger_state::{
+    AnyStore,
+    api::{OutboxPublisher, StateComponent},
+};
+use std::{
+    collections::BTreeSet,
+    fmt,
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    time::Duration,
+};
+use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
+
+/// Callback for an app's shutdown request. Gets the index of the app, counted from 0 in the order of adding.
+pub(crate) type OnShutdown = Arc<dyn Fn(usize, Shutdown) + Send + Sync>;
+
+/// Everything that the apps of one process share.
+pub struct Node {
+    settings: NodeSettings,
+    environment: Environment,
+    pub(crate) world: Arc<dyn World>,
+    engines: Engines,
+    directory: Arc<Directory>,
+    invoker: Arc<Invoker>,
+    body_memory: Arc<BodyMemory>,
+    metrics: OnceLock<Arc<Metrics>>,
+    exporter: OnceLock<Option<Arc<Exporter>>>,
+    on_shutdown: OnShutdown,
+    sidecars: Mutex<Vec<Arc<Sidecar>>>,
+    notices: Mutex<Vec<Notice>>,
+    /// Triggers a reload.
+    reload: Arc<Notify>,
+    ports: ReservedPorts,
+    resources: resources::Cache,
+    reported_role: Mutex<Option<FolderRole>>,
+    /// The name resolution in force.
+    name_resolution_in_use: Mutex<NameResolution>,
+    /// A counter that changes whenever the registry does.
+    registered: watch::Sender<u64>,
+    /// The identities of the apps for other hosts, if enabled.
+    identities: OnceLock<Arc<identity::Identities>>,
+    /// The pluggable components of this machine.
+    sockets: Sockets,
+    /// Cancelled before the store is closed, which is no outage.
+    closing: CancellationToken,
+}
+
+/// A message for the user.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Notice {
+    /// The code of a warning; `None` for an informational notice.
+    pub code: Option<&'static str>,
+    /// The message.
+    pub text: String,
+}
+
+impl From<&Issue> for Notice {
+    /// A notice with the issue, its location and its remedy.
+    fn from(issue: &Issue) -> Self {
+        Self { code: Some(issue.code), text: format!("{issue}. {}", issue.remedy) }
+    }
+}
+
+impl Notice {
+    fn plain(text: String) -> Self {
+        Self { code: None, text }
+    }
+
+    /// Logs the notice, whatever the log level.
+    fn log(&self) {
+        match self.code {
+            Some(code) => tracing::warn!(target: NOTICE, code, "{}", self.text),
+            None => tracing::info!(target: NOTICE, "{}", self.text),
+        }
+    }
+}
+
+/// The components as shown in the banner of `run`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ComponentSummary {
+    /// Names with their backends.
+    pub list: String,
+    /// Whether they are the defaults.
+    pub defaults: bool,
+}
+
+impl Node {
+    /// A node without apps. Opens nothing yet; see [`Node::open_store`].
+    pub fn open(
+        settings: NodeSettings,
+        environment: Environment,
+        world: Arc<dyn World>,
+        on_shutdown: OnShutdown,
+    ) -> Arc<Self> {
+        let outbound = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world));
+        Arc::new(Self {
+            engines: Engines::new(&settings, Arc::clone(&world)),
+            directory: Directory::new(),
+            invoker: Invoker::new(outbound, Arc::clone(&world)),
+            body_memory: Arc::new(BodyMemory::new(settings.body_memory)),
+            metrics: OnceLock::new(),
+            exporter: OnceLock::new(),
+            on_shutdown,
+            sidecars: Mutex::default(),
+            notices: Mutex::default(),
+            reload: Arc::default(),
+            ports: ReservedPorts::default(),
+            resources: resources::Cache::new(settings.default_components),
+            reported_role: Mutex::default(),
+            name_resolution_in_use: Mutex::default(),
+            // Start from the wall clock, so that after a restart no reader waits on an old number.
+            registered: watch::Sender::new(world.wall().0),
+            identities: OnceLock::new(),
+            closing: CancellationToken::new(),
+            sockets: Sockets::new(environment.get(FOLDER_VARIABLE), Arc::clone(&world)),
+            settings,
+            environment,
+            world,
+        })
+    }
+
+    /// The settings of the node.
+    pub fn settings(&self) -> &NodeSettings {
+        &self.settings
+    }
+
+    /// Opens the data folder, or joins the process that holds it. Call it before adding apps. A failure is normally
+    /// reported only when an app needs the store.
+    ///
+    /// # Errors
+    /// When the folder is a cluster node that cannot start. Other nodes depend on it, whatever the apps here need.
+    pub async fn open_store(&self) -> Result<(), Failure> {
+        if self.settings.identity.enabled == Some(true) {
+            // An app can subscribe before other hosts are served.
+            self.engines.peers().iter().for_each(|peers| peers.expect_hosts());
+        }
+        self.engines.prepare().await;
+        self.report_folder_role();
+        let is_node = self.settings.cluster.asks_for_node()
+            || self.engines.shared_folder().is_some_and(cluster::ClusterFile::exists);
+        if is_node { self.engines.durable().map(drop) } else { Ok(()) }
+    }
+
+    /// While another host holds the database, waits until this one does.
+    pub async fn stand_by(&self) {
+        if let DataLocation::Database(database) = &self.settings.data
+            && self.settings.identity.enabled == Some(true)
+            && self.engines.shared().is_some_and(|shared| shared.missing().is_some())
+            && let seal = database.folder.join(identity::seal_file::NAME)
+            && !seal.exists()
+        {
+            tracing::warn!(
+                "this standby will not take over without {}: copy it from the holder",
+                seal.display()
+            );
+        }
+        self.engines.stand_by().await;
+    }
+
+    /// Logs which process holds the data folder, if that has changed.
+    fn report_folder_role(&self) {
+        let (Some(role), DataLocation::Folder(folder)) = (self.folder_role(), &self.settings.data)
+        else {
+            return;
+        };
+        let mut reported = self.reported_role.lock().unwrap_or_else(PoisonError::into_inner);
+        // During a takeover the holder is briefly unknown.
+        if *reported == Some(role) || role == FolderRole::Shares(None) {
+            return;
+        }
+        *reported = Some(role);
+        let folder = folder.display();
+        match role {
+            FolderRole::Holds => tracing::info!("this process holds the data folder {folder}"),
+            FolderRole::Shares(holder) => {
+                let holder = holder.unwrap_or_default();
+                tracing::info!(
+                    holder,
+                    "the data folder {folder} is shared with the process that holds it"
+                );
+            }
+        }
+    }
+
+    /// Whether this process holds or shares the data folder; `None` where there is none.
+    pub fn folder_role(&self) -> Option<FolderRole> {
+        self.engines.folder_role()
+    }
+
+    /// Adds an app: reads its resources, binds its ports and serves its API. The app itself is reached once
+    /// [`Sidecar::attach`] gives its port.
+    ///
+    /// # Errors
+    /// When its resources cannot be used, its ports are taken, or the data folder cannot be opened. Nothing is served then.
+    pub async fn add_app(
+        self: &Arc<Self>,
+        settings: AppSettings,
+        when_taken: WhenTaken,
+    ) -> Result<Arc<Sidecar>, Failure> {
+        let blank = ADMIN_TOKEN_VARIABLES.iter().find(|name| self.environment.is_blank(name));
+        if let Some(name) = blank.filter(|_| settings.api.admin_token.is_none()) {
+            self.notice([Notice::plain(format!(
+                "{name} is empty: operators' routes are open to all"
+            ))]);
+        }
+        let sidecar = Sidecar::start(self, settings, when_taken).await?;
+        self.sidecars().push(Arc::clone(&sidecar));
+        self.merge_endpoints();
+        self.resolve_names()?;
+        Ok(sidecar)
+    }
+
+    /// Makes the apps of this process known to the other runtimes that share the data folder, and theirs callable here.
+    pub async fn join_registry(self: &Arc<Self>) {
+        let Some(peers) = self.engines.peers() else { return };
+        match self.engines.durable() {
+            Ok(Some(space)) => peers.begin(self, space).await,
+            Ok(None) => {}
+            // Components that need the folder have already failed; without such components, the runtime can run alone.
+            Err(failure) => {
+                tracing::info!("apps of other runtimes are not found: {}", failure.what())
+            }
+        }
+    }
+
+    /// The name of this process among those that share the data folder; empty where there is none.
+    pub(crate) fn process_name(&self) -> &str {
+        self.engines.peers().map_or("", |peers| peers.own())
+    }
+
+    /// Where other processes that share the data folder reach this one.
+    pub(crate) fn peer_socket(&self) -> Option<PathBuf> {
+        self.engines.peers()?.socket()
+    }
+
+    /// The store's status, for metrics.
+    fn store_report(&self) -> StoreReport {
+        let mut report = StoreReport { folder: self.engines.report(), components: Vec::new() };
+        for sidecar in self.sidecars().iter() {
+            for (name, component) in sidecar.host().components.load().of::<StateComponent>() {
+                let AnyStore::Embedded(store) = &component.store else { continue };
+                let durability = self.engines.durability(store.space());
+                report.components.push((sidecar.app_id().to_owned(), name.clone(), durability));
+            }
+        }
+        report
+    }
+
+    /// Signals that an instance was added, removed or changed, became suspected or recovered.
+    pub(crate) fn registry_changed(&self) {
+        self.registered.send_modify(|number| *number += 1);
+    }
+
+    /// Marks the sessions of all apps as suspect after a pause or clock jump of this process: each must be confirmed or
+    /// given up.
+    pub(crate) fn suspect_sessions(&self) {
+        for sidecar in self.sidecars().iter() {
+            let components = sidecar.host().components.load();
+            let embedded = components
+                .of::<LockComponent>()
+                .values()
+                .flat_map(|store| store.locks.embedded("sessions"));
+            embedded.for_each(|locks| locks.sessions().suspect());
+        }
+    }
+
+    /// The registered instances: this process in its current state, the others in their last announced state.
+    fn registered_nodes(&self) -> Vec<RegisteredNode> {
+        let apps = self.hosted_apps();
+        if let Some(peers) = self.engines.peers() {
+            return peers.heartbeats().registered(apps);
+        }
+        let instance = peers::local_instance("", &*self.world);
+        vec![RegisteredNode { instance, incarnation: 1, apps, status: None, own: true }]
+    }
+
+    /// The status of the hosts whose apps are called from here.
+    fn hosts(&self) -> Vec<HostStatus> {
+        self.identities.get().map(|identities| identities.statuses()).unwrap_or_default()
+    }
+
+    fn registry_view(self: &Arc<Self>) -> RegistryView {
+        let node = Arc::downgrade(self);
+        let read = move || node.upgrade().map(|node| node.registered_nodes()).unwrap_or_default();
+        let node = Arc::downgrade(self);
+        let hosts = move || node.upgrade().map(|node| node.hosts()).unwrap_or_default();
+        let changes = self.registered.subscribe();
+        RegistryView { read: Box::new(read), hosts: Box::new(hosts), changes }
+    }
+
+    /// The apps of this process, as announced in the registry.
+    pub(crate) fn hosted_apps(&self) -> Vec<App> {
+        self.sidecars().iter().filter_map(|sidecar| sidecar.listing()).collect()
+    }
+
+    /// Prints the notices that were not printed yet.
+    pub fn print_notices(&self) {
+        let all = std::mem::take(&mut *self.notices.lock().unwrap_or_else(PoisonError::into_inner));
+        // Apps that share a resource folder produce the same notices.
+        let mut seen = BTreeSet::new();
+        all.iter().filter(|notice| seen.insert(*notice)).for_each(Notice::log);
+    }
+
+    /// Queues a notice for each resource whose scopes match none of this node's apps.
+    pub fn notice_unused_resources(&self) {
+        let sidecars = self.sidecars();
+        let apps: Vec<&str> = sidecars.iter().map(|sidecar| sidecar.app_id()).collect();
+        self.notice(self.resources.unused_by(&apps).into_iter().map(Notice::plain));
+    }
+
+    /// Summarises the components for the banner of `run`.
+    pub fn component_summary(&self) -> ComponentSummary {
+        let sidecars = self.sidecars();
+        let place = if self.settings.data == DataLocation::Memory { "memory" } else { "embedded" };
+        let mut names = BTreeSet::new();
+        for sidecar in sidecars.iter() {
+            let components = sidecar.host().components.load();
+            for one in &components.registered {
+                let by = match one.type_name.as_str() {
+                    // Such as `redis`.
+                    kind if one.external => kind.split_once('.').map_or(kind, |(_, system)| system),
+                    kind if kind.ends_with(".in-memory") => "memory",
+                    kind if kind.starts_with("secretstores.") => "local",
+                    _ => place,
+                };
+                names.insert(format!("{} ({by})", one.name));
+            }
+        }
+        let list: Vec<String> = names.into_iter().collect();
+        let list = if list.is_empty() { "none".to_owned() } else { list.join(", ") };
+        ComponentSummary { list, defaults: sidecars.iter().all(|one| one.has_default_resources()) }
+    }
+
+    /// Starts reloading resource files: when they change, or only on request if `reload` is off in the settings.
+    pub fn watch_resources(self: &Arc<Self>) {
+        reload::start(self);
+    }
+
+    /// Reads every resource file again, now.
+    pub fn reload_now(&self) {
+        self.reload.notify_one();
+    }
+
+    /// First step of a drain: the apps become unready and are no longer discoverable.
+    pub fn leave(&self) {
+        for sidecar in self.sidecars().iter() {
+            sidecar.leave();
+        }
+    }
+
+    /// Keeps serving the API and calls for `time`, or until an app is unhealthy, but delivers no new events. Returns
+    /// whether the time is up.
+    pub async fn block(&self, time: Duration) -> bool {
+        let sidecars = self.sidecars().clone();
+        sidecars.iter().for_each(|one| one.withdraw());
+        let deadline = Deadline::after(&*self.world, time);
+        let paused = join_all(sidecars.iter().map(|one| Subscriptions::of(one.host()).pause()));
+        drop(outrigger_kernel::within(&*self.world, deadline, paused).await);
+        let grace = time.saturating_add(self.settings.grace);
+        sidecars.iter().for_each(|one| Subscriptions::of(one.host()).end_streams(grace));
+        while !deadline.expired(self.world.mono())
+            && sidecars.iter().all(|one| one.is_app_healthy())
+        {
+            let left = deadline.remaining(self.world.mono());
+            self.world.sleep(left.min(Duration::from_millis(50))).await;
+        }
+        deadline.expired(self.world.mono())
+    }
+
+    /// Stops delivering new events, and lets the apps finish the ones in flight until `deadline`.
+    pub async fn stop_intake(&self, deadline: Deadline) {
+        let sidecars = self.sidecars().clone();
+        let grace = deadline.remaining(self.world.mono());
+        let stopping = join_all(sidecars.iter().map(|one| one.stop_intake(grace)));
+        join(stopping, async { sidecars.iter().for_each(|one| self.hand_over_groups(one, grace)) })
+            .await;
+    }
+
+    /// Begins to close the brokers of `app`, so that the events which this process has dispatched to others get all of
+    /// `grace` too. Closing the store waits for them.
+    fn hand_over_groups(&self, app: &Sidecar, grace: Duration) {
+        for pubsub in app.host().components.load().of::<PubsubComponent>().values() {
+            if let AnyBroker::Embedded(broker) = pubsub.broker.clone() {
+                let closing = async move { broker.close(grace).await };
+                drop(self.world.spawn("closing broker", Box::pin(closing)));
+            }
+        }
+    }
+
+    /// Waits until no app has a call in flight, or until `deadline`. Two idle checks in a row are needed, since a
+    /// caller may have found an app just before it left.
+    pub async fn finish_calls(&self, deadline: Deadline) {
+        let sidecars = self.sidecars().clone();
+        self.finish_calls_to(&sidecars, deadline).await;
+    }
+
+    async fn finish_calls_to(&self, sidecars: &[Arc<Sidecar>], deadline: Deadline) {
+        let mut quiet = 0;
+        while quiet < 2 && !deadline.expired(self.world.mono()) {
+            quiet = if sidecars.iter().all(|one| one.calls() == 0) { quiet + 1 } else { 0 };
+            self.world.sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    /// Stops one app gracefully, while the others keep running. `stop` stops its process within the remaining time.
+    pub async fn end_app<F>(&self, app: &Arc<Sidecar>, stop: impl FnOnce(Duration) -> F)
+    where
+        F: Future<Output = ()>,
+    {
+        let grace = self.settings.grace;
+        let deadline = Deadline::after(&*self.world, grace);
+        app.leave();
+        app.stop_intake(grace).await;
+        let half = deadline.remaining(self.world.mono()) / 2;
+        let calls_end = Deadline::after(&*self.world, half);
+        self.finish_calls_to(std::slice::from_ref(app), calls_end).await;
+        stop(deadline.remaining(self.world.mono()).max(Duration::from_millis(500))).await;
+        app.close().await;
+        self.sidecars().retain(|one| !Arc::ptr_eq(one, app));
+        self.merge_endpoints();
+    }
+
+    /// Reserves the ports that the apps configure, so that no default port takes them.
+    pub fn reserve_ports<'a>(&self, apps: impl IntoIterator<Item = &'a AppSettings>) {
+        apps.into_iter().for_each(|app| self.ports.reserve(app));
+    }
+
+    /// Closes all listeners, once requests under way have ended or `deadline` has passed.
+    pub async fn stop_serving(&self, deadline: Deadline) {
+        let sidecars = self.sidecars().clone();
+        let closed = join_all(sidecars.iter().map(|one| one.close()));
+        if outrigger_kernel::within(&*self.world, deadline, closed).await.is_err() {
+            tracing::warn!("requests have not ended within the grace period, and are cut");
+        }
+        if let Some(identities) = self.identities.get() {
+            self.directory.set_peer_connector(None);
+            identities.close().await;
+        }
+    }
+
+    /// Exports the queued spans.
+    pub async fn flush_spans(&self, within: Duration) {
+        if let Some(Some(exporter)) = self.exporter.get() {
+            exporter.close(within, &*self.world).await;
+        }
+    }
+
+    /// Lets outboxes, and the delayed events of external brokers, finish the publishes under way.
+    pub async fn finish_publishing(&self, deadline: Deadline) {
+        let all: Vec<_> =
+            self.sidecars().iter().map(|one| one.host().components.load_full()).collect();
+        let stores = all.iter().flat_map(|components| components.of::<StateComponent>().values());
+        let publishers = stores.filter_map(|store| store.outbox.as_ref()?.publisher.as_ref());
+        let brokers = all.iter().flat_map(|components| components.of::<PubsubComponent>().values());
+        let externals = brokers.filter_map(|pubsub| match &pubsub.broker {
+            AnyBroker::External(external) => Some(external.close()),
+            AnyBroker::Embedded(_) => None,
+        });
+        let finished = join(join_all(publishers.map(OutboxPublisher::close)), join_all(externals));
+        if outrigger_kernel::within(&*self.world, deadline, finished).await.is_err() {
+            tracing::warn!("events were still being published; they may be published again");
+        }
+    }
+
+    /// Leaves the registry and closes the store.
+    pub async fn close_store(&self, within: Duration) {
+        self.closing.cancel();
+        if let Some(peers) = self.engines.peers() {
+            peers.withdraw().await;
+        }
+        self.engines.close(within).await;
+        if let Some(peers) = self.engines.peers() {
+            peers.close().await;
+        }
+    }
+
+    /// The broker `name` as the app `app_id` (or the first app) has it.
+    pub(crate) fn broker(&self, app_id: Option<&str>, name: &str) -> Option<AnyBroker> {
+        let sidecars = self.sidecars();
+        let sidecar = sidecars.iter().find(|one| app_id.is_none_or(|id| one.app_id() == id))?;
+        Some(sidecar.host().components.load().of::<PubsubComponent>().get(name)?.broker.clone())
+    }
+
+    /// Requests the shutdown of the apps called `app_id`, as their shutdown API does. Returns whether there are any.
+    pub(crate) fn end_apps(&self, app_id: &str) -> bool {
+        let sidecars = self.sidecars().clone();
+        let named = sidecars.iter().filter(|one| one.app_id() == app_id);
+        named.map(|one| (self.on_shutdown)(one.index, Shutdown::Graceful)).count() > 0
+    }
+
+    /// Waits until the store has failed permanently, and returns the reason. Meanwhile logs changes of the data
+    /// folder's holder.
+    pub async fn until_store_fails(&self) -> String {
+        let Some(shared) = self.engines.shared() else { return std::future::pending().await };
+        let mut changes = shared.changes();
+        loop {
+            self.report_folder_role();
+            tokio::select! {
+                reason = shared.failure() => return reason,
+                _ = changes.next() => {}
+            }
+        }
+    }
+
+    fn sidecars(&self) -> MutexGuard<'_, Vec<Arc<Sidecar>>> {
+        self.sidecars.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues notices until `print_notices` is called.
+    pub fn notice(&self, notices: impl IntoIterator<Item = Notice>) {
+        self.notices.lock().unwrap_or_else(PoisonError::into_inner).extend(notices);
+    }
+
+    fn metrics(self: &Arc<Self>, configuration: &Configuration) -> Arc<Metrics> {
+        // One registry per process: the first app's configuration sets the latency buckets.
+        let made = || {
+            let buckets = configuration.metrics.latency_buckets_ms.as_deref();
+            let metrics = Metrics::new(buckets, env!("CARGO_PKG_VERSION"));
+            let counting = Arc::clone(&metrics);
+            self.invoker.observe_relayed(move |call| counting.relayed(call));
+            let node = Arc::downgrade(self);
+            metrics.follow_store(move || node.upgrade().map(|node| node.store_report()));
+            let node = Arc::downgrade(self);
+            metrics.follow_nodes(move || {
+                let node = node.upgrade()?;
+                let known = node.engines.peers().map(|peers| peers.heartbeats().report());
+                Some(NodesReport { hosts: node.hosts(), ..known.unwrap_or_default() })
+            });
+            metrics
+        };
+        Arc::clone(self.metrics.get_or_init(made))
+    }
+
+    /// Reports the outages of the durable store, where there is one. Call it after adding apps.
+    pub fn watch_store(&self) {
+        let place = match &self.settings.data {
+            DataLocation::Folder(folder) => format!("the data folder {}", folder.display()),
+            DataLocation::Host(host) => host.to_string(),
+            DataLocation::Database(_) => "in PostgreSQL".to_owned(),
+            DataLocation::Memory => return,
+        };
+        if let (Ok(Some(space)), Some(metrics)) = (self.engines.durable(), self.metrics.get()) {
+            let watching = Box::pin(watch_store(metrics, space, place));
+            let watching = self.closing.clone().run_until_cancelled_owned(watching);
+            drop(
+                self.world
+                    .spawn("store outages", Box::pin(async { watching.await.unwrap_or_default() })),
+            );
+        }
+    }
+
+    /// The sink for spans. The first app whose configuration names a collector sets it for the whole process.
+    fn telemetry(&self, tracing: &Tracing) -> Result<Arc<dyn TelemetrySink>, Failure> {
+        if let Some(exporter) = self.exporter.get() {
+            return Ok(sink(exporter.as_ref()));
+        }
+        let targets = telemetry::targets(&self.environment, tracing).unwrap_or_else(|message| {
+            self.notice([Notice::plain(message)]);
+            Vec::new()
+        });
+        if targets.is_empty() {
+            return Ok(sink(None));
+        }
+        let started = Exporter::start(targets, &self.world, self.invoker.outbound())?;
+        Ok(sink(self.exporter.get_or_init(|| Some(started)).as_ref()))
+    }
+
+    /// Applies the configured name resolution for apps of other hosts. If it is unchanged, cached results are kept.
+    fn resolve_names(&self) -> Result<(), Failure> {
+        let sidecars = self.sidecars().clone();
+        let configurations = sidecars.iter().map(|one| one.host().configuration.load_full());
+        let named =
+            |configuration: &Arc<Configuration>| configuration.name_resolution.component.is_some();
+        let chosen = configurations.into_iter().find(named).unwrap_or_default();
+        let mut present =
+            self.name_resolution_in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        if *present == chosen.name_resolution {
+            return Ok(());
+        }
+        let read = resolution::Resolution::read(&chosen, &self.world)?;
+        present.clone_from(&chosen.name_resolution);
+        drop(present);
+        self.directory.set_lookup(read.lookup);
+        self.notice(read.notices.into_iter().map(Notice::plain));
+        Ok(())
+    }
+
+    /// Makes the HTTP endpoints of all apps callable. Names are process-wide: on a clash, the later app's endpoint
+    /// wins.
+    fn merge_endpoints(&self) {
+        let sidecars = self.sidecars().clone();
+        self.directory.set_endpoints(sidecars.iter().flat_map(|one| one.endpoints()).collect());
+    }
+}
+
+fn sink(exporter: Option<&Arc<Exporter>>) -> Arc<dyn TelemetrySink> {
+    match exporter {
+        Some(exporter) => Arc::clone(exporter) as _,
+        None => Arc::new(NoTelemetry),
+    }
+}
+
+impl fmt::Debug for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Node")
+            .field("engines", &self.engines)
+            .field("directory", &self.directory)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,206 @@
+//! Direct calls between the runtimes of different hosts that share a store, so that calls need neither the store nor its
+//! hosts.
+//!
+//! ```text
+//!   own port --address--> registry --addresses of the others--> a probe a second --> route open: calls go directly
+//!                                                                               `--> closed: they are relayed
+//! ```
+
+use super::{Instance, Node, members::RefusedSockets, remote::RemoteStore};
+use crate::settings::cluster::host_and_port;
+use futures_util::FutureExt;
+use outrigger_calls::{ClientTls, DirectRoute, PeerAddress, Relay};
+use outrigger_coordination::RegisteredProcess;
+use outrigger_identity::Revocations;
+use outrigger_kernel::{Deadline, World};
+use outrigger_keyspace::Space;
+use outrigger_server::{DirectCallers, Listener, serve_direct};
+use std::{
+    collections::HashMap,
+    io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::net::TcpListener;
+use tokio_util::{
+    sync::{CancellationToken, DropGuard},
+    task::TaskTracker,
+};
+
+/// The pause between two probes of a route.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// The timeout of a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How the runtimes of one store prove themselves to each other.
+pub(super) struct DirectTls {
+    pub(super) client: Arc<ClientTls>,
+    pub(super) callers: DirectCallers,
+}
+
+/// The port of this process, and its routes to the others.
+pub(super) struct DirectCalls {
+    /// `None` until the port is needed; then its number, if it could be opened.
+    port: Option<io::Result<u16>>,
+    /// By process: its address, and the route there, which is probed until it is removed.
+    routes: HashMap<String, (String, Arc<DirectRoute>, DropGuard)>,
+    /// The hosts that are no longer admitted, neither as callers nor as callees.
+    revocations: Arc<Revocations>,
+    is_following: bool,
+    refused_sockets: Arc<RefusedSockets>,
+    stop: CancellationToken,
+    serving: TaskTracker,
+    world: Arc<dyn World>,
+}
+
+impl DirectCalls {
+    pub(super) fn new(peers: &super::PeerProcesses, space: Space) -> Self {
+        Self {
+            port: None,
+            routes: HashMap::new(),
+            revocations: Revocations::new(space),
+            is_following: false,
+            refused_sockets: Arc::clone(peers.heartbeats.refused_sockets()),
+            stop: peers.stop.clone(),
+            serving: peers.serving.clone(),
+            world: Arc::clone(&peers.world),
+        }
+    }
+
+    /// Opens the port as soon as the address of this host is known, and enters it into `own`.
+    pub(super) async fn describe(&mut self, own: &mut Instance, node: &Node, store: &RemoteStore) {
+        self.follow_revocations(store);
+        let listen = node.settings.cluster.listen;
+        let given = listen.filter(|address| !address.is_unspecified());
+        let Some(host) = given.map(|it| it.to_string()).or_else(|| store.own_host()) else {
+            return;
+        };
+        if self.port.is_none() {
+            let bound = bind(listen, &host, node.settings.direct_port).await;
+            let serve = |listener: TcpListener| {
+                let port = listener.local_addr()?.port();
+                let relay = Relay::new(Arc::clone(&node.directory), Arc::clone(&node.invoker));
+                let (callers, listener) = (store.direct.callers.clone(), Listener::Tcp(listener));
+                let (world, stop) = (Arc::clone(&self.world), self.stop.clone());
+                let serving = serve_direct(
+                    relay.into(),
+                    (callers, Arc::clone(&self.revocations), &own.id),
+                    world,
+                    listener,
+                    stop,
+                );
+                drop(
+                    self.world.spawn("direct calls", Box::pin(self.serving.track_future(serving))),
+                );
+                Ok(port)
+            };
+            self.port = Some(bound.and_then(serve).inspect_err(|error| {
+                tracing::warn!(%error, "--direct-port cannot be opened; calls to this runtime are relayed");
+            }));
+        }
+        own.node = store.node.clone();
+        if let Some(Ok(port)) = self.port {
+            own.direct_address = if host.contains(':') {
+                format!("[{host}]:{port}")
+            } else {
+                format!("{host}:{port}")
+            };
+        }
+    }
+
+    fn follow_revocations(&mut self, store: &RemoteStore) {
+        if std::mem::replace(&mut self.is_following, true) {
+            return;
+        }
+        let own = store.direct.callers.workload.clone();
+        let roots = own.map(|own| Arc::clone(&self.revocations).follow_roots(own).boxed());
+        for work in roots.into_iter().chain([Arc::clone(&self.revocations).follow().boxed()]) {
+            let work = self.stop.clone().run_until_cancelled_owned(work);
+            drop(self.world.spawn("revoked hosts", Box::pin(work.map(drop))));
+        }
+    }
+
+    /// Keeps a route to each of `processes` that has an app to call, and another data folder.
+    pub(super) fn follow(&mut self, processes: &[RegisteredProcess], store: &RemoteStore) {
+        let mut known = std::mem::take(&mut self.routes);
+        for RegisteredProcess { instance, apps, .. } in processes {
+            let Instance { id, direct_address: address, node, .. } = instance;
+            let shares_folder = !node.is_empty() && *node == store.node;
+            if address.is_empty() || shares_folder || apps.iter().all(|app| app.protocol.is_none())
+            {
+                continue;
+            }
+            let route = known.remove(id).filter(|(known, ..)| known == address);
+            let route = route.unwrap_or_else(|| self.open_route(id, address, store));
+            self.routes.insert(id.clone(), route);
+        }
+    }
+
+    pub(super) fn route(&self, process: &str) -> Option<&Arc<DirectRoute>> {
+        self.routes.get(process).map(|(_, route, _)| route)
+    }
+
+    fn open_route(
+        &self,
+        process: &str,
+        address: &str,
+        store: &RemoteStore,
+    ) -> (String, Arc<DirectRoute>, DropGuard) {
+        let (revocations, own) =
+            (Arc::clone(&self.revocations), store.direct.callers.workload.clone());
+        let tls = store.direct.client.until(move |chain| {
+            revocations.refused(chain, own.as_ref()).map(|refused| refused.to_string())
+        });
+        let (host, port) = host_and_port(address);
+        let route = DirectRoute::new(PeerAddress { host, port }, tls, Arc::clone(&self.world));
+        let (refused_sockets, world) = (Arc::clone(&self.refused_sockets), Arc::clone(&self.world));
+        let probing = keep_probing(Arc::clone(&route), process.to_owned(), refused_sockets, world);
+        let removed = self.stop.child_token();
+        let until_removed = removed.clone().run_until_cancelled_owned(Box::pin(probing));
+        drop(
+            self.world.spawn("direct route", Box::pin(async { until_removed.await.unwrap_or(()) })),
+        );
+        (address.to_owned(), route, removed.drop_guard())
+    }
+}
+
+/// Probes `route` for ever. When it closes, the process may be gone, and is added to `refused_sockets`.
+async fn keep_probing(
+    route: Arc<DirectRoute>,
+    process: String,
+    refused_sockets: Arc<RefusedSockets>,
+    world: Arc<dyn World>,
+) {
+    let mut was_open = true;
+    loop {
+        match route.probe(&process, Deadline::after(&*world, PROBE_TIMEOUT)).await {
+            Ok(()) if !was_open => tracing::info!(process, "calls to a runtime go directly again"),
+            Err(error) if was_open => {
+                tracing::info!(
+                    process,
+                    error,
+                    "a runtime cannot be reached directly; calls to it are relayed"
+                );
+                refused_sockets.add(&process);
+            }
+            _ => {}
+        }
+        was_open = route.is_open();
+        world.sleep(PROBE_INTERVAL).await;
+    }
+}
+
+/// Binds `listen` if it is given. Otherwise all addresses, since that of `host` may change, unless it is a loopback address.
+async fn bind(listen: Option<IpAddr>, host: &str, port: u16) -> io::Result<TcpListener> {
+    if let Some(listen) = listen {
+        return TcpListener::bind((listen, port)).await;
+    }
+    if host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback()) {
+        return TcpListener::bind((host, port)).await;
+    }
+    match TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).await {
+        Ok(listener) => Ok(listener),
+        Err(_) => TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await,
+    }
+}

@@ -1,0 +1,331 @@
+//! Membership of the processes that share the data folder: reconciles this process's view with the registry whenever either
+//! may have changed.
+//!
+//! A process leaves the registry when it loses the store's host, also because that host restarts. Its apps stay callable
+//! here for as long as it answers on a direct route.
+
+use super::{
+    App, Heartbeats, Instance, Node, PeerProcesses, PeerSockets, Registry, direct::DirectCalls,
+};
+use crate::FolderRole;
+use futures_util::{StreamExt, stream};
+use outrigger_calls::{AppChannel, Directory, PeerApp, PeerInstance};
+use outrigger_coordination::{RegisteredProcess, RegistryError};
+use outrigger_engine_remote::{Change, Changes};
+use outrigger_kernel::{BoxFuture, World};
+use outrigger_keyspace::StoreFault;
+use std::{
+    collections::{BTreeSet, HashMap},
+    future::{pending, ready},
+    sync::{Arc, Mutex, PoisonError, Weak, atomic::AtomicBool},
+    time::Duration,
+};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+/// Initial and maximum backoff after a registry error.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+
+/// Maximum number of sockets probed concurrently.
+const CONCURRENT_PROBES_MAX: usize = 32;
+
+/// Processes whose socket refused a call or a heartbeat.
+#[derive(Debug, Default)]
+pub(super) struct RefusedSockets {
+    processes: Mutex<BTreeSet<String>>,
+    notify: Notify,
+}
+
+impl RefusedSockets {
+    pub(super) fn add(&self, process: &str) {
+        self.processes.lock().unwrap_or_else(PoisonError::into_inner).insert(process.to_owned());
+        self.notify.notify_one();
+    }
+
+    fn take(&self) -> BTreeSet<String> {
+        std::mem::take(&mut *self.processes.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// All that a channel is made from.
+#[derive(PartialEq, Eq, Hash)]
+struct ChannelKey {
+    process: String,
+    direct_address: String,
+    is_registered: bool,
+    namespace: String,
+    app: String,
+    protocol: String,
+}
+
+/// This process's view of the other processes.
+pub(super) struct Members {
+    sockets: Arc<PeerSockets>,
+    registry: Registry,
+    node: Weak<Node>,
+    directory: Arc<Directory>,
+    world: Arc<dyn World>,
+    changed: Arc<Notify>,
+    refused_sockets: Arc<RefusedSockets>,
+    heartbeats: Arc<Heartbeats>,
+    own: Instance,
+    /// The processes whose apps are callable.
+    published: Vec<RegisteredProcess>,
+    channels: HashMap<ChannelKey, Arc<AppChannel>>,
+    direct: DirectCalls,
+    /// Whether to probe all sockets: set at startup and when a process has left.
+    probe_all: bool,
+    /// Whether the store was too full for the last announcement.
+    is_unannounced: bool,
+}
+
+/// Delay before all sockets are probed again, since an exiting process may leave the store before it closes its socket.
+const REPROBE_DELAY: Duration = Duration::from_secs(1);
+
+impl Members {
+    pub(super) fn new(
+        peers: &PeerProcesses,
+        registry: Registry,
+        direct: DirectCalls,
+        node: Weak<Node>,
+    ) -> Self {
+        let directory = node.upgrade().map(|node| Arc::clone(&node.directory)).unwrap_or_default();
+        Self {
+            sockets: Arc::clone(&peers.sockets),
+            registry,
+            node,
+            directory,
+            world: Arc::clone(&peers.world),
+            changed: peers.apps_changed(),
+            refused_sockets: Arc::clone(peers.heartbeats.refused_sockets()),
+            heartbeats: Arc::clone(&peers.heartbeats),
+            own: peers.heartbeats.own().clone(),
+            published: Vec::new(),
+            channels: HashMap::new(),
+            direct,
+            probe_all: true,
+            is_unannounced: false,
+        }
+    }
+
+    /// Reconciles after every change, until `stop`.
+    pub(super) async fn follow(mut self, stop: CancellationToken) {
+        let mut watch = self.registry.watch();
+        let (changed, refused_sockets) =
+            (Arc::clone(&self.changed), Arc::clone(&self.refused_sockets));
+        let mut pause = BACKOFF.0;
+        let mut changes = self.node.upgrade().and_then(|node| node.engines.changes());
+        let mut once_more: Option<BoxFuture<'static, ()>> = None;
+        // Catch up on changes between the first reconciliation and the start of the watch.
+        let mut result = self.reconcile().await;
+        loop {
+            let again = async {
+                match &result {
+                    Ok(()) => std::future::pending().await,
+                    Err(_) => self.world.sleep(pause).await,
+                }
+            };
+            tokio::select! {
+                () = stop.cancelled() => return,
+                _ = watch.changed() => {}
+                () = changed.notified() => {}
+                () = refused_sockets.notify.notified() => {}
+                change = next(&mut changes) => {
+                    if self.must_probe(change) {
+                        self.probe_all = true;
+                        once_more = Some(self.world.sleep(REPROBE_DELAY));
+                    } else if self.sockets.remote().is_none() {
+                        // Otherwise this host may have come back with another address.
+                        continue;
+                    }
+                }
+                () = finished(&mut once_more) => self.probe_all = true,
+                () = again => pause = (pause * 2).min(BACKOFF.1),
+            }
+            result = tokio::select! {
+                () = stop.cancelled() => return,
+                result = self.reconcile() => result,
+            };
+            match &result {
+                Ok(()) => pause = BACKOFF.0,
+                Err(error) => tracing::debug!(%error, "the registry could not be read or written"),
+            }
+        }
+    }
+
+    /// Whether this process must probe for dead processes after `change`. The holder of the folder does so for all.
+    fn must_probe(&self, change: Change) -> bool {
+        let holds = || {
+            self.node.upgrade().is_some_and(|node| node.folder_role() == Some(FolderRole::Holds))
+        };
+        match change {
+            Change::Departure => true,
+            // The previous holder is gone, and could not report its own departure.
+            Change::Holder => holds(),
+        }
+    }
+
+    /// Announces this process's apps, reads those of the other processes, and removes dead processes.
+    pub(super) async fn reconcile(&mut self) -> Result<(), RegistryError> {
+        let Some(node) = self.node.upgrade() else { return Ok(()) };
+        if let Some(store) = self.sockets.remote() {
+            self.direct.describe(&mut self.own, &node, store).await;
+        }
+        let apps = node.hosted_apps();
+        drop(node);
+        let announced = self.registry.announce(&self.own, &apps).await;
+        match &announced {
+            // The apps of the others can still be found and called.
+            Err(full @ RegistryError::Store(StoreFault::Full(_))) => {
+                if !std::mem::replace(&mut self.is_unannounced, true) {
+                    tracing::warn!(
+                        "this runtime cannot register, so others cannot call its apps: {full}"
+                    );
+                }
+            }
+            Err(error) => return Err(error.clone()),
+            Ok(()) if std::mem::take(&mut self.is_unannounced) => {
+                tracing::info!("this runtime is registered");
+            }
+            Ok(()) => {}
+        }
+        let mut processes = self.registry.processes().await?;
+        if let Some(node) = self.node.upgrade() {
+            node.engines
+                .peers()
+                .iter()
+                .for_each(|peers| peers.reach_cluster(&node.settings.cluster));
+        }
+        let own = processes.extract_if(.., |process| process.instance.id == self.own.id);
+        let own = own.map(|process| process.incarnation).max().unwrap_or_default();
+        let mut refused_sockets = self.refused_sockets.take();
+        // Drop the channels to sockets that refused; a reopened socket gets a new channel.
+        self.channels.retain(|key, _| !refused_sockets.contains(&key.process));
+        if self.probe_all && self.published.is_empty() && self.sockets.remote().is_some() {
+            // Probes of other hosts can take seconds, and a runtime that has just started must be able to call meanwhile.
+            self.heartbeats.follow(own, &processes);
+            self.publish(processes.clone());
+        }
+        if self.probe_all {
+            refused_sockets.extend(processes.iter().map(|process| process.instance.id.clone()));
+            refused_sockets.extend(self.sockets.all());
+            refused_sockets.remove(&self.own.id);
+        }
+        // Probe concurrently: each probe may wait for an unreachable host.
+        let sockets = &self.sockets;
+        let tried = stream::iter(refused_sockets)
+            .map(|process| async move { sockets.is_gone(&process).await.then_some(process) });
+        let gone: BTreeSet<String> =
+            tried.buffer_unordered(CONCURRENT_PROBES_MAX).filter_map(ready).collect().await;
+        processes.retain(|process| !gone.contains(&process.instance.id));
+        self.heartbeats.follow(own, &processes);
+        self.publish(processes);
+        if let Some(node) = self.node.upgrade() {
+            node.registry_changed();
+        }
+        self.remove_gone(gone).await?;
+        self.probe_all = false;
+        announced
+    }
+
+    /// Removes the processes in `gone` from the registry, and deletes their sockets.
+    async fn remove_gone(&self, gone: BTreeSet<String>) -> Result<(), RegistryError> {
+        if gone.is_empty() {
+            return Ok(());
+        }
+        for process in self.registry.processes().await? {
+            let Instance { id, pid, .. } = &process.instance;
+            if gone.contains(id) && self.registry.remove_dead(&process).await? {
+                tracing::info!(pid, "a runtime that shared the data folder is gone");
+            }
+        }
+        for process in &gone {
+            // One of another host may have attached since it was probed.
+            if !self.sockets.is_here(process).await {
+                self.sockets.remove(process);
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the apps of the registered `processes` callable here, and keeps those that answer directly.
+    fn publish(&mut self, mut processes: Vec<RegisteredProcess>) {
+        let registered: BTreeSet<_> = processes.iter().map(|it| it.instance.id.clone()).collect();
+        for known in self.published.drain(..).filter(|it| !registered.contains(&it.instance.id)) {
+            match self.direct.route(&known.instance.id) {
+                Some(route) if route.is_open() => processes.push(known),
+                _ => self.sockets.remote().iter().for_each(|it| it.forget(&known.instance.id)),
+            }
+        }
+        if let Some(store) = self.sockets.remote() {
+            self.direct.follow(&processes, store);
+        }
+        let mut channels = HashMap::new();
+        let mut apps = Vec::new();
+        for RegisteredProcess { instance, apps: hosted, .. } in &processes {
+            for App { id, namespace, protocol, profile } in hosted {
+                let channel = protocol.as_ref().and_then(|protocol| {
+                    let known = ChannelKey {
+                        process: instance.id.clone(),
+                        direct_address: instance.direct_address.clone(),
+                        is_registered: registered.contains(&instance.id),
+                        namespace: namespace.clone(),
+                        app: id.clone(),
+                        protocol: protocol.clone(),
+                    };
+                    let channel = match self.channels.get(&known) {
+                        Some(channel) => Arc::clone(channel),
+                        None => self.open_channel(&known)?,
+                    };
+                    // The other process reports the readiness of its app.
+                    channel.set_ready(profile.ready);
+                    channel.set_unready(&profile.unready);
+                    channels.insert(known, Arc::clone(&channel));
+                    Some(channel)
+                });
+                apps.push(PeerInstance {
+                    app_id: id.clone(),
+                    namespace: namespace.clone(),
+                    channel,
+                    weight: profile.weight,
+                    zone: (!profile.zone.is_empty()).then(|| profile.zone.as_str().into()),
+                });
+            }
+        }
+        (self.channels, self.published) = (channels, processes);
+        self.directory.set_peer_instances(apps);
+    }
+
+    fn open_channel(
+        &self,
+        ChannelKey { process, is_registered, namespace, app, protocol, .. }: &ChannelKey,
+    ) -> Option<Arc<AppChannel>> {
+        let protocol = protocol.parse().ok()?;
+        let socket = self.sockets.http_of(process).ok()?;
+        let (refused_sockets, name) = (Arc::clone(&self.refused_sockets), process.clone());
+        let suspicion = match is_registered {
+            true => self.heartbeats.suspicion_of(process),
+            false => Arc::new(AtomicBool::new(true)),
+        };
+        let peer = PeerApp::new(app, namespace, move || refused_sockets.add(&name))
+            .suspected_by(suspicion)
+            .reached_by(self.direct.route(process).cloned());
+        Some(AppChannel::to_local_peer(protocol, socket, peer, Arc::clone(&self.world)))
+    }
+}
+
+async fn next(changes: &mut Option<Changes>) -> Change {
+    match changes {
+        Some(changes) => changes.next().await,
+        None => pending().await,
+    }
+}
+
+/// Waits for `timer` and clears it; never returns if there is no timer.
+pub(super) async fn finished(timer: &mut Option<BoxFuture<'static, ()>>) {
+    match timer {
+        Some(running) => running.await,
+        None => return pending().await,
+    }
+    *timer = None;
+}

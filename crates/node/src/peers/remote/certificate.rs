@@ -1,0 +1,125 @@
+//! The certificate with which a runtime uses the store of another host: obtained with a token, stored in files, and
+//! renewed.
+
+use super::{CONNECT_TIMEOUT, PAUSE, token};
+use crate::{
+    identity::{
+        files,
+        joining::{self, AuthorityAddress, JoinError},
+    },
+    settings::{cluster::host_and_port, node::StoreHost},
+};
+use outrigger_identity::{Credentials, KeyRequest, STORE, Workload, fingerprint};
+use outrigger_kernel::{Deadline, World};
+use std::{fs, sync::Arc, time::Duration};
+
+/// The shortest time between two renewals.
+const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(60);
+
+/// The file with the hash of the token that was last tried.
+const TRIED_TOKEN: &str = "token.sha256";
+
+/// A certificate obtained with the token, if that is new; else the stored one, if it is still valid.
+pub(super) async fn obtain(
+    host: &StoreHost,
+    world: &Arc<dyn World>,
+) -> Result<Arc<Workload>, String> {
+    let stored = || {
+        let credentials = files::read(&host.folder).ok()?.credentials(host.skew).ok()?;
+        Workload::new(credentials, Arc::clone(world)).ok()
+    };
+    let Some(token) = host.token.as_deref() else {
+        return stored().ok_or_else(|| {
+            "this host may not use that store yet, or its certificate has expired: pass --join-token with what \
+             `outrigger ca token --store` prints there; for a cluster, pass its --cluster-secret"
+                .to_owned()
+        });
+    };
+    let (tried, hash) = (host.folder.join(TRIED_TOKEN), fingerprint(token.trim().as_bytes()));
+    let kept = stored();
+    if let Some(kept) = kept.clone().filter(|_| fs::read(&tried).is_ok_and(|tried| tried == hash)) {
+        return Ok(kept);
+    }
+    // The stored certificate may be revoked, which only the store can tell; but it saves waiting for the store.
+    let timeout = if kept.is_some() { Duration::ZERO } else { CONNECT_TIMEOUT };
+    let joined = join(host, token, timeout, world).await;
+    if let Ok(credentials) = &joined {
+        files::write(&host.folder, credentials).map_err(|error| error.to_string())?;
+    }
+    if !matches!(joined, Err(JoinError::Unreachable(_))) {
+        // Without the file the token is tried again, and refused as used.
+        drop(fs::write(tried, hash));
+    }
+    match joined {
+        Ok(new) => Workload::new(new, Arc::clone(world)).map_err(|refused| refused.to_string()),
+        Err(error) => {
+            // Another process of this host may have used the token meanwhile.
+            let kept = stored().ok_or_else(|| error.to_string())?;
+            tracing::info!(%error, "the join token is not used; the stored certificate is");
+            Ok(kept)
+        }
+    }
+}
+
+async fn join(
+    host: &StoreHost,
+    token: &str,
+    timeout: Duration,
+    world: &Arc<dyn World>,
+) -> Result<Credentials, JoinError> {
+    let (deadline, key) = (Deadline::after(&**world, timeout), KeyRequest::new()?);
+    loop {
+        let key = &key;
+        let join = |at| async move { joining::join(&at, token, key.clone(), STORE, world).await };
+        match at_any(host, join).await {
+            Err(JoinError::Unreachable(_)) if !deadline.expired(world.mono()) => {
+                world.sleep(PAUSE).await;
+            }
+            joined => return joined,
+        }
+    }
+}
+
+/// Makes a request at one address of `host` after the other, until one answers.
+async fn at_any<F: Future<Output = Result<Credentials, JoinError>>>(
+    host: &StoreHost,
+    request: impl Fn(AuthorityAddress) -> F,
+) -> Result<Credentials, JoinError> {
+    let mut reasons = Vec::new();
+    for address in &host.addresses {
+        match request(host_and_port(address)).await {
+            Err(JoinError::Unreachable(reason)) => reasons.push(reason),
+            answer => return answer,
+        }
+    }
+    Err(JoinError::Unreachable(reasons.join("; ")))
+}
+
+/// Renews the certificate at the start, since the roots may have changed, and after two thirds of each lifetime.
+pub(super) async fn renew(host: StoreHost, workload: Arc<Workload>, world: Arc<dyn World>) {
+    let expiry = token::warn_of_expiry(workload.credentials().host(), Arc::clone(&world));
+    tokio::join!(expiry, keep_renewed(host, workload, world));
+}
+
+async fn keep_renewed(host: StoreHost, workload: Arc<Workload>, world: Arc<dyn World>) {
+    loop {
+        let (workload, world) = (&workload, &world);
+        let renew = |at| async move { joining::renew(&at, workload, world).await };
+        let renewed = at_any(&host, renew).await;
+        let renewed = renewed.and_then(|new| {
+            workload.replace(new.clone())?;
+            Ok(new)
+        });
+        match renewed {
+            Ok(new) => {
+                if let Err(error) = files::write(&host.folder, &new) {
+                    tracing::warn!(%error, "a new certificate was not saved for the next start");
+                }
+                tracing::info!("this host has a new certificate for its store");
+            }
+            Err(error) => tracing::warn!(%error, "the certificate for the store was not renewed"),
+        }
+        let due = workload.renew_at().since(world.wall());
+        world.sleep(due.max(RENEWAL_INTERVAL_MIN)).await;
+    }
+}

@@ -1,0 +1,501 @@
+//! Client of a remote store: a runtime here joins the data folder of another host as if it were a process of that host.
+//!
+//! ```text
+//!   this host                                             the other one
+//!   engine, processes --> sockets in a folder of its own --TLS--> StoreServer --> sockets of the data folder
+//!   own socket        <----------------------------------TLS----- sockets in this process's name <-- its processes
+//! ```
+//!
+//! Processes that share a data folder communicate over Unix sockets in it. Here the sockets are in a folder of their
+//! own, and each is a proxy for the socket of the same name on the other host; there, proxy sockets with this process's
+//! name forward to this host. So everything that works between processes works between hosts: the store, events,
+//! workflows, calls and heartbeats.
+//!
+//! This needs a separate identity ([`outrigger_identity::STORE`]), for which `outrigger ca token --store` creates a
+//! token. It grants the same access as a process of the same user on that host.
+//!
+//! In a cluster every node is such a host, and the cluster's secret replaces the identity. A runtime without data
+//! attaches to one node, and to another when that one fails or cannot serve. Every runtime, including a node's, reaches a process
+//! through that process's node. Calls take this way only if there is no [direct](super::direct) one.
+
+mod absence;
+mod certificate;
+mod choice;
+mod hosts;
+mod server;
+mod streams;
+mod token;
+
+pub(crate) use server::{Served, StoreServer};
+pub(super) use streams::is_process;
+
+use super::{
+    direct::DirectTls,
+    members::RefusedSockets,
+    sockets::{Open, PeerSockets},
+};
+use crate::{
+    cluster::{ClusterFile, own_ip, resolve},
+    settings::{cluster::host_and_port, node::StoreHost},
+};
+use absence::Absence;
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, stream};
+use hosts::{OTHER_CLUSTER, StoreHosts};
+use http::Method;
+use outrigger_calls::{Body, ClientTls, Timeouts, body};
+use outrigger_coordination::nodes::HEARTBEAT_BYTES_MAX;
+use outrigger_engine_raft::tls;
+use outrigger_engine_remote::SocketPath;
+use outrigger_identity::{HostCredential, Identity, STORE, Workload, peer};
+use outrigger_kernel::World;
+use outrigger_server::DirectCallers;
+use std::{
+    collections::HashMap,
+    io,
+    net::IpAddr,
+    os::unix::net::UnixDatagram,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+use token::Refusal;
+use tokio::{
+    net::{UnixListener, UnixStream},
+    sync::{mpsc, oneshot, watch},
+};
+use tokio_util::sync::CancellationToken;
+
+/// The prefix of all paths. Increase the number for every incompatible change.
+const BASE: &str = "/store/1/";
+/// The prefix of the path to a process.
+const PROCESSES: &str = "processes/";
+/// How long startup waits for a host that gives no certificate or does not accept this one, and for nodes of different
+/// clusters to agree, before it fails.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long startup waits for an unreachable host, before it goes on without the store.
+const START_DELAY: Duration = Duration::from_secs(2);
+/// Delay before a retry.
+const PAUSE: Duration = Duration::from_millis(500);
+/// Number of long-poll requests that wait on the other host for a connection to this process.
+const ACCEPTING: usize = 8;
+/// Capacity of the queue of heartbeats for the other host.
+const QUEUE: usize = 256;
+
+/// The client of a store on another host, and of the processes on other hosts.
+pub(crate) struct RemoteStore {
+    hosts: StoreHosts,
+    pub(super) direct: DirectTls,
+    /// The address of the cluster node that this process belongs to; empty if it has no data.
+    pub(super) node: String,
+    /// The folder with the proxy sockets.
+    folder: PathBuf,
+    attachment: ArcSwapOption<Attachment>,
+    /// This host's token for a cluster, if it has one.
+    credential: Option<HostCredential>,
+    /// Why the last attempt to attach has failed; `None` if it has not.
+    absence: watch::Sender<Option<Absence>>,
+    /// By remote process: the token that stops its proxy sockets.
+    processes: Mutex<HashMap<String, CancellationToken>>,
+    refused_sockets: Arc<RefusedSockets>,
+    world: Arc<dyn World>,
+    stop: CancellationToken,
+}
+
+/// This process's attachment to a host.
+struct Attachment {
+    host: String,
+    /// The address from which this process reaches it.
+    own_ip: Option<IpAddr>,
+    /// The queue of heartbeats for that host.
+    outgoing: mpsc::Sender<Bytes>,
+    detached: CancellationToken,
+}
+
+/// How the runtimes of a cluster call each other.
+fn cluster_tls(credentials: &tls::Credentials) -> io::Result<DirectTls> {
+    let (client, server) = credentials.for_calls()?;
+    let client = ClientTls::mutual(client, tls::RUNTIME_NAME).map_err(io::Error::other)?;
+    let callers = DirectCallers { tls: Arc::new(server), admits: |_| true, workload: None };
+    Ok(DirectTls { client, callers })
+}
+
+/// How the runtimes with a certificate for a store call each other, and its host.
+fn store_tls(workload: &Arc<Workload>) -> io::Result<DirectTls> {
+    let client = workload.calling(STORE.0, STORE.1).map_err(io::Error::other)?;
+    let client = ClientTls::mutual(client, &Identity::server_name(STORE.0, STORE.1));
+    let callers = DirectCallers {
+        workload: Some(Arc::clone(workload)),
+        tls: workload.server().map_err(io::Error::other)?,
+        admits: |chain| matches!(peer(Some(chain)), Ok(Some((it, _))) if it.is_app(STORE.0, STORE.1)),
+    };
+    Ok(DirectTls { client: client.map_err(io::Error::other)?, callers })
+}
+
+impl RemoteStore {
+    fn new(
+        (hosts, direct, node): (StoreHosts, DirectTls, String),
+        credential: Option<HostCredential>,
+        folder: PathBuf,
+        refused_sockets: Arc<RefusedSockets>,
+        world: Arc<dyn World>,
+    ) -> Arc<Self> {
+        let (attachment, processes, stop) =
+            (ArcSwapOption::empty(), Mutex::default(), CancellationToken::new());
+        Arc::new(Self {
+            hosts,
+            direct,
+            node,
+            folder,
+            attachment,
+            credential,
+            absence: watch::Sender::default(),
+            processes,
+            refused_sockets,
+            world,
+            stop,
+        })
+    }
+
+    /// A client for a process of a cluster node: proxies sockets in `folder` to the processes of the other nodes.
+    pub(super) fn of_node(
+        file: &ClusterFile,
+        credentials: &tls::Credentials,
+        folder: PathBuf,
+        refused_sockets: Arc<RefusedSockets>,
+        world: Arc<dyn World>,
+    ) -> io::Result<Arc<Self>> {
+        let hosts =
+            StoreHosts::cluster(vec![file.address.clone()], credentials, Arc::clone(&world))?;
+        let place = (hosts, cluster_tls(credentials)?, file.address.clone());
+        Ok(Self::new(place, None, folder, refused_sockets, world))
+    }
+
+    /// Joins the store at `host` as the process with the sockets `own`, and opens a proxy for the engine in `folder`. A host
+    /// that cannot be reached is joined in the background.
+    ///
+    /// # Errors
+    /// When no certificate can be obtained, the host is not trusted, or the proxy socket cannot be opened.
+    pub(super) async fn open(
+        host: &StoreHost,
+        folder: &Path,
+        own: &Arc<PeerSockets>,
+        refused_sockets: Arc<RefusedSockets>,
+        world: Arc<dyn World>,
+    ) -> io::Result<Arc<Self>> {
+        let (given, mut renewing) = (host.addresses.clone(), None);
+        let expiry = token::of_cluster(host, &*world)?;
+        let (mut hosts, direct) = if let Some(secret) = &host.secret {
+            (StoreHosts::cluster(given, secret, Arc::clone(&world))?, cluster_tls(secret)?)
+        } else {
+            let workload = certificate::obtain(host, &world).await.map_err(io::Error::other)?;
+            let direct = store_tls(&workload)?;
+            renewing = Some(certificate::renew(host.clone(), workload, Arc::clone(&world)));
+            (StoreHosts::one(given, Arc::clone(&direct.client), Arc::clone(&world)), direct)
+        };
+        hosts.folder = Some(host.folder.clone());
+        let place = (hosts, direct, String::new());
+        let store = Self::new(place, expiry.clone(), own.proxies(), refused_sockets, world);
+        let attached = store.attach_at_start(host, own).await?;
+        let (engine, stop) = (SocketPath::of_folder(folder).listen()?, &store.stop);
+        store.spawn(
+            "store of another host",
+            stop,
+            Arc::clone(&store).stay_attached(attached, Arc::clone(own)),
+        );
+        store.spawn(
+            "expiry of a token",
+            stop,
+            token::warn_of_expiry(expiry, Arc::clone(&store.world)),
+        );
+        store.spawn("engine of another host", stop, Arc::clone(&store).proxy(engine, None));
+        renewing
+            .into_iter()
+            .for_each(|renewing| store.spawn("certificate for a store", stop, renewing));
+        Ok(store)
+    }
+
+    /// `None` if the host cannot be reached.
+    async fn attach_at_start(
+        self: &Arc<Self>,
+        host: &StoreHost,
+        own: &Arc<PeerSockets>,
+    ) -> io::Result<Option<(Body, Arc<Attachment>)>> {
+        let (begun, mut reported) = (self.world.mono(), false);
+        loop {
+            let error = match self.attach(own).await {
+                Ok(attached) => return Ok(Some(attached)),
+                Err(error) if Refusal::is_cause_of(&error) => return Err(error),
+                Err(error) => error,
+            };
+            let waited = self.world.mono().since(begun);
+            let is_denied =
+                [io::ErrorKind::PermissionDenied, OTHER_CLUSTER].contains(&error.kind());
+            if !is_denied && waited >= START_DELAY {
+                tracing::warn!(
+                    "starting without the store {host}, until it can be reached: {error}"
+                );
+                return Ok(None);
+            }
+            let absence = Absence::of(&error);
+            if waited >= CONNECT_TIMEOUT {
+                return Err(io::Error::other(absence.to_string()));
+            }
+            if !std::mem::replace(&mut reported, true) {
+                tracing::warn!("waiting for the store {host}: {absence}");
+            }
+            self.world.sleep(PAUSE).await;
+        }
+    }
+
+    /// The name or address at which other hosts reach this one; `None` while this process is not attached.
+    pub(super) fn own_host(&self) -> Option<String> {
+        if !self.node.is_empty() {
+            return Some(host_and_port(&self.node).0);
+        }
+        Some(self.attachment.load().as_ref()?.own_ip?.to_string())
+    }
+
+    fn spawn(
+        &self,
+        name: &'static str,
+        until: &CancellationToken,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
+        drop(
+            self.world
+                .spawn(name, Box::pin(until.clone().run_until_cancelled_owned(work).map(drop))),
+        );
+    }
+
+    async fn attach(
+        self: &Arc<Self>,
+        own: &Arc<PeerSockets>,
+    ) -> io::Result<(Body, Arc<Attachment>)> {
+        let (host, (outgoing, outgoing_queue)) = (self.hosts.any().await?, mpsc::channel(QUEUE));
+        let path = format!("attach/{}", own.own);
+        let response =
+            self.hosts.send(&host, Method::POST, &path, streams::queued(outgoing_queue)).await?;
+        let own_ip = resolve(&host, &*self.world).await.into_iter().flatten().find_map(own_ip);
+        let attachment =
+            Arc::new(Attachment { host, own_ip, outgoing, detached: self.stop.child_token() });
+        for _ in 0..ACCEPTING {
+            let accepting = Arc::clone(self).accept(attachment.host.clone(), Arc::clone(own));
+            self.spawn("connections from another host", &attachment.detached, accepting);
+        }
+        self.attachment.store(Some(Arc::clone(&attachment)));
+        Ok((response.into_body(), attachment))
+    }
+
+    /// Receives the heartbeats of the other host, and attaches again whenever the connection is lost or another
+    /// host can serve and this one cannot.
+    async fn stay_attached(
+        self: Arc<Self>,
+        mut attached: Option<(Body, Arc<Attachment>)>,
+        own: Arc<PeerSockets>,
+    ) {
+        let sender = UnixDatagram::unbound()
+            .and_then(|sender| sender.set_nonblocking(true).map(|()| sender));
+        let on_heartbeat = |_: &str, heartbeat: &[u8]| {
+            let (Ok(sender), Ok(to)) = (&sender, own.heartbeats_of(&own.own)) else { return };
+            if let Err(error) = sender.send_to(heartbeat, to) {
+                tracing::debug!(%error, "a heartbeat of another host could not be forwarded");
+            }
+        };
+        let timeout = if self.hosts.has_several() {
+            streams::FAILOVER_TIMEOUT
+        } else {
+            streams::IDLE_TIMEOUT
+        };
+        loop {
+            let (from, attachment) = match attached.take() {
+                Some(attached) => attached,
+                None => self.attach_again(&own).await,
+            };
+            let (Attachment { host, outgoing, detached, .. }, time) =
+                (&*attachment, (&*self.world, timeout));
+            tokio::select! {
+                biased;
+                () = self.stop.cancelled() => return,
+                () = streams::exchange_heartbeats(from, outgoing, on_heartbeat, time, &self.stop) => {
+                    tracing::warn!(host, "the host of the store does not answer; connecting again");
+                    self.hosts.reconnect(host);
+                }
+                () = Box::pin(self.hosts.until_better_than(host)) => {
+                    tracing::warn!(host, "the host of the store cannot serve; moving to another one");
+                }
+            }
+            self.attachment.store(None);
+            detached.cancel();
+        }
+    }
+
+    async fn attach_again(self: &Arc<Self>, own: &Arc<PeerSockets>) -> (Body, Arc<Attachment>) {
+        loop {
+            let attached = self.attach(own).await;
+            self.set_absence(attached.as_ref().err().map(|error| self.absence_after(error)));
+            if let Ok(attached) = attached {
+                tracing::info!(host = attached.1.host, "the host of the store answers again");
+                return attached;
+            }
+            self.world.sleep(PAUSE).await;
+        }
+    }
+
+    /// Forwards the connections of `listener` to the remote `process`, or without one to the engine.
+    async fn proxy(self: Arc<Self>, listener: UnixListener, process: Option<String>) {
+        loop {
+            let connection = match listener.accept().await {
+                Ok((connection, _)) => connection,
+                Err(error) => {
+                    tracing::debug!(%error, "cannot accept a local connection for another host");
+                    self.world.sleep(PAUSE).await;
+                    continue;
+                }
+            };
+            let (store, process) = (Arc::clone(&self), process.clone());
+            self.spawn("connection to another host", &self.stop, async move {
+                let Err(error) = Box::pin(store.tunnel(connection, process.as_deref())).await
+                else {
+                    return;
+                };
+                tracing::debug!(%error, process, "a connection to another host has ended");
+                if let Some(process) = process
+                    && store.is_gone(&process).await
+                {
+                    // Refuse the next connection, as the socket of a dead process would.
+                    store.forget(&process);
+                    store.refused_sockets.add(&process);
+                }
+            });
+        }
+    }
+
+    async fn tunnel(&self, connection: UnixStream, process: Option<&str>) -> io::Result<()> {
+        let (out, into) = streams::split_if_same_user(connection)?;
+        let out = streams::body_of(streams::read(out, &self.stop));
+        if let Some(process) = process {
+            let response = self.hosts.post_to(PROCESSES, process, out).await?;
+            return streams::write(response.into_body(), into, Ok).await;
+        }
+        let attachment = self.attachment.load_full().ok_or(io::ErrorKind::NotConnected)?;
+        let response = self.hosts.send(&attachment.host, Method::POST, "engine", out).await?;
+        let written =
+            attachment.detached.run_until_cancelled(streams::write(response.into_body(), into, Ok));
+        written.await.unwrap_or(Ok(()))
+    }
+
+    /// Accepts, one at a time, the connections that processes on `host` make to this process.
+    async fn accept(self: Arc<Self>, host: String, own: Arc<PeerSockets>) {
+        let path = format!("accept/{}", own.own);
+        loop {
+            let (give, take) = oneshot::channel();
+            let stop = self.stop.clone();
+            // Nothing is sent before there is a connection.
+            let out = stream::once(take).filter_map(async |out| out.ok());
+            let out = streams::body_of(out.flat_map(move |out| streams::read(out, &stop).boxed()));
+            let accepted = match self
+                .hosts
+                .send_with_timeouts(
+                    &host,
+                    Method::POST,
+                    &path,
+                    out,
+                    Timeouts::stream(Duration::MAX),
+                )
+                .await
+            {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::debug!(%error, "cannot accept a connection from another host");
+                    self.world.sleep(PAUSE).await;
+                    continue;
+                }
+            };
+            let socket = own.http_of(&own.own);
+            self.spawn("connection from another host", &self.stop, async move {
+                let joined = async {
+                    let (out, into) =
+                        streams::split_if_same_user(UnixStream::connect(socket?).await?)?;
+                    drop(give.send(out));
+                    streams::write(accepted.into_body(), into, Ok).await
+                };
+                if let Err(error) = joined.await {
+                    tracing::debug!(%error, "a connection from another host has ended");
+                }
+            });
+        }
+    }
+
+    /// Opens proxy sockets for the remote `process`, unless they exist.
+    pub(super) fn open_proxies(self: &Arc<Self>, process: &str) -> io::Result<()> {
+        let mut processes = self.processes.lock().unwrap_or_else(PoisonError::into_inner);
+        if processes.contains_key(process) || self.stop.is_cancelled() {
+            return Ok(());
+        }
+        let Open { http, heartbeats } =
+            PeerSockets::new(&self.folder, process.to_owned()).open()?;
+        let end = self.stop.child_token();
+        self.spawn(
+            "socket of another host",
+            &end,
+            Arc::clone(self).proxy(http, Some(process.to_owned())),
+        );
+        self.spawn(
+            "heartbeats for another host",
+            &end,
+            Arc::clone(self).proxy_heartbeats(heartbeats, process.to_owned()),
+        );
+        processes.insert(process.to_owned(), end);
+        Ok(())
+    }
+
+    /// Forwards the heartbeats for `process` to its host. In a cluster, this also detects the failure of a node.
+    async fn proxy_heartbeats(
+        self: Arc<Self>,
+        heartbeats: tokio::net::UnixDatagram,
+        process: String,
+    ) {
+        if !self.hosts.is_cluster {
+            let outgoing =
+                || self.attachment.load_full().map(|attachment| attachment.outgoing.clone());
+            return streams::forward_heartbeats(heartbeats, process, outgoing).await;
+        }
+        let mut message = [0; HEARTBEAT_BYTES_MAX];
+        while let Ok(length) = heartbeats.recv(&mut message).await {
+            let heartbeat = body::full(Bytes::copy_from_slice(&message[..length]));
+            if self.hosts.post_to("heartbeat/", &process, heartbeat).await.is_err() {
+                self.refused_sockets.add(&process);
+            }
+        }
+    }
+
+    /// Whether the other hosts report `process` as gone; `false` if none responds.
+    pub(super) async fn is_gone(&self, process: &str) -> bool {
+        Box::pin(self.hosts.locate(process))
+            .await
+            .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+    }
+
+    /// Closes the proxy sockets of `process`.
+    pub(super) fn forget(&self, process: &str) {
+        let mut processes = self.processes.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(end) = processes.remove(process) {
+            end.cancel();
+            PeerSockets::new(&self.folder, process.to_owned()).close();
+        }
+        self.hosts.forget(process);
+    }
+
+    /// Disconnects from the other hosts.
+    pub(super) fn close(&self) {
+        self.stop.cancel();
+    }
+}
+
+impl std::fmt::Debug for RemoteStore {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "RemoteStore({:?})", self.hosts.addresses())
+    }
+}

@@ -1,0 +1,66 @@
+//! Tells the operator of a host that its token is about to expire, has expired, or is refused.
+
+use crate::settings::node::StoreHost;
+use http::Response;
+use outrigger_calls::Body;
+use outrigger_engine_raft::tls::Credentials;
+use outrigger_identity::HostCredential;
+use outrigger_kernel::World;
+use outrigger_server::REFUSAL_HEADER;
+use std::{io, sync::Arc, time::Duration};
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long before the expiry the daily warnings begin.
+const WARN_BEFORE: Duration = Duration::from_secs(14 * DAY.as_secs());
+
+/// The credential in the host token that `host` is used with, if it is a cluster and there is one.
+///
+/// # Errors
+/// When it has expired.
+pub(super) fn of_cluster(
+    host: &StoreHost,
+    world: &dyn World,
+) -> io::Result<Option<HostCredential>> {
+    let Some(Credentials::Host(key)) = &host.secret else { return Ok(None) };
+    let credential = HostCredential::of(&key.certificate);
+    let checked =
+        credential.iter().try_for_each(|credential| credential.check_expiry(world.wall()));
+    checked.map_err(|refused| io::Error::other(refused.explained()))?;
+    Ok(credential)
+}
+
+/// Warns daily before `credential` expires, and returns when it has.
+pub(super) async fn warn_of_expiry(credential: Option<HostCredential>, world: Arc<dyn World>) {
+    let Some(credential) = credential else { return };
+    loop {
+        if let Err(refused) = credential.check_expiry(world.wall()) {
+            return tracing::error!("this runtime cannot use its store: {}", refused.explained());
+        }
+        let left = credential.expires.since(world.wall());
+        if left <= WARN_BEFORE {
+            let (name, hours) = (&credential.name, left.as_secs().div_ceil(3_600));
+            tracing::warn!(
+                "the token of the host {name} expires within {hours} h; restart this runtime with a new one"
+            );
+        }
+        world.sleep(left.min(DAY)).await;
+    }
+}
+
+/// The answer of a store that no longer admits this host's token.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Refusal(String);
+
+impl Refusal {
+    /// Fails if `response` is such an answer.
+    pub(super) fn check(response: &Response<Body>) -> io::Result<()> {
+        let Some(reason) = response.headers().get(REFUSAL_HEADER) else { return Ok(()) };
+        let refusal = Self(reason.to_str().unwrap_or_default().to_owned());
+        Err(io::Error::new(io::ErrorKind::PermissionDenied, refusal))
+    }
+
+    pub(super) fn is_cause_of(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|cause| cause.is::<Self>())
+    }
+}

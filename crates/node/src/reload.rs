@@ -1,0 +1,290 @@
+//! Hot reload: a changed resource file is in force a moment later, without a port closing or a call failing.
+//!
+//! File events only trigger a reload; the changes are found by reading everything again and comparing. So a missed
+//! event costs at most one comparison interval, and an editor that writes a file in five steps costs one reload. An
+//! error that would fail a start keeps all old resources in force, so that a change is never half applied.
+
+use super::{
+    Node, Notice, Sidecar, components, resolution::Resolution, resources::Loaded, sidecar,
+};
+use notify::{RecommendedWatcher, RecursiveMode, Watcher};
+use outrigger_command::failure::Failure;
+use outrigger_kernel::World;
+use outrigger_resources::{Body, Configuration, Resource, type_catalog};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+use tokio::sync::Notify;
+
+/// Debounce time after a file event.
+const DEBOUNCE: Duration = Duration::from_millis(100);
+
+/// Interval between checks for a missing pluggable component.
+const COMPONENT_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The resources of one app after the last reload, to compare with.
+struct Applied {
+    sidecar: Arc<Sidecar>,
+    loaded: Arc<Loaded>,
+    configuration: Configuration,
+    /// Sockets of pluggable components for types that nothing served.
+    sockets: BTreeMap<String, (PathBuf, u64)>,
+    /// The last error, so that it is reported only once.
+    last_error: Option<String>,
+}
+
+/// Watches the resource files of all apps that `node` has now.
+pub(super) fn start(node: &Arc<Node>) {
+    let mut known: Vec<Applied> =
+        node.sidecars().iter().map(|sidecar| snapshot(node, sidecar)).collect();
+    let trigger = Arc::clone(&node.reload);
+    let feature = |known: &Applied| known.configuration.feature("HotReload").unwrap_or(true);
+    let follow = node.settings.reload && known.iter().all(feature);
+    let mut watcher = follow.then(|| watch(&known, &trigger)).flatten();
+    let world = Arc::clone(&node.world);
+    let interval = node.settings.reload_interval;
+    let watched = Arc::downgrade(node);
+    let task = async move {
+        loop {
+            tokio::select! {
+                () = trigger.notified() => world.sleep(DEBOUNCE).await,
+                () = world.sleep(interval), if follow => {}
+                () = component_appeared(&watched, &known, &*world) => {}
+            }
+            let Some(node) = watched.upgrade() else { return };
+            if follow {
+                // Watch again, since a folder may have been replaced by another of the same name.
+                drop(std::mem::replace(&mut watcher, watch(&known, &trigger)));
+            }
+            refresh_all(&node, &mut known).await;
+        }
+    };
+    drop(node.world.spawn("resource reload", Box::pin(task)));
+}
+
+fn snapshot(node: &Node, sidecar: &Arc<Sidecar>) -> Applied {
+    let settings = sidecar.settings();
+    Applied {
+        sidecar: Arc::clone(sidecar),
+        loaded: node.resources.read(&settings.resources),
+        configuration: Configuration::clone(&sidecar.host().configuration.load()),
+        sockets: sockets(node, sidecar),
+        last_error: None,
+    }
+}
+
+/// The sockets of pluggable components whose types are in the files of `sidecar` and are not served.
+fn sockets(node: &Node, sidecar: &Sidecar) -> BTreeMap<String, (PathBuf, u64)> {
+    let components = sidecar.host().components.load();
+    let found = node.sockets.named(components.left_out.keys().map(|(kind, _)| kind.as_str()));
+    found.into_iter().map(|(kind, socket)| (kind.to_owned(), socket)).collect()
+}
+
+/// Returns when a pluggable component appears, or reappears, for a configured type that is not served.
+async fn component_appeared(node: &Weak<Node>, known: &[Applied], world: &dyn World) {
+    let missed = |known: &Applied| {
+        let components = known.sidecar.host().components.load();
+        components.left_out.keys().any(|(kind, _)| type_catalog::find(kind).is_none())
+    };
+    if !known.iter().any(missed) {
+        return std::future::pending().await;
+    }
+    loop {
+        world.sleep(COMPONENT_POLL_INTERVAL).await;
+        let Some(node) = node.upgrade() else { return };
+        if known.iter().any(|known| sockets(&node, &known.sidecar) != known.sockets) {
+            return;
+        }
+    }
+}
+
+/// Watches every folder that resources are read from. Without a watcher (no inotify, no watches left), only the
+/// interval triggers reloads.
+fn watch(known: &[Applied], trigger: &Arc<Notify>) -> Option<RecommendedWatcher> {
+    let mut folders = BTreeSet::new();
+    for known in known {
+        let settings = known.sidecar.settings();
+        for path in settings.resources.iter().chain(&settings.configuration) {
+            // An editor replaces a file by renaming another over it, so the folder is what has to be watched.
+            let folder = if path.is_dir() { Some(path.as_path()) } else { path.parent() };
+            let folder = folder.map(|folder| {
+                if folder.as_os_str().is_empty() { PathBuf::from(".") } else { folder.into() }
+            });
+            folders.extend(folder);
+        }
+    }
+    if folders.is_empty() {
+        return None;
+    }
+    let trigger = Arc::clone(trigger);
+    let on_event = move |event: notify::Result<notify::Event>| {
+        if event.is_ok_and(|event| !event.kind.is_access()) {
+            trigger.notify_one();
+        }
+    };
+    let mut watcher = notify::recommended_watcher(on_event)
+        .inspect_err(|error| tracing::debug!(%error, "cannot watch files; polling instead"))
+        .ok()?;
+    for folder in folders {
+        if let Err(error) = watcher.watch(&folder, RecursiveMode::NonRecursive) {
+            tracing::debug!(%error, folder = %folder.display(), "cannot watch a folder; polling instead");
+        }
+    }
+    Some(watcher)
+}
+
+async fn refresh_all(node: &Node, known: &mut [Applied]) {
+    node.resources.clear();
+    // Merge the identical notices of apps that share a folder.
+    let mut notices: BTreeMap<Notice, Vec<String>> = BTreeMap::new();
+    for known in known {
+        let notice = match refresh(node, known).await {
+            Ok(None) => continue,
+            Ok(Some(changes)) => Notice::plain(format!("resources reloaded: {changes}")),
+            Err(failure) => {
+                let last_error = failure.to_string();
+                if known.last_error.as_ref() == Some(&last_error) {
+                    continue;
+                }
+                known.last_error = Some(last_error.clone());
+                let text = "resources not reloaded, the old ones stay in force";
+                Notice { code: Some(failure.code()), text: format!("{text}:\n{last_error}") }
+            }
+        };
+        notices.entry(notice).or_default().push(known.sidecar.app_id().to_owned());
+    }
+    let several = node.sidecars().len() > 1;
+    for (Notice { code, text }, apps) in notices {
+        let text = if several { format!("{}: {text}", apps.join(", ")) } else { text };
+        Notice { code, text }.log();
+    }
+    node.merge_endpoints();
+    if let Err(failure) = node.resolve_names() {
+        let text = "name resolution not reloaded, the old one stays in force";
+        Notice { code: Some(failure.code()), text: format!("{text}:\n{failure}") }.log();
+    }
+    node.print_notices();
+}
+
+/// Reloads one app; returns a description of the changes, if there are any.
+async fn refresh(node: &Node, known: &mut Applied) -> Result<Option<String>, Failure> {
+    let settings = known.sidecar.settings();
+    let loaded = node.resources.read(&settings.resources);
+    loaded.check()?;
+    let (configuration, issues) = sidecar::configuration(node, settings)?;
+    let mut changes = difference(&known.loaded.resources, &loaded.resources);
+    if configuration != known.configuration {
+        let later = after_restart(&known.configuration, &configuration);
+        let later = if later.is_empty() { later } else { format!(" ({later} after a restart)") };
+        changes.push(format!("configuration changed{later}"));
+    }
+    let sockets = sockets(node, &known.sidecar);
+    let offered = sockets.iter().filter(|(kind, socket)| known.sockets.get(*kind) != Some(socket));
+    changes.extend(offered.map(|(kind, _)| format!("a pluggable component offers {kind}")));
+    known.sockets = sockets;
+    if changes.is_empty() {
+        known.last_error = None;
+        return Ok(None);
+    }
+    Resolution::read(&configuration, &node.world)?;
+    let previous = known.sidecar.host().components.load_full();
+    let building = components::build(node, settings, &configuration, &loaded, Some(&previous));
+    let mut built = Box::pin(building).await?;
+    built.issues.extend(issues);
+    known.sidecar.refresh(node, built, configuration.clone(), &loaded).await;
+    known.loaded = loaded;
+    known.configuration = configuration;
+    known.last_error = None;
+    Ok(Some(changes.join(", ")))
+}
+
+/// The changed parts of a configuration that take effect only after a restart.
+fn after_restart(old: &Configuration, new: &Configuration) -> String {
+    let collector = |one: &Configuration| {
+        let (zipkin, otel) = (&one.tracing.zipkin_address, &one.tracing.otel);
+        (zipkin.clone(), otel.clone())
+    };
+    let parts = [
+        ("features", old.features != new.features),
+        ("metrics.enabled", old.metrics.enabled != new.metrics.enabled),
+        ("mtls", old.mtls != new.mtls),
+        ("where traces go", collector(old) != collector(new)),
+    ];
+    let changed = parts.into_iter().filter(|(_, changed)| *changed).map(|(part, _)| part);
+    changed.collect::<Vec<_>>().join(", ")
+}
+
+/// The added, removed and changed resources, by kind and name.
+fn difference(old: &[Resource], new: &[Resource]) -> Vec<String> {
+    let named = |resources: &[Resource]| {
+        let mut all: BTreeMap<String, Vec<Body>> = BTreeMap::new();
+        for Resource { body, .. } in resources {
+            let name = format!("{} {}", kind(body), body.head().name);
+            all.entry(name).or_default().push(body.clone());
+        }
+        all
+    };
+    let (old, new) = (named(old), named(new));
+    let changed = new.iter().filter_map(|(name, bodies)| match old.get(name) {
+        None => Some(format!("{name} added")),
+        Some(before) => (before != bodies).then(|| format!("{name} changed")),
+    });
+    let removed = old.keys().filter(|name| !new.contains_key(*name));
+    changed.chain(removed.map(|name| format!("{name} removed"))).collect()
+}
+
+fn kind(body: &Body) -> &'static str {
+    match body {
+        Body::Component(_) => "component",
+        Body::Configuration(_) => "configuration",
+        Body::Subscription(_) => "subscription",
+        Body::Resiliency(_) => "resiliency",
+        Body::HttpEndpoint(_) => "HTTP endpoint",
+        Body::WorkflowAccessPolicy(_) => "workflow access policy",
+        Body::Other(_) => "resource",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{after_restart, difference};
+    use outrigger_resources::Configuration;
+    use std::path::Path;
+
+    fn read(text: &str) -> Vec<outrigger_resources::Resource> {
+        let (found, issues) = outrigger_resources::parse(Path::new("f.yaml"), text.as_bytes());
+        assert!(issues.is_empty(), "{issues:?}");
+        found
+    }
+
+    fn component(name: &str, kind: &str) -> String {
+        format!(
+            "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: {name}}}\nspec:\n  type: {kind}\n  version: v1\n---\n"
+        )
+    }
+
+    #[test]
+    fn changes_that_need_a_restart_are_listed() {
+        let (old, mut new) = (Configuration::default(), Configuration::default());
+        new.tracing.sampling_rate = Some(1.0);
+        new.api_logging.obfuscate_urls = Some(true);
+        assert_eq!(after_restart(&old, &new), "");
+        new.mtls.enabled = Some(true);
+        new.tracing.zipkin_address = Some("http://z".into());
+        assert_eq!(after_restart(&old, &new), "mtls, where traces go");
+    }
+
+    #[test]
+    fn differences_by_kind_and_name() {
+        let old = read(&(component("a", "state.in-memory") + &component("b", "state.in-memory")));
+        let new = read(&(component("a", "state.sqlite") + &component("c", "state.in-memory")));
+        assert_eq!(
+            difference(&old, &new),
+            ["component a changed", "component c added", "component b removed"]
+        );
+        assert!(difference(&new, &new).is_empty());
+    }
+}

@@ -1,0 +1,263 @@
+//! Finds and loads an app's resource files, with default components where there are none.
+
+use crate::settings::app::AppSettings;
+use outrigger_command::failure::{Exit, Failure, source};
+use outrigger_resources::{Body, Component, Issue, Origin, Resource, Severity};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+};
+
+/// Folders that are looked for when none is named.
+const FOLDERS: [&str; 2] = ["resources", "components"];
+
+/// The pseudo file name of the default components.
+const DEFAULTS_FILE: &str = "(defaults)";
+
+/// The components of an app that defines none: state store, broker, locks, configuration, and its variables as secrets.
+const DEFAULTS: [(&str, &str); 5] = [
+    ("statestore", "state.outrigger"),
+    ("pubsub", "pubsub.outrigger"),
+    ("lockstore", "lock.outrigger"),
+    ("configstore", "configuration.outrigger"),
+    ("secretstore", "secretstores.local.env"),
+];
+
+/// The paths to read: the given ones, else the first of `resources` and `components` that is in `folder`, else the
+/// components that `dapr init` created in the home folder.
+pub fn resource_paths(given: &[PathBuf], folder: &Path) -> Vec<PathBuf> {
+    if !given.is_empty() {
+        return given.to_vec();
+    }
+    let here = FOLDERS.iter().map(|name| folder.join(name));
+    here.chain(dapr_home("components")).find(|path| path.is_dir()).into_iter().collect()
+}
+
+/// Fills in default resource and configuration paths for an app in `folder`.
+pub fn find_resources(settings: &mut AppSettings, folder: &Path) {
+    settings.resources = resource_paths(&settings.resources, folder);
+    if settings.configuration.is_empty() {
+        settings.configuration.extend(dapr_home("config.yaml").filter(|path| path.is_file()));
+    }
+}
+
+/// Whether `origin` is in a file under `~/.dapr`.
+pub(super) fn is_in_dapr_home(origin: &Origin) -> bool {
+    dapr_home("").is_some_and(|home| origin.file.starts_with(home))
+}
+
+/// The path `~/.dapr/<name>`, where Dapr's CLI keeps its files.
+fn dapr_home(name: &str) -> Option<PathBuf> {
+    Some(std::env::home_dir()?.join(".dapr").join(name))
+}
+
+/// Loaded resources, with the issues found in their files.
+#[derive(Clone, Debug)]
+pub struct Loaded {
+    /// The resources.
+    pub resources: Vec<Resource>,
+    /// The mistakes and warnings.
+    pub issues: Vec<Issue>,
+    /// Whether these are the defaults.
+    pub defaults: bool,
+}
+
+/// The resources read since the last reload. Apps that share a folder read it once, and all see the same content.
+#[derive(Debug)]
+pub(super) struct Cache {
+    read: Mutex<BTreeMap<Vec<PathBuf>, Arc<Loaded>>>,
+    /// Whether apps that bring no components get the defaults.
+    defaults: bool,
+}
+
+impl Cache {
+    pub(super) fn new(defaults: bool) -> Self {
+        Self { read: Mutex::default(), defaults }
+    }
+
+    pub(super) fn read(&self, paths: &[PathBuf]) -> Arc<Loaded> {
+        let mut cache = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let read =
+            || Arc::new(if self.defaults { read(paths) } else { read_without_defaults(paths) });
+        let loaded = cache.entry(paths.to_vec()).or_insert_with(read);
+        Arc::clone(loaded)
+    }
+
+    /// A notice for each loaded resource whose scopes match none of `apps`, which must be all apps.
+    pub(super) fn unused_by(&self, apps: &[&str]) -> BTreeSet<String> {
+        let cache = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let heads = cache.values().flat_map(|loaded| loaded.resources.iter().map(Resource::head));
+        let unused = heads.filter(|head| {
+            !head.scopes.is_empty() && !head.scopes.iter().any(|scope| apps.contains(&&**scope))
+        });
+        let line = |name: &str, scopes: &[String]| {
+            format!(
+                "{name} is not scoped to any app of the run file, only to {}",
+                scopes.join(", ")
+            )
+        };
+        unused.map(|head| line(&head.name, &head.scopes)).collect()
+    }
+
+    pub(super) fn clear(&self) {
+        self.read.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+}
+
+/// Reads `paths`, without adding default components.
+fn read_without_defaults(paths: &[PathBuf]) -> Loaded {
+    let (resources, issues) = outrigger_resources::load(paths);
+    Loaded { resources, issues, defaults: false }
+}
+
+/// Reads `paths`, and adds the default components if they define none. Components from the home folder only replace the
+/// defaults of the same name.
+pub fn read(paths: &[PathBuf]) -> Loaded {
+    let mut loaded = read_without_defaults(paths);
+    let components =
+        || loaded.resources.iter().filter(|one| matches!(one.body, Body::Component(_)));
+    let from_home = paths.len() == 1 && paths.first() == dapr_home("components").as_ref();
+    // Other resources, such as policies, do not disable the defaults.
+    loaded.defaults = components().next().is_none();
+    if loaded.defaults || from_home {
+        let mut defaults = defaults();
+        defaults.retain(|one| components().all(|own| own.head().name != one.head().name));
+        loaded.resources.extend(defaults);
+    }
+    loaded
+}
+
+fn defaults() -> Vec<Resource> {
+    let documents = DEFAULTS.map(|(name, kind)| {
+        format!(
+            "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: {name}}}\n\
+             spec: {{type: {kind}, version: v1}}\n"
+        )
+    });
+    outrigger_resources::parse(Path::new(DEFAULTS_FILE), documents.join("---\n").as_bytes()).0
+}
+
+/// Whether `component` is one of the built-in defaults.
+pub(super) fn is_default(component: &Component) -> bool {
+    *component.origin.file == *Path::new(DEFAULTS_FILE)
+}
+
+impl Loaded {
+    /// Checks the issues for errors.
+    ///
+    /// # Errors
+    /// When there is at least one; all are combined into one failure.
+    pub fn check(&self) -> Result<(), Failure> {
+        check(&self.issues, |count| {
+            Failure::new("OUTR-0016", Exit::Usage, format!("{count} resources cannot be used"))
+        })
+    }
+
+    /// A notice for each path of the home folder that `app` uses.
+    pub(crate) fn home_folder_notices(&self, app: &AppSettings) -> Vec<String> {
+        let home = dapr_home("");
+        let paths = app.resources.iter().chain(&app.configuration);
+        let found = paths.filter(|path| home.as_ref().is_some_and(|home| path.starts_with(home)));
+        found
+            .map(|path| format!("{} is in use, since no flag names another", path.display()))
+            .collect()
+    }
+
+    /// The components that apply to an app.
+    pub(crate) fn components<'a>(
+        &'a self,
+        app_id: &'a str,
+        namespace: &'a str,
+    ) -> Vec<&'a Component> {
+        let component = |body: &'a Body| match body {
+            Body::Component(found) => Some(&**found),
+            _ => None,
+        };
+        self.applying(app_id, namespace).filter_map(component).collect()
+    }
+
+    /// The resources that apply to an app.
+    pub fn applying<'a>(
+        &'a self,
+        app_id: &'a str,
+        namespace: &'a str,
+    ) -> impl Iterator<Item = &'a Body> + 'a {
+        let namespace = Some(namespace).filter(|namespace| !namespace.is_empty());
+        self.resources
+            .iter()
+            .filter(move |resource| resource.applies_to(app_id, namespace))
+            .map(|resource| &resource.body)
+    }
+}
+
+/// Fails if there are errors among `issues`. A single error is returned as it is; several are listed under `heading`,
+/// so that they can be fixed together.
+pub fn check(issues: &[Issue], heading: impl FnOnce(usize) -> Failure) -> Result<(), Failure> {
+    let errors: Vec<&Issue> =
+        issues.iter().filter(|issue| issue.severity == Severity::Error).collect();
+    match errors.as_slice() {
+        [] => Ok(()),
+        [one] => Err((*one).into()),
+        several => Err(several.iter().fold(heading(several.len()), |whole, issue| {
+            // Rendered like a compiler error, with its line and a caret.
+            let source = source(&issue.origin);
+            whole.why(outrigger_resources::render(issue, &source).trim_end())
+        })),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Cache, read};
+
+    #[test]
+    fn resources_without_a_component_leave_the_defaults() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("resources.yaml");
+        let with = |text: &str| {
+            std::fs::write(&file, text).unwrap();
+            let loaded = read(&[folder.path().to_owned()]);
+            assert!(loaded.issues.is_empty(), "{:?}", loaded.issues);
+            (loaded.resources.len(), loaded.components("any", "").len())
+        };
+        let policies =
+            "apiVersion: dapr.io/v1alpha1\nkind: Resiliency\nmetadata: {name: r}\nspec: {}\n";
+        assert_eq!(with(policies), (6, 5));
+        let own = "---\napiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: own}\nspec: {type: state.outrigger, version: v1}\n";
+        assert_eq!(with(&format!("{policies}{own}")), (2, 1));
+    }
+
+    #[test]
+    fn without_defaults_only_the_files_count() {
+        let folder = tempfile::tempdir().unwrap();
+        let paths = [folder.path().to_owned()];
+        let with = |defaults| Cache::new(defaults).read(&paths).components("any", "").len();
+        assert_eq!((with(true), with(false)), (5, 0));
+        assert_eq!(Cache::new(false).read(&[]).resources.len(), 0);
+    }
+
+    #[test]
+    fn resources_scoped_to_no_app_are_reported() {
+        let folder = tempfile::tempdir().unwrap();
+        let scoped = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: store}\nspec: {type: state.outrigger, version: v1}\nscopes: [helo]\n";
+        std::fs::write(folder.path().join("store.yaml"), scoped).unwrap();
+        let cache = Cache::new(true);
+        cache.read(&[folder.path().to_owned()]);
+        let unused = cache.unused_by(&["one", "two"]);
+        assert!(
+            unused.iter().eq(["store is not scoped to any app of the run file, only to helo"]),
+            "{unused:?}"
+        );
+        assert!(cache.unused_by(&["one", "helo"]).is_empty());
+    }
+
+    #[test]
+    fn the_defaults_are_well_formed_and_apply_to_every_app() {
+        let loaded = read(&[]);
+        assert!(loaded.issues.is_empty() && loaded.defaults, "{:?}", loaded.issues);
+        let names: Vec<_> =
+            loaded.components("any", "ns").iter().map(|c| c.head.name.clone()).collect();
+        assert_eq!(names, ["statestore", "pubsub", "lockstore", "configstore", "secretstore"]);
+    }
+}

@@ -1,0 +1,97 @@
+//! State stores by name, for commands that work on them without serving an app.
+
+use super::{
+    Node,
+    components::{self, backend::Backend, encryption::is_key_setting},
+    resources::Loaded,
+    sidecar,
+};
+use crate::settings::app::AppSettings;
+use outrigger_command::failure::{Exit, Failure};
+use outrigger_resources::{Body, type_catalog::Block};
+use outrigger_state::{AnyStore, Encryption, KeyPrefix, Store, api::StateComponent};
+
+/// A state store that is open.
+pub struct OpenStateStore {
+    /// The store.
+    pub store: AnyStore,
+    /// How its values are encrypted.
+    pub encryption: Encryption,
+    /// How the keys of the app begin.
+    pub prefix: String,
+    /// Notices for the user.
+    pub notices: Vec<String>,
+}
+
+impl Node {
+    /// Opens the state store of the component `name`, ignoring its scopes. Of the other resources, only secret stores are
+    /// built.
+    pub async fn state_store(
+        &self,
+        app: &AppSettings,
+        name: &str,
+    ) -> Result<OpenStateStore, Failure> {
+        self.open_state(app, name, (*self.resources.read(&app.resources)).clone()).await
+    }
+
+    /// The entries of the component `name` in the embedded store, whatever type its file has, with its encryption keys.
+    pub async fn embedded_state(
+        &self,
+        app: &AppSettings,
+        name: &str,
+    ) -> Result<OpenStateStore, Failure> {
+        let mut loaded = (*self.resources.read(&app.resources)).clone();
+        // A file that cannot be read may be the one with the keys.
+        loaded.check()?;
+        let mut has_keys = false;
+        for resource in &mut loaded.resources {
+            if let Body::Component(component) = &mut resource.body
+                && component.head.name == name
+                && Block::of(&component.type_name) == Some(Block::State)
+            {
+                "state.outrigger".clone_into(&mut component.type_name);
+                "v1".clone_into(&mut component.version);
+                component.metadata.retain(|entry| is_key_setting(&entry.name));
+                has_keys |= !component.metadata.is_empty();
+            }
+        }
+        if has_keys {
+            return self.open_state(app, name, loaded).await;
+        }
+        let store = Store::new(self.engines.space(Backend::Engine)?, name).into();
+        let prefix = KeyPrefix::default().start(&app.id, &app.namespace, name);
+        Ok(OpenStateStore { store, encryption: Encryption::default(), prefix, notices: Vec::new() })
+    }
+
+    async fn open_state(
+        &self,
+        app: &AppSettings,
+        name: &str,
+        mut loaded: Loaded,
+    ) -> Result<OpenStateStore, Failure> {
+        let (configuration, _) = sidecar::configuration(self, app)?;
+        let mut known = Vec::new();
+        loaded.resources.retain_mut(|resource| {
+            let Body::Component(component) = &mut resource.body else { return false };
+            let block = Block::of(&component.type_name);
+            if block == Some(Block::State) {
+                known.push(component.head.name.clone());
+                component.head.scopes.clear();
+                // No broker is built, so an outbox would be reported as broken.
+                component.metadata.retain(|entry| !entry.name.to_lowercase().starts_with("outbox"));
+            }
+            block == Some(Block::SecretStores) || component.head.name == name
+        });
+        let built = Box::pin(components::build(self, app, &configuration, &loaded, None)).await?;
+        let Some(found) = built.components.of::<StateComponent>().get(name) else {
+            let what = format!("there is no state store called {name:?}");
+            return Err(Failure::new("OUTR-0022", Exit::NotFound, what).help(format!(
+                "the resource files have: {}; name their folder with --resources-path",
+                known.join(", ")
+            )));
+        };
+        let (store, encryption) = (found.store.clone(), found.encryption.clone());
+        let prefix = found.prefix.start(&app.id, &app.namespace, name);
+        Ok(OpenStateStore { store, encryption, prefix, notices: built.notices })
+    }
+}

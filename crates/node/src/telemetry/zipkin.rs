@@ -1,0 +1,95 @@
+//! Zipkin: spans as JSON, version 2 of its API.
+
+use super::otlp::{HttpContext, post, unusable};
+use http::{HeaderMap, HeaderValue, header};
+use outrigger_calls::ServiceUrl;
+use outrigger_command::failure::Failure;
+use outrigger_server::trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus};
+use serde_json::{Map, Value, json};
+
+pub(super) struct Zipkin {
+    url: ServiceUrl,
+    http_context: HttpContext,
+}
+
+impl Zipkin {
+    pub(super) fn new(url: &str, http_context: HttpContext) -> Result<Self, Failure> {
+        Ok(Self { url: ServiceUrl::parse(url).map_err(unusable)?, http_context })
+    }
+
+    pub(super) async fn send(&self, app: &str, spans: &[FinishedSpan]) -> Result<(), String> {
+        let kind = (header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        let spans: Vec<Value> = spans.iter().map(|span| converted(app, span)).collect();
+        let (headers, content) = (HeaderMap::from_iter([kind]), Value::from(spans).to_string());
+        let timeout = super::target::EXPORT_TIMEOUT;
+        post(&self.url, headers, content.into_bytes(), timeout, &self.http_context).await
+    }
+}
+
+fn converted(app: &str, span: &FinishedSpan) -> Value {
+    let tag = |value: &AttributeValue| match value {
+        AttributeValue::Text(text) => text.clone(),
+        AttributeValue::Number(number) => number.to_string(),
+    };
+    let tags = span.attributes.iter().map(|(name, value)| ((*name).to_owned(), tag(value).into()));
+    let mut tags: Map<String, Value> = tags.collect();
+    if let SpanStatus::Error(reason) = &span.status {
+        tags.insert("error".to_owned(), reason.as_str().into());
+    }
+    let mut object = json!({
+        "traceId": format!("{:032x}", span.context.trace_id),
+        "id": format!("{:016x}", span.context.span_id),
+        "name": span.name,
+        "kind": match span.kind {
+            SpanKind::Server => "SERVER",
+            SpanKind::Client => "CLIENT",
+            SpanKind::Producer => "PRODUCER",
+            SpanKind::Consumer => "CONSUMER",
+        },
+        "timestamp": span.start.0.saturating_mul(1000),
+        // Zipkin takes 0 for unknown.
+        "duration": u64::try_from(span.duration.as_micros()).unwrap_or(u64::MAX).max(1),
+        "localEndpoint": { "serviceName": app },
+        "tags": tags,
+    });
+    if let Some(parent) = span.parent {
+        object["parentId"] = format!("{parent:016x}").into();
+    }
+    object
+}
+
+#[cfg(test)]
+mod tests {
+    use super::converted;
+    use outrigger_kernel::{TraceContext, Wall};
+    use outrigger_server::trace::{FinishedSpan, SpanKind, SpanStatus};
+    use std::time::Duration;
+
+    #[test]
+    fn a_span_as_zipkin_reads_it() {
+        let span = FinishedSpan {
+            name: "GetState".into(),
+            kind: SpanKind::Server,
+            app_id: "shop".into(),
+            context: TraceContext { trace_id: 1, span_id: 2, sampled: true },
+            parent: Some(3),
+            start: Wall(5),
+            duration: Duration::from_micros(7),
+            attributes: vec![("http.request.method", "GET".into())],
+            status: SpanStatus::Error("lost".to_owned()),
+            links: Vec::new(),
+        };
+        let expected = serde_json::json!({
+            "traceId": "00000000000000000000000000000001",
+            "id": "0000000000000002",
+            "parentId": "0000000000000003",
+            "name": "GetState",
+            "kind": "SERVER",
+            "timestamp": 5000,
+            "duration": 7,
+            "localEndpoint": { "serviceName": "shop" },
+            "tags": { "http.request.method": "GET", "error": "lost" },
+        });
+        assert_eq!(converted("shop", &span), expected);
+    }
+}

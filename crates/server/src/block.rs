@@ -1,0 +1,134 @@
+//! [`Block`]: what a capability of the runtime tells about itself, and [`Blocks`]: the list of them that a runtime serves.
+
+use crate::{
+    Components, HealthWatch, Host,
+    errors::Entry,
+    grpc::{Methods, Rpc},
+    http::route::{Route, Table},
+    metrics::Declared,
+};
+use outrigger_command::CommandSet;
+use outrigger_kernel::BoxFuture;
+use outrigger_keyspace::Space;
+use outrigger_proto::runtime::v1::GetMetadataResponse;
+use std::{
+    collections::BTreeSet, fmt, future::ready, ops::RangeInclusive, sync::Arc, time::Duration,
+};
+
+/// The parts of a block that the server and the reference pages list.
+#[derive(Clone, Debug, Default)]
+pub struct Description {
+    /// The block's name, in lower case.
+    pub name: &'static str,
+    /// Its HTTP routes. Of two that match a request, the earlier one serves it.
+    pub routes: &'static [&'static [Route]],
+    /// Its gRPC methods.
+    pub rpcs: &'static [&'static [Rpc]],
+    /// Its error codes.
+    pub errors: &'static [&'static Entry],
+    /// Its metrics.
+    pub metrics: &'static [Declared],
+    /// Its commands.
+    pub commands: Option<CommandSet>,
+    /// The table numbers that it may use in the key space.
+    pub tables: Option<RangeInclusive<u16>>,
+}
+
+/// A capability of the runtime, such as state or jobs.
+///
+/// A block keeps its state for an app in a [part](crate::HostState::part) of that app's host. The methods after
+/// `describe` are the stages of the app's life, in their order. Futures of different blocks run concurrently. `start`, `withdraw`
+/// and the call of `detach` hold the lock on the app's stage, so they must not wait.
+pub trait Block: Sync {
+    /// Lists the block's parts.
+    fn describe(&self) -> Description;
+
+    /// The host is new, and the embedded store is available as `space`. Without a store this is not called.
+    fn open(&self, _host: &Host, _space: &Space) {}
+
+    /// `components` are about to replace those of `host`.
+    fn use_components(&self, _host: &Arc<Host>, _components: &Components) {}
+
+    /// The host has new components and a new configuration: before it serves, and after each reload.
+    fn reload<'a>(&self, _host: &'a Arc<Host>, _is_attached: bool) -> BoxFuture<'a, ()> {
+        Box::pin(ready(()))
+    }
+
+    /// The app listens. Its readiness waits a few seconds for the future, which is then dropped.
+    fn attach<'a>(&self, _host: &'a Arc<Host>, _health: HealthWatch) -> BoxFuture<'a, ()> {
+        Box::pin(ready(()))
+    }
+
+    /// Starts the work that calls the app, after [`Block::attach`] of all blocks.
+    fn start(&self, _host: &Arc<Host>, _health: HealthWatch) {}
+
+    /// The app's process has ended. It may be attached again.
+    fn detach(&self, _host: &Arc<Host>) -> BoxFuture<'static, ()> {
+        Box::pin(ready(()))
+    }
+
+    /// The app is about to stop, and is not attached again. Requests are still served.
+    fn withdraw(&self, _host: &Host) {}
+
+    /// Starts no more work, and gives the work in flight `grace` to finish.
+    fn drain<'a>(&self, _host: &'a Host, _grace: Duration) -> BoxFuture<'a, ()> {
+        Box::pin(ready(()))
+    }
+
+    /// The listeners are about to close.
+    fn close<'a>(&self, _host: &'a Host) -> BoxFuture<'a, ()> {
+        Box::pin(ready(()))
+    }
+
+    /// Fills the fields that Dapr's metadata API has for the block.
+    fn add_metadata(&self, _host: &Host, _metadata: &mut GetMetadataResponse) {}
+}
+
+/// The blocks of a runtime, with the tables in which their routes and methods are found.
+pub struct Blocks {
+    all: Vec<&'static dyn Block>,
+    pub(crate) routes: Table,
+    pub(crate) methods: Methods,
+}
+
+impl Blocks {
+    /// `blocks`, and what every runtime serves: calls, health, metadata, policies and the registry.
+    #[must_use]
+    pub fn new(blocks: &[&'static dyn Block]) -> Self {
+        let all = [&[&crate::base::Base as &dyn Block], blocks].concat();
+        let described = || all.iter().map(|block| block.describe());
+        let routes = Table::new(described().flat_map(|block| block.routes).copied().flatten());
+        let methods = Methods::new(described().flat_map(|block| block.rpcs).copied().flatten());
+        Self { all, routes, methods }
+    }
+
+    /// Every block.
+    pub fn iter(&self) -> impl Iterator<Item = &'static dyn Block> + '_ {
+        self.all.iter().copied()
+    }
+
+    /// The description of every block.
+    pub fn descriptions(&self) -> impl Iterator<Item = Description> + '_ {
+        self.iter().map(Block::describe)
+    }
+
+    /// The parts of the API, as allow and deny lists name them.
+    #[must_use]
+    pub fn api_names(&self) -> Vec<&'static str> {
+        let routes = self.routes.all().map(|(_, _, api)| api);
+        let names: BTreeSet<_> = routes.chain(self.methods.apis()).collect();
+        names.into_iter().collect()
+    }
+
+    /// The route table.
+    #[must_use]
+    pub fn routes(&self) -> &Table {
+        &self.routes
+    }
+}
+
+impl fmt::Debug for Blocks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.descriptions().map(|block| block.name)).finish()
+    }
+}

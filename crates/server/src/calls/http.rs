@@ -1,0 +1,183 @@
+//! Service invocation over HTTP: any method, any path, both bodies streamed.
+//!
+//! The target app is named in the path, in a header, or in Basic authentication (URLs such as
+//! `http://dapr-app-id:orders@localhost:3500/total`). gRPC apps can be called too: their response to `OnInvoke` becomes an
+//! HTTP response.
+
+use super::{
+    app_grpc,
+    operation::{Callee, FallbackTargets, fault, invocation, record_result, resolve},
+};
+use crate::{
+    errors::{Fault, catalogue, http_of},
+    http::{
+        Exchange, Reply, Request,
+        answer::Answer,
+        data,
+        json::json_as,
+        openapi::Responses,
+        route::{Route, unlisted},
+    },
+    names,
+    trace::Started,
+};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use http::{HeaderMap, StatusCode, header};
+use outrigger_calls::{
+    Body, CallError, CanonicalPath, Invocation, split_invocation, strip_hop_by_hop,
+};
+use serde_json::json;
+
+crate::routes! {
+    /// Calls another app or an HTTP endpoint, with any method. Query, headers and body are passed on, and the response is
+    /// the callee's.
+    InvokeService: App ANY V1 "invoke/{app+}/method/{path*}" {
+        content: "*/*",
+        answer: Forwarded,
+        handler: by_path,
+    }
+}
+
+/// Handles a path that matches no route, when a header names the app to call.
+pub(crate) static BY_HEADER: Route =
+    unlisted(&[], "", "InvokeService", |x, body| Box::pin(by_header(x, body)));
+
+/// Handles a path that matches no route, when invocations are not served either.
+pub(crate) static NOT_FOUND: Route =
+    unlisted(&[], "", "InvokeService", |_, _| Box::pin(async { Err(no_target()) }));
+
+/// The response of a callee.
+#[derive(Debug)]
+pub struct Forwarded(Reply);
+
+impl Answer for Forwarded {
+    fn into_reply(self) -> Result<Reply, Fault> {
+        Ok(self.0)
+    }
+
+    fn document(responses: &mut Responses<'_>) {
+        responses.any("The callee's response, or an error. As in Dapr, an unknown or unreachable app is 500 ERR_DIRECT_INVOKE.");
+    }
+}
+
+async fn by_path(
+    x: &Exchange<'_>,
+    request: Request<'_, InvokeService>,
+) -> Result<Forwarded, Fault> {
+    let [address, method] =
+        split_raw_path(x.path).map_or_else(|| x.matched.values(), <[&str; 2]>::from);
+    call(x, address, method, x.parts.headers.clone(), request.into_body()).await.map(Forwarded)
+}
+
+/// The target app and path, from the raw path: normalising would remove slashes that may matter to the app. Extra slashes
+/// before the app's id are ignored, since base URLs end in one.
+fn split_raw_path(path: &str) -> Option<(&str, &str)> {
+    let mut rest = path;
+    for name in ["v1.0", "invoke"] {
+        rest = rest.trim_start_matches('/').strip_prefix(name)?;
+    }
+    let (address, method) = split_invocation(rest.trim_start_matches('/'))?;
+    Some((address.trim_end_matches('/'), method))
+}
+
+async fn by_header(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
+    let mut headers = x.parts.headers.clone();
+    if let Some(address) = headers.remove(names::APP_ID) {
+        let address = address.to_str().map_err(|_| no_target())?;
+        return call(x, address, x.path, headers, body).await;
+    }
+    let address =
+        headers.get(header::AUTHORIZATION).and_then(basic_target).ok_or_else(no_target)?;
+    headers.remove(header::AUTHORIZATION);
+    call(x, &address, x.path, headers, body).await
+}
+
+fn no_target() -> Fault {
+    Fault::new(
+        &catalogue::DIRECT_INVOKE_NO_APP,
+        "there is no such route, and no app to call is named",
+    )
+}
+
+fn basic_target(value: &header::HeaderValue) -> Option<String> {
+    let encoded = value.to_str().ok()?.strip_prefix("Basic ")?;
+    let decoded = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
+    let (user, password) = decoded.split_once(':')?;
+    let named = user.eq_ignore_ascii_case(names::APP_ID) && !password.is_empty();
+    named.then(|| password.to_owned())
+}
+
+async fn call(
+    x: &Exchange<'_>,
+    address: &str,
+    path: &str,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Reply, Fault> {
+    let started = Started::now(&*x.host.world);
+    let callee = resolve(x.host, address, x.named_deadline).await;
+    let callee = callee.map_err(|error| fault(address, &error))?;
+    let answer = match CanonicalPath::parse(path) {
+        Err(bad) => Err(fault(address, &CallError::BadPath(bad))),
+        Ok(path) if callee.is_grpc_app() => {
+            send_to_grpc(x, address, &callee, &path, &headers, body).await
+        }
+        Ok(path) => {
+            let fallback_targets = FallbackTargets { host: x.host, trace: x.trace, is_grpc: false };
+            let answer = x.host.invoker.invoke(Invocation {
+                method: x.parts.method.clone(),
+                query: Some(x.query.0).filter(|query| !query.is_empty()),
+                headers,
+                body,
+                alternates: Some(&fallback_targets),
+                ..invocation(x.host, x.trace, &callee, &path, x.named_deadline)
+            });
+            let answer = answer.await;
+            record_result(x.host, x.trace, &callee, &answer);
+            answer.map_err(|error| fault(address, &callee.reported_error(error)))
+        }
+    };
+    let status = answer.as_ref().map_or_else(Fault::http, Reply::status);
+    let took = started.elapsed(&*x.host.world);
+    x.host.metrics.invoked(callee.label(), &x.parts.method, status, took);
+    answer
+}
+
+async fn send_to_grpc(
+    x: &Exchange<'_>,
+    address: &str,
+    callee: &Callee,
+    path: &CanonicalPath,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<Reply, Fault> {
+    let content = x.read(body).await?;
+    let request = app_grpc::http_request(&x.parts.method, path, x.query.0, headers, content);
+    let call = app_grpc::OnInvoke {
+        host: x.host,
+        trace: x.trace,
+        named_deadline: x.named_deadline,
+        callee,
+        operation: path,
+    };
+    match call.send(app_grpc::forwardable_headers(headers), request).await {
+        Ok((answer, headers)) => {
+            let content_type = app_grpc::content_type(&answer.content_type, answer.data.as_ref());
+            let mut reply = data(answer.data.unwrap_or_default().value.into(), content_type);
+            let mut forwarded = app_grpc::forwardable_headers(&headers);
+            strip_hop_by_hop(&mut forwarded);
+            forwarded.remove(header::DATE);
+            reply.headers_mut().extend(forwarded);
+            Ok(reply)
+        }
+        Err(status) => {
+            if let Some(error) = app_grpc::call_error(&status) {
+                return Err(fault(address, error));
+            }
+            let http = http_of(status.code());
+            let http = if http.is_success() { StatusCode::INTERNAL_SERVER_ERROR } else { http };
+            let (code, message) = (status.code() as i32, status.message());
+            json_as(http, &json!({ "code": code, "message": message, "details": [] }))
+        }
+    }
+}

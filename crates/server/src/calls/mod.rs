@@ -1,0 +1,11 @@
+//! Service invocation API: calls of other apps over HTTP and gRPC.
+
+pub mod app_grpc;
+mod grpc;
+pub mod http;
+mod operation;
+pub mod presence;
+
+pub(crate) use grpc::{RPCS, proxy};
+pub(crate) use http::{BY_HEADER, NOT_FOUND, ROUTES};
+pub(crate) use operation::{CallerIdentity, fault, policy};

@@ -1,0 +1,106 @@
+//! Whether the sidecar's own app is there for background work: it is healthy, and accepts connections.
+
+use outrigger_calls::{AppChannel, CallError, Health};
+use outrigger_kernel::{Deadline, Kind};
+use outrigger_work::Away;
+use std::{future::pending, sync::Arc, time::Duration};
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio_util::sync::CancellationToken;
+
+/// How often the port of an app that refuses connections is tried.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The app's health, if it is checked.
+pub type HealthWatch = Option<watch::Receiver<Health>>;
+
+/// What one kind of work knows of the app.
+pub struct Presence {
+    channel: Option<Arc<AppChannel>>,
+    health: HealthWatch,
+    is_unreachable: watch::Sender<bool>,
+    /// Cancelled when the work drains: no more calls start.
+    pub leaving: CancellationToken,
+}
+
+impl Presence {
+    /// Follows the app behind `channel`.
+    pub fn new(
+        channel: Option<Arc<AppChannel>>,
+        health: HealthWatch,
+        leaving: CancellationToken,
+    ) -> Self {
+        Self { channel, health, is_unreachable: watch::Sender::new(false), leaving }
+    }
+
+    /// Waits for a [turn](AppChannel::turn) of a healthy app, until `due` or a drain.
+    pub async fn turn(
+        &self,
+        channel: &AppChannel,
+        due: Deadline,
+    ) -> Result<OwnedSemaphorePermit, Away> {
+        self.check_health()?;
+        let turn = channel.turn(self.leaving.cancelled(), due).await;
+        let turn = turn.map_err(|error| Away(error.to_string()))?;
+        self.check_health().map(|()| turn)
+    }
+
+    /// Fails if the app is unhealthy.
+    fn check_health(&self) -> Result<(), Away> {
+        let is_healthy = self.health.as_ref().is_none_or(|now| *now.borrow() == Health::Healthy);
+        if is_healthy { Ok(()) } else { Err(Away("the app is unhealthy".to_owned())) }
+    }
+
+    /// Fails if `error` means that the app is away, and remembers that.
+    pub fn check_error(&self, error: &CallError) -> Result<(), Away> {
+        if !is_unreachable(error) {
+            return Ok(());
+        }
+        if !self.is_unreachable.send_replace(true) && !self.leaving.is_cancelled() {
+            tracing::info!(%error, "the app is away; its jobs and bindings wait for it");
+        }
+        Err(Away(error.to_string()))
+    }
+
+    /// Waits until the app can be called.
+    pub async fn until_ready(&self) {
+        if let Some(channel) = self.channel.as_ref().filter(|_| *self.is_unreachable.borrow()) {
+            channel.wait_until_open(PROBE_INTERVAL).await;
+            self.is_unreachable.send_replace(false);
+        }
+        until_health(&self.health, Health::Healthy).await;
+        if self.leaving.is_cancelled() {
+            pending().await
+        }
+    }
+
+    /// Waits until the app can no longer be called.
+    pub async fn until_unready(&self) {
+        let mut is_unreachable = self.is_unreachable.subscribe();
+        tokio::select! {
+            biased;
+            () = self.leaving.cancelled() => {}
+            () = until_health(&self.health, Health::Unhealthy) => {}
+            _ = is_unreachable.wait_for(|is_unreachable| *is_unreachable) => {}
+        }
+    }
+}
+
+/// Waits until the app's health is `wanted`. Without a health check it is always healthy.
+pub async fn until_health(health: &HealthWatch, wanted: Health) {
+    let is_reached = match health.clone() {
+        None => wanted == Health::Healthy,
+        Some(mut health) => health.wait_for(|now| *now == wanted).await.is_ok(),
+    };
+    if !is_reached {
+        pending().await
+    }
+}
+
+/// Whether the app received nothing of the call, and a retry may help.
+pub fn is_unreachable(error: &CallError) -> bool {
+    let transient = matches!(
+        error.kind(),
+        Kind::Unavailable | Kind::Exhausted | Kind::Timeout | Kind::NotConfigured
+    );
+    error.nothing_sent() && transient
+}

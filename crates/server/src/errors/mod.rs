@@ -1,0 +1,198 @@
+//! API errors: one type, [`Fault`], rendered by [`http`] and [`grpc`].
+//!
+//! A fault is one entry of the [`catalogue`] (stable code, reason, status on both transports) plus the details of this
+//! occurrence. Handlers make faults; only the two renderers know their wire form, so the same error looks the same over
+//! HTTP and gRPC.
+
+pub mod catalogue;
+mod grpc;
+mod http;
+mod statuses;
+
+pub use self::http::ErrorBody;
+pub use catalogue::Entry;
+pub use statuses::{grpc_of, http_of};
+
+use ::http::{HeaderName, HeaderValue, StatusCode};
+use outrigger_keyspace::StoreFault;
+use std::{collections::BTreeMap, fmt, time::Duration};
+use tonic::Code;
+
+/// An API error. Boxed, to keep results small on the success path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fault(Box<Details>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Details {
+    entry: &'static Entry,
+    http: StatusCode,
+    grpc: Code,
+    message: String,
+    info: BTreeMap<String, String>,
+    resource: Option<Resource>,
+    violations: Vec<(String, String)>,
+    retry_after: Option<Duration>,
+    refused: bool,
+    headers: Vec<(HeaderName, HeaderValue)>,
+}
+
+/// The resource that a fault concerns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Resource {
+    pub(crate) kind: &'static str,
+    pub(crate) name: String,
+    pub(crate) description: String,
+}
+
+/// The error for a malformed request, with the reason in `message`.
+pub fn malformed(message: &str) -> Fault {
+    Fault::new(&catalogue::MALFORMED_REQUEST, message)
+}
+
+impl Fault {
+    /// An error with the code and statuses of `entry`. The entry's remedy is appended to `message`.
+    #[must_use]
+    pub fn new(entry: &'static Entry, message: impl Into<String>) -> Self {
+        let mut message = message.into();
+        if !entry.remedy.is_empty() {
+            message.push_str(". ");
+            message.push_str(entry.remedy);
+        }
+        let http = StatusCode::from_u16(entry.http).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        Self(Box::new(Details {
+            entry,
+            http,
+            grpc: entry.grpc,
+            message,
+            info: BTreeMap::new(),
+            resource: None,
+            violations: Vec::new(),
+            retry_after: None,
+            refused: false,
+            headers: Vec::new(),
+        }))
+    }
+
+    /// Sets exactly this message, without the remedy, for programs that compare it.
+    #[must_use]
+    pub fn worded(mut self, message: impl Into<String>) -> Self {
+        self.0.message = message.into();
+        self
+    }
+
+    /// Overrides the catalogue's statuses: for the few codes whose status depends on the cause.
+    #[must_use]
+    pub fn status(mut self, http: StatusCode, grpc: Code) -> Self {
+        self.0.http = http;
+        self.0.grpc = grpc;
+        self
+    }
+
+    /// Marks a request that another system has refused, where the statuses do not say so.
+    #[must_use]
+    pub fn refused(mut self) -> Self {
+        self.0.refused = true;
+        self
+    }
+
+    /// Whether the request itself is the cause, so that others may succeed.
+    pub fn is_refusal(&self) -> bool {
+        self.0.refused || self.0.http.is_client_error() || self.0.grpc == Code::InvalidArgument
+    }
+
+    /// Sets the statuses that a store failure has in every block.
+    #[must_use]
+    pub fn of_store(self, failure: &StoreFault) -> Self {
+        match failure {
+            StoreFault::Full(_) => {
+                self.status(StatusCode::INSUFFICIENT_STORAGE, Code::ResourceExhausted)
+            }
+            StoreFault::Elapsed => self.status(StatusCode::GATEWAY_TIMEOUT, Code::DeadlineExceeded),
+            _ if failure.lacks_majority() => {
+                Self::new(&catalogue::STORE_NO_MAJORITY, failure.to_string())
+                    .retry_after(Duration::from_secs(1))
+            }
+            _ => self,
+        }
+    }
+
+    /// Adds an entry to the `metadata` of its `ErrorInfo`.
+    #[must_use]
+    pub fn with(mut self, key: &str, value: impl Into<String>) -> Self {
+        self.0.info.insert(key.to_owned(), value.into());
+        self
+    }
+
+    /// Adds the resource that the fault concerns. With `described`, the message is also the resource's description.
+    #[must_use]
+    pub fn about(mut self, kind: &'static str, name: &str, described: bool) -> Self {
+        let description = if described { self.0.message.clone() } else { String::new() };
+        self.0.resource = Some(Resource { kind, name: name.to_owned(), description });
+        self
+    }
+
+    /// Adds a field violation.
+    #[must_use]
+    pub fn violation(mut self, field: &str, description: impl Into<String>) -> Self {
+        self.0.violations.push((field.to_owned(), description.into()));
+        self
+    }
+
+    /// Adds a hint when to retry.
+    #[must_use]
+    pub fn retry_after(mut self, pause: Duration) -> Self {
+        self.0.retry_after = Some(pause);
+        self
+    }
+
+    /// Adds response headers, for both transports.
+    #[must_use]
+    pub fn headers(mut self, headers: Vec<(HeaderName, HeaderValue)>) -> Self {
+        self.0.headers = headers;
+        self
+    }
+
+    /// The stable code.
+    #[must_use]
+    pub fn code(&self) -> &'static str {
+        self.0.entry.code
+    }
+
+    /// The status over HTTP.
+    #[must_use]
+    pub fn http(&self) -> StatusCode {
+        self.0.http
+    }
+
+    /// The status over gRPC.
+    #[must_use]
+    pub fn grpc(&self) -> Code {
+        self.0.grpc
+    }
+
+    /// The error message, including any remedy.
+    #[must_use]
+    pub fn message(&self) -> &str {
+        &self.0.message
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.code(), self.message())
+    }
+}
+
+impl std::error::Error for Fault {}
+
+#[cfg(test)]
+mod tests {
+    use super::{Fault, catalogue};
+    use outrigger_keyspace::StoreFault;
+
+    #[test]
+    fn a_full_store_is_507_in_every_block() {
+        let failure = StoreFault::Full("no space".to_owned());
+        assert_eq!(Fault::new(&catalogue::INTERNAL, "").of_store(&failure).http().as_u16(), 507);
+    }
+}

@@ -1,0 +1,102 @@
+//! Health: readiness probes of the runtime over HTTP and gRPC, the runtime's health check of the app, and outages of what
+//! the app depends on.
+//!
+//! Probes need no token. They are answered from memory: `probes.rs` and `traffic.rs` keep the table of `outages.rs` current.
+
+mod app;
+mod grpc;
+pub mod http;
+mod outages;
+mod probes;
+#[cfg(test)]
+mod tests;
+mod traffic;
+
+pub use app::watch_app;
+pub(crate) use grpc::GrpcHealth;
+pub(crate) use http::ROUTES;
+pub(crate) use outages::Outages;
+pub use probes::{Probe, watch_store};
+pub(crate) use traffic::{called, not_reached};
+
+use crate::{Components, Host};
+use futures_util::future::join;
+use std::sync::Arc;
+use tokio::sync::{Notify, watch};
+
+/// Reports the outages of the components, callees and breakers of `host`, until the future is dropped.
+pub async fn watch_outages(host: Arc<Host>) {
+    join(probes::probe_components(&host), traffic::follow(&host)).await;
+}
+
+/// Watches `components`, which have replaced those of `host`.
+pub(crate) fn use_components(host: &Host, components: &Components) {
+    probes::expect_components(host, components);
+    host.health.components_changed.notify_one();
+    host.metrics.troubled.notify_one();
+}
+
+impl Host {
+    pub(crate) fn outages(&self) -> &Outages {
+        &self.metrics.node().outages
+    }
+
+    /// Ends the outage of a component that has answered. A read does not end an outage of writes.
+    pub fn component_answered(&self, name: &str, is_read: bool) {
+        let key = (&*self.app_id, outages::Kind::Component, name);
+        if is_read {
+            self.outages().reads(&*self.world, key)
+        } else {
+            self.outages().works(&*self.world, key)
+        }
+    }
+
+    /// Removes the outages of an app that has stopped.
+    pub fn forget_outages(&self) {
+        self.outages().forget(&*self.world, &self.app_id, |_| true);
+    }
+}
+
+/// The two readiness flags, which the node sets during start and clears during shutdown.
+#[derive(Debug)]
+pub struct Health {
+    /// Ready, and ready for outbound calls.
+    state: watch::Sender<(bool, bool)>,
+    components_changed: Notify,
+}
+
+impl Default for Health {
+    fn default() -> Self {
+        Self { state: watch::Sender::new((false, false)), components_changed: Notify::new() }
+    }
+}
+
+impl Health {
+    /// Whether everything is up, the app included: `healthz`.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.state.borrow().0
+    }
+
+    /// Whether the app's own calls can be served: `healthz/outbound`. Comes before [`Health::is_ready`], because apps
+    /// wait for it before they are up themselves.
+    #[must_use]
+    pub fn is_outbound_ready(&self) -> bool {
+        self.state.borrow().1
+    }
+
+    /// Sets whether everything is up.
+    pub fn set_ready(&self, ready: bool) {
+        self.state.send_if_modified(|state| std::mem::replace(&mut state.0, ready) != ready);
+    }
+
+    /// Sets whether the app's own calls can be served.
+    pub fn set_outbound_ready(&self, ready: bool) {
+        self.state.send_if_modified(|state| std::mem::replace(&mut state.1, ready) != ready);
+    }
+
+    /// Watches both flags.
+    pub(crate) fn changes(&self) -> watch::Receiver<(bool, bool)> {
+        self.state.subscribe()
+    }
+}

@@ -1,0 +1,147 @@
+//! Outages that the app's own traffic shows: callees that do not answer, and open circuit breakers. Nothing is probed.
+
+use super::outages::Kind;
+use crate::host::Host;
+use http::Response;
+use outrigger_calls::{Body, CallError, CallPolicy, Phase as Stage};
+use outrigger_kernel::{Deadline, Kind as Problem, within};
+use outrigger_resilience::{Breaker, Forced, Phase};
+use std::{collections::BTreeMap, time::Duration};
+
+/// How many calls in a row must time out, break or get a fallback: one slow path is no outage.
+const FAILURES_MAX: u32 = 3;
+/// How long a callee stays listed after its last failed call, and a breaker while it is half-open.
+const LISTED_FOR: Duration = Duration::from_secs(5 * 60);
+/// The shortest pause between two looks at the breakers.
+const PAUSE: Duration = Duration::from_millis(500);
+/// The longest name of a callee that is listed, in bytes.
+const NAME_BYTES_MAX: usize = 200;
+
+/// Records the result of a call to `callee` under `policy`.
+pub(crate) fn called(
+    host: &Host,
+    callee: (&str, &str),
+    policy: Option<&CallPolicy>,
+    result: &Result<Response<Body>, CallError>,
+) {
+    let outages = host.outages();
+    let has_substitutes = policy.is_some_and(CallPolicy::answers_without_target);
+    if result.is_ok() && !has_substitutes && !outages.has_trouble() {
+        return;
+    }
+    if policy.is_some_and(|policy| policy.target_breaker().is_some()) {
+        host.metrics.troubled.notify_one();
+    }
+    let response = match result {
+        Ok(response) => response,
+        Err(error) => return not_reached(host, callee, error),
+    };
+    let header = |name| {
+        let mut values = response.headers().get_all(name).into_iter();
+        values.next_back().filter(|_| has_substitutes).and_then(|value| value.to_str().ok())
+    };
+    match (header("outrigger-degraded"), header("cache-status")) {
+        // A feature flag has switched the calls off.
+        (Some(how), _) if how.contains("flag=") => {}
+        (Some(how), _) => {
+            failed(host, callee, FAILURES_MAX, format!("calls get a substitute ({how})"))
+        }
+        (None, Some(status)) if !status.contains("fwd=") => {}
+        _ => outages.works(&*host.world, (&host.app_id, Kind::Callee, &name(host, callee))),
+    }
+}
+
+/// Records a call that got no response, if `error` shows that `callee` is the cause.
+pub(crate) fn not_reached(host: &Host, callee: (&str, &str), error: &CallError) {
+    let threshold = match error.root() {
+        CallError::NotFound { .. }
+        | CallError::Away { .. }
+        | CallError::Unresolved { .. }
+        | CallError::Connect { .. }
+        | CallError::Tls { .. }
+        | CallError::Unhealthy { .. }
+        | CallError::Relayed { kind: Problem::Unavailable, .. } => 1,
+        CallError::Broken { .. }
+        | CallError::Timeout { waiting_for: Stage::Connection | Stage::Answer, .. }
+        | CallError::Relayed { kind: Problem::Timeout | Problem::Internal, .. } => FAILURES_MAX,
+        _ => return,
+    };
+    failed(host, callee, threshold, error.root().to_string());
+}
+
+fn failed(host: &Host, callee: (&str, &str), threshold: u32, cause: String) {
+    let (world, name) = (&*host.world, name(host, callee));
+    if name.len() <= NAME_BYTES_MAX {
+        let key = (&*host.app_id, Kind::Callee, &*name);
+        host.outages().failed(world, key, (world.mono(), threshold), cause);
+        host.metrics.troubled.notify_one();
+    }
+}
+
+/// The address of a callee, which is given as id and namespace.
+fn name(host: &Host, (id, namespace): (&str, &str)) -> String {
+    let is_own = namespace.is_empty()
+        || namespace == &*host.namespace
+        || namespace == "default" && host.namespace.is_empty();
+    if is_own { id.to_owned() } else { format!("{id}.{namespace}") }
+}
+
+/// Follows the breakers of `host`, and forgets what is no longer called, until the future is dropped.
+pub(super) async fn follow(host: &Host) {
+    let (outages, world, app_id) = (host.outages(), &*host.world, &*host.app_id);
+    loop {
+        let (open, now) = (open_breakers(host), world.mono());
+        outages.forget(world, app_id, |one| {
+            !one.kind.is_probed() && now.since(one.failed_at) >= LISTED_FOR
+        });
+        let troubles = outages.troubles(app_id);
+        for one in troubles.iter().filter(|one| one.kind == Kind::Breaker) {
+            if !open.contains_key(&one.name) {
+                outages.works(world, (app_id, Kind::Breaker, &one.name));
+            }
+        }
+        for (name, cause) in open {
+            let Some(cause) = cause else { continue };
+            let callee = troubles.iter().find(|one| one.kind != Kind::Breaker && one.name == name);
+            let cause = callee.map_or(cause.clone(), |one| format!("{cause}; {}", one.cause));
+            outages.failed(world, (app_id, Kind::Breaker, &name), (now, 1), cause);
+        }
+        world.sleep(PAUSE).await;
+        let troubled = host.metrics.troubled.notified();
+        if outages.troubles(app_id).iter().any(|one| !one.kind.is_probed()) {
+            let _ = within(world, Deadline::after(world, LISTED_FOR / 10), troubled).await;
+        } else {
+            troubled.await;
+        }
+    }
+}
+
+/// The targets that have a breaker which is not closed, each with the reason; `None` if they are only half-open.
+fn open_breakers(host: &Host) -> BTreeMap<String, Option<String>> {
+    let (components, now) = (host.components.load_full(), host.world.mono());
+    let mut open = BTreeMap::<_, Option<String>>::new();
+    let mut look = |target: &str, calls: &str, breaker: &Breaker| {
+        let status = breaker.status(now);
+        let why = match status.forced {
+            Some(Forced::Open) => Some("an operator holds it open".to_owned()),
+            None if status.phase == Phase::Open => Some(format!("too many {calls} have failed")),
+            None if status.phase == Phase::HalfOpen => None,
+            _ => return,
+        };
+        let known = open.entry(target.to_owned()).or_default();
+        *known = known.take().or(why);
+    };
+    let of_calls = components.calls.all();
+    let inbound = host.app.as_ref().and_then(|app| app.inbound());
+    let own = inbound.as_ref().map(|inbound| (&*host.app_id, inbound.policy()));
+    for (target, policy) in of_calls.iter().map(|(name, policy)| (&**name, &**policy)).chain(own) {
+        policy.target_breaker().into_iter().for_each(|breaker| look(target, "calls", breaker));
+        for (_, breaker) in policy.breakers().iter().flat_map(|breakers| breakers.all()) {
+            look(target, "calls of one operation", &breaker);
+        }
+    }
+    for (name, policy) in components.outbound_policies() {
+        policy.breaker().into_iter().for_each(|breaker| look(name, "operations", breaker));
+    }
+    open
+}

@@ -1,0 +1,226 @@
+//! The HTTP route table and its matching. Every block declares its rows with [`routes!`](crate::routes), and one search
+//! covers them all.
+
+use super::{Exchange, Reply, openapi::Document};
+use crate::errors::Fault;
+use http::Method;
+use outrigger_calls::Body;
+use outrigger_kernel::BoxFuture;
+use std::collections::BTreeMap;
+
+/// Answers a request.
+pub type Handler = for<'a> fn(&'a Exchange<'a>, Body) -> BoxFuture<'a, Result<Reply, Fault>>;
+
+/// The method `GET`.
+pub const GET: &[Method] = &[Method::GET];
+/// The methods of health probes.
+pub const PROBE: &[Method] = &[Method::GET, Method::HEAD];
+/// The method `POST`.
+pub const POST: &[Method] = &[Method::POST];
+/// The method `PUT`.
+pub const PUT: &[Method] = &[Method::PUT];
+/// The method `DELETE`.
+pub const DELETE: &[Method] = &[Method::DELETE];
+/// The methods of writes; clients use either.
+pub const WRITE: &[Method] = &[Method::POST, Method::PUT];
+/// Any method.
+pub const ANY: &[Method] = &[];
+
+/// A stable route.
+pub const V1: &[&str] = &["v1.0"];
+/// A route that may still change.
+pub const ALPHA1: &[&str] = &["v1.0-alpha1"];
+/// A stable route that is still served under its former alpha version.
+pub const V1_AND_ALPHA1: &[&str] = &["v1.0", "v1.0-alpha1"];
+
+/// A row of the route table.
+#[derive(Debug)]
+pub struct Route {
+    /// The methods it is served for; empty for all. Clients use the first.
+    pub methods: &'static [Method],
+    /// The versions it is served under. Metrics and clients use the first.
+    pub versions: &'static [&'static str],
+    /// The path after the version: `{a}` matches one segment, `{a?}` one or none, `{a+}` one or more, `{a*}` the rest.
+    pub path: &'static str,
+    /// The operation, as logs and spans name it.
+    pub name: &'static str,
+    /// The API's name in allow and deny lists, if that is not the first segment of the path.
+    pub api: Option<&'static str>,
+    /// Who may use it.
+    pub access: Access,
+    /// Answers its requests.
+    pub handler: Handler,
+    /// Adds it to the OpenAPI document.
+    pub document: fn(&Route, &mut Document),
+}
+
+/// Who may use a route. `Owner` and `Admin` restrict only a runtime that has an [admin token](crate::AdminToken).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// Everybody, without the API token.
+    Probe,
+    /// Every client of the API. The route changes nothing.
+    Read,
+    /// Every client of the API. The route does an app's ordinary work.
+    App,
+    /// Every client for its own app, and a client with the admin token for the app that the parameter `appID` names.
+    Owner,
+    /// Only a client with the admin token. The route changes what other apps get, or overrides the app's rules.
+    Admin,
+}
+
+/// A route that is in no OpenAPI document, since it only answers that something is not served, or has no path.
+pub(crate) const fn unlisted(
+    versions: &'static [&'static str],
+    path: &'static str,
+    name: &'static str,
+    handler: Handler,
+) -> Route {
+    Route {
+        methods: ANY,
+        versions,
+        path,
+        name,
+        api: None,
+        access: Access::App,
+        handler,
+        document: |_, _| {},
+    }
+}
+
+/// The routes of all blocks as they are searched: by the first segment of their paths, once for each version.
+pub struct Table(BTreeMap<&'static str, Vec<Row>>);
+
+struct Row {
+    route: &'static Route,
+    version: &'static str,
+    api: &'static str,
+    template: String,
+}
+
+impl Row {
+    fn new(route: &'static Route, version: &'static str) -> Self {
+        let first = route.versions.first().unwrap_or(&version);
+        let template = format!("/{first}/{}", route.path.replace(['?', '*', '+'], ""));
+        Self { route, version, api: route.api.unwrap_or(cut(route.path).0), template }
+    }
+}
+
+/// The route that a request matched.
+#[derive(Clone, Copy, Debug)]
+pub struct Matched<'a> {
+    /// The route.
+    pub route: &'static Route,
+    /// The API it belongs to, as allow and deny lists name it.
+    pub api: &'static str,
+    /// The route as a template: the `path` label of metrics.
+    pub template: &'static str,
+    /// As allow and deny lists spell it: `v1`, `v1alpha1`.
+    pub version: &'static str,
+    /// The cleaned path after the version.
+    rest: &'a str,
+}
+
+impl<'a> Matched<'a> {
+    /// The values of the placeholders, still percent-encoded; empty for an optional one that is absent.
+    #[must_use]
+    pub fn values<P: Default + AsMut<[&'a str]>>(&self) -> P {
+        let mut values = P::default();
+        placeholders(self.route.path, self.rest, values.as_mut());
+        values
+    }
+
+    /// A match for a route that has no path.
+    pub(crate) fn without_path(route: &'static Route) -> Self {
+        Self { route, api: "invoke", template: "other", version: "v1", rest: "" }
+    }
+
+    /// Whether it is a health probe, which needs no token and can be left out of logs.
+    pub(crate) fn is_probe(&self) -> bool {
+        self.route.access == Access::Probe
+    }
+
+    /// Whether the public port serves it.
+    pub(crate) fn is_public(&self) -> bool {
+        self.is_probe() || self.route.name == "GetMetadata"
+    }
+}
+
+impl Table {
+    pub(crate) fn new(routes: impl Iterator<Item = &'static Route>) -> Self {
+        let mut rows: BTreeMap<_, Vec<Row>> = BTreeMap::new();
+        for route in routes {
+            let versions = route.versions.iter().map(|version| Row::new(route, version));
+            rows.entry(cut(route.path).0).or_default().extend(versions);
+        }
+        Self(rows)
+    }
+
+    /// Every route, once for each of its versions, with that version and the name of its API.
+    pub fn all(&self) -> impl Iterator<Item = (&'static Route, &'static str, &'static str)> {
+        self.0.values().flatten().map(|row| (row.route, row.version, row.api))
+    }
+
+    /// The route of a cleaned path.
+    pub fn find<'a>(&'static self, method: &Method, path: &'a str) -> Option<Matched<'a>> {
+        let (version, rest) = path.strip_prefix('/')?.split_once('/')?;
+        self.0.get(cut(rest).0)?.iter().find_map(|row| {
+            let Row { route, api, template, .. } = row;
+            let is_served = route.methods.is_empty() || route.methods.contains(method);
+            if !is_served || row.version != version {
+                return None;
+            }
+            placeholders(route.path, rest, &mut [])?;
+            let version = match version {
+                "v1.0-alpha1" => "v1alpha1",
+                "v1.0-alpha2" => "v1alpha2",
+                "v1.0-beta1" => "v1beta1",
+                _ => "v1",
+            };
+            Some(Matched { route, api, template, version, rest })
+        })
+    }
+}
+
+/// Matches `path` against `template`, and fills `values` with those of its placeholders. A cleaned path has no empty
+/// segments.
+fn placeholders<'a>(mut template: &str, mut path: &'a str, values: &mut [&'a str]) -> Option<()> {
+    let mut values = values.iter_mut();
+    while !template.is_empty() {
+        let (segment, after) = cut(template);
+        let (first, rest) = cut(path);
+        let (name, rest) = match segment.as_bytes() {
+            [b'{', .., b'?', b'}'] => (first, rest),
+            [b'{', .., b'*', b'}'] => (path, ""),
+            [b'{', .., b'+', b'}'] => up_to(path, cut(after).0)?,
+            [b'{', ..] if !first.is_empty() => (first, rest),
+            _ if segment == first => {
+                (template, path) = (after, rest);
+                continue;
+            }
+            _ => return None,
+        };
+        if let Some(value) = values.next() {
+            *value = name;
+        }
+        (template, path) = (after, rest);
+    }
+    path.is_empty().then_some(())
+}
+
+/// Splits off the first segment.
+fn cut(path: &str) -> (&str, &str) {
+    // For a few bytes, a loop is much faster than `split_once`.
+    let end = path.bytes().position(|byte| byte == b'/');
+    end.map_or((path, ""), |end| (&path[..end], &path[end + 1..]))
+}
+
+/// Splits off at least one segment, up to the first that equals `word`; all of them if `word` is empty.
+fn up_to<'a>(path: &'a str, word: &str) -> Option<(&'a str, &'a str)> {
+    if word.is_empty() {
+        return (!path.is_empty()).then_some((path, ""));
+    }
+    let mut rests = path.match_indices('/').map(|(at, _)| path.split_at(at));
+    let (name, rest) = rests.find(|(_, rest)| cut(&rest[1..]).0 == word)?;
+    Some((name, &rest[1..]))
+}

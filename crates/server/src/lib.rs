@@ -1,0 +1,66 @@
+//! # Server: listeners, limits, routes, errors and telemetry
+//!
+//! What all blocks share between the wire and their logic: HTTP and gRPC towards apps, the header and metadata names that
+//! their SDKs know, error codes, metrics and traces. It knows no block: a runtime gives it a list of them.
+//!
+//! ```text
+//!   Listener -- serve_http -- http::handle -------+
+//!            '- serve_grpc -- grpc::GrpcRouter ---+-- a route or method of a Block -- Host: the state of one app
+//! ```
+//!
+//! | module | what |
+//! |---|---|
+//! | [`Block`], [`Blocks`] | how a block describes itself, and the stages in which it takes part |
+//! | [`Host`], [`Components`] | the state of one app, from which its requests are served |
+//! | `listener` | connections, limits and drain |
+//! | [`http`], [`grpc`] | the pipeline that all requests share, and the context of a handler |
+//! | [`middleware`] | the configured handlers that requests pass before they are served |
+//! | `calls`, `health`, `metadata`, `policies`, `registry` | the routes and methods that every runtime has |
+//! | [`errors`] | how an error is rendered, and the codes that belong to no block |
+//! | [`metrics`], [`trace`] | metrics and spans |
+//!
+//! Invariants: every request gets a response, with a stable code when it fails; nothing a client sends makes this crate
+//! panic, grow without bound or wait forever; a request that fails has written nothing.
+#![forbid(unsafe_code)]
+
+mod base;
+mod block;
+pub mod calls;
+pub mod clock;
+pub mod components;
+pub mod errors;
+pub mod grpc;
+pub mod health;
+mod host;
+pub mod http;
+pub mod key_prefix;
+mod listener;
+pub mod metadata;
+pub mod middleware;
+pub mod names;
+pub mod policies;
+mod random_id;
+pub mod registry;
+mod telemetry;
+mod type_map;
+mod unsupported;
+
+pub use self::http::{AdminToken, Surface, handle};
+pub use block::{Block, Blocks, Description};
+pub use calls::presence::HealthWatch;
+pub use components::{Component, Components, Registered};
+pub use errors::Fault;
+pub use health::{Health, Probe, watch_app, watch_outages, watch_store};
+pub use host::{
+    AppConnection, AppHealthCheck, Host, HostParts, HostState, Settings, Shutdown, storage_name,
+};
+pub use listener::{
+    BodyMemory, DirectCallers, Listener, REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver,
+    SniTarget, StoreRequests, Upgrade, Upgrades, refuse_host, serve_direct, serve_grpc,
+    serve_hosts, serve_http, serve_metrics, serve_peers,
+};
+pub use metadata::AppMetadata;
+pub use policies::{CallPolicies, ComponentPolicy};
+pub use random_id::fresh_id;
+pub use registry::{HostStatus, RegisteredNode, RegistryView};
+pub use telemetry::{metrics, trace};

@@ -1,0 +1,246 @@
+//! Listeners, the accept loop, and graceful shutdown of connections.
+//!
+//! hyper handles the protocols: HTTP/1.1 and HTTP/2 (without TLS) on one port, told apart by the first bytes. This
+//! module adds the connection limit, the [`timeouts`], and shutdown.
+//!
+//! Shutdown is graceful: no new connections are accepted; every open one finishes its requests and tells its client;
+//! after [`crate::Settings::drain`] the remaining ones are closed. [`serve_http`] and [`serve_grpc`] return when that
+//! is done, so that their caller knows when it may stop the services that requests need.
+//!
+//! The servers that most requests pass return boxed futures. The body of an `async fn` is compiled by the crate that polls it, and
+//! the node's crate is optimised for size, which would then apply to hyper and to the whole path of a request.
+
+mod authenticated;
+pub(crate) mod body_memory;
+mod connection;
+mod direct;
+mod hosts;
+mod peers;
+mod quota;
+mod refused_head;
+mod scrape;
+mod streams;
+mod timeouts;
+mod unread_response;
+
+use crate::{Surface, grpc::GrpcRouter, host::Host, http::handle_from};
+use connection::{Limits, builder, connection, serve_until_end};
+use hyper::{Request, body::Incoming};
+use hyper_util::server::graceful::GracefulConnection;
+use outrigger_calls::body;
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use socket2::{SockRef, TcpKeepalive};
+use std::{
+    fmt,
+    future::Future,
+    net::IpAddr,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use tokio::{
+    net::{TcpListener, TcpStream, UnixListener, UnixStream},
+    sync::{OwnedSemaphorePermit, Semaphore},
+};
+use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
+
+pub use body_memory::BodyMemory;
+pub use direct::{DirectCallers, serve_direct};
+pub use hosts::{
+    REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests, refuse_host,
+    serve_hosts,
+};
+pub use peers::{Upgrade, Upgrades, serve_peers};
+pub use scrape::serve_metrics;
+
+/// How long to wait before accepting again when the machine is out of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The idle time before TCP keep-alive probes begin.
+const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(60);
+
+type Socket = Either<TcpStream, UnixStream>;
+
+/// A bound listener. The node binds it, because it knows how to report a failure.
+#[derive(Debug)]
+pub enum Listener {
+    /// A TCP port.
+    Tcp(TcpListener),
+    /// A Unix domain socket.
+    Unix(UnixListener),
+}
+
+impl Listener {
+    async fn accept(&self) -> std::io::Result<Socket> {
+        match self {
+            Self::Tcp(listener) => {
+                let (stream, _) = listener.accept().await?;
+                // No Nagle's algorithm: small responses are sent at once.
+                stream.set_nodelay(true)?;
+                // Keep-alive detects a client whose machine or network has vanished.
+                let keepalive = TcpKeepalive::new()
+                    .with_time(KEEP_ALIVE_AFTER)
+                    .with_interval(KEEP_ALIVE_AFTER / 4);
+                SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
+                Ok(Either::Left(stream))
+            }
+            Self::Unix(listener) => Ok(Either::Right(listener.accept().await?.0)),
+        }
+    }
+}
+
+/// The address of the other end; `None` on a Unix socket.
+fn client(socket: &Socket) -> Option<IpAddr> {
+    match socket {
+        Either::Left(stream) => stream.peer_addr().ok().map(|address| address.ip()),
+        Either::Right(_) => None,
+    }
+}
+
+/// Serves the HTTP API of `host` until `stop`, then drains.
+pub fn serve_http(
+    host: Arc<Host>,
+    surface: Surface,
+    listener: Listener,
+    stop: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    let limits = Limits::of(&host);
+    let (world, drain) = (Arc::clone(&host.world), host.settings.drain);
+    let builder = builder(&world, limits);
+    let server = Server::new(Arc::clone(&world), drain, limits);
+    let connect = move |socket: Socket| {
+        let (host, client) = (Arc::clone(&host), client(&socket));
+        let answer = move |request: Request<Incoming>| {
+            handle_from(client, Arc::clone(&host), surface, request.map(body::streamed))
+        };
+        connection(&builder, &world, socket, answer)
+    };
+    Box::pin(server.serve(listener, stop, "http connection", connect))
+}
+
+/// Serves the gRPC API of `host`, and the proxy to other apps, until `stop`, then drains.
+pub fn serve_grpc(
+    host: Arc<Host>,
+    listener: Listener,
+    stop: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    let limits = Limits::of(&host);
+    let builder = builder(&host.world, limits).http2_only();
+    let world = Arc::clone(&host.world);
+    let server = Server::new(Arc::clone(&world), host.settings.drain, limits);
+    let router = GrpcRouter::new(host, stop.clone());
+    let connect = move |socket| {
+        let (router, open) = (router.clone(), Arc::new(()));
+        let answer = move |request: Request<Incoming>| {
+            if router.is_light(request.uri().path()) {
+                streams::mark_light();
+            }
+            let router = router.for_connection(&open);
+            // Boxed: every future around it would otherwise hold it twice, and copy it.
+            Box::pin(async move { router.answer(request).await })
+        };
+        connection(&builder, &world, socket, answer)
+    };
+    Box::pin(server.serve(listener, stop, "grpc connection", connect))
+}
+
+/// The connections of one listener.
+struct Server {
+    world: Arc<dyn World>,
+    drain: Duration,
+    permits: Arc<Semaphore>,
+    open: TaskTracker,
+    shutdown: Arc<ShutdownSignal>,
+}
+
+/// The signals that shut connections down.
+#[derive(Default)]
+struct ShutdownSignal {
+    /// Whether shutdown has begun. Every poll of every connection reads this; the tokens have a lock and are too slow
+    /// for that.
+    begun: AtomicBool,
+    /// Cancelled to start a graceful shutdown.
+    drain: CancellationToken,
+    /// Cancelled when the drain time is over, to close the remaining connections.
+    cut: CancellationToken,
+}
+
+impl Server {
+    fn new(world: Arc<dyn World>, drain: Duration, limits: Limits) -> Self {
+        let permits = limits.connections.clamp(1, Semaphore::MAX_PERMITS);
+        let permits = Arc::new(Semaphore::new(permits));
+        Self { world, drain, permits, open: TaskTracker::new(), shutdown: Arc::default() }
+    }
+
+    /// Serves the connection that `connect` makes of each socket until `stop`, then drains.
+    async fn serve<C: GracefulConnection<Error: fmt::Display> + Send + 'static>(
+        self,
+        listener: Listener,
+        stop: CancellationToken,
+        name: &'static str,
+        connect: impl Fn(Socket) -> C,
+    ) {
+        let permits = Arc::clone(&self.permits);
+        let serve = |socket, permit| {
+            let (made, shutdown) = (connect(socket), Arc::clone(&self.shutdown));
+            let world = Arc::clone(&self.world);
+            async move {
+                let _permit = permit;
+                serve_until_end(made, &*world, &shutdown).await;
+            }
+        };
+        self.accept(listener, stop, permits, name, serve).await;
+    }
+
+    /// Accepts connections until `stop`, each in a task of its own; then drains. Past the number of `permits`, clients wait in
+    /// the listener's queue.
+    async fn accept<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        listener: Listener,
+        stop: CancellationToken,
+        permits: Arc<Semaphore>,
+        name: &'static str,
+        serve: impl Fn(Socket, Option<OwnedSemaphorePermit>) -> F,
+    ) {
+        let next = async || {
+            // The semaphore is never closed.
+            let permit = Arc::clone(&permits).acquire_owned().await.ok();
+            Ok::<_, std::io::Error>((listener.accept().await?, permit))
+        };
+        let mut stopped = pin!(stop.cancelled());
+        loop {
+            let next = tokio::select! {
+                biased;
+                () = &mut stopped => break,
+                next = next() => next,
+            };
+            match next {
+                Ok((socket, permit)) => {
+                    let task = self.open.track_future(serve(socket, permit));
+                    drop(self.world.spawn(name, Box::pin(task)));
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "could not accept a connection");
+                    self.world.sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+        drop(listener);
+        self.drain().await;
+    }
+
+    /// Shuts every connection down gracefully, and closes those that remain after the drain time.
+    async fn drain(&self) {
+        self.shutdown.begun.store(true, Ordering::Release);
+        self.shutdown.drain.cancel();
+        self.open.close();
+        let deadline = Deadline::after(&*self.world, self.drain);
+        if within(&*self.world, deadline, self.open.wait()).await.is_err() {
+            tracing::warn!("connections did not end within {:?} and are cut", self.drain);
+        }
+        self.shutdown.cut.cancel();
+    }
+}

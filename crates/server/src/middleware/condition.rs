@@ -1,0 +1,46 @@
+//! `middleware.http.cel`: lets requests through for which a condition holds.
+//!
+//! The condition sees one document, `request`: `method`, `path`, `query`, `headers` (names in lower case), `client`,
+//! and `claims` if a `bearer` handler precedes it.
+
+use super::{HandlerSettings, bearer::Claims, decoded_path, refused};
+use crate::{errors::Fault, http::Query};
+use http::{HeaderMap, StatusCode, request::Parts};
+use outrigger_conditions::{Condition, Subject};
+use serde_json::{Map, Value, json};
+
+pub(super) struct RequestCondition(Condition);
+
+impl RequestCondition {
+    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, String> {
+        let rule = settings.required(&["rule"])?;
+        Condition::compile(rule, "request").map(Self).map_err(|error| error.to_string())
+    }
+
+    pub(super) fn pass(&self, client: &str, head: &Parts) -> Result<(), Fault> {
+        let query = Query(head.uri.query().unwrap_or_default()).pairs();
+        let query = query.map(|(name, value)| (name.into_owned(), value.into()));
+        let request = json!({
+            "method": head.method.as_str(),
+            "path": decoded_path(head),
+            "query": query.collect::<Map<String, Value>>(),
+            "headers": headers(&head.headers),
+            "client": client,
+            "claims": head.extensions.get::<Claims>().map(|claims| &claims.0),
+        });
+        if self.0.holds(&Subject::new(&request)) {
+            return Ok(());
+        }
+        let message = "a condition of the pipeline does not hold for the request";
+        Err(refused(StatusCode::FORBIDDEN, tonic::Code::PermissionDenied, message))
+    }
+}
+
+/// The headers by name; repeated headers are joined with commas.
+fn headers(headers: &HeaderMap) -> Map<String, Value> {
+    let line = |name| {
+        let values = headers.get_all(name).iter().map(|value| value.as_bytes());
+        String::from_utf8_lossy(&values.collect::<Vec<_>>().join(&b", "[..])).into_owned()
+    };
+    headers.keys().map(|name| (name.as_str().to_owned(), line(name).into())).collect()
+}

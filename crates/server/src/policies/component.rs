@@ -1,0 +1,123 @@
+//! [`ComponentPolicy`]: applies a resiliency policy (timeout, retry, circuit breaker) to the operations of one component.
+
+use crate::{errors::Fault, host::Host, metrics::policies::Direction};
+use http::StatusCode;
+use outrigger_kernel::{Deadline, Mono};
+use outrigger_resilience::{Attempt, Breaker, Class, GaveUp, Policy, PolicyState, Watch};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+use tonic::Code;
+
+/// The resiliency policy of a component, with its state.
+#[derive(Clone, Debug, Default)]
+pub struct ComponentPolicy {
+    policy: Policy,
+    state: PolicyState,
+    watch: OnceLock<Arc<dyn Watch>>,
+}
+
+impl ComponentPolicy {
+    /// `policy` with fresh state.
+    #[must_use]
+    pub fn new(policy: Policy) -> Self {
+        Self::seeded(policy, 0)
+    }
+
+    /// The same, with a seed for the jitter of its breaker's open times, so that many processes do not probe at once.
+    #[must_use]
+    pub fn seeded(policy: Policy, seed: u64) -> Self {
+        let state = PolicyState::seeded(&policy, seed);
+        Self { policy, state, watch: OnceLock::new() }
+    }
+
+    /// This policy with the state of `old`, which it replaces.
+    #[must_use]
+    pub fn with_state_of(&self, old: &Self) -> Self {
+        let state = old.state.carried_over(&old.policy, &self.policy);
+        // A reload does not undo a breaker that an operator has forced.
+        let forced = old.breaker().and_then(|breaker| breaker.status(Mono(0)).forced);
+        if let Some(breaker) = state.breaker().filter(|_| forced.is_some()) {
+            breaker.force(forced, Mono(0));
+        }
+        Self { policy: self.policy.clone(), state, watch: OnceLock::new() }
+    }
+
+    /// The breaker, if there is one.
+    pub fn breaker(&self) -> Option<&Breaker> {
+        self.state.breaker()
+    }
+
+    /// Whether the policy does nothing, so that there is one attempt and no more.
+    pub fn is_idle(&self) -> bool {
+        self.policy.is_idle()
+    }
+
+    /// Runs attempts under the policy of the component `name`; each is given its deadline.
+    pub async fn run<T, E, F>(
+        &self,
+        host: &Host,
+        target: (&'static str, &str),
+        deadline: Deadline,
+        class: fn(&Result<T, E>) -> Class,
+        mut attempt: impl FnMut(Deadline) -> F,
+    ) -> Result<Result<T, E>, GaveUp>
+    where
+        F: Future<Output = Result<T, E>>,
+    {
+        if self.is_idle() {
+            return Ok(attempt(deadline).await);
+        }
+        let (policy, state) = self.watched(Direction::Outbound, host, target);
+        let attempt = |made: Attempt| attempt(made.deadline);
+        let world = &*host.world;
+        // Boxed, to keep the future small for components without a policy, which are most.
+        Box::pin(outrigger_resilience::run(world, policy, &state, deadline, class, attempt)).await
+    }
+
+    /// The policy, and its state with the metrics of the component `name`.
+    pub fn watched(
+        &self,
+        direction: Direction,
+        host: &Host,
+        (kind, name): (&'static str, &str),
+    ) -> (&Policy, PolicyState) {
+        if self.is_idle() {
+            return (&self.policy, self.state.clone());
+        }
+        let watch = self.watch.get_or_init(|| {
+            let names = &host.components.load().resiliencies;
+            host.metrics.policy_watch(names, format!("{kind}_{name}"), direction)
+        });
+        (&self.policy, self.state.clone().watched_by(Arc::clone(watch)))
+    }
+}
+
+/// Marks `fault` as retryable later if the policy rejected the operation.
+pub fn given_up(fault: Fault, gave_up: &GaveUp) -> Fault {
+    match gave_up {
+        GaveUp::NotAdmitted { retry_after, .. } => fault
+            .status(StatusCode::SERVICE_UNAVAILABLE, Code::ResourceExhausted)
+            .retry_after(retry_after.unwrap_or(Duration::from_secs(1))),
+        _ => fault,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ComponentPolicy;
+    use outrigger_resilience::{BreakerSettings, Forced, Policy};
+
+    #[test]
+    fn a_reload_keeps_a_forced_breaker_open() {
+        let with = |max_requests| Policy {
+            breaker: Some(BreakerSettings { max_requests, ..BreakerSettings::default() }),
+            ..Policy::default()
+        };
+        let old = ComponentPolicy::new(with(1));
+        old.breaker().unwrap().force(Some(Forced::Open), outrigger_kernel::Mono(1));
+        let new = ComponentPolicy::new(with(2)).with_state_of(&old);
+        assert!(new.breaker().unwrap().peek(outrigger_kernel::Mono(2)).is_err());
+    }
+}

@@ -1,0 +1,10 @@
+//! Service registry API: the app instances that share the data folder, and the other hosts whose apps are called.
+//!
+//! The node maintains the registry; this module only reads it, through a [`RegistryView`].
+
+pub mod http;
+pub mod messages;
+mod operation;
+
+pub(crate) use http::ROUTES;
+pub use operation::{HostStatus, RegisteredNode, RegistryView};

@@ -1,0 +1,421 @@
+//! Prometheus metrics: recording them, and rendering the text format.
+//!
+//! One [`Metrics`] per process, one [`AppMetrics`] per app in it; the app's id is a label of every number, so that ten
+//! apps in one process read like ten sidecars. There are no globals: ten nodes in one test do not see each other.
+//!
+//! Recording is a look-up under a read lock and one or two atomic additions; it allocates only the first time it sees a
+//! combination of labels.
+
+mod base;
+mod families;
+mod handles;
+mod kinds;
+mod labels;
+mod paths;
+pub mod policies;
+mod reports;
+mod spellings;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use base::DECLARED;
+pub use families::{
+    Counters, Declared, FamilySet, Gauges, Histograms, MetricFamily, OPERATION, Registrar,
+    of_component, plain,
+};
+pub use kinds::{AtomicCounter, AtomicGauge, AtomicHistogram, Bounds};
+pub use labels::{AppLabels, LabelNames, LabelValue};
+pub use reports::{ClusterReport, EngineReport, FolderReport, NodesReport, StoreReport};
+
+use crate::{health::Outages, type_map::TypeMap};
+use arc_swap::ArcSwapOption;
+use base::Families;
+use handles::{HandleTables, static_str_id};
+use http::{Method, StatusCode};
+use outrigger_kernel::World;
+use paths::HttpLabels;
+use prometheus_client::registry::Registry;
+use reports::Source;
+use spellings::{category, status_label, verb};
+use std::{
+    collections::HashMap,
+    fmt,
+    sync::{
+        Arc, PoisonError, RwLock,
+        atomic::{AtomicBool, AtomicU32, Ordering},
+    },
+    time::Duration,
+};
+use tokio::sync::Notify;
+
+/// All metrics of this process.
+pub struct Metrics {
+    registrar: RwLock<Registrar>,
+    families: Families,
+    /// The families of the blocks, each set registered at its first use.
+    of_blocks: TypeMap,
+    store: Source<StoreReport>,
+    nodes: Source<NodesReport>,
+    /// What is away, for the gauge and for `healthz`.
+    pub(crate) outages: Outages,
+    next_app: AtomicU32,
+    apps: RwLock<HashMap<String, AppLabels>>,
+}
+
+impl Metrics {
+    /// An empty set of metrics. `latency_buckets_ms` replaces the default bounds of latencies; `version` is this build's.
+    #[must_use]
+    pub fn new(latency_buckets_ms: Option<&[f64]>, version: &'static str) -> Arc<Self> {
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(reports::Process { version }));
+        let (store, nodes) = (Source::default(), Source::default());
+        registry.register_collector(Box::new(store.clone()));
+        registry.register_collector(Box::new(nodes.clone()));
+        let outages = Outages::default();
+        registry.register_collector(Box::new(outages.clone()));
+        let (next_app, apps) = (AtomicU32::new(0), RwLock::default());
+        let mut registrar =
+            Registrar::new(registry, latency_buckets_ms.unwrap_or(families::LATENCY_MS));
+        let families = Families::register(&mut registrar);
+        let (registrar, of_blocks) = (RwLock::new(registrar), TypeMap::default());
+        Arc::new(Self { registrar, families, of_blocks, store, nodes, outages, next_app, apps })
+    }
+
+    /// Sets the source of the store's metrics, which is called at every scrape. Only the first call has an effect.
+    pub fn follow_store(&self, source: impl Fn() -> Option<StoreReport> + Send + Sync + 'static) {
+        self.store.follow(Box::new(source));
+    }
+
+    /// Sets the source of the metrics of other processes, which is called at every scrape. Only the first call has an
+    /// effect.
+    pub fn follow_nodes(&self, source: impl Fn() -> Option<NodesReport> + Send + Sync + 'static) {
+        self.nodes.follow(Box::new(source));
+    }
+
+    /// The metrics of one app.
+    #[must_use]
+    pub fn for_app(self: &Arc<Self>, app_id: &str, namespace: &str) -> AppMetrics {
+        // Counted under the lock, so that a reader that has seen the new count also finds the app.
+        let mut apps = self.apps.write().unwrap_or_else(PoisonError::into_inner);
+        let app = AppLabels::new(self.next_app.fetch_add(1, Ordering::Release), app_id, namespace);
+        apps.insert(app_id.to_owned(), app.clone());
+        drop(apps);
+        let (tables, config) = (Arc::default(), Arc::default());
+        AppMetrics { node: Arc::clone(self), app, tables, config, troubled: Arc::default() }
+    }
+
+    /// Records a call from another process on the side of its callee.
+    pub fn relayed(&self, call: &outrigger_calls::Relayed<'_>) {
+        let apps = self.apps.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(callee) = apps.get(call.callee) else { return };
+        let (method, status) = (verb(call.method), call.status.as_u16());
+        let (counters, latency) = self.received(callee, &call.caller.into(), method, status);
+        counters.iter().for_each(|counter| counter.add(1));
+        latency.observe(call.took);
+    }
+
+    /// The metrics of a call on the side of its callee.
+    fn received(
+        &self,
+        callee: &AppLabels,
+        caller: &Arc<str>,
+        method: &'static str,
+        status: u16,
+    ) -> ([kinds::AtomicCounter; 3], kinds::AtomicHistogram) {
+        let families = &self.families;
+        let labels = || [method.into(), "invoke".into(), status.into()];
+        let counters = [
+            families.invoke_received.of(callee, [caller.into(), "unary".into()]),
+            families.invoke_answered.of(callee, [caller.into(), status.into()]),
+            families.client_completed.of(callee, labels()),
+        ];
+        (counters, families.client_latency.of(callee, labels()))
+    }
+
+    /// Everything in the Prometheus text format, version 0.0.4.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let mut encoded = String::with_capacity(16 * 1024);
+        let registrar = self.registrar.read().unwrap_or_else(PoisonError::into_inner);
+        if prometheus_client::encoding::text::encode_registry(&mut encoded, &registrar.registry)
+            .is_err()
+        {
+            return String::new();
+        }
+        drop(registrar);
+        // Counters are registered as "unknown" to keep their names; their type is restored here.
+        let mut text = String::with_capacity(encoded.len());
+        for line in encoded.lines() {
+            match line.strip_suffix(" unknown") {
+                Some(head) if head.starts_with("# TYPE ") => {
+                    text.push_str(head);
+                    text.push_str(" counter");
+                }
+                _ => text.push_str(line),
+            }
+            text.push('\n');
+        }
+        text
+    }
+}
+
+/// Media type of [`Metrics::text`].
+pub const TEXT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+impl fmt::Debug for Metrics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Metrics")
+    }
+}
+
+/// The metrics of one app. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct AppMetrics {
+    node: Arc<Metrics>,
+    app: AppLabels,
+    tables: Arc<HandleTables>,
+    config: Arc<MetricsConfig>,
+    /// Notified when a callee has failed, or a breaker may have changed its phase.
+    pub(crate) troubled: Arc<Notify>,
+}
+
+/// The metrics settings of the app's configuration.
+#[derive(Debug, Default)]
+struct MetricsConfig {
+    http: ArcSwapOption<HttpLabels>,
+    no_error_codes: AtomicBool,
+}
+
+/// Finds the families that count the operations on one kind of component, and record their latency.
+pub type OperationFamilies = fn(&AppMetrics) -> (&Counters<3>, &Histograms<3>);
+
+/// A completed HTTP request.
+pub struct Served<'a> {
+    /// Its method.
+    pub method: &'a Method,
+    /// The template of its path.
+    pub path: &'static str,
+    /// The status of the response.
+    pub status: StatusCode,
+    /// The size of the request's body, if known.
+    pub request_bytes: Option<u64>,
+    /// The size of the response's body, if known.
+    pub response_bytes: Option<u64>,
+    /// The time until the response.
+    pub took: Duration,
+}
+
+impl AppMetrics {
+    /// The metrics of the whole process.
+    #[must_use]
+    pub fn node(&self) -> &Arc<Metrics> {
+        &self.node
+    }
+
+    /// The families of a block.
+    #[must_use]
+    pub fn families<F: FamilySet>(&self) -> &F {
+        let registrar = || self.node.registrar.write().unwrap_or_else(PoisonError::into_inner);
+        self.node.of_blocks.cell().get_or_init(|| F::register(&mut registrar()))
+    }
+
+    /// The labels that name the app.
+    #[must_use]
+    pub fn labels(&self) -> &AppLabels {
+        &self.app
+    }
+
+    /// Applies the metrics settings of a configuration.
+    ///
+    /// # Errors
+    /// Describes the invalid settings, which are ignored.
+    pub fn configure(&self, metrics: &outrigger_resources::Metrics) -> Result<(), String> {
+        let silent = metrics.record_error_codes == Some(false);
+        self.config.no_error_codes.store(silent, Ordering::Relaxed);
+        self.config.http.store(HttpLabels::new(metrics)?.map(Arc::new));
+        Ok(())
+    }
+
+    /// Records a request. `raw_path` is its path as received.
+    pub(crate) fn http_served(&self, served: &Served<'_>, raw_path: &str) {
+        let (method, status) = (verb(served.method), served.status.as_u16());
+        let make = |method: LabelValue, path: LabelValue| {
+            let (families, app) = (&self.node.families, &self.app);
+            let response = || [method.clone(), path.clone(), status.into()];
+            handles::HttpHandles {
+                requests: families.http_requests.of(app, response()),
+                responses: families.http_responses.of(app, response()),
+                latency: families.http_latency.of(app, response()),
+                request_bytes: families.http_request_bytes.of(app, []),
+                response_bytes: families.http_response_bytes.of(app, []),
+            }
+        };
+        let record = |metrics: &handles::HttpHandles| {
+            metrics.requests.add(1);
+            metrics.responses.add(1);
+            metrics.latency.observe(served.took);
+            metrics.request_bytes.observe_bytes(served.request_bytes);
+            metrics.response_bytes.observe_bytes(served.response_bytes);
+        };
+        if let Some(labels) = &*self.config.http.load() {
+            let method = if labels.has_methods { method } else { "" };
+            return record(&make(method.into(), labels.path(served.path, raw_path)));
+        }
+        let key = (static_str_id(method), static_str_id(served.path), status);
+        self.tables.http.with(key, || make(method.into(), served.path.into()), record);
+    }
+
+    /// Records an HTTP call of the app.
+    pub fn app_called(&self, served: &Served<'_>) {
+        let (families, app) = (&self.node.families, &self.app);
+        let response =
+            [verb(served.method).into(), served.path.into(), served.status.as_u16().into()];
+        self.timed(&families.client_completed, &families.client_latency, response, served.took);
+        families.client_sent_bytes.of(app, []).observe_bytes(served.request_bytes);
+        families.client_received_bytes.of(app, []).observe_bytes(served.response_bytes);
+    }
+
+    /// Counts an operation and records its latency.
+    pub fn timed<const N: usize>(
+        &self,
+        count: &Counters<N>,
+        latency: &Histograms<N>,
+        labels: [LabelValue; N],
+        took: Duration,
+    ) {
+        count.of(&self.app, labels.clone()).add(1);
+        latency.of(&self.app, labels).observe(took);
+    }
+
+    /// Records a health probe of the app.
+    pub fn probed(&self, healthy: bool, took: Duration) {
+        let families = &self.node.families;
+        let status = if healthy { 200_u16 } else { 500 };
+        self.timed(&families.probes, &families.probe_latency, [status.into()], took);
+    }
+
+    pub(crate) fn grpc_served(&self, method: &'static str, code: tonic::Code, took: Duration) {
+        let families = &self.node.families;
+        let labels = [method.into(), status_label(code).into()];
+        self.timed(&families.grpc_completed, &families.grpc_latency, labels, took);
+    }
+
+    /// Records a gRPC call of the app.
+    pub fn grpc_called(&self, method: &'static str, code: tonic::Code, took: Duration) {
+        let families = &self.node.families;
+        let labels = [method.into(), status_label(code).into()];
+        self.timed(&families.grpc_client_completed, &families.grpc_client_latency, labels, took);
+    }
+
+    /// Runs an operation on a component and records it.
+    pub async fn counted<T, E>(
+        &self,
+        world: &dyn World,
+        component: (OperationFamilies, &Arc<str>),
+        operation: &'static str,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let started = world.mono();
+        let result = work.await;
+        self.component_operation(component, operation, result.is_ok(), world.mono().since(started));
+        result
+    }
+
+    /// Records an operation on a component.
+    pub fn component_operation(
+        &self,
+        (families, name): (OperationFamilies, &Arc<str>),
+        operation: &'static str,
+        ok: bool,
+        took: Duration,
+    ) {
+        let make = || {
+            let ((count, latency), app) = (families(self), &self.app);
+            let labels = || [name.into(), operation.into(), ok.into()];
+            let (count, latency) = (count.of(app, labels()), latency.of(app, labels()));
+            handles::OperationHandles { count, latency, _name: Arc::clone(name) }
+        };
+        let key = (name.as_ptr().addr(), static_str_id(operation), ok);
+        self.tables.components.with(key, make, |metrics| {
+            metrics.count.add(1);
+            metrics.latency.observe(took);
+        });
+    }
+
+    /// Records that a component was loaded and is ready.
+    pub fn component_ready(&self, component: &str) {
+        self.node.families.component_loaded.of(&self.app, []).add(1);
+        self.node.families.component_init.of(&self.app, [LabelValue::shared(component)]).add(1);
+    }
+
+    /// Records that a component of this type could not be initialised and is left out.
+    pub(crate) fn component_failed(&self, component: &str, name: &str) {
+        let labels = [LabelValue::shared(component), LabelValue::shared(name), "init".into()];
+        self.node.families.component_init_failed.of(&self.app, labels).add(1);
+    }
+
+    /// Records a call to another app, on its side too when it runs in this process.
+    pub(crate) fn invoked(
+        &self,
+        target: &str,
+        method: &Method,
+        status: StatusCode,
+        took: Duration,
+    ) {
+        let (method, status) = (verb(method), status.as_u16());
+        let make = || {
+            let (families, app, name) =
+                (&self.node.families, &self.app, LabelValue::shared(target));
+            let mut counters = vec![
+                families.invoke_sent.of(app, [name.clone(), "unary".into()]),
+                families
+                    .invoke_answer_received
+                    .of(app, [name.clone(), status.into(), "unary".into()]),
+            ];
+            let mut latencies = vec![families.invoke_latency.of(app, [name, status.into()])];
+            let apps = self.node.apps.read().unwrap_or_else(PoisonError::into_inner);
+            if let Some(callee) = apps.get(target) {
+                let (more, latency) = self.node.received(callee, app.name(), method, status);
+                counters.extend(more);
+                latencies.push(latency);
+            }
+            handles::CallHandles { counters, latencies }
+        };
+        let apps = self.node.next_app.load(Ordering::Acquire);
+        let key = (target.to_owned(), static_str_id(method), status, apps);
+        self.tables.calls.with(key, make, |metrics| {
+            metrics.counters.iter().for_each(|counter| counter.add(1));
+            metrics.latencies.iter().for_each(|latency| latency.observe(took));
+        });
+    }
+
+    /// Counts an error of the API `api`, as allow and deny lists name it.
+    pub fn failed(&self, api: &'static str, code: &'static str) {
+        if self.config.no_error_codes.load(Ordering::Relaxed) {
+            return;
+        }
+        self.node.families.errors.of(&self.app, [category(api, code).into(), code.into()]).add(1);
+    }
+}
+
+pub(crate) fn code_label(code: tonic::Code) -> &'static str {
+    match code {
+        tonic::Code::Ok => "OK",
+        tonic::Code::Cancelled => "CANCELLED",
+        tonic::Code::Unknown => "UNKNOWN",
+        tonic::Code::InvalidArgument => "INVALID_ARGUMENT",
+        tonic::Code::DeadlineExceeded => "DEADLINE_EXCEEDED",
+        tonic::Code::NotFound => "NOT_FOUND",
+        tonic::Code::AlreadyExists => "ALREADY_EXISTS",
+        tonic::Code::PermissionDenied => "PERMISSION_DENIED",
+        tonic::Code::ResourceExhausted => "RESOURCE_EXHAUSTED",
+        tonic::Code::FailedPrecondition => "FAILED_PRECONDITION",
+        tonic::Code::Aborted => "ABORTED",
+        tonic::Code::OutOfRange => "OUT_OF_RANGE",
+        tonic::Code::Unimplemented => "UNIMPLEMENTED",
+        tonic::Code::Internal => "INTERNAL",
+        tonic::Code::Unavailable => "UNAVAILABLE",
+        tonic::Code::DataLoss => "DATA_LOSS",
+        tonic::Code::Unauthenticated => "UNAUTHENTICATED",
+    }
+}

@@ -1,0 +1,37 @@
+//! A map with one value of each type, to which values are added through a shared reference.
+
+use std::{any::Any, sync::OnceLock};
+
+/// A linked list that only grows, so that a reference to a value lasts as long as the map. It is meant for a dozen types.
+#[derive(Debug, Default)]
+pub(crate) struct TypeMap(OnceLock<Box<Link>>);
+
+#[derive(Debug)]
+struct Link {
+    cell: Box<dyn Any + Send + Sync>,
+    rest: TypeMap,
+}
+
+impl TypeMap {
+    /// The cell for the value of type `T`.
+    pub(crate) fn cell<T: Send + Sync + 'static>(&self) -> &OnceLock<T> {
+        let new = || Box::new(Link { cell: Box::new(OnceLock::<T>::new()), rest: Self::default() });
+        let mut rest = self;
+        loop {
+            let link = rest.0.get_or_init(new);
+            if let Some(cell) = link.cell.downcast_ref() {
+                return cell;
+            }
+            rest = &link.rest;
+        }
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn each_type_has_one_value_which_may_be_made_from_others() {
+    let map = TypeMap::default();
+    let text = map.cell().get_or_init(|| map.cell().get_or_init(|| 7_u8).to_string());
+    assert_eq!(text, "7");
+    assert_eq!((map.cell::<u8>().get(), map.cell::<u16>().get()), (Some(&7), None));
+}
