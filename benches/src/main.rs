@@ -93,6 +93,7 @@ fn main() -> Result<()> {
         Some("ask") => measure::http::alone(&arguments[1..]),
         Some("call") => measure::invoke::alone(&arguments[1..]),
         Some("emit") => measure::events::alone(&arguments[1..]),
+        Some("builds") => measure::builds::alone(&arguments[1..]),
         Some("load") => measure::commits::alone(&arguments[1..]),
         Some("pool") => measure::connectors::alone(&arguments[1..]),
         Some("flow") => measure::workflows::alone(&arguments[1..]),

@@ -236,7 +236,8 @@ pub(crate) fn outrigger_grpc(home: &Folder, flags: &[&str]) -> Result<(Server, u
     Ok((outrigger_on(grpc, &binary()?, home.path(), flags)?.0, grpc))
 }
 
-fn outrigger_on(
+/// Starts `binary` with this gRPC port.
+pub(crate) fn outrigger_on(
     grpc: u16,
     binary: &Path,
     home: &Path,

@@ -3,7 +3,7 @@
 
 use crate::{shell, tools};
 use anyhow::{Context, Result};
-use std::{fs, process::Command};
+use std::{ffi::OsStr, fs, process::Command};
 
 const PAGE: &str = "benches/README.md";
 const OPENING: &str = "<!-- results -->\n";
@@ -103,17 +103,15 @@ fn policies() -> Result<Vec<String>> {
 
 /// Compares the figures that do not depend on the machine's mood with `benches/ranges.json`.
 pub(crate) fn check() -> Result<()> {
-    build_for_check()?;
-    shell::run(&mut bench_command(&["--check".to_owned()])?)
-}
-
-/// Builds the binary as it is released, and the benchmarks unoptimised: the stable figures are counts, not times.
-pub(crate) fn build_for_check() -> Result<()> {
-    shell::run(build().args(["--config", "profile.release.package.outrigger-benches.opt-level=0"]))
+    // These figures are counts, not times, so the benchmarks need no optimisation.
+    shell::run(
+        build().args(["--config", "profile.release.package.outrigger-benches.opt-level=0"]),
+    )?;
+    shell::run(&mut bench_command(&["--check"])?)
 }
 
 /// The command that builds the binary and the benchmarks as they are released.
-fn build() -> Command {
+pub(crate) fn build() -> Command {
     let arguments = [
         "build",
         "--release",
@@ -126,7 +124,7 @@ fn build() -> Command {
     shell::cargo(&arguments)
 }
 
-fn bench_command(arguments: &[String]) -> Result<Command> {
+pub(crate) fn bench_command<S: AsRef<OsStr>>(arguments: &[S]) -> Result<Command> {
     let release = shell::target()?.join("release");
     let program = release.join("outrigger-benches");
     let mut command = shell::command(&program.to_string_lossy(), arguments);

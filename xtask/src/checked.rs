@@ -1,13 +1,15 @@
 //! Compiles the tests and doc tests so that every crate is built only once.
 //!
 //! Dependencies are compiled as for the release, so tests and release share them. Workspace crates are compiled
-//! unoptimised, with assertions and overflow checks, by clippy's driver, which also lints them. This program stands in
+//! unoptimised, with assertions and overflow checks, by clippy's driver, which also lints them. Cargo's messages
+//! tell whether there was a warning. This program stands in
 //! for `rustdoc`: it runs the doc tests and then checks the doc links.
 
 use crate::shell;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::{
+    collections::BTreeSet,
     env,
     ffi::OsString,
     fs,
@@ -29,6 +31,8 @@ const TEST_VALUES: [&str; 4] =
 
 /// A compiled test program.
 pub(crate) struct TestProgram {
+    /// The name of its target.
+    pub(crate) name: String,
     path: PathBuf,
     /// The folder of its package.
     package: PathBuf,
@@ -42,7 +46,7 @@ impl TestProgram {
         command
     }
 
-    /// Whether it belongs to the package `tests`, and so needs the release build.
+    /// Whether it belongs to the package `tests`, and so needs the binary and real servers.
     pub(crate) fn is_end_to_end(&self) -> bool {
         shell::root().is_ok_and(|root| self.package == root.join("tests"))
     }
@@ -71,23 +75,48 @@ pub(crate) fn folder() -> Result<PathBuf> {
     Ok(shell::target()?.join("checked"))
 }
 
+/// The binary that is built with the tests.
+pub(crate) fn binary() -> Result<PathBuf> {
+    Ok(folder()?.join("release/outrigger"))
+}
+
+/// Runs a cargo command that compiles, and returns its messages. It shows the compiler's diagnostics, and fails if
+/// there is any: cargo repeats those of crates that need no compiling.
+pub(crate) fn without_warnings(command: &mut Command) -> Result<Vec<Value>> {
+    let output = command.args(["--message-format", "json"]).stderr(Stdio::inherit()).output()?;
+    let messages = String::from_utf8_lossy(&output.stdout);
+    let messages: Vec<Value> =
+        messages.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+    // A crate and its tests have the same diagnostics.
+    let diagnostics: BTreeSet<&str> = messages.iter().filter_map(diagnostic).collect();
+    diagnostics.iter().for_each(|text| shell::say(text));
+    ensure!(output.status.success(), "cargo failed with {}", output.status);
+    ensure!(diagnostics.is_empty(), "there are {} warnings", diagnostics.len());
+    Ok(messages)
+}
+
+/// The text of a message that is a warning or an error of the compiler.
+fn diagnostic(message: &Value) -> Option<&str> {
+    let (level, text) = (&message["message"]["level"], &message["message"]["rendered"]);
+    text.as_str().filter(|_| level == "warning" || level == "error")
+}
+
 /// The test programs that this `cargo test` would run.
 fn compile(mut command: Command) -> Result<Vec<TestProgram>> {
-    command.args(["--no-run", "--message-format", "json-render-diagnostics"]);
-    let messages = shell::output(command.stderr(Stdio::inherit()))?;
-    let program = |line: &str| {
-        let message: Value = serde_json::from_str(line).ok()?;
+    let program = |message: &Value| {
         let path = message["executable"].as_str().filter(|_| message["profile"]["test"] == true)?;
         let package = Path::new(message["manifest_path"].as_str()?).parent()?;
-        Some(TestProgram { path: path.into(), package: package.into() })
+        let name = message["target"]["name"].as_str()?.to_owned();
+        Some(TestProgram { name, path: path.into(), package: package.into() })
     };
-    let mut programs: Vec<TestProgram> = messages.lines().filter_map(program).collect();
+    let messages = without_warnings(command.arg("--no-run"))?;
+    let mut programs: Vec<TestProgram> = messages.iter().filter_map(program).collect();
     ensure!(!programs.is_empty(), "cargo named no test program");
     programs.sort_by(|a, b| (&a.package, &a.path).cmp(&(&b.package, &b.path)));
     Ok(programs)
 }
 
-/// Cargo with `arguments`, all warnings being errors.
+/// Cargo with `arguments`, for the build that all tests share.
 pub(crate) fn cargo(arguments: &[&str]) -> Result<Command> {
     let mut profile = String::new();
     // With its assertions, clap checks the definition of our commands, such as that no two options have one name.
@@ -111,9 +140,7 @@ fn linted(arguments: &[&str]) -> Result<Command> {
     let mut command = shell::cargo(arguments);
     command.args(["--release", "--locked", "--quiet"]);
     command.env("CARGO_TARGET_DIR", folder()?).env("CARGO_BUILD_BUILD_DIR", shell::target()?);
-    // As `cargo clippy -- -D warnings` passes them on.
-    let deny = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
-    command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").env("CLIPPY_ARGS", deny);
+    command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
     command.env("RUSTDOC", env::current_exe()?).env(AS_RUSTDOC, folder()?.join("doc"));
     Ok(command)
 }

@@ -18,7 +18,7 @@ const SECONDS_MAX: u32 = 60;
 
 const TICK: Duration = Duration::from_millis(100);
 
-pub(crate) fn run(only: &[String]) -> Result<()> {
+pub(crate) fn run(binary: &Path, only: &[String]) -> Result<()> {
     let mut folders: Vec<PathBuf> = fs::read_dir("examples")
         .context("there is no examples folder")?
         .filter_map(|entry| entry.ok().map(|entry| entry.path()))
@@ -30,13 +30,13 @@ pub(crate) fn run(only: &[String]) -> Result<()> {
     folders.sort();
     ensure!(!folders.is_empty(), "no example matches {only:?}");
     for folder in &folders {
-        check(folder).with_context(|| format!("example {}", folder.display()))?;
+        check(binary, folder).with_context(|| format!("example {}", folder.display()))?;
         shell::say(&format!("    example {}: as promised", folder.display()));
     }
     Ok(())
 }
 
-fn check(folder: &Path) -> Result<()> {
+fn check(binary: &Path, folder: &Path) -> Result<()> {
     let readme = fs::read_to_string(folder.join("README.md"))?;
     let (line, promise) = session(&readme).context("the README has no `console` block")?;
     if folder.join("go.mod").is_file() {
@@ -45,14 +45,14 @@ fn check(folder: &Path) -> Result<()> {
             shell::command("go", &[&["build"], GO_UNOPTIMISED, &["-o", "component", "."]].concat());
         shell::run(go.current_dir(folder)).context("the example needs Go 1.26 or later")?;
     }
-    let release = shell::target()?.join("release");
+    let programs = binary.parent().context("the binary is in no folder")?;
     let path = std::env::var("PATH").unwrap_or_default();
-    let logs = ["example.log", "example-errors.log"].map(|name| release.with_file_name(name));
+    let logs = ["example.log", "example-errors.log"].map(|name| programs.with_file_name(name));
     let [log, errors] = &logs;
     let mut command = shell::command("bash", &["-c", &format!("exec {line}")]);
     // Python with the official client, as its example needs it.
     let python = std::env::current_dir()?.join(".tools/python/bin");
-    let path = format!("{}:{}:{path}", release.display(), python.display());
+    let path = format!("{}:{}:{path}", programs.display(), python.display());
     command.current_dir(folder).env("PATH", path);
     command.stdout(fs::File::create(log)?).stderr(fs::File::create(errors)?);
     let mut program = Program(command.spawn()?);

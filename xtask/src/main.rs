@@ -2,11 +2,12 @@
 //!
 //! `cargo xtask VERB` runs this program. There are no shell scripts beside it, so that a task is read, reviewed and
 //! type-checked like the rest. A verb either checks and never writes to the tree (`tidy`, `deny`, `ci`, `test`, `bench
-//! --check`, `examples`) or writes files and lists them (`docs`, `bench --save`).
+//! --check`, `examples`) or writes files and lists them (`docs`, `dist`, `bench --save`).
 
 mod bench;
 mod checked;
 mod deny;
+mod dist;
 mod docs;
 mod examples;
 mod shell;
@@ -17,7 +18,8 @@ mod tools;
 mod torture;
 
 use anyhow::{Result, bail};
-use std::process::ExitCode;
+use std::{path::PathBuf, process::ExitCode};
+use test::Size;
 
 const USAGE: &str = "\
 usage: cargo xtask VERB
@@ -26,7 +28,8 @@ usage: cargo xtask VERB
   deny            licences, sources and duplicate versions of the dependencies
   advisories      known vulnerabilities of the dependencies; needs the network
   test            everything a change must pass; installs what the tests need
-  test --fast     the same without the release build and what needs it
+  test --fast     only the tests of the crates
+  test --long     also the release build, stable figures, all crash recovery, many seeds, servers with several nodes
   ci              another name for `test`, with the environment made as strict as it gets
   docs            write the generated reference pages
   docs --check    fail when a generated page is not what the code says
@@ -37,6 +40,7 @@ usage: cargo xtask VERB
   torture --seed S  play one seed of the simulation again
   sim             a simulated cluster under faults: --seeds N of each invariant, --from S, --only NAME
   sim --seed S    play one seed again, written out step by step
+  dist            a tarball and a Debian package, optimised with a profile of the benchmarks; --binary FILE packs that
   tools           install what the tests need, and say what cannot be installed";
 
 fn main() -> ExitCode {
@@ -62,9 +66,15 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         "tidy" => tidy::run(),
         "deny" => deny::run(),
         "advisories" => deny::advisories(),
-        "test" | "ci" => test::run(flag("--fast")),
-        "docs" => docs::run(flag("--check")),
-        "examples" => examples::run(rest),
+        "test" | "ci" => test::run(match rest {
+            [] => Size::Usual,
+            [size] if size == "--fast" => Size::Fast,
+            [size] if size == "--long" => Size::Long,
+            _ => bail!("test takes --fast or --long"),
+        }),
+        "dist" => dist::run(rest),
+        "docs" => docs::run(&binary()?, flag("--check")),
+        "examples" => examples::run(&binary()?, rest),
         "bench" => bench::run(rest),
         "torture" => torture::run(rest),
         "sim" => sim::run(rest),
@@ -75,4 +85,13 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         }
         other => bail!("there is no verb '{other}'\n\n{USAGE}"),
     }
+}
+
+/// The binary that `OUTRIGGER_BIN` names, or else an unoptimised one, which is built.
+fn binary() -> Result<PathBuf> {
+    if let Some(named) = std::env::var_os("OUTRIGGER_BIN") {
+        return Ok(std::fs::canonicalize(named)?);
+    }
+    shell::run(&mut shell::cargo(&["build", "--locked", "--package", "outrigger"]))?;
+    Ok(shell::target()?.join("debug/outrigger"))
 }

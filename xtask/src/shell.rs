@@ -8,7 +8,7 @@ use std::{
     ffi::OsStr,
     io::{BufRead, BufReader, Write as _},
     path::PathBuf,
-    process::{Command, Stdio},
+    process::{Command, ExitStatus, Stdio},
     time::Instant,
 };
 
@@ -67,6 +67,11 @@ pub(crate) fn target() -> Result<PathBuf> {
         Some(folder) => Ok(PathBuf::from(folder)),
         None => Ok(root()?.join("target")),
     }
+}
+
+/// Where `cargo build --release` puts the binary.
+pub(crate) fn release_binary() -> Result<PathBuf> {
+    Ok(target()?.join("release/outrigger"))
 }
 
 /// A command that shows its output.
@@ -143,7 +148,22 @@ pub(crate) fn tally(command: &mut Command) -> Result<Tally> {
         tally.count(&line);
         say(&line);
     }
-    let status = child.wait()?;
+    counted(command, child.wait()?, tally)
+}
+
+/// The same for a command that runs beside others: its output is shown in one piece when it has ended.
+pub(crate) fn tally_at_end(command: &mut Command) -> Result<Tally> {
+    say(&format!("    $ {}", shown(command)));
+    let output = command.output().with_context(|| format!("cannot run {}", shown(command)))?;
+    let [out, errors] =
+        [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    say(&format!("    ended: {}\n{errors}{}", shown(command), out.trim()));
+    let mut tally = Tally::default();
+    out.lines().for_each(|line| tally.count(line));
+    counted(command, output.status, tally)
+}
+
+fn counted(command: &Command, status: ExitStatus, tally: Tally) -> Result<Tally> {
     if !status.success() && tally.failed == 0 {
         bail!("`{}` failed with {status} before its tests ran to their end", shown(command));
     }

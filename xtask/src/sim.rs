@@ -5,7 +5,7 @@
 //! | `--seeds N` | how many seeds of each invariant | 1,000 |
 //! | `--from S` | the first of them | 0 |
 //! | `--seed S` | that seed alone, written out step by step | |
-//! | `--only NAME` | the invariant of that file in `crates/sim/tests/invariants`; `work` is the model test, and `work::jobs` one of its adapters. Or `events`: the histories of messages in `crates/events`, or `cluster`: the Raft engine | all |
+//! | `--only NAME` | the invariant of that file in `crates/sim/tests/invariants`; `work` is the model test, and `work::jobs` one of its adapters. Or `events`: the histories of messages in `crates/blocks/events`, or `cluster`: the Raft engine | all |
 //!
 //! The normal test run has a few seeds of each; this command runs more, optimised.
 

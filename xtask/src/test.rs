@@ -1,4 +1,4 @@
-//! `cargo xtask test`: every check that a change must pass.
+//! `cargo xtask test`: every check that a change must pass, on one build of the workspace. `--long` adds the slow ones.
 //!
 //! | step | stops |
 //! |---|---|
@@ -6,18 +6,19 @@
 //! | dependencies | a licence or source that is not allowed, a second version of a crate |
 //! | lints, tests of the crates | footguns named in `clippy.toml`; regressions, at the lowest level that can fail |
 //! | doc tests | examples that do not compile, dead links in the documentation |
-//! | crash recovery | a store that forgets, lies or comes back as something it never was |
-//! | release build, generated pages | stale reference, a build that only works unoptimised |
-//! | end to end | a promise to a real client that does not hold |
-//! | examples, stable figures | broken promises, slow growth |
+//! | generated pages | a stale reference |
+//! | end to end, examples | a promise to a real client that does not hold |
+//! | long: crash recovery, many seeds | a store that forgets or lies; rare orders of events |
+//! | long: release build, stable figures | a build that only works unoptimised; slow growth |
+//! | long: servers with several nodes | a connector that loses more in a failover than the server's usual client |
 //!
 //! Tests often wait and large crates compile on one core, so steps overlap. Tests that depend on real time have the
-//! highest priority, and steps whose result no other step needs have the lowest:
+//! highest priority:
 //!
 //! ```text
-//!   lints ------+-- tests of the crates -----------+-- end to end, examples --+-- stable figures
-//!   downloads --+-- builds (low priority) ---------+                          |
-//!                    `-- crash recovery, doc tests (lowest priority) ---------+
+//!   lints ------+-- tests of the crates, side by side --+-- end to end, examples --+-- the long steps
+//!   downloads --+-- clients (low priority) -------------+                          |
+//!                    `-- doc tests (lowest priority) ------------------------------+
 //! ```
 //!
 //! Tests are counted across all steps; the last line is the sum.
@@ -27,21 +28,46 @@ use crate::{
     checked::{self, TestProgram},
     deny, docs, examples,
     shell::{self, Tally, step},
-    tidy, tools,
+    sim, tidy, tools,
 };
 use anyhow::{Result, anyhow, bail};
-use std::thread::{self, Scope, ScopedJoinHandle};
+use std::{
+    path::Path,
+    process::Command,
+    sync::atomic::{AtomicUsize, Ordering},
+    thread::{self, Scope, ScopedJoinHandle},
+};
 
 /// The niceness of builds that run beside tests.
 const LOW: i32 = 10;
 /// The niceness of tests that only use processor time that is left over.
 const LOWEST: i32 = 19;
+/// How many test programs of the crates run at a time. Each has a thread for every core.
+const SIDE_BY_SIDE: usize = 2;
 
-pub(crate) fn run(fast: bool) -> Result<()> {
+/// How much is tested.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Size {
+    /// The crates, without servers and SDKs.
+    Fast,
+    Usual,
+    Long,
+}
+
+pub(crate) fn run(size: Size) -> Result<()> {
     step("format", || shell::run(&mut shell::cargo(&["fmt", "--all", "--check"])))?;
     step("tidy", tidy::run)?;
     step("dependencies", deny::run)?;
-    let tally = thread::scope(|scope| if fast { crates_only() } else { everything(scope) })?;
+    let tally = match size {
+        Size::Fast => crates_only()?,
+        Size::Usual | Size::Long => {
+            let (programs, mut tally) = thread::scope(usual)?;
+            if size == Size::Long {
+                tally.add(long(&programs)?);
+            }
+            tally
+        }
+    };
     shell::say(&format!("\n{} passed, {} failed", tally.passed, tally.failed));
     if tally.failed > 0 {
         bail!("{} tests failed", tally.failed);
@@ -56,28 +82,36 @@ fn crates_only() -> Result<Tally> {
     Ok(tally)
 }
 
-fn everything<'s>(scope: &'s Scope<'s, '_>) -> Result<Tally> {
+fn usual<'s>(scope: &'s Scope<'s, '_>) -> Result<(Vec<TestProgram>, Tally)> {
     let downloads = scope.spawn(|| step("tools", tools::install));
     let programs = step("lints", checked::test_programs)?;
     join(downloads)?;
     let builds = spawn_with_niceness(scope, LOW, || {
-        let recovery = step("crash recovery build", checked::recovery_program)?;
-        let leftover = spawn_with_niceness(scope, LOWEST, move || {
-            let mut tally = step("crash recovery", || shell::tally(&mut recovery.command()))?;
-            tally.add(step("doc tests", doc_tests)?);
-            Ok(tally)
-        });
-        step("release build", bench::build_for_check)?;
         step("clients", clients)?;
-        Ok(leftover)
+        Ok(spawn_with_niceness(scope, LOWEST, || step("doc tests", doc_tests)))
     });
     let mut tally = step("tests of the crates", || crate_tests(&programs))?;
-    let leftover = join(builds)?;
-    step("generated pages", || docs::run(true))?;
-    tally.add(step("end to end", || end_to_end(&programs))?);
-    step("examples", || examples::run(&[]))?;
-    tally.add(join(leftover)?);
+    let doc_tests = join(builds)?;
+    let binary = checked::binary()?;
+    step("generated pages", || docs::run(&binary, true))?;
+    tally.add(step("end to end", || end_to_end(&programs, &binary))?);
+    step("examples", || examples::run(&binary, &[]))?;
+    tally.add(join(doc_tests)?);
+    Ok((programs, tally))
+}
+
+fn long(programs: &[TestProgram]) -> Result<Tally> {
+    let mut tally =
+        step("crash recovery", || shell::tally(&mut checked::recovery_program()?.command()))?;
     step("stable figures", bench::check)?;
+    let release = shell::release_binary()?;
+    tally.add(step("end to end, on the release build", || end_to_end(programs, &release))?);
+    for program in programs.iter().filter(|program| program.name == "connectors") {
+        let mut command = with_binary(program, &release)?;
+        command.args(["--ignored", "--test-threads=1", "operations::", "kafka::"]);
+        tally.add(step("servers with several nodes", || shell::tally(&mut command))?);
+    }
+    step("many seeds", || sim::run(&[]))?;
     Ok(tally)
 }
 
@@ -102,35 +136,51 @@ fn join<T>(thread: ScopedJoinHandle<'_, Result<T>>) -> Result<T> {
 }
 
 fn crate_tests(programs: &[TestProgram]) -> Result<Tally> {
-    let mut tally = Tally::default();
-    for program in programs.iter().filter(|program| !program.is_end_to_end()) {
-        tally.add(shell::tally(&mut program.command())?);
-    }
-    Ok(tally)
+    let programs: Vec<_> = programs.iter().filter(|program| !program.is_end_to_end()).collect();
+    let next = AtomicUsize::new(0);
+    let work = || {
+        let mut tally = Tally::default();
+        while let Some(program) = programs.get(next.fetch_add(1, Ordering::Relaxed)) {
+            tally.add(shell::tally_at_end(&mut program.command())?);
+        }
+        Ok(tally)
+    };
+    thread::scope(|scope| {
+        let mut tally = Tally::default();
+        for worker in [(); SIDE_BY_SIDE].map(|()| scope.spawn(work)) {
+            tally.add(join(worker)?);
+        }
+        Ok(tally)
+    })
 }
 
 fn doc_tests() -> Result<Tally> {
-    shell::tally(&mut checked::doc_tests()?)
+    shell::tally_at_end(&mut checked::doc_tests()?)
 }
 
 /// Compiles the packages that have dependencies of their own.
 fn clients() -> Result<()> {
     // The official Rust client needs nearly all crates in other forms than we do. Unoptimised they are there soon.
     let mut client = checked::cargo(&["build", "--package", "rust-sdk-app"])?;
-    shell::run(client.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0"))?;
-    shell::run(&mut checked::cargo(&["check", "--package", "policy-benches"])?)
+    checked::without_warnings(client.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0"))?;
+    checked::without_warnings(&mut checked::cargo(&["check", "--package", "policy-benches"])?)
+        .map(drop)
 }
 
-fn end_to_end(programs: &[TestProgram]) -> Result<Tally> {
-    // They wait for processes to start and for time to pass more than they calculate.
-    let at_once = 2 * thread::available_parallelism()?.get();
+fn end_to_end(programs: &[TestProgram], binary: &Path) -> Result<Tally> {
     let mut tally = Tally::default();
     for program in programs.iter().filter(|program| program.is_end_to_end()) {
-        let mut command = program.command();
-        command.env("RUST_TEST_THREADS", at_once.to_string());
-        command.env("OUTRIGGER_BIN", shell::target()?.join("release/outrigger"));
-        command.env("RUST_SDK_APP", checked::folder()?.join("release/rust-sdk-app"));
-        tally.add(shell::tally(&mut command)?);
+        tally.add(shell::tally(&mut with_binary(program, binary)?)?);
     }
     Ok(tally)
+}
+
+/// The command that runs end-to-end tests against `binary`.
+fn with_binary(program: &TestProgram, binary: &Path) -> Result<Command> {
+    // They wait for processes to start and for time to pass more than they calculate.
+    let at_once = 2 * thread::available_parallelism()?.get();
+    let mut command = program.command();
+    command.env("RUST_TEST_THREADS", at_once.to_string()).env("OUTRIGGER_BIN", binary);
+    command.env("RUST_SDK_APP", checked::folder()?.join("release/rust-sdk-app"));
+    Ok(command)
 }

@@ -69,6 +69,16 @@ pub(crate) fn cargo_deny() -> Result<String> {
     Ok(format!("{TOOLS}/deny/bin/cargo-deny"))
 }
 
+/// Installs the `llvm-profdata` of rustc's LLVM version, and answers where it is.
+pub(crate) fn llvm_profdata() -> Result<String> {
+    let compiler = shell::output(&mut shell::command("rustc", &["-vV"]))?;
+    let version =
+        compiler.lines().find_map(|line| line.strip_prefix("LLVM version: ")?.split('.').next());
+    fs::create_dir_all(TOOLS)?;
+    conda("llvm", &[&format!("llvm-tools={}", version.context("rustc names no LLVM version")?)])?;
+    Ok(format!("{TOOLS}/llvm/bin/llvm-profdata"))
+}
+
 /// Debian packages for the programs that are missing.
 fn system_packages() -> Result<()> {
     let programs = [

@@ -85,7 +85,7 @@ fn simulate(plan: &Plan) -> Result<()> {
 
 /// Runs the end-to-end tests whose names begin with `name` against the release build.
 fn real(name: &str, variable: &str, times: u64) -> Result<()> {
-    let binary = shell::target()?.join("release/outrigger");
+    let binary = shell::release_binary()?;
     let arguments = [
         "test",
         "--locked",

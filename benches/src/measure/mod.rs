@@ -2,6 +2,7 @@
 
 pub(crate) mod backlog;
 pub(crate) mod bodies;
+pub(crate) mod builds;
 pub(crate) mod chain;
 pub(crate) mod clear;
 pub(crate) mod cluster;

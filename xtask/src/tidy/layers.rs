@@ -1,7 +1,7 @@
 //! Checks the crate table of `ARCHITECTURE.md` against the dependencies in the manifests.
 //!
 //! Findings: a crate that is only in the table or only in `cargo metadata`, a dependency that does not point to a lower
-//! layer, and a dependency on an engine from any crate but the binary.
+//! layer, and a dependency on an engine from any crate but the node and the binary.
 
 use super::Source;
 use crate::shell;
@@ -112,8 +112,10 @@ fn judge(edge: &Edge, table: &BTreeMap<String, String>) -> Option<String> {
         // An engine that wraps others is tested with a real one, and the simulator runs whole nodes.
         return None;
     }
-    if to.starts_with("engine-") && from != "outrigger" {
-        return Some(format!("crate `{from}` knows the engine `{to}`; only the binary may"));
+    if to.starts_with("engine-") && !["node", "outrigger"].contains(&from.as_str()) {
+        return Some(format!(
+            "crate `{from}` knows the engine `{to}`; only the node and the binary may"
+        ));
     }
     let down = from_layer == DEVELOPMENT_LAYER || number(to_layer) < number(from_layer);
     (!down).then(|| {

@@ -11,11 +11,13 @@ const LINES_MAX: usize = 800;
 const VAGUE_NAMES: [&str; 6] = ["util", "utils", "common", "helpers", "misc", "types"];
 
 /// Paths that may name the foreign API: the wire-level crates, documentation, tests and examples.
-const FOREIGN_WORD_HOMES: [&str; 17] = [
-    "crates/api/",
+const FOREIGN_WORD_HOMES: [&str; 19] = [
+    "crates/server/",
+    "crates/command/",
+    "crates/node/",
     "crates/connectors/",
-    "crates/cryptography/",
-    "crates/secrets/",
+    "crates/blocks/cryptography/",
+    "crates/blocks/secrets/",
     "xtask/src/tools.rs",
     "crates/resources/",
     "crates/proto/",
@@ -62,8 +64,10 @@ pub(super) fn check(source: &Source) -> Vec<String> {
     if let Some(name) = vague_name(&source.path).filter(|_| !foreign_layout) {
         find(format!("`{name}` is too vague a name; say what is in it"));
     }
-    let foreign_allowed =
-        FOREIGN_WORD_HOMES.iter().any(|home| source.path.starts_with(home.trim_end_matches('/')));
+    let foreign_allowed = is_at_the_wire(&source.path)
+        || FOREIGN_WORD_HOMES
+            .iter()
+            .any(|home| source.path.starts_with(home.trim_end_matches('/')));
     if !foreign_allowed && source.text.to_ascii_lowercase().contains(FOREIGN_WORD) {
         find("names the foreign API; pass the word in from the crates at the wire".to_owned());
     }
@@ -71,6 +75,13 @@ pub(super) fn check(source: &Source) -> Vec<String> {
         rust_file(source, &mut find);
     }
     findings
+}
+
+/// Whether the file belongs to the API, the metrics or the commands of a block.
+fn is_at_the_wire(path: &Path) -> bool {
+    let part = path.strip_prefix("crates/blocks").ok().and_then(|rest| rest.iter().nth(2));
+    let stem = part.and_then(|part| Path::new(part).file_stem());
+    stem.is_some_and(|stem| ["api", "metrics", "command"].iter().any(|name| stem == *name))
 }
 
 fn rust_file(source: &Source, find: &mut impl FnMut(String)) {

@@ -1,0 +1,75 @@
+//! `cargo xtask dist`: builds what people install, into `target/packages`.
+//!
+//! The binary is built twice with the profile `dist`. The first one counts its branches while benchmarks run, and the
+//! compiler optimises the second with those counts.
+
+mod manual;
+mod packages;
+
+use crate::{
+    bench,
+    shell::{self, step},
+    tools,
+};
+use anyhow::{Result, bail, ensure};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// Arguments of `outrigger-benches`. Code that none of them runs is optimised for size.
+const TRAINING: [&[&str]; 3] = [&["builds"], &["reads", "hosts", "drain"], &["flow", "64", "5"]];
+
+pub(crate) fn run(arguments: &[String]) -> Result<()> {
+    let binary = match arguments {
+        [] => optimised()?,
+        [flag, binary] if flag == "--binary" => fs::canonicalize(binary)?,
+        _ => bail!("dist takes no arguments, or --binary FILE"),
+    };
+    step("packages", || packages::write(&binary))
+}
+
+fn optimised() -> Result<PathBuf> {
+    let profdata = tools::llvm_profdata()?;
+    tools::debian(if shell::exists("nginx") { &[] } else { &["nginx"] })?;
+    step("benchmarks", || shell::run(&mut bench::build()))?;
+    let counts = shell::target()?.join("profile-counts");
+    let counting = step("instrumented build", || build("profile-generate", &counts))?;
+    recreate(&counts)?;
+    for arguments in TRAINING {
+        step("training", || {
+            shell::run(bench::bench_command(arguments)?.env("OUTRIGGER_BIN", &counting))
+        })?;
+    }
+    ensure!(fs::read_dir(&counts)?.next().is_some(), "the training has left no counts");
+    let profile = shell::target()?.join("outrigger.profdata");
+    shell::run(shell::command(&profdata, &["merge", "--output"]).arg(&profile).arg(&counts))?;
+    step("optimised build", || build("profile-use", &profile))
+}
+
+/// Builds the binary with the code generation option `option`, which names `path`.
+fn build(option: &str, path: &Path) -> Result<PathBuf> {
+    // With a named target the option does not reach build scripts and macros.
+    let target = shell::output(&mut shell::command("rustc", &["--print", "host-tuple"]))?;
+    let target = target.trim();
+    let mut cargo = shell::cargo(&[
+        "build",
+        "--locked",
+        "--profile",
+        "dist",
+        "--package",
+        "outrigger",
+        "--target",
+        target,
+    ]);
+    shell::run(cargo.env("CARGO_ENCODED_RUSTFLAGS", format!("-C{option}={}", path.display())))?;
+    Ok(shell::target()?.join(target).join("dist/outrigger"))
+}
+
+/// Makes `folder` an empty folder.
+fn recreate(folder: &Path) -> Result<()> {
+    if folder.exists() {
+        fs::remove_dir_all(folder)?;
+    }
+    Ok(fs::create_dir_all(folder)?)
+}
