@@ -1,11 +1,11 @@
 //! Benchmarks: builds the package `benches`, installs the peers it measures, runs it, and with `--save` puts the rows into the
-//! table of `benches/README.md`.
+//! table of `benches/results.md`.
 
 use crate::{shell, tools};
 use anyhow::{Context, Result};
 use std::{ffi::OsStr, fs, process::Command};
 
-const PAGE: &str = "benches/README.md";
+const PAGE: &str = "benches/results.md";
 const OPENING: &str = "<!-- results -->\n";
 const CLOSING: &str = "<!-- /results -->";
 

@@ -34,7 +34,7 @@ usage: cargo xtask VERB
   docs            write the generated reference pages
   docs --check    fail when a generated page is not what the code says
   examples        run every example and compare what it says with what it promises
-  bench [NAME..]  measure, side by side with other programs; --save puts the rows into benches/README.md
+  bench [NAME..]  measure, side by side with other programs; --save puts the rows into benches/results.md
   bench --check   compare the stable figures (memory, threads, size) with benches/ranges.json
   torture         crash the store: simulated disks (--seeds N), kill -9 (--rounds N), power cuts (--cuts N), three nodes (--cluster N)
   torture --seed S  play one seed of the simulation again
