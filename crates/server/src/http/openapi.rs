@@ -93,7 +93,7 @@ fn server_errors(block: &Description) -> String {
         return usual.to_owned();
     }
     format!(
-        "{usual} As in Dapr, some of these codes also report a mistake in the request: {codes}."
+        "{usual} Its codes are {codes}. With those that are Dapr's, a mistake in the request has this status wherever it has in Dapr."
     )
 }
 
