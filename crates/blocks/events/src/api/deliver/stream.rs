@@ -39,6 +39,8 @@ use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 const STREAMS_MAX: usize = 1_000;
 /// How long a stream may finish its events in flight when its component changes.
 const CHANGE_GRACE: Duration = Duration::from_secs(5);
+/// The pause before the streams of a topic subscribe again.
+const RESUBSCRIBE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The initial request of a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -253,6 +255,16 @@ impl fmt::Debug for StreamingSubscriptions {
 }
 
 impl StreamTopic {
+    /// Whether its streams wait for another attempt after `error`. A group in the store starts at the earliest event, and
+    /// so misses nothing. One in another system may start at the newest, so a new stream is told that it is not subscribed.
+    fn outlasts(&self, error: &SubscribeError) -> bool {
+        match error {
+            SubscribeError::Store(_) if !self.component.broker.is_external() => true,
+            SubscribeError::Name(_) | SubscribeError::DeadLetterLoop(_) => false,
+            _ => self.opened.borrow().is_some(),
+        }
+    }
+
     /// Whether its streams are subscribed to the topic `key`, and are not ending.
     fn is_subscribed_to(&self, key: &Key) -> bool {
         self.subscription.key() == *key && self.stop.borrow().is_none()
@@ -288,6 +300,7 @@ impl Drop for TopicGuard {
 async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarget) {
     let (key, streams) = (topic.subscription.key(), Arc::clone(&guard.streams));
     let (mut routes, listeners) = (streams.routes.subscribe(), &topic.listeners);
+    let mut is_waiting = false;
     loop {
         if routes.borrow_and_update().contains_key(&key) {
             topic.opened.send_replace(Some(Ok(())));
@@ -311,8 +324,25 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
             listeners: Some(Arc::clone(listeners)),
         });
         let options = topic.subscription.options(&topic.component);
-        let handle = match topic.component.broker.subscribe(options, consumer).await {
+        let subscribed = tokio::select! {
+            biased;
+            _ = until_ended(&guard, &topic) => {
+                topic.opened.send_replace(Some(Err(SubscribeError::Closed)));
+                break;
+            }
+            subscribed = topic.component.broker.subscribe(options, consumer) => subscribed,
+        };
+        let handle = match subscribed {
             Ok(handle) => handle,
+            Err(error) if topic.outlasts(&error) => {
+                topic.opened.send_replace(Some(Ok(())));
+                if !std::mem::replace(&mut is_waiting, true) {
+                    tracing::warn!(pubsub = %key.0, topic = %key.1, %error, "a stream waits for its subscription");
+                }
+                // Whether the streams have ended meanwhile is seen at the next attempt.
+                target.world.sleep(RESUBSCRIBE_PAUSE).await;
+                continue;
+            }
             Err(error) => {
                 // Before the response, so that a client that retries starts afresh.
                 drop(guard);
@@ -320,6 +350,7 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
                 break;
             }
         };
+        is_waiting = false;
         topic.opened.send_replace(Some(Ok(())));
         let grace = tokio::select! {
             () = until_routed(&mut routes, &key, true) => {
@@ -327,8 +358,12 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
                 continue;
             }
             grace = until_ended(&guard, &topic) => grace,
-            // The group was deleted, or its dispatcher died: the app sees its streams end, and opens new ones.
-            () = handle.ended() => Duration::ZERO,
+            // The group's dispatcher has gone. The streams stay open, since not every SDK opens a new one.
+            () = handle.ended() => {
+                handle.stop(Duration::ZERO).await;
+                target.world.sleep(RESUBSCRIBE_PAUSE).await;
+                continue;
+            }
         };
         // In this order: the dispatcher must know that we leave before any delivery is cancelled.
         futures_util::join!(handle.stop(grace), async { listeners.stop_sending() });

@@ -226,6 +226,20 @@ async fn streams_end_when_their_component_is_removed() {
 }
 
 #[tokio::test]
+async fn a_stream_outlasts_its_dispatcher() {
+    let fixture = Fixture::new();
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    // The dispatcher ends when it finds its group gone.
+    fixture.embedded().forget("orders", "app").await.unwrap();
+    fixture.publish("orders", [event("1", "x")]).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "1");
+    assert!(judge.settle("1", 0));
+    fixture.publish("orders", [event("2", "x")]).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "2");
+}
+
+#[tokio::test]
 async fn refusals() {
     let fixture =
         Fixture::with(|component| component.scopes.protected = ["secret".to_owned()].into());
