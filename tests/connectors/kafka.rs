@@ -12,7 +12,7 @@ use outrigger_connectors::{bindings, kafka::KafkaBroker};
 use outrigger_events::{
     DeadLetterAction, ExternalBroker, Filter, NewMessage, Reader, Received, SubscribeOptions,
     Verdict,
-    dead_letter::{CAUSE, ORIGINAL},
+    dead_letter::{CAUSE, ORIGINAL, REDRIVE_GROUP},
 };
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_tests::{
@@ -203,6 +203,18 @@ async fn a_dead_letter_and_its_redrive_keep_the_bytes_of_key_and_headers() {
         }
     }))
     .await;
+}
+
+#[tokio::test]
+async fn the_mark_of_a_redrive_is_never_excluded() {
+    server().topic("marked", 1).await.unwrap();
+    let (brokers, all) = (server().addresses(Listener::Open), ("excludeHeaderMetaRegex", ".*"));
+    let reader = reader_with("marked", &[all]).await.unwrap();
+    let marked = message("x", &[(REDRIVE_GROUP, "g"), ("color", "blue")]);
+    let broker = broker(&[("brokers", &brokers), all]).unwrap();
+    broker.publish("marked", vec![marked], due()).await.unwrap();
+    let metadata = read(&*reader, 1).await.remove(0).metadata;
+    assert!(metadata[REDRIVE_GROUP] == "g" && !metadata.contains_key("color"));
 }
 
 #[tokio::test]
@@ -603,16 +615,15 @@ async fn values_are_avro_in_the_topic_and_json_in_the_app() -> anyhow::Result<()
     // The example of the Avro specification.
     let fields = json!([{"name": "a", "type": "long"}, {"name": "b", "type": "string"}]);
     let schema = json!({"type": "record", "name": "test", "fields": fields}).to_string();
-    registry.post(
-        "/v1.0-alpha1/schema-registry/subjects/avro-value/versions",
-        &json!({"schema": schema}),
-    )?;
+    let versions = "/v1.0-alpha1/schema-registry/subjects/avro-value/versions";
+    registry.post(versions, &json!({"schema": schema}))?;
     let url = format!("http://127.0.0.1:{}/v1.0-alpha1/schema-registry", registry.ports.http);
     let brokers = server.addresses(Listener::Open);
     let entries = [
         ("brokers", &*brokers),
         ("schemaRegistryURL", &url),
         ("useAvroJSON", "true"),
+        ("schemaCachingEnabled", "false"),
         ("initialOffset", "oldest"),
         SLOW_BROKER,
     ];
@@ -654,6 +665,9 @@ async fn values_are_avro_in_the_topic_and_json_in_the_app() -> anyhow::Result<()
         Some(node.get(dead).ok()?.json()["deadLetters"].take()).filter(|all| all[1].is_object())
     });
     assert_eq!([&letters[0]["cause"], &letters[1]["cause"]], ["damaged", "dropped"]);
+    // A redrive keeps the schema of its record, though the latest one lacks a field.
+    let fewer = json!({"type": "record", "name": "test", "fields": [fields[0]]}).to_string();
+    assert_eq!(registry.post(versions, &json!({"schema": fewer}))?.status, 200);
     let redrive = |body| node.post(&format!("{dead}/redrive"), &body);
     assert_eq!(redrive(json!({"ids": [letters[1]["id"]], "data": {}}))?.status, 400);
     assert_eq!(redrive(json!({"ids": [letters[1]["id"]]}))?.json()["redriven"], 1);

@@ -1,5 +1,6 @@
 //! What the metadata of a message cannot express about its record, so that a dead letter and a redrive have the same key and
 //! headers: bytes that are not text, repeated headers, headers without a value, and what `escapeHeaders` has changed.
+//! It also names the schema of an Avro value.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
@@ -13,11 +14,18 @@ pub(super) type Nullable = Option<Box<[u8]>>;
 pub(super) struct Original {
     key: Option<String>,
     headers: BTreeMap<String, Vec<Option<String>>>,
+    /// The id of the schema that the value was written with.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) schema: Option<u32>,
 }
 
 impl Original {
     pub(super) fn new(key: Option<&[u8]>) -> Self {
-        Self { key: key.map(|key| STANDARD.encode(key)), headers: BTreeMap::new() }
+        Self { key: key.map(|key| STANDARD.encode(key)), headers: BTreeMap::new(), schema: None }
+    }
+
+    pub(super) fn parse(json: Option<&String>) -> Option<Self> {
+        serde_json::from_str(json?).ok()
     }
 
     pub(super) fn add(&mut self, name: &str, value: Option<&[u8]>) {

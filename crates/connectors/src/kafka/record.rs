@@ -109,22 +109,23 @@ pub(super) async fn outgoing(
             ![SCHEMA_TYPE, PARTITION].iter().any(|own| name.eq_ignore_ascii_case(own))
         });
     }
+    let original = Original::parse(metadata.remove(ORIGINAL).as_ref());
+    let written_with = original.as_ref().and_then(|original| original.schema);
     let value =
         match cluster.registry(entry(&metadata, SCHEMA_TYPE)).map_err(PublishError::Invalid)? {
-            Some(registry) => Box::pin(registry.encode(topic, &data)).await?,
+            Some(registry) => Box::pin(registry.encode(topic, &data, written_with)).await?,
             None => Some(data).filter(|data| data != TOMBSTONE),
         };
-    new(value, key, metadata, &cluster.options).map_err(PublishError::Invalid)
+    new(value, key, metadata, original, &cluster.options).map_err(PublishError::Invalid)
 }
 
 fn new(
     value: Option<Bytes>,
     key: Option<String>,
-    mut metadata: BTreeMap<String, String>,
+    metadata: BTreeMap<String, String>,
+    original: Option<Original>,
     options: &Options,
 ) -> Result<Record, String> {
-    let original = metadata.remove(ORIGINAL);
-    let original: Option<Original> = original.and_then(|json| serde_json::from_str(&json).ok());
     let size = value.as_ref().map_or(0, Bytes::len)
         + metadata.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>();
     if size > options.message_bytes_max {
@@ -191,6 +192,14 @@ fn metadata(record: &Fetched, options: &Options) -> (BTreeMap<String, String>, O
     (metadata, serde_json::to_string(&original).ok())
 }
 
+/// Notes in the [`Original`] of `message` that its value was written with the schema `id`.
+pub(super) fn note_schema(message: &mut Received, id: u32) {
+    let exact = || Original::new(named_key(&message.metadata).map(str::as_bytes));
+    let mut original = Original::parse(message.original.as_ref()).unwrap_or_else(exact);
+    original.schema = Some(id);
+    message.original = serde_json::to_string(&original).ok();
+}
+
 /// The message of a record.
 pub(super) fn incoming(
     topic: &str,
@@ -227,8 +236,10 @@ pub(super) fn incoming(
 }
 
 impl Options {
+    /// The mark of a redrive always travels: without it, every group would handle the event again.
     fn excludes_header(&self, name: &str) -> bool {
-        self.excluded_headers.as_ref().is_some_and(|pattern| pattern.is_match(name))
+        name != REDRIVE_GROUP
+            && self.excluded_headers.as_ref().is_some_and(|pattern| pattern.is_match(name))
     }
 }
 

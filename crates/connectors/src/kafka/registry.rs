@@ -2,7 +2,11 @@
 //!
 //! A value is a zero byte, the schema's id (4 bytes, big-endian) and the Avro datum. Apps see JSON; `null` is a tombstone.
 
-use super::{avro::Codec, options::time, record::TOMBSTONE};
+use super::{
+    avro::Codec,
+    options::time,
+    record::{TOMBSTONE, note_schema},
+};
 use crate::{
     ConnectorContext,
     json_service::{JsonService, path},
@@ -77,14 +81,23 @@ impl Registry {
         }))
     }
 
-    /// `json` encoded with the latest schema of `topic`; `None` for a tombstone.
+    /// `json` encoded with the latest schema of `topic`; `None` for a tombstone. A redriven value keeps the schema that
+    /// it was `written_with`, unless it has been edited and does not match that one.
     pub(super) async fn encode(
         &self,
         topic: &str,
         json: &[u8],
+        written_with: Option<u32>,
     ) -> Result<Option<Bytes>, PublishError> {
         if json.is_empty() || json == TOMBSTONE {
             return Ok(None);
+        }
+        if let Some(id) = written_with {
+            match self.by_id(id).await.map(|schema| schema.codec.encode(json)) {
+                Ok(Ok(datum)) => return Ok(Some(framed(id, &datum))),
+                Ok(Err(_)) | Err(PublishError::Invalid(_)) => {}
+                Err(error) => return Err(error),
+            }
         }
         let subject = path(&format!("{topic}-value")).unwrap_or_default().replace('/', "%2F");
         let schema =
@@ -94,17 +107,18 @@ impl Registry {
                 "the message does not match the schema of {subject} (without rawPayload, it is a whole CloudEvent): {why}"
             ))
         })?;
-        Ok(Some([&[0][..], &schema.id.to_be_bytes(), &datum].concat().into()))
+        Ok(Some(framed(schema.id, &datum)))
     }
 
     /// Replaces the value of `message` by JSON, or marks the message as damaged. Fails if the registry is unavailable.
     pub(super) async fn decode(&self, message: &mut Received) -> Result<(), String> {
+        let mut written_with = None;
         let json = match message.data[..] {
             ref value if value.is_empty() || value == TOMBSTONE => Ok(TOMBSTONE.to_vec()),
             // Ids are signed, and registries answer a larger number with another error.
             [0, a @ ..0x80, b, c, d, ref datum @ ..] => {
-                let target = format!("/schemas/ids/{}", u32::from_be_bytes([a, b, c, d]));
-                match self.schema(target, Duration::MAX).await {
+                let id = *written_with.insert(u32::from_be_bytes([a, b, c, d]));
+                match self.by_id(id).await {
                     Ok(schema) => schema.codec.decode(datum),
                     Err(PublishError::Invalid(why)) => Err(why),
                     Err(error) => return Err(error.to_string()),
@@ -117,10 +131,17 @@ impl Registry {
                 message.data = json.into();
                 // So that a redrive encodes it again.
                 message.metadata.insert(SCHEMA_TYPE.to_owned(), "Avro".to_owned());
+                if let Some(id) = written_with {
+                    note_schema(message, id);
+                }
             }
             Err(why) => message.damage = Some(format!("the value cannot be read as Avro: {why}")),
         }
         Ok(())
+    }
+
+    async fn by_id(&self, id: u32) -> Result<Arc<Cached>, PublishError> {
+        self.schema(format!("/schemas/ids/{id}"), Duration::MAX).await
     }
 
     /// The schema at `target`, from the cache if it is younger than `ttl`. The error is `Invalid` where retrying is useless.
@@ -154,4 +175,9 @@ impl Registry {
         self.cache.insert(target, Arc::clone(&cached));
         Ok(cached)
     }
+}
+
+/// The value for a datum of the schema `id`.
+fn framed(id: u32, datum: &[u8]) -> Bytes {
+    [&[0][..], &id.to_be_bytes(), datum].concat().into()
 }
