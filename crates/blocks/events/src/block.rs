@@ -29,8 +29,11 @@ impl Block for EventsBlock {
 
     fn reload<'a>(&self, host: &'a Arc<Host>, is_attached: bool) -> BoxFuture<'a, ()> {
         Box::pin(async move {
+            let components = host.components.load_full();
+            if let Some(subscriptions) = host.part::<Subscriptions>().get() {
+                subscriptions.update_streams(&components);
+            }
             if is_attached {
-                let components = host.components.load_full();
                 Subscriptions::of(host)
                     .reconcile(components.subscriptions.clone(), components)
                     .await;

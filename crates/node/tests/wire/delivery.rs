@@ -5,14 +5,14 @@ use crate::{
     http::send,
     node::{Node, NodeOptions, world},
 };
-use outrigger_events::api::Subscriptions;
+use outrigger_events::{EventsBlock, api::Subscriptions};
 use outrigger_proto::runtime::v1::{
     self as pb, dapr_client::DaprClient,
     subscribe_topic_events_request_alpha1::SubscribeTopicEventsRequestType as RequestType,
     subscribe_topic_events_response_alpha1::SubscribeTopicEventsResponseType as ResponseType,
     topic_event_response::TopicEventResponseStatus,
 };
-use outrigger_server::trace::SpanKind;
+use outrigger_server::{Block, trace::SpanKind};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming, transport::Channel};
@@ -156,6 +156,19 @@ async fn a_stream_receives_events_and_unacknowledged_ones_are_redelivered() {
         repeated += 1;
         assert!(repeated <= 2, "more than there ever was");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_that_the_runtime_ends_is_told_to_subscribe_again() {
+    let node = Node::start(NodeOptions::default()).await;
+    let mut client = client(node.grpc).await;
+    let Stream { requests, mut responses } = Stream::open(&mut client, "left").await.unwrap();
+    drop(requests);
+    assert!(responses.message().await.unwrap().is_none());
+    let mut stream = Stream::open(&mut client, "orders").await.unwrap();
+    node.host.components.store(std::sync::Arc::default());
+    EventsBlock.reload(&node.host, false).await;
+    assert_eq!(stream.responses.message().await.unwrap_err().code(), Code::Unavailable);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! This file only moves messages; subscriptions and unacknowledged events are handled in `deliver`. The stream ends
-//! when either side ends it, or the server stops.
+//! when either side ends it, or the server stops. If the runtime ends it and goes on running, the status is `UNAVAILABLE`: SDKs
+//! take `OK` for the end of the subscription.
 
 use super::{
     deliver::{Events as Incoming, StreamOpening, StreamRefused, Verdicts},
@@ -84,6 +85,9 @@ type Message = pb::SubscribeTopicEventsResponseAlpha1;
 /// The response stream.
 type ResponseStream = Pin<Box<dyn Stream<Item = Result<Message, Status>> + Send>>;
 
+/// Set when the app has ended its stream, to the refusal of its last message if that was the cause.
+type EndedByApp = OnceLock<Option<Status>>;
+
 /// The timeout for the app's initial request.
 const OPENING_MAX: Duration = Duration::from_secs(30);
 
@@ -98,10 +102,26 @@ async fn subscribe(
     let opened = opened.map_err(|why| refused(&pubsub, &why))?;
     tracing::info!(app_id = &*host.app_id, pubsub, "the app has opened a stream of events");
     let (events, verdicts) = opened;
-    let refusal = Arc::<OnceLock<Status>>::default();
-    let listening = Box::pin(listen(incoming, verdicts, Arc::clone(&refusal), x.stop.clone()));
+    let by_app = Arc::<EndedByApp>::default();
+    let listening = Box::pin(listen(incoming, verdicts, Arc::clone(&by_app), x.stop.clone()));
     let _task = host.world.spawn("event stream", listening);
-    Ok(Response::new(responses(events, refusal, x.stop)))
+    let host = Arc::clone(host);
+    let failure = async move {
+        match by_app.get() {
+            Some(refusal) => refusal.clone(),
+            None if Subscriptions::of(&host).is_stopping() => None,
+            None => {
+                let why = "its component has changed, or it fell too far behind";
+                tracing::warn!(
+                    app_id = &*host.app_id,
+                    pubsub,
+                    "a stream of events was ended: {why}"
+                );
+                Some(Status::unavailable(format!("the stream was ended: {why}; subscribe again")))
+            }
+        }
+    };
+    Ok(Response::new(responses(events, failure, x.stop)))
 }
 
 /// Reads the initial request of a stream.
@@ -142,7 +162,7 @@ fn refused(pubsub: &str, why: &StreamRefused) -> Fault {
 async fn listen(
     mut incoming: Streaming<pb::SubscribeTopicEventsRequestAlpha1>,
     verdicts: Verdicts,
-    refusal: Arc<OnceLock<Status>>,
+    ended: Arc<EndedByApp>,
     stop: CancellationToken,
 ) {
     loop {
@@ -151,7 +171,10 @@ async fn listen(
             () = stop.cancelled() => return,
             message = incoming.message() => message,
         };
-        let Ok(Some(message)) = message else { return };
+        let Ok(Some(message)) = message else {
+            ended.get_or_init(|| None);
+            return;
+        };
         match message.subscribe_topic_events_request_type {
             Some(RequestKind::EventProcessed(processed)) => {
                 // Protobuf omits the default status, which is success.
@@ -165,7 +188,7 @@ async fn listen(
             }
             Some(RequestKind::InitialRequest(_)) => {
                 let why = "duplicate initial request received: open a stream for each subscription";
-                refusal.get_or_init(|| Status::invalid_argument(why));
+                ended.get_or_init(|| Some(Status::invalid_argument(why)));
                 return;
             }
             None => {
@@ -177,10 +200,10 @@ async fn listen(
     }
 }
 
-/// The response stream: the initial response, then the events, then the `refusal` that has ended them, if any.
+/// The response stream: the initial response, then the events, then the `failure` that has ended them, if any.
 fn responses(
     events: Incoming,
-    refusal: Arc<OnceLock<Status>>,
+    failure: impl Future<Output = Option<Status>> + Send + 'static,
     stop: CancellationToken,
 ) -> ResponseStream {
     let opened = ResponseKind::InitialResponse(pb::SubscribeTopicEventsResponseInitialAlpha1 {});
@@ -188,6 +211,6 @@ fn responses(
     let all = opened
         .chain(events.map(ResponseKind::EventMessage))
         .map(|kind| Ok(Message { subscribe_topic_events_response_type: Some(kind) }));
-    let last = stream::once(async move { refusal.get().cloned().map(Err) });
+    let last = stream::once(async move { failure.await.map(Err) });
     Box::pin(all.chain(last.filter_map(std::future::ready)).take_until(stop.cancelled_owned()))
 }

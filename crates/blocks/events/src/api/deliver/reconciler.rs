@@ -162,7 +162,7 @@ impl Reconciler {
             *verdict.borrow_and_update() == Health::Healthy
         });
         let desired = &*desired;
-        self.shared.streams.keep_only(&desired.components);
+        self.shared.streams.follow(&desired.components);
         let Some(channel) = self.shared.target.app.clone() else {
             self.refuse_all(desired);
             self.list(&merge(&desired.declared, &[]), "");

@@ -10,6 +10,8 @@
 //! All streams of a topic share one subscription, and each gets all of its events ([`listeners`](super::listeners)).
 //! While the app also has a route for the topic, the streams use the route's subscription instead.
 //!
+//! Streams stay open when their component gets another connection, as after a change of its password. Other changes end them.
+//!
 //! However streams end (the app disconnects, the component changes, the runtime stops), unsettled events wait for the
 //! next stream and do not count as failed attempts. So the order of shutdown matters: first leave the group, then
 //! cancel the waiting deliveries.
@@ -18,7 +20,7 @@ use super::{
     delivery::{Context, DeliveryTarget, TopicConsumer},
     listeners::Listeners,
     stream_channel::{Events, StreamChannel, Verdicts},
-    subscription::{Key, Kind, Subscription, in_flight, is_same},
+    subscription::{Key, Kind, Subscription, in_flight, is_alike, is_same},
 };
 use crate::{Consumer, SubscribeError, api::PubsubComponent};
 use outrigger_kernel::{Deadline, within};
@@ -108,7 +110,8 @@ struct Open {
 struct StreamTopic {
     /// The first stream's subscription, which decides retries and dead letters.
     subscription: Arc<Subscription>,
-    component: Arc<PubsubComponent>,
+    /// Replaced when only its broker changes.
+    component: watch::Sender<Arc<PubsubComponent>>,
     listeners: Arc<Listeners>,
     /// The result of subscribing at the broker; `None` until it is known.
     opened: watch::Sender<Option<Result<(), SubscribeError>>>,
@@ -166,7 +169,8 @@ impl StreamingSubscriptions {
             .map_err(|_| StreamRefused::NoTopic)?;
         let subscription = Arc::new(subscription);
         let same = |topic: &&Arc<StreamTopic>| {
-            topic.is_subscribed_to(&subscription.key()) && is_same(&topic.component, &component)
+            topic.is_subscribed_to(&subscription.key())
+                && is_same(&topic.component.borrow(), &component)
         };
         if let Some(topic) = open.topics.values().find(same) {
             return Ok((Arc::clone(topic), topic.listeners.join(subscription, context)));
@@ -174,7 +178,7 @@ impl StreamingSubscriptions {
         let topic = Arc::new(StreamTopic {
             subscription: Arc::clone(&subscription),
             listeners: Listeners::new(in_flight(&component)),
-            component,
+            component: watch::Sender::new(component),
             opened: watch::channel(None).0,
             stop: watch::channel(None).0,
         });
@@ -211,14 +215,25 @@ impl StreamingSubscriptions {
         Some(Arc::clone(&topic.listeners))
     }
 
-    /// Ends the streams whose component is not the same in `now`.
-    pub(crate) fn keep_only(&self, now: &Components) {
+    /// Moves streams to the brokers of their components in `now`, and ends those whose component has changed otherwise.
+    pub(crate) fn follow(&self, now: &Components) {
         for topic in self.open().topics.values() {
-            let now = now.of::<PubsubComponent>().get(&*topic.component.name);
-            if !now.is_some_and(|now| is_same(&topic.component, now)) {
-                topic.stop.send_replace(Some(CHANGE_GRACE));
+            let old = Arc::clone(&topic.component.borrow());
+            match now.of::<PubsubComponent>().get(&*old.name) {
+                Some(new) if is_same(&old, new) => {}
+                Some(new) if is_alike(&old, new) => {
+                    drop(topic.component.send_replace(Arc::clone(new)))
+                }
+                // A shutdown has set a grace period of its own.
+                _ if topic.stop.borrow().is_some() => {}
+                _ => topic.stop.send_modify(|stop| *stop = Some(CHANGE_GRACE)),
             }
         }
+    }
+
+    /// Whether the runtime is stopping.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.open().closed
     }
 
     /// Accepts new streams again.
@@ -259,7 +274,7 @@ impl StreamTopic {
     /// so misses nothing. One in another system may start at the newest, so a new stream is told that it is not subscribed.
     fn outlasts(&self, error: &SubscribeError) -> bool {
         match error {
-            SubscribeError::Store(_) if !self.component.broker.is_external() => true,
+            SubscribeError::Store(_) if !self.component.borrow().broker.is_external() => true,
             SubscribeError::Name(_) | SubscribeError::DeadLetterLoop(_) => false,
             _ => self.opened.borrow().is_some(),
         }
@@ -300,7 +315,7 @@ impl Drop for TopicGuard {
 async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarget) {
     let (key, streams) = (topic.subscription.key(), Arc::clone(&guard.streams));
     let (mut routes, listeners) = (streams.routes.subscribe(), &topic.listeners);
-    let mut is_waiting = false;
+    let (mut components, mut is_waiting) = (topic.component.subscribe(), false);
     loop {
         if routes.borrow_and_update().contains_key(&key) {
             topic.opened.send_replace(Some(Ok(())));
@@ -323,14 +338,15 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
             route: None,
             listeners: Some(Arc::clone(listeners)),
         });
-        let options = topic.subscription.options(&topic.component);
+        let component = Arc::clone(&components.borrow_and_update());
+        let options = topic.subscription.options(&component);
         let subscribed = tokio::select! {
             biased;
             _ = until_ended(&guard, &topic) => {
                 topic.opened.send_replace(Some(Err(SubscribeError::Closed)));
                 break;
             }
-            subscribed = topic.component.broker.subscribe(options, consumer) => subscribed,
+            subscribed = component.broker.subscribe(options, consumer) => subscribed,
         };
         let handle = match subscribed {
             Ok(handle) => handle,
@@ -353,7 +369,7 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
         is_waiting = false;
         topic.opened.send_replace(Some(Ok(())));
         let grace = tokio::select! {
-            () = until_routed(&mut routes, &key, true) => {
+            () = until_replaced(&mut routes, &key, &mut components) => {
                 handle.stop(CHANGE_GRACE).await;
                 continue;
             }
@@ -376,6 +392,19 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
 async fn until_routed(routes: &mut watch::Receiver<ActiveRoutes>, key: &Key, has_one: bool) {
     // The sender lives as long as the streams do.
     drop(routes.wait_for(|routes| routes.contains_key(key) == has_one).await);
+}
+
+/// Waits until the topic has a route, or its component another broker.
+async fn until_replaced(
+    routes: &mut watch::Receiver<ActiveRoutes>,
+    key: &Key,
+    components: &mut watch::Receiver<Arc<PubsubComponent>>,
+) {
+    tokio::select! {
+        biased;
+        () = until_routed(routes, key, true) => {}
+        Ok(()) = components.changed() => {}
+    }
 }
 
 /// Waits until the streams are to end, and returns their grace period.

@@ -217,12 +217,15 @@ fn without_policy(dead_letters: bool) -> Retry {
 
 /// Whether a subscription on `old` can continue unchanged when the component becomes `new`.
 pub(crate) fn is_same(old: &Arc<PubsubComponent>, new: &Arc<PubsubComponent>) -> bool {
-    Arc::ptr_eq(old, new)
-        || (old.broker.is(&new.broker)
-            && old.scopes == new.scopes
-            && old.consumer_group == new.consumer_group
-            && old.inbound == new.inbound
-            && old.max_in_flight == new.max_in_flight)
+    Arc::ptr_eq(old, new) || (old.broker.is(&new.broker) && is_alike(old, new))
+}
+
+/// The same, whatever their brokers are.
+pub(crate) fn is_alike(old: &PubsubComponent, new: &PubsubComponent) -> bool {
+    old.scopes == new.scopes
+        && old.consumer_group == new.consumer_group
+        && old.inbound == new.inbound
+        && old.max_in_flight == new.max_in_flight
 }
 
 /// Batch settings clamped to the limits; zero means the default, as on the wire.

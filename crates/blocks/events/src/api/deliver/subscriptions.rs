@@ -179,6 +179,16 @@ impl Subscriptions {
         self.shared.streams.begin_close(grace);
     }
 
+    /// Lets the streams follow `components`. Unlike routes, they are served while the app has no port.
+    pub(crate) fn update_streams(&self, components: &Components) {
+        self.shared.streams.follow(components);
+    }
+
+    /// Whether streams are ended because the runtime stops.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.shared.streams.is_closed()
+    }
+
     /// Ends a pause.
     pub async fn resume(&self) {
         self.apply(|desired| desired.paused = false).await;

@@ -240,6 +240,20 @@ async fn a_stream_outlasts_its_dispatcher() {
 }
 
 #[tokio::test]
+async fn a_stream_moves_to_the_new_broker_of_its_component() {
+    let (fixture, mut new) = (Fixture::new(), Fixture::new());
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    for id in ["1", "2"] {
+        subscriptions.update_streams(&new.components());
+        new.publish("orders", [event(id, "x")]).await;
+        assert_eq!(next(&fixture, &mut events).await.id, id);
+        assert!(judge.settle(id, 0));
+        new = Fixture::new();
+    }
+}
+
+#[tokio::test]
 async fn refusals() {
     let fixture =
         Fixture::with(|component| component.scopes.protected = ["secret".to_owned()].into());
