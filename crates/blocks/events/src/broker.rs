@@ -56,6 +56,9 @@ pub struct BrokerSettings {
     pub keeps_without_subscribers: bool,
     /// How long the sweeper collects requests before it deletes the front of a log. 1 s.
     pub sweep_pause: Duration,
+    /// For the copies of an external broker's dead letters, which all namespaces store together: the namespace whose copies
+    /// are listed, redriven and discarded. None.
+    pub copies_of: Option<String>,
 }
 
 impl Default for BrokerSettings {
@@ -67,6 +70,7 @@ impl Default for BrokerSettings {
             window_bytes: 8 * 1024 * 1024,
             in_flight_bytes: 32 * 1024 * 1024,
             parked_max: 1_000_000,
+            copies_of: None,
             held_max: crate::limits::HELD_MAX,
             keeps_without_subscribers: true,
             sweep_pause: Duration::from_secs(1),

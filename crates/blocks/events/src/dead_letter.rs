@@ -38,6 +38,8 @@ pub const FIRST_TIME: &str = "dead-letter.first-time-ms";
 pub const ORIGINAL: &str = "dead-letter.original";
 /// Metadata of a message that was redriven on an external broker: the only group that handles it.
 pub const REDRIVE_GROUP: &str = "dead-letter.redrive-group";
+/// Metadata of the copy of an external broker's dead letter: the namespace of the app that gave it up.
+pub(crate) const NAMESPACE: &str = "dead-letter.namespace";
 /// Metadata of a failed message that may become a dead letter: when and why it failed first. Consumers do not see it.
 pub(crate) const FIRST_FAILURE: &str = "failed.first";
 

@@ -11,7 +11,7 @@
 use crate::{
     Broker,
     claim_check::{BlobError, referrers},
-    dead_letter::Notes,
+    dead_letter::{NAMESPACE, Notes},
     error::{IllegalName, StoreError},
     notice,
     publish::check_name,
@@ -107,7 +107,7 @@ pub enum DeadLetterAction {
 pub struct Moved {
     /// How many were moved or deleted.
     pub moved: usize,
-    /// How many stay because their group no longer exists.
+    /// How many stay because their group no longer exists or, with an external broker, is not served here.
     pub stayed: usize,
     /// As in [`DeadLetterPage::next`].
     pub next: Option<String>,
@@ -123,8 +123,8 @@ pub enum DeadLetterError {
     #[error("{0:?} is not a dead letter id: expected 20 hexadecimal digits")]
     NoId(String),
     /// The external broker rejected the message.
-    #[error("a dead letter cannot be redriven: {0}")]
-    Refused(crate::PublishError),
+    #[error("the dead letter {0} cannot be redriven: {1}")]
+    Refused(String, crate::PublishError),
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -153,7 +153,13 @@ impl Broker {
         scanned: &mut usize,
     ) -> Result<Option<DeadLetter>, DeadLetterError> {
         *scanned += 1;
-        let letter = letter.filter(|letter| filter.fits(&letter.notes));
+        let own = self.shared.settings.copies_of.as_ref();
+        let letter = letter.and_then(|mut letter| {
+            // A copy without a namespace belongs to all.
+            let noted = letter.metadata.remove(NAMESPACE);
+            let is_own = own.zip(noted).is_none_or(|(own, noted)| *own == noted);
+            (is_own && filter.fits(&letter.notes)).then_some(letter)
+        });
         let (Some(candidate), Some(text)) = (&letter, &filter.text) else { return Ok(letter) };
         if candidate.stored.blob.is_some() {
             *scanned += DOWNLOAD_COST;

@@ -204,7 +204,7 @@ fn fault(error: &DeadLetterError) -> Fault {
     match error {
         DeadLetterError::Store(error) => unreadable(error),
         DeadLetterError::Blob(error) => Fault::new(&codes::TOPIC, error.to_string()),
-        DeadLetterError::Name(_) | DeadLetterError::NoId(_) | DeadLetterError::Refused(_) => {
+        DeadLetterError::Name(_) | DeadLetterError::NoId(_) | DeadLetterError::Refused(..) => {
             malformed(&error.to_string())
         }
     }

@@ -254,7 +254,7 @@ async fn apply_to_selection(
     let mut text = format!("{moved} {done}");
     if stayed > 0 {
         text.push_str(&format!(
-            "; {stayed} stay: the consumer group that dead-lettered them no longer exists"
+            "; {stayed} stay: the consumer group that dead-lettered them no longer exists, or this runtime does not serve it"
         ));
     }
     output::done(

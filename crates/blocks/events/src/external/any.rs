@@ -2,7 +2,7 @@
 
 use super::{
     ExternalBroker,
-    dead_letters::Copies,
+    dead_letters::{Copies, ServedGroups},
     deduplication::send_new,
     driver::{Driver, DriverStart},
     outgoing::Outgoing,
@@ -43,6 +43,7 @@ pub struct External {
     /// The settings that it was built from.
     settings: Arc<str>,
     pub(super) stored: Option<Arc<Stored>>,
+    pub(super) groups: ServedGroups,
 }
 
 /// The features that our store adds to the external broker.
@@ -202,7 +203,20 @@ impl External {
     /// Wraps `broker`. `settings` is its whole configuration, which [`External::or_same`] compares.
     #[must_use]
     pub fn new(broker: Arc<dyn ExternalBroker>, world: Arc<dyn World>, settings: &str) -> Self {
-        Self { broker, world, settings: settings.into(), stored: None }
+        Self {
+            broker,
+            world,
+            settings: settings.into(),
+            stored: None,
+            groups: ServedGroups::default(),
+        }
+    }
+
+    /// Names the group of the component. Its dead letters can be redriven before it has subscribed.
+    #[must_use]
+    pub fn with_group(mut self, group: &str) -> Self {
+        self.groups.own = Some(self.broker.group(group).into());
+        self
     }
 
     /// Adds delayed messages, message ids and copies of dead letters, stored in `space` under a `name` that is unique
@@ -212,15 +226,16 @@ impl External {
         self.with_store_in(space, None, name)
     }
 
-    /// As [`External::with_store`], with delayed messages and message ids that belong to `namespace` alone. `None` is the
-    /// default namespace.
+    /// As [`External::with_store`], with delayed messages, message ids and copies that belong to `namespace` alone. `None`
+    /// is the default namespace.
     #[must_use]
     pub fn with_store_in(self, space: Space, namespace: Option<&str>, name: &str) -> Self {
         let scoped = namespace.map_or_else(|| name.to_owned(), |it| format!("{it}/{name}"));
         let unscoped = namespace.map(|_| name.to_owned());
         let copies = format!("{name}/dead-letters");
-        let dead_letters =
-            Copies::new(Broker::open(space.clone(), &copies, BrokerSettings::default()));
+        let copies_of = Some(namespace.unwrap_or("default").to_owned());
+        let settings = BrokerSettings { copies_of, ..BrokerSettings::default() };
+        let dead_letters = Copies::new(Broker::open(space.clone(), &copies, settings));
         let outgoing = Arc::new(Outgoing::new(space, &scoped, Arc::clone(&self.broker)));
         let (closing, closed) = (CancellationToken::new(), CancellationToken::new());
         let (publishing, running) = (
@@ -359,6 +374,7 @@ impl External {
         let (broker, world) = (own.as_ref().unwrap_or(&self.broker), &self.world);
         let member = format!("{:016x}", world.random());
         let reader = broker.read(&options.topic, &options.group, &member).await?;
+        self.groups.add(broker.group(&options.group));
         let subscriber = Subscriber::new("", options, consumer, Duration::MAX);
         let (commands, inbox) = commands();
         let start = DriverStart {

@@ -2,17 +2,24 @@
 //!
 //! Such systems cannot search a topic or delete from it, so an embedded topic keeps a copy of each dead letter. A redrive
 //! publishes the message to its original topic, marked for the group that gave it up, and then discards the copy.
+//!
+//! Every other group skips that message, and few systems can tell whether a group will ever read again. So a dead letter is
+//! redriven only for a group that this runtime serves.
 
 use super::{AnyBroker, ExternalBroker};
 use crate::{
     Broker, DeadLetter, DeadLetterAction, DeadLetterError, DeadLetterPage, Filter, Moved,
     NewMessage, PublishError, StoreError,
-    dead_letter::{CAUSE, Notes, REDRIVE_GROUP, without_expiration},
+    dead_letter::{CAUSE, NAMESPACE, Notes, REDRIVE_GROUP, without_expiration},
     envelope::{self, Envelope},
 };
 use outrigger_kernel::Deadline;
 use outrigger_work::RETRY_DELAY;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 use tokio::sync::{Semaphore, oneshot};
 
 /// The most bytes of copies that wait for the store, and what each counts for beside its payload.
@@ -21,6 +28,8 @@ const OVERHEAD_BYTES: usize = 2 * 1024;
 /// How long a dead letter holds its message back until its copy is stored.
 const PATIENCE: Duration = Duration::from_secs(1);
 const STORED_WITHIN: Duration = Duration::from_secs(60);
+/// How many groups are remembered as served, beside the component's own.
+const GROUPS_MAX: usize = 1_000;
 
 /// Publishes a dead letter. The notes may make it larger than the broker allows, so after a refusal it is sent with the
 /// cause as its only note, and then without any metadata.
@@ -50,6 +59,34 @@ pub(super) async fn publish_fitting(
     Err(refusal)
 }
 
+/// The groups that this runtime serves on one external broker, by their names in that system.
+#[derive(Clone, Default)]
+pub(super) struct ServedGroups {
+    /// The component's own group, which counts while the app is away too.
+    pub(super) own: Option<Arc<str>>,
+    /// Those that have subscribed, the latest last.
+    subscribed: Arc<Mutex<VecDeque<String>>>,
+}
+
+impl ServedGroups {
+    pub(super) fn add(&self, group: &str) {
+        let mut all = self.subscribed();
+        all.retain(|known| known != group);
+        if all.len() == GROUPS_MAX {
+            all.pop_front();
+        }
+        all.push_back(group.to_owned());
+    }
+
+    fn contains(&self, group: &str) -> bool {
+        self.own.as_deref() == Some(group) || self.subscribed().iter().any(|known| known == group)
+    }
+
+    fn subscribed(&self) -> MutexGuard<'_, VecDeque<String>> {
+        self.subscribed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// The copies of the dead letters of one external broker.
 #[derive(Clone)]
 pub(super) struct Copies {
@@ -71,6 +108,8 @@ impl Copies {
         if Envelope::parse(&letter.data).is_ok_and(|event| event.raw("specversion").is_some()) {
             letter.content_type = envelope::CONTENT_TYPE.to_owned();
         }
+        let namespace = self.broker.shared.settings.copies_of.clone();
+        letter.metadata.extend(namespace.map(|namespace| (NAMESPACE.to_owned(), namespace)));
         let bytes = u32::try_from(letter.data.len() + OVERHEAD_BYTES).unwrap_or(u32::MAX);
         let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(bytes) else {
             tracing::warn!(topic, error = "too many wait for the store", "{NOT_KEPT}");
@@ -125,8 +164,12 @@ impl AnyBroker {
             return store.settle_dead_letters(topic, filter, limit, action).await;
         };
         let DeadLetterPage { letters, next } = store.dead_letters(topic, filter, limit).await?;
+        let is_served =
+            |one: &DeadLetter| external.groups.contains(external.broker.group(&one.notes.group));
+        let (letters, others): (Vec<_>, Vec<_>) = letters.into_iter().partition(is_served);
+        let stayed = others.len();
         let Some(stored) = external.stored.as_ref().filter(|_| !letters.is_empty()) else {
-            return Ok(Moved { next, ..Moved::default() });
+            return Ok(Moved { stayed, next, ..Moved::default() });
         };
         let first = stored.outgoing.delayed.space.world().wall().plus(*delay);
         let mut messages = Vec::new();
@@ -142,7 +185,8 @@ impl AnyBroker {
             let message =
                 NewMessage { data, content_type, metadata, not_before, ..NewMessage::default() };
             let topic = &*letter.notes.topic;
-            external.broker.check(topic, &message).await.map_err(DeadLetterError::Refused)?;
+            let checked = external.broker.check(topic, &message).await;
+            checked.map_err(|why| DeadLetterError::Refused(letter.id.clone(), why))?;
             messages.push((topic, message));
         }
         stored.outgoing.keep(messages).await.map_err(StoreError::from)?;
@@ -150,6 +194,6 @@ impl AnyBroker {
         let redriven = Filter { ids, ..Filter::default() };
         let moved =
             store.settle_dead_letters(topic, &redriven, limit, &DeadLetterAction::Discard).await?;
-        Ok(Moved { next, ..moved })
+        Ok(Moved { stayed, next, ..moved })
     }
 }

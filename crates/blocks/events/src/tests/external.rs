@@ -665,3 +665,43 @@ async fn an_external_broker_does_not_wait_for_our_store() {
         assert_eq!(copies.dead_letters("dead", &all, 10).await.unwrap().letters.len(), 5);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_letter_is_redriven_only_by_its_namespace_and_for_a_group_that_is_served() {
+    use crate::{DeadLetterAction, Filter};
+    let setup = Setup::new();
+    let log = Log::new(&setup, 0);
+    let runtime = |namespace, group| {
+        let AnyBroker::External(plain) = external(&log) else { unreachable!() };
+        AnyBroker::External(plain.with_group(group).with_store_in(
+            setup.space(),
+            namespace,
+            "app/b",
+        ))
+    };
+    let first = runtime(Some("prod"), "g");
+    let asked =
+        SubscribeOptions { dead_letter_topic: Some("dead".to_owned()), ..options("t", "g") };
+    let handle = subscribe(&first, asked, &Recorder::new(&setup, |_| Verdict::drop("no"))).await;
+    publish(&setup, &first, &numbers(1)).await;
+    setup.pass(Duration::from_secs(3)).await;
+    handle.stop(LONG).await;
+
+    let redrive =
+        DeadLetterAction::Redrive { delay: Duration::ZERO, pause: Duration::ZERO, data: None };
+    let settle = async |broker: AnyBroker, action: &DeadLetterAction| {
+        let done =
+            broker.settle_dead_letters("dead", &Filter::default(), 10, action).await.unwrap();
+        setup.pass(Duration::from_secs(10)).await;
+        (done.moved, done.stayed, log.texts("t").len())
+    };
+    for namespace in [None, Some("staging")] {
+        for action in [&redrive, &DeadLetterAction::Discard] {
+            assert_eq!(settle(runtime(namespace, "g"), action).await, (0, 0, 1));
+        }
+    }
+    assert_eq!(settle(runtime(Some("prod"), "renamed"), &redrive).await, (0, 1, 1));
+    assert_eq!(settle(runtime(Some("prod"), "g"), &redrive).await, (1, 0, 2));
+    let topics = log.topics.lock().unwrap();
+    assert!(topics["t"].log[1].metadata.keys().eq([dead_letter::REDRIVE_GROUP]));
+}
