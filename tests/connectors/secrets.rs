@@ -2,12 +2,15 @@
 
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
-    App, Folder, Node, Reply, Start,
+    App, Folder, Node, Reply, Start, eventually,
     servers::{Kubernetes, Vault},
     wait::Stopwatch,
 };
 use serde_json::{Value, json};
-use std::path::Path;
+use std::{
+    path::Path,
+    sync::{Arc, Mutex},
+};
 
 const VAULT: &str = "\
 apiVersion: dapr.io/v1alpha1
@@ -93,10 +96,8 @@ fn vault_has_versions_and_folders() -> Result<()> {
     // The other component got its setting from the store.
     ensure!(!log.contains("OUTR-0125"), "{log}");
     ensure!(!log.contains(Vault::TOKEN), "the token is in the log:\n{log}");
-    let node = with_vault(vault.port, "wrong").ready()?;
-    let refused = node.get("/v1.0/secrets/vault/db")?;
-    ensure!(refused.text().contains("permission denied"), "{}", refused.text());
-    ensure!(node.log().contains("a.yaml"), "the setting without its secret is told of");
+    let refused = with_vault(vault.port, "wrong").ready().err().context("it started")?.to_string();
+    ensure!(refused.contains("permission denied") && refused.contains("a.yaml"), "{refused}");
     Ok(())
 }
 
@@ -105,9 +106,49 @@ fn a_silent_server_times_out() -> Result<()> {
     // The server accepts connections, and never responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
     let began = Stopwatch::start();
-    let node = with_vault(silent.local_addr()?.port(), "good").ready()?;
+    let started = with_vault(silent.local_addr()?.port(), "good").ready();
+    let refused = started.err().context("it started")?.to_string();
     ensure!(began.elapsed().as_secs() < 9, "the start took {:?}", began.elapsed());
-    ensure!(node.log().contains("did not answer in time"), "{}", node.log());
+    ensure!(
+        refused.contains("OUTR-0125") && refused.contains("did not answer in time"),
+        "{refused}"
+    );
+    Ok(())
+}
+
+#[test]
+fn a_failed_lookup_keeps_the_last_value_and_is_repeated() -> Result<()> {
+    let user = Arc::new(Mutex::new(Some("one")));
+    let served = Arc::clone(&user);
+    let vault = App::start(move |_| match *served.lock().unwrap() {
+        Some(user) => Reply::json(&json!({ "data": { "data": { "user": user } } })),
+        None => Reply::status(503),
+    })?;
+    let often = "--hot-reload-reconcile-interval=1s";
+    let node = with_vault(vault.port, "good").switch(often).ready()?;
+    let logs = |text: &str| eventually(text, || node.log().contains(text).then_some(()));
+    let status = |store: &str| node.get(&format!("/v1.0/state/{store}/k")).map(|it| it.status);
+    node.post("/v1.0/state/store", &json!([{ "key": "k", "value": 1 }]))?;
+
+    *user.lock().unwrap() = None;
+    let other = crate::postgres_node::component("other", "state.in-memory", &[("keyPrefix", "o")]);
+    node.home.write("resources/c.yaml", &other)?;
+    logs("component other added");
+    logs("the secret db of vault stays as it was");
+    ensure!(status("store")? == 200, "the key prefix has changed");
+
+    *user.lock().unwrap() = Some("two");
+    logs("a secret store answers again");
+    ensure!(status("store")? == 204, "the key prefix has not changed");
+
+    // A secret that was never read holds the reload back.
+    *user.lock().unwrap() = None;
+    let new = KEEPER.replace("STORE", "vault").replace("name: store", "name: new");
+    node.home.write("resources/d.yaml", &new.replace("name: db", "name: unread"))?;
+    logs("the secret unread of vault cannot be read");
+    ensure!(status("new")? == 400);
+    *user.lock().unwrap() = Some("two");
+    logs("component new added");
     Ok(())
 }
 

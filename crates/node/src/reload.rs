@@ -185,13 +185,18 @@ async fn refresh(node: &Node, known: &mut Applied) -> Result<Option<String>, Fai
     let offered = sockets.iter().filter(|(kind, socket)| known.sockets.get(*kind) != Some(socket));
     changes.extend(offered.map(|(kind, _)| format!("a pluggable component offers {kind}")));
     known.sockets = sockets;
+    let (previous, secrets) =
+        (known.sidecar.host().components.load_full(), known.sidecar.secrets());
+    if changes.is_empty() && secrets.has_recovered(&*node.world, &previous).await {
+        changes.push("a secret store answers again".to_owned());
+    }
     if changes.is_empty() {
         known.last_error = None;
         return Ok(None);
     }
     Resolution::read(&configuration, &node.world)?;
-    let previous = known.sidecar.host().components.load_full();
-    let building = components::build(node, settings, &configuration, &loaded, Some(&previous));
+    let previous = Some((&*previous, &*secrets));
+    let building = components::build(node, settings, &configuration, &loaded, previous);
     let mut built = Box::pin(building).await?;
     built.issues.extend(issues);
     known.sidecar.refresh(node, built, configuration.clone(), &loaded).await;

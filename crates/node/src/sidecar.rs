@@ -2,7 +2,7 @@
 
 use super::{
     BLOCKS, Node, Notice,
-    components::{self, Built, backend::Backend},
+    components::{self, Built, Fetched, backend::Backend},
     listeners::{Listeners, Ports},
     resolution::Resolution,
     resources::{self, Loaded},
@@ -64,6 +64,7 @@ struct State {
     /// Whether the app is listening.
     attached: bool,
     endpoints: Vec<HttpEndpoint>,
+    secrets: Arc<Fetched>,
     default_resources: bool,
     /// Whether a drain has begun; the app is not attached again after that.
     leaving: bool,
@@ -123,6 +124,7 @@ impl Sidecar {
             health: None,
             attached: false,
             endpoints: Vec::new(),
+            secrets: Arc::default(),
             default_resources: false,
             leaving: false,
         };
@@ -370,6 +372,11 @@ impl Sidecar {
         self.state().endpoints.clone()
     }
 
+    /// The secrets that its resources refer to.
+    pub(super) fn secrets(&self) -> Arc<Fetched> {
+        Arc::clone(&self.state().secrets)
+    }
+
     /// Applies resources, keeping the unchanged ones. Returns whether the app is attached.
     fn use_resources(
         &self,
@@ -404,6 +411,7 @@ impl Sidecar {
         self.host.configuration.store(Arc::new(configuration));
         let mut state = self.state();
         state.endpoints = built.endpoints;
+        state.secrets = Arc::new(built.secrets);
         state.default_resources = loaded.defaults;
         state.attached && !state.leaving
     }

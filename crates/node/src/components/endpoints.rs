@@ -1,6 +1,6 @@
 //! Builds named HTTP endpoints (external services) from their resource documents.
 
-use super::Builder;
+use super::{Builder, references::wanted};
 use http::{HeaderName, HeaderValue};
 use outrigger_calls::{
     Base, ClientTls, ConnectionLimits, HttpEndpoint, ServiceLocation, discovery::FixedList,
@@ -14,6 +14,7 @@ impl Builder<'_> {
         &mut self,
         endpoint: &outrigger_resources::HttpEndpoint,
     ) -> Result<(), Failure> {
+        self.require_answers(&wanted([], [endpoint]), &endpoint.origin)?;
         let env = |name: &str| self.env(name);
         let secrets = |store: &str, name: &str, key: &str| self.secret(store, name, key);
         let name = &endpoint.head.name;

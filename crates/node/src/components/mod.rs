@@ -55,7 +55,7 @@ use outrigger_state::{
     AnyStore, KeyPrefix, Store,
     api::{Outbox, STATE_CAPABILITIES, StateComponent},
 };
-use references::Fetched;
+pub(super) use references::Fetched;
 use std::{
     collections::BTreeMap,
     net::{TcpStream, ToSocketAddrs},
@@ -83,15 +83,17 @@ pub(super) struct Built {
     pub(super) notices: Vec<String>,
     /// Warnings about entries that have no effect, or an unexpected one.
     pub(super) issues: Vec<Issue>,
+    /// The secrets that the resources refer to.
+    pub(super) secrets: Fetched,
 }
 
-/// Builds everything in `loaded` that applies to `app`. At a reload, `previous` has the components in use.
+/// Builds everything in `loaded` that applies to `app`. At a reload, `previous` has the components and secrets in use.
 pub(super) async fn build(
     node: &Node,
     app: &AppSettings,
     configuration: &Configuration,
     loaded: &Loaded,
-    previous: Option<&Components>,
+    previous: Option<(&Components, &Fetched)>,
 ) -> Result<Built, Failure> {
     loaded.check()?;
     let bodies: Vec<&Body> = loaded.applying(&app.id, &app.namespace).collect();
@@ -106,7 +108,8 @@ pub(super) async fn build(
         app,
         configuration,
         policies: &policies,
-        previous,
+        previous: previous.map(|(components, _)| components),
+        previous_secrets: previous.map(|(_, secrets)| secrets),
         built: Components {
             resiliencies: policies.names(),
             calls: policies.calls(node.world.random(), node.world.mono())?,
@@ -115,7 +118,7 @@ pub(super) async fn build(
         endpoints: Vec::new(),
         notices: loaded.home_folder_notices(app),
         issues: Vec::new(),
-        fetched: Fetched::new(),
+        fetched: Fetched::default(),
         offers: BTreeMap::new(),
         plugged: None,
         ping: Arc::default(),
@@ -123,13 +126,10 @@ pub(super) async fn build(
     let components = loaded.components(&app.id, &app.namespace);
     let order: Vec<String> = components.iter().map(|found| found.head.name.clone()).collect();
     builder.add_all(&components, &bodies).await?;
-    for (fallback, flag) in
-        policies.flagged().filter(|_| builder.built.of::<ConfigurationComponent>().is_empty())
-    {
-        builder.notices.push(format!(
-            "the fallback {fallback} ignores its flag {flag}: flags are kept in a configuration store, and there is \
-             none"
-        ));
+    if builder.built.of::<ConfigurationComponent>().is_empty() {
+        builder.notices.extend(policies.flagged().map(|(fallback, flag)| format!(
+            "the fallback {fallback} ignores its flag {flag}: flags are kept in a configuration store, and there is none"
+        )));
     }
     builder.add_pipelines(&components)?;
     builder.notices.extend(ineffective::warnings(&bodies, &loaded.resources, app));
@@ -151,14 +151,14 @@ pub(super) async fn build(
             Body::Component(_) | Body::Configuration(_) | Body::Resiliency(_) => {}
         }
     }
-    let Builder { built: components, endpoints, notices, issues, .. } = builder;
+    let Builder { built: components, endpoints, notices, issues, fetched, .. } = builder;
     let inbound = policies.inbound(&app.id)?.map(|effective| {
         let seed = node.world.random();
         let limits = CallerLimits::new(effective.limit, effective.caller_bulkhead, seed);
         let options = CallOptions { limits, ..CallOptions::default() };
         Inbound::new(&app.id, CallPolicy::seeded(effective.policy, 1, seed).with(options))
     });
-    Ok(Built { components, endpoints, inbound, notices, issues })
+    Ok(Built { components, endpoints, inbound, notices, issues, secrets: fetched })
 }
 
 struct Builder<'a> {
@@ -167,6 +167,7 @@ struct Builder<'a> {
     configuration: &'a Configuration,
     policies: &'a Policies<'a>,
     previous: Option<&'a Components>,
+    previous_secrets: Option<&'a Fetched>,
     built: Components,
     endpoints: Vec<HttpEndpoint>,
     notices: Vec<String>,
@@ -326,6 +327,7 @@ impl Builder<'_> {
     }
 
     fn resolve(&mut self, component: &Component) -> Result<BTreeMap<String, String>, Failure> {
+        self.require_answers(&references::wanted([component], []), &component.origin)?;
         let env = |name: &str| self.env(name);
         let secrets = |store: &str, name: &str, key: &str| self.secret(store, name, key);
         let (mut values, issues) = outrigger_resources::resolve(component, &secrets, &env);
@@ -480,6 +482,7 @@ impl Builder<'_> {
             let why = "only topics in the durable embedded store have a claim check";
             return Err(settings.unusable(claim_check::STORE, why).into());
         }
+        let group = settings.text("consumerID").unwrap_or(&self.app.id);
         let (broker, in_flight) = match backend {
             Backend::External => {
                 let opened = pubsub::open(
@@ -490,7 +493,8 @@ impl Builder<'_> {
                 let opened = opened.ok_or_else(|| no_connector(component))?;
                 let in_flight = opened.in_flight(in_flight);
                 let whole = format!("{}\n{}", self.app.namespace, settings.whole());
-                let mut broker = External::new(opened, Arc::clone(&self.node.world), &whole);
+                let world = Arc::clone(&self.node.world);
+                let mut broker = External::new(opened, world, &whole).with_group(group);
                 if let Ok(space) = self.node.engines.space(Backend::Engine) {
                     // Prefixed with the app id, since other apps may use this name for another system.
                     let name = format!("{}/{name}", self.app.id);
@@ -502,11 +506,8 @@ impl Builder<'_> {
                 let broker = self.node.engines.broker(backend, name)?;
                 broker.keep_handled(retention::handled_retention(settings)?);
                 let base = component.origin.file.parent().unwrap_or(Path::new(""));
-                broker.set_claim_check(claim_check::open(
-                    settings,
-                    base,
-                    &self.connector_context(component),
-                )?);
+                let context = self.connector_context(component);
+                broker.set_claim_check(claim_check::open(settings, base, &context)?);
                 (broker.into(), in_flight)
             }
         };
@@ -514,7 +515,7 @@ impl Builder<'_> {
             name: name.as_str().into(),
             scopes: settings.topic_scopes()?,
             broker,
-            consumer_group: settings.text("consumerID").unwrap_or(&self.app.id).to_owned(),
+            consumer_group: group.to_owned(),
             outbound: ComponentPolicy::seeded(
                 policy(Direction::Outbound)?,
                 self.node.world.random(),

@@ -1,30 +1,71 @@
 //! Resolves what components depend on before any is built: secret references, which may name an external store, and
 //! connections to pluggable components.
+//!
+//! A secret that is missing becomes an empty setting. A lookup that fails never does: the store's last answer stays in use, and
+//! without one the component cannot be built.
 
 use super::{Builder, encryption::is_key_setting};
 use futures_util::future::join_all;
-use outrigger_command::failure::Failure;
+use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::pluggable::Link;
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, World, within};
 use outrigger_resources::{
-    Body, Component, HttpEndpoint, INIT_TIMEOUT_DEFAULT, resolve_headers, resolve_tls,
+    Body, Component, HttpEndpoint, INIT_TIMEOUT_DEFAULT, Origin, resolve_headers, resolve_tls,
     type_catalog::Block,
 };
-use outrigger_secrets::{Metadata, Secret, api::SecretComponent};
+use outrigger_secrets::{Metadata, Secret, SecretError, api::SecretComponent};
+use outrigger_server::Components;
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-/// Secrets by store and name, or the error from fetching them.
-pub(super) type Fetched = BTreeMap<(String, String), Result<Secret, String>>;
+/// The store and the name of a secret.
+type Place = (String, String);
 
-/// Stores and names of secrets.
-type Wanted = BTreeSet<(String, String)>;
+type Wanted = BTreeSet<Place>;
+
+/// What a store has answered: the secret, or that it is missing.
+type Answer = Result<Secret, String>;
+
+/// The secrets that the resources of an app refer to.
+#[derive(Default)]
+pub(crate) struct Fetched {
+    /// For a lookup that has failed, this is the answer of an earlier build, if there is one.
+    answers: BTreeMap<Place, Answer>,
+    /// Why lookups have failed.
+    failures: BTreeMap<Place, String>,
+}
+
+impl Fetched {
+    /// Whether a lookup that has failed would succeed with the stores among `components`.
+    pub(crate) async fn has_recovered(&self, world: &dyn World, components: &Components) -> bool {
+        let due = Deadline::after(world, INIT_TIMEOUT_DEFAULT);
+        let lookups = self.failures.keys().filter_map(|place| {
+            let store = components.of::<SecretComponent>().get(&place.0)?;
+            Some(look_up(world, due, store, &place.1))
+        });
+        join_all(lookups).await.iter().any(Result::is_ok)
+    }
+}
+
+/// The answer of `store` for the secret `name`, or why it gave none.
+async fn look_up(
+    world: &dyn World,
+    due: Deadline,
+    store: &SecretComponent,
+    name: &str,
+) -> Result<Answer, String> {
+    match within(world, due, store.store.get(name, &Metadata::new())).await {
+        Ok(Err(SecretError::Unreadable(why))) => Err(why),
+        Ok(answer) => Ok(answer.map_err(|missing| missing.to_string())),
+        Err(_) => Err(format!("the secret store {:?} did not answer in time", store.name)),
+    }
+}
 
 /// The secrets that the settings of `components` and `endpoints` refer to.
-fn wanted<'a>(
+pub(super) fn wanted<'a>(
     components: impl IntoIterator<Item = &'a Component>,
     endpoints: impl IntoIterator<Item = &'a HttpEndpoint>,
 ) -> Wanted {
@@ -79,32 +120,51 @@ impl Builder<'_> {
     }
 
     /// Fetches secrets concurrently, under one deadline, from the stores that are already built.
-    pub(super) async fn fetch(&mut self, mut wanted: Wanted) {
-        wanted.retain(|place| !self.fetched.contains_key(place));
-        let world = &*self.node.world;
+    async fn fetch(&mut self, mut wanted: Wanted) {
+        let Fetched { answers, failures } = &mut self.fetched;
+        wanted.retain(|place| !answers.contains_key(place) && !failures.contains_key(place));
+        let (world, built) = (&*self.node.world, &self.built);
         let due = Deadline::after(world, INIT_TIMEOUT_DEFAULT);
-        let stores = self.built.of::<SecretComponent>();
-        let fetching = wanted.into_iter().map(|(store, name)| async move {
-            let found = match stores.get(&store) {
-                None => Err(format!("there is no secret store {store:?}")),
-                Some(found) => {
-                    let nothing = Metadata::new();
-                    let response = within(world, due, found.store.get(&name, &nothing)).await;
-                    let silent = || format!("the secret store {store:?} did not answer in time");
-                    response
-                        .map_err(|_| silent())
-                        .and_then(|found| found.map_err(|e| e.to_string()))
+        let earlier = |place: &Place| self.previous_secrets?.answers.get(place);
+        let lookups = wanted.iter().map(|place| {
+            let (store, was_read) = (&place.0, earlier(place).is_some_and(Result::is_ok));
+            async move {
+                match built.of::<SecretComponent>().get(store) {
+                    Some(store) => look_up(world, due, store, &place.1).await,
+                    None if was_read && built.left_out.keys().any(|(_, name)| name == store) => {
+                        Err(format!("the secret store {store:?} is left out"))
+                    }
+                    None => Ok(Err(format!("there is no secret store {store:?}"))),
                 }
-            };
-            ((store, name), found)
+            }
         });
-        let fetched = join_all(fetching).await;
-        self.fetched.extend(fetched);
+        for (outcome, place) in join_all(lookups).await.into_iter().zip(&wanted) {
+            if let (Err(why), Some(_)) = (&outcome, earlier(place)) {
+                let (store, name) = place;
+                self.notices.push(format!("the secret {name} of {store} stays as it was: {why}"));
+            }
+            let answer = outcome.map_err(|why| failures.insert(place.clone(), why)).ok();
+            answers
+                .extend(answer.or_else(|| earlier(place).cloned()).map(|it| (place.clone(), it)));
+        }
+    }
+
+    /// Fails if there is no answer for one of the secrets that the resource at `origin` wants.
+    pub(super) fn require_answers(&self, wanted: &Wanted, origin: &Origin) -> Result<(), Failure> {
+        let Fetched { answers, failures } = &self.fetched;
+        let mut unanswered = wanted.iter().filter(|place| !answers.contains_key(place));
+        let Some(((store, name), why)) = unanswered.find_map(|place| failures.get_key_value(place))
+        else {
+            return Ok(());
+        };
+        let what = format!("the secret {name} of {store} cannot be read");
+        let failure = Failure::new("OUTR-0125", Exit::Unavailable, what).at(origin).why(why);
+        Err(failure.help("check that the secret store is running, and that its settings are right"))
     }
 
     /// A field of a secret that was fetched.
     pub(super) fn secret(&self, store: &str, name: &str, key: &str) -> Result<String, String> {
-        let found = self.fetched.get(&(store.to_owned(), name.to_owned()));
+        let found = self.fetched.answers.get(&(store.to_owned(), name.to_owned()));
         let secret =
             found.cloned().ok_or_else(|| format!("the secret {name:?} was not read"))??;
         let value = secret.get(key).cloned();
