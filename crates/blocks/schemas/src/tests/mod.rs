@@ -212,7 +212,7 @@ async fn a_topic_may_upcast_unless_it_is_known_not_to() {
     let checker = std::sync::Arc::new(Checker::new(registry.clone()));
     let settled = async || {
         let first = checker.may_upcast("t");
-        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+        registry.space.world().sleep(std::time::Duration::from_secs(5)).await;
         (first, checker.may_upcast("t"))
     };
     registry.set_level("", Some(Compatibility::None)).await.unwrap();
