@@ -328,7 +328,8 @@ impl System<'_> {
 #[test]
 fn every_block_outlasts_faults_of_machines_and_networks() -> Result<()> {
     let form = std::env::var("OUTRIGGER_OUTAGES").unwrap_or_default();
-    let old = std::env::var_os("OUTRIGGER_OLD_BIN").map(PathBuf::from);
+    let old =
+        std::env::var_os("OUTRIGGER_OLD_BIN").filter(|_| form == "restart").map(PathBuf::from);
     let binary = old.map_or_else(tools::binary, Ok)?;
     Network::run(|network| {
         let mut system = System::start(network, &binary)?;
