@@ -64,7 +64,8 @@ impl Store {
         self.or_from_copy(keys, self.get(keys), from_copy).await
     }
 
-    /// As [`Store::follow`], but starting from the copy if the store is away.
+    /// As [`Store::follow`], but starting from the copy if the store is away. Without a copy, the values are reported as the
+    /// first change when the store is back: SDKs do not subscribe again, and most do not even tell the app of a refusal.
     pub(crate) async fn follow_or_last_known(&self, keys: &[String]) -> Result<Follower, GetError> {
         let from_copy = |values: &Values| {
             let mut follower = self.follow_from_nothing(keys);
@@ -72,7 +73,10 @@ impl Store {
             follower.seen = seen.collect();
             follower
         };
-        self.or_from_copy(keys, self.follow(keys), from_copy).await
+        match self.or_from_copy(keys, self.follow(keys), from_copy).await {
+            Err(GetError::Store(StoreFault::Unavailable(_))) => Ok(self.follow_from_nothing(keys)),
+            followed => followed,
+        }
     }
 
     async fn or_from_copy<T>(

@@ -79,6 +79,20 @@ async fn a_store_that_was_never_read_does_not_count_as_empty() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_subscription_to_a_store_that_was_never_read_begins_with_its_values() {
+    for outage in OUTAGES {
+        let world: Arc<dyn World> = SimWorld::new(1);
+        let (link, space) = Interruptible::open(Arc::clone(&world));
+        apply(&Store::new(link.uninterrupted(), "test"), &[Change::set("a", "1")]).await.unwrap();
+        link.interrupt(Some(outage));
+        let store = AnyStore::from(Store::new(space, "test").with_last_known());
+        let mut follower = store.follow(&[]).await.unwrap();
+        link.interrupt(None);
+        assert_eq!(shown(&follower.changed().await), "a=1");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn flags_are_known_even_if_none_was_evaluated_before_the_outage() {
     for outage in OUTAGES {
         let world: Arc<dyn World> = SimWorld::new(1);
