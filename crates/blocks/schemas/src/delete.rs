@@ -55,7 +55,8 @@ impl Registry {
             let numbers: Vec<u32> = gone.iter().map(|(number, _)| *number).collect();
             // The commit fails if a version is registered meanwhile, since it may refer to these or have their schemas.
             let everywhere = read(&tx, VERSIONS.range(&())).await?;
-            let referrers = self.referrers(subject, &numbers).await.map_err(refused)?;
+            // A deleted version stays readable by its id, and for that needs what it refers to.
+            let referrers = self.referrers(subject, &numbers, is_erased).await.map_err(refused)?;
             let stays =
                 |(of, number, _): &(String, u32, u32)| of != subject || !numbers.contains(number);
             if let Some((subject, version, _)) = referrers.into_iter().find(stays) {

@@ -47,7 +47,9 @@ pub enum SchemaError {
     #[error("there is no such schema")]
     NoSchema,
     /// A version that another schema needs cannot be deleted.
-    #[error("version {version} of {subject} refers to it: delete that first")]
+    #[error(
+        "version {version} of {subject} refers to it: delete that first, and permanently before a permanent delete"
+    )]
     Referenced {
         /// The subject of a schema that refers to it.
         subject: String,

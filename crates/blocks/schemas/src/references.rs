@@ -63,7 +63,8 @@ impl Registry {
         Ok(Schema { text: serialized.unwrap_or(schema.text), ..schema })
     }
 
-    /// Subject, version and schema id of every version that refers to one of the `versions` of `subject`.
+    /// Subject, version and schema id of every version that refers to one of the `versions` of `subject`; with
+    /// `deleted`, also of those that are deleted, but not permanently.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -71,8 +72,9 @@ impl Registry {
         &self,
         subject: &str,
         versions: &[u32],
+        deleted: bool,
     ) -> Result<Vec<(String, u32, u32)>, SchemaError> {
-        let mut all = self.list().await?;
+        let mut all = self.list_with(deleted).await?;
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let mut scan = Scan::new(&*snapshot, &SCHEMAS, SCHEMAS.range(&()));
         let is_meant = |one: &Reference| one.subject == subject && versions.contains(&one.version);

@@ -70,7 +70,7 @@ pub(super) async fn referrers(
     let (registry, path, query) = (find_registry(x.host)?, request.path()?, request.query());
     let ids = async {
         let Registered { subject, version, .. } = named(registry, path, query).await?;
-        let all = registry.referrers(&subject, &[version]).await?;
+        let all = registry.referrers(&subject, &[version], false).await?;
         Ok(all.into_iter().map(|(.., id)| id).collect::<BTreeSet<_>>().into_iter().collect())
     };
     answer(ids.await)

@@ -45,6 +45,10 @@ async fn a_version_stays_while_another_refers_to_it() {
         registry.version_even_deleted("order", "1").await.unwrap().schema.text,
         avro("").text
     );
+    let refusal = SchemaError::Referenced { subject: "t-value".to_owned(), version: 1 };
+    assert_eq!(registry.erase("order", None).await, Err(refusal));
+    registry.erase("t-value", None).await.unwrap();
+    assert_eq!(registry.erase("order", None).await, Ok(vec![1, 2]));
 }
 
 #[tokio::test(start_paused = true)]
