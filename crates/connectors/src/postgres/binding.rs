@@ -56,7 +56,12 @@ impl SqlBinding {
         if !lease.is_suspect && self.0.prepares() {
             lease.is_suspect = lease.batch(RESET).await.is_err();
         }
-        outcome
+        outcome.map_err(|error| match error {
+            BindingError::Failed(why) if may_commit_a_part(sql) => {
+                BindingError::Unknown(format!("a part may have been committed before this: {why}"))
+            }
+            error => error,
+        })
     }
 
     async fn run_on(
@@ -196,6 +201,14 @@ fn binding_error(fault: PostgresFault) -> BindingError {
     }
 }
 
+/// Whether work may stay committed when `sql` fails: a procedure can commit, and so can any statement but the last. Words in
+/// strings and comments count too, which errs on the safe side.
+fn may_commit_a_part(sql: &str) -> bool {
+    let statements = sql.trim_end_matches(|last: char| last == ';' || last.is_whitespace());
+    let (earlier, _) = statements.rsplit_once(';').unwrap_or_default();
+    has_word(sql, &["call"]) || has_word(earlier, &["commit", "end"])
+}
+
 fn has_word(sql: &str, wanted: &[&str]) -> bool {
     let mut words = sql.split(|letter: char| !letter.is_ascii_alphabetic());
     words.any(|word| wanted.iter().any(|one| word.eq_ignore_ascii_case(one)))
@@ -262,4 +275,19 @@ impl ToSql for Text {
     }
 
     to_sql_checked!();
+}
+
+#[cfg(test)]
+#[test]
+fn only_a_commit_before_the_end_can_outlast_a_failure() {
+    for (sql, expected) in [
+        ("CALL pay()", true),
+        ("BEGIN; INSERT INTO t VALUES (1); COMMIT; SELECT 1/0", true),
+        ("insert into t values (1); end; begin; insert into t values (2);", true),
+        ("DO $$ BEGIN INSERT INTO t VALUES (1); COMMIT; PERFORM 1/0; END $$", true),
+        ("BEGIN; UPDATE t SET n = n + 1; COMMIT;\n", false),
+        ("UPDATE t SET n = CASE WHEN n > 0 THEN 0 END", false),
+    ] {
+        assert_eq!(may_commit_a_part(sql), expected, "{sql}");
+    }
 }
