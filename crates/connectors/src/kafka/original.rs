@@ -1,7 +1,8 @@
 //! What the metadata of a message cannot express about its record, so that a dead letter and a redrive have the same key and
 //! headers: bytes that are not text, repeated headers, headers without a value, and what `escapeHeaders` has changed.
-//! It also names the schema of an Avro value.
+//! It also has an Avro value as it was written, since its JSON does not tell which branch of a union it has taken.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -17,11 +18,15 @@ pub(super) struct Original {
     /// The id of the schema that the value was written with.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) schema: Option<u32>,
+    /// The digest of the JSON that the app has got, and the value that it was decoded from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<(String, String)>,
 }
 
 impl Original {
     pub(super) fn new(key: Option<&[u8]>) -> Self {
-        Self { key: key.map(|key| STANDARD.encode(key)), headers: BTreeMap::new(), schema: None }
+        let key = key.map(|key| STANDARD.encode(key));
+        Self { key, headers: BTreeMap::new(), schema: None, value: None }
     }
 
     pub(super) fn parse(json: Option<&String>) -> Option<Self> {
@@ -31,6 +36,17 @@ impl Original {
     pub(super) fn add(&mut self, name: &str, value: Option<&[u8]>) {
         let values = self.headers.entry(name.to_owned()).or_default();
         values.push(value.map(|value| STANDARD.encode(value)));
+    }
+
+    /// Notes that `json` was decoded from `value`, which has the schema `id`.
+    pub(super) fn keep_value(&mut self, id: u32, value: &[u8], json: &[u8]) {
+        (self.schema, self.value) = (Some(id), Some((digest_of(json), STANDARD.encode(value))));
+    }
+
+    /// The value that `json` was decoded from; `None` if it has been edited.
+    pub(super) fn value_of(&self, json: &[u8]) -> Nullable {
+        let (_, value) = self.value.as_ref().filter(|(known, _)| *known == digest_of(json))?;
+        decoded(Some(value))
     }
 
     pub(super) fn key(&self) -> Nullable {
@@ -45,4 +61,21 @@ impl Original {
 
 fn decoded(text: Option<&str>) -> Nullable {
     STANDARD.decode(text?).ok().map(Vec::into_boxed_slice)
+}
+
+fn digest_of(json: &[u8]) -> String {
+    STANDARD.encode(digest(&SHA256, json))
+}
+
+#[cfg(test)]
+#[test]
+fn a_value_is_restored_unless_its_json_was_edited() {
+    let mut original = Original::new(None);
+    original.keep_value(1, b"\0\0\0\0\x01\x02\x0a", b"5");
+    let stored = Original::parse(serde_json::to_string(&original).ok().as_ref()).unwrap();
+    assert_eq!(stored.value_of(b"5").as_deref(), Some(&b"\0\0\0\0\x01\x02\x0a"[..]));
+    assert_eq!(stored.value_of(b"6"), None);
+    let older =
+        Original::parse(Some(&r#"{"key":null,"headers":{},"schema":1}"#.to_owned())).unwrap();
+    assert_eq!((older.schema, older.value_of(b"5")), (Some(1), None));
 }

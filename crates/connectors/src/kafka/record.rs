@@ -110,10 +110,9 @@ pub(super) async fn outgoing(
         });
     }
     let original = Original::parse(metadata.remove(ORIGINAL).as_ref());
-    let written_with = original.as_ref().and_then(|original| original.schema);
     let value =
         match cluster.registry(entry(&metadata, SCHEMA_TYPE)).map_err(PublishError::Invalid)? {
-            Some(registry) => Box::pin(registry.encode(topic, &data, written_with)).await?,
+            Some(registry) => Box::pin(registry.encode(topic, &data, original.as_ref())).await?,
             None => Some(data).filter(|data| data != TOMBSTONE),
         };
     new(value, key, metadata, original, &cluster.options).map_err(PublishError::Invalid)
@@ -192,11 +191,11 @@ fn metadata(record: &Fetched, options: &Options) -> (BTreeMap<String, String>, O
     (metadata, serde_json::to_string(&original).ok())
 }
 
-/// Notes in the [`Original`] of `message` that its value was written with the schema `id`.
-pub(super) fn note_schema(message: &mut Received, id: u32) {
+/// Notes in the [`Original`] of `message` that it was decoded from `value`, which has the schema `id`.
+pub(super) fn note_value(message: &mut Received, id: u32, value: &[u8]) {
     let exact = || Original::new(named_key(&message.metadata).map(str::as_bytes));
     let mut original = Original::parse(message.original.as_ref()).unwrap_or_else(exact);
-    original.schema = Some(id);
+    original.keep_value(id, value, &message.data);
     message.original = serde_json::to_string(&original).ok();
 }
 

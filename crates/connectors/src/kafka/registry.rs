@@ -5,7 +5,8 @@
 use super::{
     avro::Codec,
     options::time,
-    record::{TOMBSTONE, note_schema},
+    original::Original,
+    record::{TOMBSTONE, note_value},
 };
 use crate::{
     ConnectorContext,
@@ -25,6 +26,8 @@ use std::{sync::Arc, time::Duration};
 pub(super) const SCHEMA_TYPE: &str = "valueSchemaType";
 /// Capacity of the schema cache.
 const CACHED_MAX: usize = 1_000;
+/// How long an id may be unknown to a registry that lags behind its leader, or is starting.
+const LAG_MAX: Duration = Duration::from_secs(30);
 /// The registry's error codes for an unknown subject, version and schema.
 const NOT_FOUND: [u32; 3] = [40_401, 40_402, 40_403];
 
@@ -37,7 +40,36 @@ pub(super) struct Registry {
     latest_ttl: Duration,
     /// Keyed by request path.
     cache: Cache<String, Arc<Cached>>,
+    missing: MissingIds,
     context: ConnectorContext,
+}
+
+/// Why the registry has given no schema.
+enum NoSchema {
+    Missing(String),
+    Unusable(String),
+    Unavailable(String),
+}
+
+impl From<NoSchema> for PublishError {
+    fn from(error: NoSchema) -> Self {
+        match error {
+            NoSchema::Missing(why) | NoSchema::Unusable(why) => Self::Invalid(why),
+            NoSchema::Unavailable(why) => Self::Unavailable(why),
+        }
+    }
+}
+
+/// The ids that the registry has not known, and since when.
+struct MissingIds(Cache<u32, Mono>);
+
+impl MissingIds {
+    /// Notes that `id` is missing, and returns whether it is still worth a wait. Each id is waited for once.
+    fn is_recent(&self, id: u32, now: Mono) -> bool {
+        let since = self.0.get(&id).unwrap_or(now);
+        self.0.insert(id, since);
+        now.since(since) < LAG_MAX
+    }
 }
 
 struct Cached {
@@ -77,26 +109,30 @@ impl Registry {
                 _ => ttl.unwrap_or(Duration::from_secs(300)),
             },
             cache: Cache::new(CACHED_MAX),
+            missing: MissingIds(Cache::new(CACHED_MAX)),
             context: context.clone(),
         }))
     }
 
-    /// `json` encoded with the latest schema of `topic`; `None` for a tombstone. A redriven value keeps the schema that
-    /// it was `written_with`, unless it has been edited and does not match that one.
+    /// `json` encoded with the latest schema of `topic`; `None` for a tombstone. A redriven value is its `original`.
+    /// If it has been edited, it keeps that schema where it matches.
     pub(super) async fn encode(
         &self,
         topic: &str,
         json: &[u8],
-        written_with: Option<u32>,
+        original: Option<&Original>,
     ) -> Result<Option<Bytes>, PublishError> {
+        if let Some(value) = original.and_then(|original| original.value_of(json)) {
+            return Ok(Some(value.into()));
+        }
         if json.is_empty() || json == TOMBSTONE {
             return Ok(None);
         }
-        if let Some(id) = written_with {
+        if let Some(id) = original.and_then(|original| original.schema) {
             match self.by_id(id).await.map(|schema| schema.codec.encode(json)) {
                 Ok(Ok(datum)) => return Ok(Some(framed(id, &datum))),
-                Ok(Err(_)) | Err(PublishError::Invalid(_)) => {}
-                Err(error) => return Err(error),
+                Ok(Err(_)) | Err(NoSchema::Missing(_) | NoSchema::Unusable(_)) => {}
+                Err(error) => return Err(error.into()),
             }
         }
         let subject = path(&format!("{topic}-value")).unwrap_or_default().replace('/', "%2F");
@@ -110,7 +146,8 @@ impl Registry {
         Ok(Some(framed(schema.id, &datum)))
     }
 
-    /// Replaces the value of `message` by JSON, or marks the message as damaged. Fails if the registry is unavailable.
+    /// Replaces the value of `message` by JSON, or marks the message as damaged. Fails if the registry is unavailable, or
+    /// may not have learnt of the schema yet.
     pub(super) async fn decode(&self, message: &mut Received) -> Result<(), String> {
         let mut written_with = None;
         let json = match message.data[..] {
@@ -120,19 +157,24 @@ impl Registry {
                 let id = *written_with.insert(u32::from_be_bytes([a, b, c, d]));
                 match self.by_id(id).await {
                     Ok(schema) => schema.codec.decode(datum),
-                    Err(PublishError::Invalid(why)) => Err(why),
-                    Err(error) => return Err(error.to_string()),
+                    Err(NoSchema::Missing(why))
+                        if self.missing.is_recent(id, self.context.world.mono()) =>
+                    {
+                        return Err(why);
+                    }
+                    Err(NoSchema::Missing(why) | NoSchema::Unusable(why)) => Err(why),
+                    Err(NoSchema::Unavailable(why)) => return Err(why),
                 }
             }
             _ => Err("it does not begin with the id of a schema".to_owned()),
         };
         match json {
             Ok(json) => {
-                message.data = json.into();
+                let value = std::mem::replace(&mut message.data, json.into());
                 // So that a redrive encodes it again.
                 message.metadata.insert(SCHEMA_TYPE.to_owned(), "Avro".to_owned());
                 if let Some(id) = written_with {
-                    note_schema(message, id);
+                    note_value(message, id, &value);
                 }
             }
             Err(why) => message.damage = Some(format!("the value cannot be read as Avro: {why}")),
@@ -140,12 +182,12 @@ impl Registry {
         Ok(())
     }
 
-    async fn by_id(&self, id: u32) -> Result<Arc<Cached>, PublishError> {
+    async fn by_id(&self, id: u32) -> Result<Arc<Cached>, NoSchema> {
         self.schema(format!("/schemas/ids/{id}"), Duration::MAX).await
     }
 
-    /// The schema at `target`, from the cache if it is younger than `ttl`. The error is `Invalid` where retrying is useless.
-    async fn schema(&self, target: String, ttl: Duration) -> Result<Arc<Cached>, PublishError> {
+    /// The schema at `target`, from the cache if it is younger than `ttl`.
+    async fn schema(&self, target: String, ttl: Duration) -> Result<Arc<Cached>, NoSchema> {
         let now = self.context.world.mono();
         if let Some(cached) = self.cache.get(&target).filter(|one| now.since(one.fetched) < ttl) {
             return Ok(cached);
@@ -153,15 +195,15 @@ impl Registry {
         let url = self.service.url();
         let message =
             |why: String| format!("the schema registry at {url} {why} {}", self.context.origin());
-        let unavailable = |why| PublishError::Unavailable(message(why));
-        let invalid = |why| PublishError::Invalid(message(why));
+        let unavailable = |why| NoSchema::Unavailable(message(why));
         let response = self.service.get(&target, (AUTHORIZATION, &self.authorization)).await;
         let (status, body) =
             response.map_err(|why| unavailable(format!("cannot be reached: {why}")))?;
         let SchemaResponse { id, schema, error_code } =
             serde_json::from_slice(&body).unwrap_or_default();
         if NOT_FOUND.contains(&error_code) {
-            return Err(invalid(format!("has nothing at {target}: register the schema")));
+            let why = format!("has nothing at {target}: register the schema");
+            return Err(NoSchema::Missing(message(why)));
         }
         if status != StatusCode::OK || schema.is_empty() {
             return Err(unavailable(format!(
@@ -169,8 +211,9 @@ impl Registry {
             )));
         }
         let codec = Codec::new(&schema, self.is_avro_json);
-        let codec =
-            codec.map_err(|why| invalid(format!("has no Avro schema at {target}: {why}")))?;
+        let codec = codec.map_err(|why| {
+            NoSchema::Unusable(message(format!("has no Avro schema at {target}: {why}")))
+        })?;
         let cached = Arc::new(Cached { id, codec, fetched: now });
         self.cache.insert(target, Arc::clone(&cached));
         Ok(cached)
@@ -180,4 +223,13 @@ impl Registry {
 /// The value for a datum of the schema `id`.
 fn framed(id: u32, datum: &[u8]) -> Bytes {
     [&[0][..], &id.to_be_bytes(), datum].concat().into()
+}
+
+#[cfg(test)]
+#[test]
+fn each_unknown_id_is_waited_for_once() {
+    let (missing, late) = (MissingIds(Cache::new(CACHED_MAX)), Mono(0).plus(LAG_MAX));
+    assert!(missing.is_recent(1, Mono(0)) && missing.is_recent(1, Mono(0).plus(LAG_MAX / 2)));
+    assert!(!missing.is_recent(1, late));
+    assert!(missing.is_recent(2, late));
 }
