@@ -183,3 +183,30 @@ async fn messages_that_are_given_back_go_to_another_member_at_once() {
     let staying = broker.read("left.a", "g", "two").await.unwrap();
     assert_eq!(staying.next(10).await.unwrap().len(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bulk_has_the_result_of_each_message() {
+    let server = Nats::shared().unwrap();
+    let config = json!({
+        "name": "bounded", "subjects": ["bounded"], "max_msgs": 2, "max_msg_size": 100, "discard": "new",
+    });
+    server.ask("STREAM.CREATE.bounded", &config.to_string()).unwrap();
+    let message = |bytes| NewMessage { data: vec![0; bytes].into(), ..NewMessage::default() };
+    let broker = connector(&server.address());
+    let result = broker.publish("bounded", [1, 200, 1, 1].map(message).to_vec(), due()).await;
+    let each = PublishError::each(result, 4);
+    use PublishError::{External, Full};
+    assert!(matches!(each[..], [Ok(()), Err(External(_)), Ok(()), Err(Full(_))]), "{each:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_topics_that_create_one_consumer_at_once_one_is_refused() {
+    let server = Nats::shared().unwrap();
+    server.make_stream("rivals").unwrap();
+    let broker = connector_with(&[("natsURL", &server.address()), ("durableName", "one")]);
+    let both =
+        tokio::join!(broker.read("rivals.a", "app", "m"), broker.read("rivals.b", "app", "n"));
+    let errors: Vec<_> = [both.0.err(), both.1.err()].into_iter().flatten().collect();
+    let [error] = &errors[..] else { panic!("{errors:?}") };
+    assert!(error.to_string().contains("one durableName serves one topic"), "{error}");
+}

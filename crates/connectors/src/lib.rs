@@ -29,6 +29,8 @@ pub mod pubsub;
 #[cfg(feature = "redis")]
 pub mod redis;
 pub mod secrets;
+#[cfg(any(feature = "redis", feature = "nats", feature = "kafka"))]
+mod sharing;
 pub mod state;
 #[cfg(feature = "vault")]
 mod vault;

@@ -106,6 +106,13 @@ impl Reservation {
         self.ids.contains_key(key)
     }
 
+    /// Moves the ids for which `is_meant` holds to a reservation of their own, for work that has succeeded in part.
+    #[must_use]
+    pub fn split_off(&mut self, is_meant: impl Fn(&Bytes) -> bool) -> Self {
+        let ids = self.ids.extract_if(.., |key, _| is_meant(key)).collect();
+        Self { space: self.space.clone(), ids, revision: self.revision }
+    }
+
     /// Keeps `result` for the ids during their windows.
     ///
     /// # Errors
@@ -123,6 +130,9 @@ impl Reservation {
     /// # Errors
     /// When the store fails. The ids are then free once the lease is over.
     pub async fn release(self, deadline: Deadline) -> Result<(), StoreFault> {
+        if self.ids.is_empty() {
+            return Ok(());
+        }
         let release = async |tx: Tx| {
             let stored = try_join_all(self.ids.keys().map(|key| tx.get_raw(key))).await?;
             for (key, stored) in self.ids.keys().zip(stored) {

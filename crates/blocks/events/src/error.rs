@@ -60,28 +60,58 @@ pub enum PublishError {
         /// The broker's message.
         why: String,
     },
-    /// The external broker refused some of the messages, and took others.
-    #[error("{why}")]
-    Partly {
-        /// For each message that it was given, whether it was published.
-        published: Vec<bool>,
-        /// The reason of a refusal.
-        why: String,
-    },
+    /// The messages fared differently: this has the result of each, in their order. See [`PublishError::of_each`].
+    #[error("{} of {} events failed: {}", .0.iter().filter(|it| it.is_err()).count(), .0.len(), gravest(.0).map(ToString::to_string).unwrap_or_default())]
+    Partly(Vec<Result<(), PublishError>>),
     /// The deadline passed, or the store failed, during the commit: the messages may or may not be published.
     #[error("the outcome of the publish is unknown: {0}")]
     Unknown(String),
 }
 
 impl PublishError {
+    /// The result of a publish whose messages have these `results`. If all have failed in one way, it is the first error.
+    ///
+    /// # Errors
+    /// If any of them has failed.
+    pub fn of_each(mut results: Vec<Result<(), Self>>) -> Result<(), Self> {
+        let kind = |result: &Result<(), Self>| result.as_ref().err().map(std::mem::discriminant);
+        if results.windows(2).any(|pair| kind(&pair[0]) != kind(&pair[1])) {
+            return Err(Self::Partly(results));
+        }
+        results.truncate(1);
+        results.pop().unwrap_or(Ok(()))
+    }
+
+    /// The result of each of the `count` messages of a publish.
+    #[must_use]
+    pub fn each(result: Result<(), Self>, count: usize) -> Vec<Result<(), Self>> {
+        match result {
+            Err(Self::Partly(results)) if results.len() == count => results,
+            Err(error @ Self::Partly(_)) => vec![Err(Self::Unknown(error.to_string())); count],
+            result => vec![result; count],
+        }
+    }
+
+    /// This error or, of several, the one that decides what follows: an unknown outcome first, and a refusal last.
+    #[must_use]
+    pub fn gravest(&self) -> &Self {
+        let Self::Partly(results) = self else { return self };
+        gravest(results).unwrap_or(self)
+    }
+
     /// Whether the messages themselves were refused, so that others may succeed and a retry of these will not.
     #[must_use]
     pub fn is_refusal(&self) -> bool {
         !matches!(
-            self,
+            self.gravest(),
             Self::Full(_) | Self::Unavailable(_) | Self::Unknown(_) | Self::Status { .. }
         )
     }
+}
+
+fn gravest(results: &[Result<(), PublishError>]) -> Option<&PublishError> {
+    let errors = results.iter().filter_map(|result| result.as_ref().err());
+    errors.min_by_key(|error| (!matches!(error, PublishError::Unknown(_)), error.is_refusal()))
 }
 
 impl From<CommitError> for PublishError {

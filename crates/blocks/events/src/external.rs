@@ -28,7 +28,8 @@ pub trait ExternalBroker: Send + Sync + 'static {
     /// Appends messages to `topic`, in order. When this returns they are durable, as far as the system guarantees that.
     ///
     /// # Errors
-    /// See [`PublishError`]. Of several messages, some may have been published.
+    /// See [`PublishError`]. A system that takes messages one by one must tell the result of each, with
+    /// [`PublishError::of_each`]: a message that is reported as failed is sent again.
     fn publish<'a>(
         &'a self,
         topic: &'a str,
@@ -83,6 +84,12 @@ pub trait ExternalBroker: Send + Sync + 'static {
     /// names the system's own limit, the smaller applies.
     fn in_flight(&self, general: Option<u32>) -> Option<u32> {
         general
+    }
+
+    /// Whether the component asks for the order of the whole topic. All messages then share one lane, so a failed one holds
+    /// back the later ones.
+    fn is_ordered(&self) -> bool {
+        false
     }
 
     /// Deletes a group that has no reader, so that messages are no longer kept for it. The default does nothing, for

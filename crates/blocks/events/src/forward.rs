@@ -1,7 +1,8 @@
 //! Publishes stored messages to a broker that may refuse some of them, so that none is repeated and none overtakes.
 //!
 //! Kafka and NATS take a batch message by message: if one is too large, the later ones of its key are published all the
-//! same. So a message travels with others only once the broker has accepted one that is as large.
+//! same. So a message travels with others only once the broker has accepted one that is as large. What a broker has taken
+//! of a batch counts as published, whatever has become of the rest.
 
 use crate::{NewMessage, PublishError};
 use std::collections::{BTreeMap, VecDeque};
@@ -39,13 +40,22 @@ pub async fn forward<F: Future<Output = Result<(), PublishError>>>(
                 accepted_bytes = accepted_bytes.max(size(first));
                 left.drain(..count);
             }
+            Err(error @ PublishError::Partly(_)) if count > 1 => {
+                let gravest = error.gravest().clone();
+                let each = PublishError::each(Err(error), count);
+                let has_refusal =
+                    each.iter().any(|it| it.as_ref().is_err_and(|it| it.is_refusal()));
+                let mut each = each.into_iter();
+                left.retain(|_| each.next() != Some(Ok(())));
+                // A refused message can take others down with it, which get through alone.
+                if has_refusal && !matches!(gravest, PublishError::Unknown(_)) {
+                    batch_max = 1;
+                } else {
+                    left.drain(..).for_each(|(at, _)| results[at] = Err(gravest.clone()));
+                }
+            }
             Err(error) if !error.is_refusal() => {
                 left.drain(..).for_each(|(at, _)| results[at] = Err(error.clone()));
-            }
-            Err(PublishError::Partly { published, .. }) if published.len() == count => {
-                let mut published = published.into_iter();
-                left.retain(|_| published.next() != Some(true));
-                batch_max = 1;
             }
             Err(_) if count > 1 => batch_max = 1,
             Err(error) => {
@@ -104,24 +114,40 @@ mod tests {
 
     #[tokio::test]
     async fn what_a_broker_has_taken_of_a_batch_is_not_repeated() {
+        use PublishError::{External, Full, Unavailable, Unknown};
         let message =
             |text: &'static str| NewMessage { data: text.into(), ..NewMessage::default() };
-        let taken = Mutex::new(Vec::new());
+        for failure in [External, Full, Unavailable, Unknown] {
+            let taken = Mutex::new(Vec::new());
+            let take = |one: NewMessage| {
+                if one.data == "bad" {
+                    return Err(failure("no".to_owned()));
+                }
+                taken.lock().unwrap().push(one.data);
+                Ok(())
+            };
+            let send = |batch: Vec<NewMessage>| {
+                ready(PublishError::of_each(batch.into_iter().map(take).collect()))
+            };
+            let results = forward(&["a", "bad", "b"].map(message), send).await;
+            assert_eq!(*taken.lock().unwrap(), ["a", "b"]);
+            assert_eq!(results, [Ok(()), Err(failure("no".to_owned())), Ok(())]);
+        }
+    }
+
+    #[tokio::test]
+    async fn messages_that_fail_because_of_a_refused_one_are_sent_alone() {
+        let message =
+            |text: &'static str| NewMessage { data: text.into(), ..NewMessage::default() };
         let send = |batch: Vec<NewMessage>| {
-            let published: Vec<_> = batch.iter().map(|one| one.data != "bad").collect();
-            taken
-                .lock()
-                .unwrap()
-                .extend(batch.into_iter().map(|it| it.data).filter(|it| it != "bad"));
-            let why = "no key".to_owned();
-            ready(match (published.contains(&true), published.contains(&false)) {
-                (_, false) => Ok(()),
-                (true, true) => Err(PublishError::Partly { published, why }),
-                (false, true) => Err(PublishError::External(why)),
-            })
+            let result = |one: &NewMessage| match (one.data == "bad", batch.len()) {
+                (true, _) => Err(PublishError::External("no key".to_owned())),
+                (false, 1) => Ok(()),
+                (false, _) => Err(PublishError::Unavailable("another is invalid".to_owned())),
+            };
+            ready(PublishError::of_each(batch.iter().map(result).collect()))
         };
         let results = forward(&["a", "bad", "b"].map(message), send).await;
-        assert_eq!(*taken.lock().unwrap(), ["a", "b"]);
         assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, true]);
     }
 }

@@ -81,8 +81,7 @@ impl ExternalBroker for KafkaBroker {
         _member: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
         Box::pin(async move {
-            let reader =
-                reader::open(&self.cluster, topic, self.group(group), self.registry.clone()).await;
+            let reader = reader::open(&self.cluster, topic, group, self.registry.clone()).await;
             let reader = reader.map_err(|fault| SubscribeError::External(fault.to_string()))?;
             Ok(Arc::new(reader) as Arc<dyn Reader>)
         })

@@ -16,12 +16,15 @@ use outrigger_resources::{Issue, Settings};
 use quick_cache::sync::Cache;
 use rdkafka::ClientConfig;
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 /// How long a ping waits for a broker.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most records of one publish that are sent again alone.
+const ALONE_MAX: usize = 100;
 /// For how many subscriptions the past is kept.
 const HISTORIES_MAX: usize = 1_000;
 
@@ -91,30 +94,29 @@ impl Cluster {
         let producer = self.client(&self.producer, Options::for_producer);
         let producer = producer.map_err(|fault| self.locate(fault))?;
         let patience = self.options.delivery_timeout.min(CONNECT_WITHIN);
-        let (mut published, mut faults) = (vec![false; records.len()], Vec::new());
-        let mut queued = Vec::with_capacity(records.len());
+        let (mut queued, mut outage) = (Vec::with_capacity(records.len()), None);
         for record in records {
-            match producer.enqueue(topic, record, patience).await {
-                Ok(outcome) => queued.push((record, outcome)),
-                Err(fault) => {
-                    faults.push(fault);
-                    break;
-                }
+            let outcome = match outage {
+                Some(fault) => Err(fault),
+                None => producer.enqueue(topic, record, patience).await,
+            };
+            let is_outage = |fault: &KafkaFault| !PublishError::from(fault.clone()).is_refusal();
+            outage = outcome.as_ref().err().cloned().filter(is_outage);
+            queued.push(outcome);
+        }
+        let mut results = Vec::with_capacity(records.len());
+        for (record, outcome) in records.iter().zip(queued) {
+            results.push(async { producer.written(record, outcome?).await }.await);
+        }
+        for at in to_send_alone(records, &results) {
+            let queued = producer.enqueue(topic, &records[at], patience).await;
+            results[at] = async { producer.written(&records[at], queued?).await }.await;
+            if results[at].as_ref().is_err_and(|it| !PublishError::from(it.clone()).is_refusal()) {
+                break;
             }
         }
-        for ((record, outcome), is_published) in queued.into_iter().zip(&mut published) {
-            *is_published =
-                producer.written(record, outcome).await.map_err(|f| faults.push(f)).is_ok();
-        }
-        let errors = faults.into_iter().map(|fault| PublishError::from(self.locate(fault)));
-        let is_certain = |error: &PublishError| !matches!(error, PublishError::Unknown(_));
-        match errors.min_by_key(|error| (is_certain(error), error.is_refusal())) {
-            None => Ok(()),
-            Some(PublishError::External(why)) if published.contains(&true) => {
-                Err(PublishError::Partly { published, why })
-            }
-            Some(error) => Err(error),
-        }
+        let located = |result: Result<(), _>| result.map_err(|fault| self.locate(fault).into());
+        PublishError::of_each(results.into_iter().map(located).collect())
     }
 
     /// A fault with the names of the brokers and of the component.
@@ -136,4 +138,42 @@ impl Cluster {
         let client = Producer::start(&config(&self.options), link)?;
         Ok(Arc::clone(slot.insert(Arc::new(client))))
     }
+}
+
+/// The places of the records that may have failed only because Kafka refuses a batch as a whole. One that a later record of its
+/// key has passed stays failed, so that its publisher learns of that.
+fn to_send_alone(records: &[Record], results: &[Result<(), KafkaFault>]) -> Vec<usize> {
+    if records.len() < 2 || results.iter().all(Result::is_ok) {
+        return Vec::new();
+    }
+    let (mut places, mut passed) = (Vec::new(), BTreeSet::new());
+    for (at, (record, result)) in records.iter().zip(results).enumerate().rev() {
+        let key = record.key.as_deref();
+        match result {
+            Ok(()) => passed.extend(key),
+            Err(fault) if fault.is_of_batch() && key.is_none_or(|key| !passed.contains(key)) => {
+                places.push(at);
+            }
+            Err(_) => {}
+        }
+    }
+    places.into_iter().rev().take(ALONE_MAX).collect()
+}
+
+#[cfg(test)]
+#[test]
+fn the_records_of_a_refused_batch_are_sent_alone_unless_their_key_has_gone_on() {
+    use rdkafka::error::RDKafkaErrorCode::{
+        InvalidDifferentRecord, MessageSizeTooLarge, QueueFull,
+    };
+    let record = |key: &str| Record {
+        value: None,
+        key: Some(key.as_bytes().into()),
+        partition: None,
+        headers: Vec::new(),
+    };
+    let (large, other) = (Some(MessageSizeTooLarge), Some(InvalidDifferentRecord));
+    let results = [large, large, other, None, Some(QueueFull)];
+    let results = results.map(|code| code.map_or(Ok(()), |code| Err(KafkaFault::of(code, None))));
+    assert_eq!(to_send_alone(&["a", "b", "c", "a", "d"].map(record), &results), [1, 2]);
 }

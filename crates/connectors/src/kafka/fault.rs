@@ -63,6 +63,12 @@ impl KafkaFault {
         Self { message, code: Code::Fail, is_uncertain: false }
     }
 
+    /// Whether the record was not written, and the cause may be another one in its batch.
+    pub(super) fn is_of_batch(&self) -> bool {
+        !self.is_uncertain
+            && [Code::MessageSizeTooLarge, Code::InvalidDifferentRecord].contains(&self.code)
+    }
+
     /// The fault with the names of the brokers and of the component.
     pub(super) fn at(self, brokers: &str, origin: &str) -> Self {
         Self { message: format!("Kafka at {brokers} {} {origin}", self.message), ..self }

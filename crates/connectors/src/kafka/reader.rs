@@ -8,6 +8,7 @@ use super::{
     member, record,
     registry::Registry,
 };
+use crate::sharing::{Membership, Source};
 use futures_util::{FutureExt, future::Shared};
 use outrigger_events::{Reader, Receipt, Received};
 use outrigger_kernel::{BoxFuture, Deadline, within};
@@ -20,13 +21,17 @@ const REGISTRY_DELAY: Duration = Duration::from_secs(1);
 /// How many times its size a value is taken to have as JSON.
 const AVRO_GROWTH: usize = 4;
 
-/// Joins `group` and reads `topic`; with a `registry`, values are decoded.
+/// Joins the group that was `asked` for, unless the component names another, and reads `topic`. With a `registry`, values
+/// are decoded.
 pub(super) async fn open(
     cluster: &Arc<Cluster>,
     topic: &str,
-    group: &str,
+    asked: &str,
     registry: Option<Arc<Registry>>,
 ) -> Result<KafkaReader, KafkaFault> {
+    let group = cluster.options.group.as_deref().unwrap_or(asked);
+    let system = cluster.options.brokers.clone();
+    let source = Source { system, topic: topic.to_owned(), group: group.to_owned() };
     let inbox = Arc::new(Inbox::default());
     let own = (Arc::clone(cluster), topic.to_owned(), group.to_owned(), Arc::clone(&inbox));
     let running = on_thread("kafka member", move || {
@@ -40,6 +45,7 @@ pub(super) async fn open(
         inbox,
         registry,
         left,
+        _membership: Membership::join(&cluster.context, source, asked),
     };
     loop {
         reader.inbox.take(0, 1).map_err(|fault| cluster.locate(fault))?;
@@ -58,6 +64,7 @@ pub(super) struct KafkaReader {
     registry: Option<Arc<Registry>>,
     /// Ready once the member has committed its offsets and left.
     left: Shared<BoxFuture<'static, ()>>,
+    _membership: Arc<Membership>,
 }
 
 impl KafkaReader {

@@ -4,6 +4,7 @@ mod attempts;
 mod consumer;
 mod message;
 mod permissions;
+mod publisher;
 mod pubsub;
 mod reader;
 mod server;

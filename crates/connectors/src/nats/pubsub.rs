@@ -7,23 +7,27 @@
 use super::{
     attempts::{deliveries_max, lifted},
     consumer::{Known, existing, lift, skips_backlog, update},
-    message::{header_bytes, headers, outbound},
-    permissions::{Violation, concerns_consumer},
+    message::{header_bytes, headers},
+    permissions::concerns_consumer,
+    publisher::Publisher,
     reader::{JetStreamReader, Source, Terms},
-    server::{NatsConnection, NatsServer, REQUEST_TIMEOUT},
+    server::{NatsConnection, NatsServer},
 };
-use crate::ConnectorContext;
+use crate::{
+    ConnectorContext,
+    sharing::{self, Membership},
+};
 use async_nats::{
     datetime::from_nanos,
     jetstream::{
-        self, ErrorCode,
+        ErrorCode,
         consumer::{self, AckPolicy, Consumer, DeliverPolicy, pull, push},
-        context::{GetStreamByNameErrorKind, PublishErrorKind},
-        stream::{ConsumerErrorKind, Stream},
+        context::GetStreamByNameErrorKind,
+        stream::{ConsumerCreateStrictErrorKind, Stream},
     },
 };
 use outrigger_events::{ExternalBroker, NewMessage, PublishError, Reader, SubscribeError};
-use outrigger_kernel::{BoxFuture, Deadline, within};
+use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_resources::{Issue, Settings, spellings};
 use std::{
     collections::BTreeMap,
@@ -33,19 +37,14 @@ use std::{
     time::Duration,
 };
 
-/// Maximum number of unacknowledged publishes in a bulk publish.
-const BATCH_MAX: usize = 500;
-/// How often, and after which pause, a publish that no stream answers is repeated, as in the Go client.
-const ELECTION_RETRIES: u32 = 2;
-const ELECTION_PAUSE: Duration = Duration::from_millis(250);
 /// The size up to which a message is taken to fit every server.
 const SMALL_BYTES: usize = 512;
-/// The bytes a second that a slow link carries. A publish gets that much more time.
-const SLOW_LINK: usize = 40 << 10;
 
 /// A broker whose topics are JetStream subjects.
 pub(crate) struct JetStream {
     server: Arc<NatsServer>,
+    context: ConnectorContext,
+    publisher: Publisher,
     stream: Option<String>,
     /// The consumer that the component names, and the group that it is for.
     durable: Option<(String, String)>,
@@ -103,6 +102,8 @@ impl JetStream {
         let rate = number("rateLimit", 0)?.and_then(|rate| NonZeroU64::new(rate.unsigned_abs()));
         let group = settings.text("consumerID").unwrap_or(&context.app_id);
         Ok(Self {
+            context: context.clone(),
+            publisher: Publisher::new(Arc::clone(&server)),
             server,
             stream: settings.text("streamName").map(str::to_owned),
             durable: settings.text("durableName").map(|name| (name.to_owned(), group.to_owned())),
@@ -119,77 +120,6 @@ impl JetStream {
             Some((name, of)) if of == group => name.clone(),
             _ => format!("{}@{}", escaped(topic), escaped(group)),
         }
-    }
-
-    /// Why a publish failed, with the remedy.
-    fn publish_error(&self, error: &jetstream::context::PublishError) -> PublishError {
-        let text = error_text(error);
-        let with = |remedy: &str| self.server.with_origin(&format!("{text}; {remedy}"));
-        let cause = error.source().and_then(|cause| cause.downcast_ref::<jetstream::Error>());
-        match (error.kind(), cause.map(jetstream::Error::error_code)) {
-            (PublishErrorKind::TimedOut, _) => PublishError::Unknown(with(
-                "the server or the network is slow, or the server's disk is full: check its log, free space, and restart it",
-            )),
-            (PublishErrorKind::BrokenPipe, _) => {
-                PublishError::Unknown(self.server.with_origin(&text))
-            }
-            (
-                _,
-                Some(ErrorCode::INSUFFICIENT_RESOURCES | ErrorCode::ACCOUNT_RESOURCES_EXCEEDED),
-            ) => PublishError::Full(with(
-                "JetStream has reached its storage limit: purge streams, or raise max_file_store or the account's limit",
-            )),
-            (_, Some(ErrorCode::STREAM_STORE_FAILED)) if text.contains("maximum") => {
-                PublishError::Full(with(
-                    "purge the stream, or raise its limits with `nats stream edit`",
-                ))
-            }
-            _ => PublishError::External(self.server.with_origin(&text)),
-        }
-    }
-
-    /// Publishes messages without waiting between them. While a stream elects its leader, nothing answers, just as for a
-    /// subject without a stream.
-    async fn publish_batch(
-        &self,
-        jetstream: &jetstream::Context,
-        topic: &str,
-        batch: &[NewMessage],
-    ) -> Result<(), PublishError> {
-        let (world, to_error) = (&*self.server.world, |error| self.publish_error(&error));
-        for attempt in 0..=ELECTION_RETRIES {
-            if attempt > 0 {
-                world.sleep(ELECTION_PAUSE).await;
-            }
-            let (mut acks, mut unanswered) = (Vec::with_capacity(batch.len()), 0);
-            for message in batch {
-                let sent = jetstream.send_publish(topic.to_owned(), outbound(topic, message)).await;
-                acks.push(sent.map_err(to_error)?);
-            }
-            for ack in acks {
-                match ack.await {
-                    Err(error) if error.kind() == PublishErrorKind::StreamNotFound => {
-                        unanswered += 1
-                    }
-                    outcome => drop(outcome.map_err(to_error)?),
-                }
-            }
-            if unanswered == 0 {
-                return Ok(());
-            } else if unanswered < batch.len() {
-                let why = format!("the stream of {topic} took only some of the events");
-                return Err(PublishError::Unknown(self.server.with_origin(&why)));
-            }
-        }
-        let due = Deadline::after(world, ELECTION_PAUSE * 4);
-        let error = match within(world, due, jetstream.stream_by_subject(topic)).await {
-            Ok(Err(error)) if error.kind() == GetStreamByNameErrorKind::NotFound => {
-                return Err(PublishError::External(self.server.with_origin(&no_stream(topic))));
-            }
-            Ok(Ok(stream)) => format!("the stream {stream} has no leader"),
-            _ => format!("the stream has no leader, or {}", no_stream(topic)),
-        };
-        Err(PublishError::Unavailable(self.server.with_origin(&error)))
     }
 
     /// The name of the stream that keeps `topic`.
@@ -219,8 +149,16 @@ impl JetStream {
         let handle = connection.jetstream.get_stream_no_info(&stream).await;
         let handle = handle.map_err(|error| error_text(&error))?;
         let which = format!("the consumer {name} of the stream {stream}");
-        match existing(&handle, &name).await.map_err(|why| format!("{which}: {why}"))? {
-            None => self.create(&handle, (&stream, &name), topic).await?,
+        let find = async || existing(&handle, &name).await.map_err(|why| format!("{which}: {why}"));
+        let mut found = find().await?;
+        if found.is_none()
+            && let Err(why) = self.create(&handle, (&stream, &name), topic).await
+        {
+            // Another subscription may have been faster.
+            found = Some(find().await?.ok_or(why)?);
+        }
+        match found {
+            None => {}
             Some(found) if found.config.filter_subject != topic => {
                 let reads = &found.config.filter_subject;
                 return Err(format!(
@@ -286,8 +224,9 @@ impl JetStream {
             );
         }
         let config = lifted(config, self.consumer.max_deliver);
-        handle.create_consumer(config).await.map(drop).map_err(|error| match error.kind() {
-            ConsumerErrorKind::JetStream(cause)
+        // Any other request would change a consumer that another subscription has just created, even its subject.
+        handle.create_consumer_strict(config).await.map(drop).map_err(|error| match error.kind() {
+            ConsumerCreateStrictErrorKind::JetStream(cause)
                 if cause.error_code() == ErrorCode::STREAM_NOT_FOUND =>
             {
                 format!("there is no stream {stream} (streamName); {}", no_stream(topic))
@@ -304,28 +243,7 @@ impl ExternalBroker for JetStream {
         messages: Vec<NewMessage>,
         _: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
-        Box::pin(async move {
-            let connection = self.server.connection().await.map_err(PublishError::Unavailable)?;
-            let mut jetstream = connection.jetstream.clone();
-            let bytes: usize = messages.iter().map(|message| message.data.len()).sum();
-            jetstream
-                .set_timeout(REQUEST_TIMEOUT + Duration::from_secs((bytes / SLOW_LINK) as u64));
-            let publishing = async {
-                for batch in messages.chunks(BATCH_MAX) {
-                    self.publish_batch(&jetstream, topic, batch).await?;
-                }
-                Ok(())
-            };
-            let published =
-                connection.permissions.guard(|subject| subject == topic, publishing).await;
-            published.unwrap_or_else(|violation| {
-                let message = self.server.with_origin(&violation.to_string());
-                Err(match violation {
-                    Violation::Publish(_) => PublishError::External(message),
-                    Violation::Inbox => PublishError::Unknown(message),
-                })
-            })
-        })
+        Box::pin(async move { self.publisher.publish(topic, &messages).await })
     }
 
     fn check<'a>(
@@ -373,10 +291,22 @@ impl ExternalBroker for JetStream {
             let server = Arc::clone(&self.server);
             let known = Known::of(&info, connection);
             self.known().insert(name.clone(), known.clone());
-            let member =
-                JetStreamReader::new(source, disconnects, terms, name, permissions, server)
-                    .noting(skips_backlog(self.consumer.deliver_policy).then(|| known.clone()))
-                    .following(self.stream.is_none().then_some(known));
+            let addresses =
+                server.addresses.iter().map(|at| format!("{}:{} ", at.host(), at.port()));
+            let (system, topic) = (addresses.collect(), topic.to_owned());
+            let shared = sharing::Source { system, topic, group: name.clone() };
+            let membership = Membership::join(&self.context, shared, group);
+            let member = JetStreamReader::new(
+                source,
+                disconnects,
+                terms,
+                name,
+                permissions,
+                server,
+                membership,
+            )
+            .noting(skips_backlog(self.consumer.deliver_policy).then(|| known.clone()))
+            .following(self.stream.is_none().then_some(known));
             Ok(Arc::new(member) as Arc<dyn Reader>)
         })
     }
@@ -387,6 +317,10 @@ impl ExternalBroker for JetStream {
             Some(false) => Some(1),
             None => general.or(Some(1)),
         }
+    }
+
+    fn is_ordered(&self) -> bool {
+        self.parallel == Some(false)
     }
 
     fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
@@ -431,7 +365,7 @@ fn deliver_policy(settings: &Settings<'_>) -> Result<DeliverPolicy, Issue> {
     })
 }
 
-fn no_stream(topic: &str) -> String {
+pub(super) fn no_stream(topic: &str) -> String {
     format!(
         "no stream keeps the subject {topic}: make one, for example with `nats stream add NAME --subjects {topic}`"
     )

@@ -8,6 +8,7 @@ use super::{
     pubsub::error_text,
     server::NatsServer,
 };
+use crate::sharing::Membership;
 use async_nats::jetstream::{
     self, AckKind,
     consumer::{self, Consumer, pull, push},
@@ -162,6 +163,7 @@ pub(super) struct JetStreamReader {
     followed: Option<Known>,
     /// The consumer, if its progress is noted, and when that is due.
     noted: Option<(Known, tokio::sync::Mutex<Mono>)>,
+    _membership: Arc<Membership>,
 }
 
 impl JetStreamReader {
@@ -173,10 +175,11 @@ impl JetStreamReader {
         name: String,
         permissions: Permissions,
         server: Arc<NatsServer>,
+        _membership: Arc<Membership>,
     ) -> Self {
         let source = tokio::sync::Mutex::new((source, disconnects, Mono(0)));
         let (ackers, followed, noted) = Default::default();
-        Self { source, ackers, terms, name, permissions, server, followed, noted }
+        Self { source, ackers, terms, name, permissions, server, followed, noted, _membership }
     }
 
     /// Keeps the progress of `consumer` up to date.

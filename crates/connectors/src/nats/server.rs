@@ -34,7 +34,7 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_millis(4_500);
 pub(super) struct NatsServer {
     pub(super) world: Arc<dyn World>,
     pub(super) origin: String,
-    addresses: Vec<ServerAddr>,
+    pub(super) addresses: Vec<ServerAddr>,
     options: ConnectOptions,
     prefix: Option<String>,
     domain: Option<String>,

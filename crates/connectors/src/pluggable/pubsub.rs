@@ -59,7 +59,7 @@ impl PluggableBroker {
         topic: &str,
         messages: Vec<NewMessage>,
         due: Deadline,
-    ) -> Result<(), CallFailure> {
+    ) -> Result<Vec<pb::BulkPublishResponseFailedEntry>, CallFailure> {
         let entry = |(index, message): (usize, NewMessage)| pb::BulkMessageEntry {
             entry_id: index.to_string(),
             event: message.data,
@@ -73,13 +73,33 @@ impl PluggableBroker {
             metadata: BTreeMap::new(),
         };
         let work = |channel| async move { client(channel).bulk_publish(request).await };
-        let answer = self.link.call(due, work).await?;
-        match answer.failed_entries.first() {
-            // The other entries may have been published.
-            Some(failed) => Err(CallFailure::NoResponse(failed.error.clone())),
-            None => Ok(()),
+        Ok(self.link.call(due, work).await?.failed_entries)
+    }
+}
+
+fn publish_error(failure: &CallFailure) -> PublishError {
+    let why = failure.to_string();
+    match failure {
+        CallFailure::Refused(status) => PublishError::Status { code: status.code() as u16, why },
+        _ if failure.did_nothing() => PublishError::Unavailable(why),
+        _ => PublishError::Unknown(why),
+    }
+}
+
+/// The result of a bulk of `count` messages. The protocol does not say whether a `failed` one was published all the same.
+fn bulk_result(
+    count: usize,
+    failed: Vec<pb::BulkPublishResponseFailedEntry>,
+) -> Result<(), PublishError> {
+    let mut results = vec![Ok(()); count];
+    for entry in failed {
+        let error = PublishError::Unknown(entry.error);
+        match entry.entry_id.parse().ok().and_then(|at: usize| results.get_mut(at)) {
+            Some(result) => *result = Err(error),
+            None => return Err(error),
         }
     }
+    PublishError::of_each(results)
 }
 
 impl ExternalBroker for PluggableBroker {
@@ -90,32 +110,23 @@ impl ExternalBroker for PluggableBroker {
         due: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
         Box::pin(async move {
-            let mut published = 0;
-            let mut outcome = Ok(());
-            if messages.len() > 1 {
-                outcome = self.publish_bulk(topic, messages.clone(), due).await;
-            }
-            if messages.len() == 1 || outcome.as_ref().is_err_and(CallFailure::is_unimplemented) {
-                for message in messages {
-                    outcome = self.publish_one(topic, message, due).await;
-                    if outcome.is_err() {
-                        break;
-                    }
-                    published += 1;
+            let count = messages.len();
+            if count > 1 {
+                match self.publish_bulk(topic, messages.clone(), due).await {
+                    Ok(failed) => return bulk_result(count, failed),
+                    Err(failure) if failure.is_unimplemented() => {}
+                    Err(failure) => return Err(publish_error(&failure)),
                 }
             }
-            outcome.map_err(|failed| {
-                let (why, did_nothing) =
-                    (failed.to_string(), failed.did_nothing() && published == 0);
-                match failed {
-                    // After a part was published, a retry by the code would double that part.
-                    CallFailure::Refused(status) if published == 0 => {
-                        PublishError::Status { code: status.code() as u16, why }
-                    }
-                    _ if did_nothing => PublishError::Unavailable(why),
-                    _ => PublishError::Unknown(why),
+            let mut results = Vec::with_capacity(count);
+            for message in messages {
+                if let Err(failure) = self.publish_one(topic, message, due).await {
+                    results.resize(count, Err(publish_error(&failure)));
+                    break;
                 }
-            })
+                results.push(Ok(()));
+            }
+            PublishError::of_each(results)
         })
     }
 
@@ -261,4 +272,16 @@ impl Reader for PluggableReader {
             while let Ok(Some(_)) = messages.next().await {}
         })
     }
+}
+
+#[cfg(test)]
+#[test]
+fn only_the_entries_that_a_component_names_have_failed() {
+    let failed = |id: &str| {
+        vec![pb::BulkPublishResponseFailedEntry { entry_id: id.to_owned(), error: "no".to_owned() }]
+    };
+    let error = Err(PublishError::Unknown("no".to_owned()));
+    assert_eq!(PublishError::each(bulk_result(3, failed("1")), 3), [Ok(()), error.clone(), Ok(())]);
+    assert_eq!(bulk_result(3, failed("3")), error);
+    assert_eq!(bulk_result(3, Vec::new()), Ok(()));
 }

@@ -152,6 +152,11 @@ impl RedisClient {
         self.0.target.kind == Kind::Cluster
     }
 
+    /// The server's address.
+    pub(super) fn place(&self) -> String {
+        self.0.target.place()
+    }
+
     /// The database number.
     #[must_use]
     pub fn database(&self) -> i64 {

@@ -9,7 +9,10 @@
 //! departed one are claimed, and that cannot be turned off.
 
 use super::{Connection, RedisClient, RedisFault, trimming};
-use crate::ConnectorContext;
+use crate::{
+    ConnectorContext,
+    sharing::{Membership, Source},
+};
 use outrigger_events::{
     ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received, SubscribeError,
 };
@@ -60,7 +63,7 @@ const EACH: &str = r"
 /// A broker whose topics are Redis streams.
 pub(crate) struct Streams {
     client: RedisClient,
-    world: Arc<dyn World>,
+    context: ConnectorContext,
     options: StreamOptions,
 }
 
@@ -105,7 +108,7 @@ impl Streams {
             return Err(settings.malformed("streamTTL", wanted));
         }
         let client = RedisClient::open(settings, context)?.for_writes();
-        Ok(Self { client, world: Arc::clone(&context.world), options })
+        Ok(Self { client, context: context.clone(), options })
     }
 
     fn append(&self, topic: &str, message: &NewMessage) -> Cmd {
@@ -115,7 +118,7 @@ impl Streams {
             add.arg("MAXLEN").arg("~").arg(length);
         } else if let Some(ttl) = self.options.stream_ttl {
             let ttl = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-            add.arg("MINID").arg("~").arg(self.world.wall().0.saturating_sub(ttl));
+            add.arg("MINID").arg("~").arg(self.context.world.wall().0.saturating_sub(ttl));
         }
         add.arg("*").arg("data").arg(&message.data[..]);
         if !message.metadata.is_empty()
@@ -188,9 +191,12 @@ impl ExternalBroker for Streams {
                 claim_at: Mono(0),
                 check_at: Mono(0),
             };
+            let system = format!("{}/{}", self.client.place(), self.client.database());
+            let source = Source { system, topic: topic.to_owned(), group: group.to_owned() };
             Ok(Arc::new(StreamReader {
+                _membership: Membership::join(&self.context, source, group),
                 client: self.client.clone(),
-                world: Arc::clone(&self.world),
+                world: Arc::clone(&self.context.world),
                 options: self.options.clone(),
                 topic: topic.to_owned(),
                 group: group.to_owned(),
@@ -202,6 +208,10 @@ impl ExternalBroker for Streams {
 
     fn in_flight(&self, general: Option<u32>) -> Option<u32> {
         self.options.concurrency.into_iter().chain(general).min().or(Some(CONCURRENCY))
+    }
+
+    fn is_ordered(&self) -> bool {
+        self.options.concurrency == Some(1)
     }
 
     fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
@@ -224,6 +234,7 @@ struct StreamReader {
     name: String,
     /// `None` once the consumer has left its group.
     state: Mutex<Option<Position>>,
+    _membership: Arc<Membership>,
 }
 
 /// A consumer's read state.

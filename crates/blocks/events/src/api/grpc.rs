@@ -75,8 +75,8 @@ async fn publish_all(
         let (data, content_type) = (entry.event, entry.content_type);
         events.push(NewMessage { data, content_type, metadata, ..NewMessage::default() });
     }
-    // All or nothing: there are never failed entries to report.
-    topic.publish_all(events, &x.trace, x.deadline).await?;
+    // Any failure is an error, as in Dapr: an app that looks for no failed entries would take a response for success.
+    topic.publish_all(events, &x.trace, x.deadline).await.map_err(|failure| failure.fault)?;
     Ok(Response::new(pb::BulkPublishResponse::default()))
 }
 

@@ -1,6 +1,6 @@
 //! HTTP routes for publishing events, singly and in bulk.
 
-use super::operation::{Topic, metadata_of};
+use super::operation::{NotPublished, Topic, metadata_of};
 use crate::{
     NewMessage,
     api::codes,
@@ -132,20 +132,24 @@ async fn bulk(
     let (ids, events) = events(&topic, &entries, &x.metadata())?;
     match topic.publish_all(events, x.trace, x.deadline).await {
         Ok(()) => Ok(Ok(Empty)),
-        Err(fault) => refused(fault, &ids).map(Err),
+        Err(failure) => refused(failure, &ids).map(Err),
     }
 }
 
-/// An invalid request gets the usual error response; a failed publish is reported for each entry.
-fn refused(fault: Fault, ids: &[&str]) -> Result<BulkPublishFailure, Fault> {
+/// An invalid request gets the usual error response; a failed publish is reported for each entry that has failed.
+fn refused(failure: NotPublished, ids: &[&str]) -> Result<BulkPublishFailure, Fault> {
+    let NotPublished { fault, results } = failure;
     if fault.code() != codes::PUBSUB_PUBLISH.code {
         return Err(fault);
     }
-    let failed = |id: &&str| FailedBulkEntry {
-        entry_id: (*id).to_owned(),
-        error: fault.message().to_owned(),
+    let failed = |(at, id): (usize, &&str)| {
+        let error = match results.get(at) {
+            Some(result) => result.as_ref().err()?.to_string(),
+            None => fault.message().to_owned(),
+        };
+        Some(FailedBulkEntry { entry_id: (*id).to_owned(), error })
     };
-    let failed_entries = ids.iter().map(failed).collect();
+    let failed_entries = ids.iter().enumerate().filter_map(failed).collect();
     Ok(BulkPublishFailure { failed_entries, error_code: fault.code(), status: fault.http() })
 }
 

@@ -24,7 +24,12 @@ use outrigger_server::{
     trace::Trace,
 };
 use serde_json::value::RawValue;
-use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 use tonic::Code;
 
 /// The metadata entries that delay an event.
@@ -85,6 +90,19 @@ pub struct Topic<'a> {
     pub(super) name: String,
     /// Whether the request came over HTTP, so that a policy matches the broker's errors as HTTP statuses.
     is_http: bool,
+}
+
+/// A publish that has failed, for all of its events or some.
+pub(super) struct NotPublished {
+    pub(super) fault: Fault,
+    /// The result of each event; empty if all have failed with `fault`.
+    pub(super) results: Vec<Result<(), PublishError>>,
+}
+
+impl From<Fault> for NotPublished {
+    fn from(fault: Fault) -> Self {
+        Self { fault, results: Vec::new() }
+    }
 }
 
 /// The broker called `name`.
@@ -168,7 +186,8 @@ impl<'a> Topic<'a> {
         deadline: Deadline,
     ) -> Result<(), Fault> {
         if envelope::is_content_type(&event.content_type, names::CLOUD_EVENTS_BATCH) {
-            return Box::pin(self.publish_all(self.of_batch(event)?, trace, deadline)).await;
+            let publishing = Box::pin(self.publish_all(self.of_batch(event)?, trace, deadline));
+            return publishing.await.map_err(|failure| failure.fault);
         }
         let message = self.checked(event, trace, Self::invalid_event).await?;
         let (result, took) = self.append(vec![message], deadline).await;
@@ -179,7 +198,7 @@ impl<'a> Topic<'a> {
             result.is_ok(),
             took,
         );
-        result
+        result.map_err(|failure| failure.fault)
     }
 
     /// The events of a batch.
@@ -199,17 +218,18 @@ impl<'a> Topic<'a> {
         Ok(events.iter().enumerate().map(event).collect())
     }
 
-    /// Publishes several events in one commit: all of them or none.
+    /// Publishes several events. The embedded broker takes all of them or none.
     pub(super) async fn publish_all(
         &self,
         events: Vec<NewMessage>,
         trace: &Trace,
         deadline: Deadline,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), NotPublished> {
         let messages = self.messages(events, trace).await?;
         let count = messages.len();
         let (result, took) = self.append(messages, deadline).await;
-        let published = if result.is_ok() { count } else { 0 };
+        let in_part = |failure: &NotPublished| failure.results.iter().flatten().count();
+        let published = result.as_ref().map_or_else(in_part, |()| count);
         let component = &self.component.name;
         metrics::bulk_published(
             &self.host.metrics,
@@ -423,18 +443,35 @@ impl<'a> Topic<'a> {
         })
     }
 
-    /// Publishes messages under the component's outbound policy. Also returns the duration.
+    /// Publishes messages under the component's outbound policy, whose retries leave out those that the broker has
+    /// taken. Also returns the duration.
     async fn append(
         &self,
         mut messages: Vec<NewMessage>,
         deadline: Deadline,
-    ) -> (Result<(), Fault>, Duration) {
+    ) -> (Result<(), NotPublished>, Duration) {
         let Self { host, component, name, is_http } = self;
         let class = if *is_http { http_class } else { class };
         let once = component.outbound.is_idle();
+        // The result of each message, once they differ.
+        let (count, results) = (messages.len(), &Mutex::new(Vec::new()));
+        let results = || results.lock().unwrap_or_else(PoisonError::into_inner);
         let publishing = |due| {
-            let messages = if once { std::mem::take(&mut messages) } else { messages.clone() };
-            component.broker.publish(name, messages, due)
+            let mut open = if once { std::mem::take(&mut messages) } else { messages.clone() };
+            let mut known = results().clone().into_iter();
+            open.retain(|_| known.next() != Some(Ok(())));
+            async move {
+                let sent = open.len();
+                let result = component.broker.publish(name, open, due).await;
+                let mut all = results();
+                if all.is_empty() && !matches!(result, Err(PublishError::Partly(_))) {
+                    return result;
+                }
+                let mut new = PublishError::each(result, sent).into_iter();
+                let merged = |at| all.get(at).cloned().filter(Result::is_ok).or_else(|| new.next());
+                *all = (0..count).filter_map(merged).collect();
+                PublishError::of_each(all.clone())
+            }
         };
         let started = host.world.mono();
         let place = ("Pubsub", &*component.name);
@@ -444,7 +481,8 @@ impl<'a> Topic<'a> {
             Ok(Err(error)) => Err(self.not_published(&error)),
             Err(gave_up) => Err(given_up(self.failed(&gave_up), &gave_up)),
         };
-        (result, host.world.mono().since(started))
+        let failure = |fault| NotPublished { fault, results: std::mem::take(&mut *results()) };
+        (result.map_err(failure), host.world.mono().since(started))
     }
 
     fn failed(&self, error: &dyn fmt::Display) -> Fault {
@@ -457,7 +495,7 @@ impl<'a> Topic<'a> {
 
     fn not_published(&self, error: &PublishError) -> Fault {
         let fault = self.failed(error);
-        match error {
+        match error.gravest() {
             PublishError::Topic(_) | PublishError::TooLong { .. } | PublishError::Invalid(_) => {
                 fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
             }
@@ -472,8 +510,10 @@ impl<'a> Topic<'a> {
             PublishError::Unavailable(why) => {
                 fault.of_store(&outrigger_keyspace::StoreFault::Unavailable(why.clone()))
             }
-            PublishError::External(_) | PublishError::Partly { .. } => fault.refused(),
-            PublishError::Unknown(_) | PublishError::Status { .. } => fault,
+            PublishError::External(_) => fault.refused(),
+            PublishError::Unknown(_) | PublishError::Status { .. } | PublishError::Partly(_) => {
+                fault
+            }
         }
     }
 }
@@ -497,14 +537,14 @@ fn http_class<T>(result: &Result<T, PublishError>) -> Class {
 }
 
 fn class<T>(result: &Result<T, PublishError>) -> Class {
-    match result {
+    match result.as_ref().map_err(PublishError::gravest) {
         Ok(_) => Class::Success,
         Err(PublishError::Unavailable(_)) => Class::Failure,
         Err(PublishError::Status { code, .. }) => Class::Grpc(*code),
         Err(
             PublishError::Unknown(_)
             | PublishError::External(_)
-            | PublishError::Partly { .. }
+            | PublishError::Partly(_)
             | PublishError::Full(_),
         ) => Class::Permanent,
         Err(_) => Class::Ignored,

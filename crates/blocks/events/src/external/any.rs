@@ -340,27 +340,46 @@ impl External {
                 }
                 _ => false,
             };
-            let later = messages.extract_if(.., |one| is_delayed(one, now, is_behind));
+            let is_later = |one: &mut NewMessage| is_delayed(one, now, is_behind);
+            let mut delays = Vec::with_capacity(messages.len());
+            let later = messages.extract_if(.., |one| {
+                delays.push(is_later(one));
+                delays.ends_with(&[true])
+            });
             let later: Vec<_> = later.map(|one| (topic, one)).collect();
-            if !later.is_empty() {
-                self.check_store()?;
+            if later.is_empty() {
+                return self.send_now(topic, messages, due).await;
             }
+            let Some(stored) = &self.stored else {
+                let why = "it does not support delayed messages".to_owned();
+                return Err(PublishError::External(why));
+            };
+            self.check_store()?;
             for (_, message) in &later {
                 self.broker.check(topic, message).await?;
             }
-            if !messages.is_empty() {
-                self.broker.publish(topic, messages, due).await?;
-            }
-            match &self.stored {
-                _ if later.is_empty() => Ok(()),
-                Some(stored) => Ok(stored.outgoing.keep(later).await?),
-                None => {
-                    Err(PublishError::External("it does not support delayed messages".to_owned()))
+            let count = messages.len();
+            let mut sent = match self.send_now(topic, messages, due).await {
+                Err(error) if !matches!(error, PublishError::Partly(_)) && !error.is_refusal() => {
+                    return Err(error);
                 }
-            }
+                sent => PublishError::each(sent, count).into_iter(),
+            };
+            let kept = stored.outgoing.keep(later).await.map_err(PublishError::from);
+            let result = |is_later| if is_later { Some(kept.clone()) } else { sent.next() };
+            PublishError::of_each(delays.into_iter().filter_map(result).collect())
         };
         let published = within(&*self.world, due, publishing).await;
         published.unwrap_or_else(|elapsed| Err(PublishError::Unknown(elapsed.to_string())))
+    }
+
+    async fn send_now(
+        &self,
+        topic: &str,
+        messages: Vec<NewMessage>,
+        due: Deadline,
+    ) -> Result<(), PublishError> {
+        if messages.is_empty() { Ok(()) } else { self.broker.publish(topic, messages, due).await }
     }
 
     async fn subscribe(

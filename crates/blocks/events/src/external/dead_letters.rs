@@ -1,7 +1,9 @@
 //! Publishing, listing and redriving the dead letters of an external broker.
 //!
 //! Such systems cannot search a topic or delete from it, so an embedded topic keeps a copy of each dead letter. A redrive
-//! publishes the message to its original topic, marked for the group that gave it up, and then discards the copy.
+//! publishes the message to its original topic, marked for the group that gave it up, and then discards the copy. A
+//! message that is delayed, or that the broker cannot take for the moment, waits in our store; one that it refuses stays a
+//! dead letter.
 //!
 //! Every other group skips that message, and few systems can tell whether a group will ever read again. So a dead letter is
 //! redriven only for a group that this runtime serves.
@@ -12,8 +14,9 @@ use crate::{
     NewMessage, PublishError, StoreError,
     dead_letter::{CAUSE, NAMESPACE, Notes, REDRIVE_GROUP, without_expiration},
     envelope::{self, Envelope},
+    forward,
 };
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, World, within};
 use outrigger_work::RETRY_DELAY;
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -28,6 +31,8 @@ const OVERHEAD_BYTES: usize = 2 * 1024;
 /// How long a dead letter holds its message back until its copy is stored.
 const PATIENCE: Duration = Duration::from_secs(1);
 const STORED_WITHIN: Duration = Duration::from_secs(60);
+/// How long a redrive begins publishes, and the timeout of each. What is left then waits in the store.
+const REDRIVEN_WITHIN: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(20));
 /// How many groups are remembered as served, beside the component's own.
 const GROUPS_MAX: usize = 1_000;
 
@@ -57,6 +62,28 @@ pub(super) async fn publish_fitting(
         }
     }
     Err(refusal)
+}
+
+/// Publishes redriven `messages`, each with its topic, and returns the result of each.
+async fn publish_now(
+    broker: &dyn ExternalBroker,
+    world: &dyn World,
+    messages: &[(&str, NewMessage)],
+) -> Vec<Result<(), PublishError>> {
+    let (end, mut results) = (Deadline::after(world, REDRIVEN_WITHIN.0), Vec::new());
+    for run in messages.chunk_by(|one, next| one.0 == next.0) {
+        let send = async |batch| {
+            if end.expired(world.mono()) {
+                return Err(PublishError::Unavailable("the broker is slow".to_owned()));
+            }
+            let due = Deadline::after(world, REDRIVEN_WITHIN.1);
+            let answer = within(world, due, broker.publish(run[0].0, batch, due)).await;
+            answer.unwrap_or_else(|elapsed| Err(PublishError::Unknown(elapsed.to_string())))
+        };
+        let run: Vec<_> = run.iter().map(|(_, message)| message.clone()).collect();
+        results.extend(forward(&run, send).await);
+    }
+    results
 }
 
 /// The groups that this runtime serves on one external broker, by their names in that system.
@@ -171,7 +198,8 @@ impl AnyBroker {
         let Some(stored) = external.stored.as_ref().filter(|_| !letters.is_empty()) else {
             return Ok(Moved { stayed, next, ..Moved::default() });
         };
-        let first = stored.outgoing.delayed.space.world().wall().plus(*delay);
+        let world = &**stored.outgoing.delayed.space.world();
+        let first = world.wall().plus(*delay);
         let mut messages = Vec::new();
         for (turn, letter) in (0..).zip(&letters) {
             let DeadLetter { content_type, mut metadata, notes, .. } = letter.clone();
@@ -189,11 +217,34 @@ impl AnyBroker {
             checked.map_err(|why| DeadLetterError::Refused(letter.id.clone(), why))?;
             messages.push((topic, message));
         }
-        stored.outgoing.keep(messages).await.map_err(StoreError::from)?;
-        let ids = letters.into_iter().map(|letter| letter.id).collect();
-        let redriven = Filter { ids, ..Filter::default() };
-        let moved =
-            store.settle_dead_letters(topic, &redriven, limit, &DeadLetterAction::Discard).await?;
-        Ok(Moved { stayed, next, ..moved })
+        let mut results = Vec::new();
+        if delay.is_zero() && pause.is_zero() {
+            results = publish_now(&*external.broker, world, &messages).await;
+        }
+        let (mut ids, mut waiting, mut failure) = (Vec::new(), Vec::new(), None);
+        for (at, (letter, message)) in letters.iter().zip(messages).enumerate() {
+            match results.get(at) {
+                Some(Ok(())) => ids.push(letter.id.clone()),
+                Some(Err(why)) if why.is_refusal() => {
+                    failure.get_or_insert(DeadLetterError::Refused(letter.id.clone(), why.clone()));
+                }
+                _ => waiting.push((letter.id.clone(), message)),
+            }
+        }
+        let (waiting_ids, waiting): (Vec<_>, Vec<_>) = waiting.into_iter().unzip();
+        if !waiting.is_empty() {
+            match stored.outgoing.keep(waiting).await {
+                Ok(()) => ids.extend(waiting_ids),
+                Err(error) => failure = Some(StoreError::from(error).into()),
+            }
+        }
+        let mut moved = Moved::default();
+        // A filter without ids selects all.
+        if !ids.is_empty() {
+            let (redriven, discard) =
+                (Filter { ids, ..Filter::default() }, DeadLetterAction::Discard);
+            moved = store.settle_dead_letters(topic, &redriven, limit, &discard).await?;
+        }
+        failure.map_or(Ok(Moved { stayed, next, ..moved }), Err)
     }
 }

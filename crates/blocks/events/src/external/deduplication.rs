@@ -11,10 +11,7 @@ use crate::{
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::Space;
 use outrigger_work::once::Reservation;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 /// How long a publish with ids may take.
 const SENT_WITHIN: Duration = Duration::from_secs(30);
@@ -23,11 +20,11 @@ const LEASE: Duration = Duration::from_secs(35);
 const RESERVED: Published = Published { index: 1 };
 const CONFIRMED: Published = Published { index: 0 };
 
-/// Calls `send` with the `messages` that are no duplicates.
+/// Calls `send` with the `messages` that are no duplicates, and remembers the ids of those that it has published.
 pub(super) async fn send_new<F: Future<Output = Result<(), PublishError>>>(
     space: &Space,
     (broker, topic): (&str, &str),
-    mut messages: Vec<NewMessage>,
+    messages: Vec<NewMessage>,
     due: Deadline,
     send: impl FnOnce(Vec<NewMessage>, Deadline) -> F,
 ) -> Result<(), PublishError> {
@@ -40,20 +37,24 @@ pub(super) async fn send_new<F: Future<Output = Result<(), PublishError>>>(
         }
         wanted.insert(key(&once.id), once.within);
     }
-    let reserved = Reservation::take(space, &wanted, (&RESERVED, LEASE), due).await?;
-    let mut seen = BTreeSet::new();
-    messages.retain(|message| {
-        let key = message.once.as_ref().map(|once| key(&once.id));
-        key.is_none_or(|key| reserved.has(&key) && seen.insert(key))
-    });
-    let deadline = || Deadline::after(&**space.world(), SENT_WITHIN);
-    let sent = send(messages, deadline()).await;
-    let stored = match sent {
-        Ok(()) => reserved.confirm(&CONFIRMED).await,
-        Err(_) => reserved.release(deadline()).await,
-    };
-    if let Err(error) = stored {
+    let mut reserved = Reservation::take(space, &wanted, (&RESERVED, LEASE), due).await?;
+    // For each message, the place among the new ones of that which it is or repeats; `None` if it was published before.
+    let (mut places, mut new, mut place_of) = (Vec::new(), Vec::new(), BTreeMap::new());
+    for message in messages {
+        let place = match message.once.as_ref().map(|once| key(&once.id)) {
+            Some(key) => reserved.has(&key).then(|| *place_of.entry(key).or_insert(new.len())),
+            None => Some(new.len()),
+        };
+        new.extend((place == Some(new.len())).then_some(message));
+        places.push(place);
+    }
+    let (count, deadline) = (new.len(), || Deadline::after(&**space.world(), SENT_WITHIN));
+    let sent = PublishError::each(send(new, deadline()).await, count);
+    let failed = reserved.split_off(|key| place_of.get(key).is_none_or(|at| sent[*at].is_err()));
+    let confirmed = reserved.confirm(&CONFIRMED).await;
+    if let Err(error) = failed.release(deadline()).await.and(confirmed) {
         tracing::warn!(%error, "message ids were not stored: duplicates are possible");
     }
-    sent
+    let result = |place: Option<usize>| place.map_or(Ok(()), |at| sent[at].clone());
+    PublishError::of_each(places.into_iter().map(result).collect())
 }

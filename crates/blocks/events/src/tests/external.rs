@@ -46,6 +46,9 @@ pub(super) struct Log {
     /// The size of the largest message that it takes, with its metadata.
     bytes_max: Mutex<usize>,
     redelivery: Mutex<Option<Redelivery>>,
+    /// How many more messages it has room for.
+    room: Mutex<usize>,
+    is_ordered: AtomicBool,
 }
 
 impl Log {
@@ -59,6 +62,8 @@ impl Log {
             loses_answer: AtomicBool::default(),
             bytes_max: Mutex::new(usize::MAX),
             redelivery: Mutex::default(),
+            room: Mutex::new(usize::MAX),
+            is_ordered: AtomicBool::default(),
         })
     }
 
@@ -103,16 +108,23 @@ impl ExternalBroker for Shared {
             let size = |one: &NewMessage| {
                 one.metadata.iter().fold(one.data.len(), |sum, (a, b)| sum + a.len() + b.len())
             };
-            if messages.iter().any(|one| size(one) > *self.0.bytes_max.lock().unwrap()) {
-                return Err(PublishError::Invalid("too large".to_owned()));
-            }
             tokio::task::yield_now().await;
-            let mut topics = self.0.topics.lock().unwrap();
-            topics.entry(topic.to_owned()).or_default().log.extend(messages);
-            drop(topics);
-            self.0.up.send_modify(|state| state.1 += 1);
-            Ok(())
+            let take = |one: NewMessage| {
+                if size(&one) > *self.0.bytes_max.lock().unwrap() {
+                    return Err(PublishError::Invalid("too large".to_owned()));
+                }
+                let mut room = self.0.room.lock().unwrap();
+                *room = room.checked_sub(1).ok_or(PublishError::Full("no room".to_owned()))?;
+                self.0.topics.lock().unwrap().entry(topic.to_owned()).or_default().log.push(one);
+                self.0.up.send_modify(|state| state.1 += 1);
+                Ok(())
+            };
+            PublishError::of_each(messages.into_iter().map(take).collect())
         })
+    }
+
+    fn is_ordered(&self) -> bool {
+        self.0.is_ordered.load(Ordering::Relaxed)
     }
 
     fn read<'a>(
@@ -704,4 +716,78 @@ async fn a_dead_letter_is_redriven_only_by_its_namespace_and_for_a_group_that_is
     assert_eq!(settle(runtime(Some("prod"), "g"), &redrive).await, (1, 0, 2));
     let topics = log.topics.lock().unwrap();
     assert!(topics["t"].log[1].metadata.keys().eq([dead_letter::REDRIVE_GROUP]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_ordered_topic_waits_for_a_failed_message_and_leaves_its_backlog_in_the_broker() {
+    let setup = Setup::new();
+    let log = Log::new(&setup, 0);
+    log.is_ordered.store(true, Ordering::Relaxed);
+    let broker = external(&log);
+    let recorder = Recorder::new(&setup, |seen| {
+        if seen.text == "1" && seen.attempt < 3 { Verdict::retry("no") } else { Verdict::Ack }
+    });
+    publish(&setup, &broker, &numbers(5)).await;
+    let narrow = SubscribeOptions { max_in_flight: 1, ..options("t", "g") };
+    let _handle = subscribe(&broker, narrow, &recorder).await;
+    recorder.count(3).await;
+    assert_eq!(log.topics.lock().unwrap()["t"].held.len(), 2);
+    recorder.count(7).await;
+    assert_eq!(recorder.texts(), ["0", "1", "1", "1", "2", "3", "4"]);
+}
+
+fn with_store(setup: &Setup, log: &Arc<Log>) -> AnyBroker {
+    let AnyBroker::External(plain) = external(log) else { unreachable!() };
+    AnyBroker::External(plain.with_store(setup.space(), "app/b"))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bulk_that_is_taken_in_part_names_the_rest_and_remembers_the_ids_of_that_part() {
+    let setup = Setup::new();
+    let log = Log::new(&setup, 0);
+    let broker = with_store(&setup, &log);
+    let one = |id: &str| NewMessage {
+        once: Some(Once { id: id.to_owned(), within: LONG }),
+        not_before: (id == "later").then(|| setup.world.wall().plus(Duration::from_secs(5))),
+        ..message(id)
+    };
+    for (room, failed) in [(1, &[2, 3, 4][..]), (1, &[4]), (0, &[4]), (9, &[])] {
+        *log.room.lock().unwrap() = room;
+        let all = ["later", "a", "b", "b", "c"].map(one).to_vec();
+        let results = PublishError::each(broker.publish("t", all, setup.soon()).await, 5);
+        assert_eq!((0..5).filter(|at| results[*at].is_err()).collect::<Vec<_>>(), failed);
+    }
+    setup.pass(Duration::from_secs(20)).await;
+    assert_eq!(log.texts("t"), ["a", "b", "c", "later"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redrive_fills_a_bounded_topic_once_and_leaves_a_refused_letter_listed() {
+    use crate::{DeadLetterAction, DeadLetterError, Filter};
+    let setup = Setup::new();
+    let log = Log::new(&setup, 0);
+    let broker = with_store(&setup, &log);
+    let dead_letter_topic = Some("dead".to_owned());
+    let asked = SubscribeOptions { dead_letter_topic, ..options("t", "g") };
+    let handle = subscribe(&broker, asked, &Recorder::new(&setup, |_| Verdict::drop("no"))).await;
+    for text in [vec!["x".repeat(200)], numbers(7)] {
+        publish(&setup, &broker, &text).await;
+        setup.pass(Duration::from_secs(3)).await;
+    }
+    handle.stop(LONG).await;
+
+    (*log.room.lock().unwrap(), *log.bytes_max.lock().unwrap()) = (2, 100);
+    let (all, zero) = (Filter::default(), Duration::ZERO);
+    let redrive = DeadLetterAction::Redrive { delay: zero, pause: zero, data: None };
+    let refused = broker.settle_dead_letters("dead", &all, 10, &redrive).await;
+    for _ in 0..5 {
+        *log.room.lock().unwrap() = 2;
+        setup.pass(Duration::from_secs(5)).await;
+    }
+    let mut redriven = log.texts("t").split_off(8);
+    redriven.sort();
+    assert_eq!(redriven, numbers(7));
+    let listed = broker.dead_letter_store().unwrap().dead_letters("dead", &all, 10).await.unwrap();
+    let [letter] = &listed.letters[..] else { panic!("{listed:?}") };
+    assert!(matches!(refused, Err(DeadLetterError::Refused(id, _)) if id == letter.id));
 }

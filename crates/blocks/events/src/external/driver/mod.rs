@@ -223,7 +223,11 @@ impl Driver {
         }
         // Prefetch 1.5 times the in-flight limit: enough to keep the consumer busy, without starving other members.
         let in_flight_limit = self.subscriber.in_flight_limit();
-        let ahead = self.in_flight_count + self.messages.available();
+        let ahead = if self.broker.is_ordered() {
+            messages
+        } else {
+            self.in_flight_count + self.messages.available()
+        };
         let room = (in_flight_limit + in_flight_limit / 2).saturating_sub(ahead).min(READ_MAX);
         let room = if reader.limits_lanes() { READ_MAX } else { room };
         if room > 0 {
@@ -236,8 +240,10 @@ impl Driver {
         match result {
             Ok(messages) => {
                 self.failures = 0;
-                let now = self.world.mono();
-                messages.into_iter().for_each(|message| self.messages.read(message, now));
+                let (now, common) = (self.world.mono(), self.broker.is_ordered().then_some(0));
+                for message in messages {
+                    self.messages.read(Received { lane: common.or(message.lane), ..message }, now);
+                }
             }
             Err(error) => self.lost(&error),
         }

@@ -1,0 +1,80 @@
+//! Notices two subscribers of one app that read a topic as the same group. The broker takes them for two instances, and gives
+//! each a part of the events.
+
+use crate::ConnectorContext;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+/// The readers of this process.
+static READERS: Mutex<Vec<Weak<Membership>>> = Mutex::new(Vec::new());
+
+/// Where a reader gets its events.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Source {
+    /// The address of the system.
+    pub(crate) system: String,
+    pub(crate) topic: String,
+    /// The name of the group in that system.
+    pub(crate) group: String,
+}
+
+/// A reader's place in a group, which lasts until it is dropped.
+pub(crate) struct Membership {
+    source: Source,
+    app: Arc<str>,
+    /// The component, and the group that its subscriber has asked for.
+    subscriber: (Arc<str>, String),
+}
+
+impl Membership {
+    /// Registers a reader for a subscriber that has `asked` for a group, and warns if it takes events from another.
+    pub(crate) fn join(context: &ConnectorContext, source: Source, asked: &str) -> Arc<Self> {
+        let subscriber = (Arc::clone(&context.component), asked.to_owned());
+        let own = Arc::new(Self { source, app: Arc::clone(&context.app_id), subscriber });
+        if let Some(rival) = own.register() {
+            let (Source { topic, group, .. }, other) = (&own.source, &rival.subscriber.0);
+            tracing::warn!(
+                app_id = &*own.app,
+                "subscribers of the components {other} and {} read the topic {topic} as the same group {group}, so each gets only a part of its events: give each a consumerID of its own (or consumerGroup or durableName, where that is set) {}",
+                context.component,
+                context.origin()
+            );
+        }
+        own
+    }
+
+    /// Returns another subscriber of the app that has the same source.
+    fn register(self: &Arc<Self>) -> Option<Arc<Self>> {
+        let mut all = READERS.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|reader| reader.strong_count() > 0);
+        all.push(Arc::downgrade(self));
+        all.iter().filter_map(Weak::upgrade).find(|other| {
+            other.app == self.app
+                && other.source == self.source
+                && other.subscriber != self.subscriber
+        })
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn only_another_subscriber_of_the_same_app_group_and_topic_is_a_rival() {
+    let reader = |[app, component, topic, group]: [&str; 4]| {
+        let (system, topic, group) = ("a".to_owned(), topic.to_owned(), group.to_owned());
+        let (source, subscriber) =
+            (Source { system, topic, group }, (component.into(), String::new()));
+        Arc::new(Membership { source, app: app.into(), subscriber })
+    };
+    let first = reader(["shop", "audit", "t", "g"]);
+    assert!(first.register().is_none());
+    assert!(reader(["shop", "pay", "t", "g"]).register().is_some());
+    for other in [
+        ["shop", "audit", "t", "g"],
+        ["shop", "pay", "u", "g"],
+        ["shop", "pay", "t", "h"],
+        ["bank", "pay", "t", "g"],
+    ] {
+        assert!(reader(other).register().is_none(), "{other:?}");
+    }
+    drop(first);
+    assert!(reader(["shop", "pay", "t", "g"]).register().is_none());
+}
