@@ -2,10 +2,11 @@
 //!
 //! `cargo xtask VERB` runs this program. There are no shell scripts beside it, so that a task is read, reviewed and
 //! type-checked like the rest. A verb either checks and never writes to the tree (`tidy`, `deny`, `ci`, `test`, `bench
-//! --check`, `examples`) or writes files and lists them (`docs`, `dist`, `bench --save`).
+//! --check`, `examples`) or writes files and lists them (`docs`, `console`, `dist`, `bench --save`).
 
 mod bench;
 mod checked;
+mod console;
 mod deny;
 mod dist;
 mod docs;
@@ -33,6 +34,8 @@ usage: cargo xtask VERB
   ci              another name for `test`, with the environment made as strict as it gets
   docs            write the generated reference pages
   docs --check    fail when a generated page is not what the code says
+  console         build the page of the web console; --check only checks it
+  console --journeys  use the console in Chromium, and write docs/console.png
   examples        run every example and compare what it says with what it promises
   bench [NAME..]  measure, side by side with other programs; --save puts the rows into benches/results.md
   bench --check   compare the stable figures (memory, threads, size) with benches/ranges.json
@@ -72,6 +75,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
             [size] if size == "--long" => Size::Long,
             _ => bail!("test takes --fast or --long"),
         }),
+        "console" => console::run(rest),
         "dist" => dist::run(rest),
         "docs" => docs::run(&binary()?, flag("--check")),
         "examples" => examples::run(&binary()?, rest),

@@ -26,7 +26,7 @@
 use crate::{
     bench,
     checked::{self, TestProgram},
-    deny, docs, examples,
+    console, deny, docs, examples,
     shell::{self, Tally, step},
     sim, tidy, tools,
 };
@@ -83,7 +83,10 @@ fn crates_only() -> Result<Tally> {
 }
 
 fn usual<'s>(scope: &'s Scope<'s, '_>) -> Result<(Vec<TestProgram>, Tally)> {
-    let downloads = scope.spawn(|| step("tools", tools::install));
+    let downloads = scope.spawn(|| {
+        step("tools", || tools::install().and_then(|()| console::browser()))?;
+        step("the console's page", console::check)
+    });
     let programs = step("lints", checked::test_programs)?;
     join(downloads)?;
     let builds = spawn_with_niceness(scope, LOW, || {
@@ -96,6 +99,7 @@ fn usual<'s>(scope: &'s Scope<'s, '_>) -> Result<(Vec<TestProgram>, Tally)> {
     step("generated pages", || docs::run(&binary, true))?;
     tally.add(step("end to end", || end_to_end(&programs, &binary))?);
     step("examples", || examples::run(&binary, &[]))?;
+    step("the console in a browser", || console::journeys(&binary))?;
     tally.add(join(doc_tests)?);
     Ok((programs, tally))
 }

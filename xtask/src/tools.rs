@@ -186,6 +186,14 @@ pub(crate) fn restate() -> Result<(PathBuf, Option<PathBuf>)> {
     Ok((fs::canonicalize(format!("{TOOLS}/restate"))?, node))
 }
 
+/// The packages that build and test the console's page in `folder`; answers where they are.
+pub(crate) fn console(folder: &str) -> Result<PathBuf> {
+    fs::create_dir_all(TOOLS)?;
+    python()?;
+    javascript(&node()?, "console", folder)?;
+    Ok(fs::canonicalize(format!("{TOOLS}/console/node_modules"))?)
+}
+
 /// Temporal's dev server, and our program for it.
 pub(crate) fn temporal() -> Result<()> {
     conda("temporal", &["temporalio-cli=1.7.0"])?;

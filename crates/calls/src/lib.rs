@@ -72,9 +72,9 @@ pub use http_client::{
     Timeouts, resolve, strip_hop_by_hop,
 };
 pub use invoke::{
-    AccessList, BadPath, CallOptions, CallPolicy, Caller, CanonicalPath, FAILURES, Forwarding,
-    HeaderEdits, Inbound, Invocation, Invoker, Over, PATH_BYTES_MAX, RETRY, Refusal, StickyBy,
-    access, grpc,
+    AccessList, AttemptLog, BadPath, CallOptions, CallPolicy, Caller, CanonicalPath, FAILURES,
+    Forwarding, HeaderEdits, Inbound, Invocation, Invoker, Over, PATH_BYTES_MAX, RETRY, Refusal,
+    StickyBy, access, grpc,
 };
 pub use opaque::Opaque;
 pub use outbound::{

@@ -450,6 +450,7 @@ impl Invoker {
                 timeouts,
                 classify,
                 context,
+                log: None,
                 header_deadline: None,
             };
             state.load(&invoker, request, &cache_request, terms, own).await

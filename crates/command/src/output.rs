@@ -166,6 +166,34 @@ fn shell_name(field: &str) -> String {
     name
 }
 
+/// Prints a line that holds users' text: without control characters, and on a terminal wrapped between words. Further lines are
+/// indented below the first.
+pub fn text(text: &str) {
+    let width = terminal_size::terminal_size()
+        .filter(|_| std::io::IsTerminal::is_terminal(&std::io::stdout()));
+    wrapped(text, width.map_or(usize::MAX, |(width, _)| usize::from(width.0).max(40)))
+        .iter()
+        .for_each(|part| line(part));
+}
+
+fn wrapped(text: &str, width: usize) -> Vec<String> {
+    let text = text.replace(char::is_control, " ");
+    let indent = " ".repeat((text.len() - text.trim_start().len()).clamp(4, width / 2));
+    let mut lines = vec![String::new()];
+    for word in text.split_inclusive(' ') {
+        match lines.last_mut() {
+            Some(last)
+                if last.trim().is_empty()
+                    || last.chars().count() + word.trim_end().chars().count() <= width =>
+            {
+                last.push_str(word)
+            }
+            _ => lines.push(format!("{indent}{word}")),
+        }
+    }
+    lines.iter().map(|line| line.trim_end().to_owned()).collect()
+}
+
 /// `text` as one word of a shell.
 #[must_use]
 pub fn shell_value(text: &str) -> String {

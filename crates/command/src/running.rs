@@ -32,6 +32,9 @@ pub struct Running {
     pub data_dir: Option<PathBuf>,
     /// Its apps.
     pub apps: Vec<RunningApp>,
+    /// The address of its console, if it serves one.
+    #[serde(default)]
+    pub console: Option<String>,
 }
 
 impl Running {
@@ -173,6 +176,7 @@ mod tests {
 
     fn running(pid: i32, started: u64) -> Running {
         Running {
+            console: None,
             pid,
             version: String::new(),
             started,

@@ -4,7 +4,7 @@ use crate::{
     ADMIN_TOKEN_VARIABLES, Context,
     client::{Address, Client},
     failure::{Exit, Failure},
-    output::OutputArgs,
+    output::{self, OutputArgs},
     running::{RunningApp, socket_name},
 };
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use outrigger_resources::spellings;
 use std::{
     io::Read,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Once},
     time::Duration,
 };
 
@@ -96,11 +96,25 @@ impl PortArgs {
             (None, Some(id), _) => find(context, id)?.address(),
             (None, None, Some(port)) => Address::Port(port),
             (None, None, None) => {
-                context.running_apps().next().map_or(Address::Port(3500), |app| app.address())
+                first_app(context).map_or(Address::Port(3500), |app| app.address())
             }
         };
         Ok(client_at(address, self.timeout, context))
     }
+}
+
+/// The first running app. If there are others, standard error says once which one was chosen.
+fn first_app(context: &Context) -> Option<RunningApp> {
+    static TOLD: Once = Once::new();
+    let mut apps = context.running_apps();
+    let first = apps.next()?;
+    if apps.any(|app| app.app_id != first.app_id) {
+        let id = &first.app_id;
+        TOLD.call_once(|| {
+            output::note(&format!("several apps run: using {id}; --app-id chooses another"))
+        });
+    }
+    Some(first)
 }
 
 /// A client for the runtime at `address`, with the tokens of the environment.

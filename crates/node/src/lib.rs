@@ -17,6 +17,7 @@ mod blocks;
 mod breaker_condition;
 pub mod cluster;
 mod components;
+mod console;
 mod engines;
 pub mod identity;
 mod listeners;
@@ -60,12 +61,14 @@ use outrigger_events::{
     AnyBroker,
     api::{PubsubComponent, Subscriptions},
 };
+use outrigger_insight::HistorySize;
 use outrigger_kernel::{Deadline, World};
 use outrigger_locks::api::LockComponent;
 use outrigger_resources::{Configuration, Issue, NameResolution, Tracing};
 use outrigger_server::{
-    BodyMemory, HostStatus, RegisteredNode, RegistryView, Shutdown,
+    BodyMemory, Host, HostStatus, RegisteredNode, RegistryView, Shutdown,
     metrics::{Metrics, NodesReport, StoreReport},
+    registry::forward::ForwardError,
     trace::{NoTelemetry, TelemetrySink},
     watch_store,
 };
@@ -113,7 +116,7 @@ pub struct Node {
     identities: OnceLock<Arc<identity::Identities>>,
     /// The pluggable components of this machine.
     sockets: Sockets,
-    /// Cancelled before the store is closed, which is no outage.
+    /// Cancelled before the store is closed, which is no outage. It also stops the console.
     closing: CancellationToken,
 }
 
@@ -357,7 +360,22 @@ impl Node {
         let node = Arc::downgrade(self);
         let hosts = move || node.upgrade().map(|node| node.hosts()).unwrap_or_default();
         let changes = self.registered.subscribe();
-        RegistryView { read: Box::new(read), hosts: Box::new(hosts), changes }
+        let node = Arc::downgrade(self);
+        let local_hosts =
+            Box::new(move || node.upgrade().map(|node| node.local_hosts()).unwrap_or_default());
+        let peers = self.engines.peers().map(Arc::downgrade).unwrap_or_default();
+        let send = Box::new(move |process: &str, request| match peers.upgrade() {
+            Some(peers) => peers.forward(process, request),
+            None => Box::pin(async {
+                Err(ForwardError::NotSent(std::io::ErrorKind::NotConnected.into()))
+            }),
+        });
+        RegistryView { read: Box::new(read), hosts: Box::new(hosts), local_hosts, send, changes }
+    }
+
+    /// The hosts of the apps of this process.
+    pub(crate) fn local_hosts(&self) -> Vec<Arc<Host>> {
+        self.sidecars().iter().map(|sidecar| Arc::clone(sidecar.host())).collect()
     }
 
     /// The apps of this process, as announced in the registry.
@@ -588,6 +606,7 @@ impl Node {
         let made = || {
             let buckets = configuration.metrics.latency_buckets_ms.as_deref();
             let metrics = Metrics::new(buckets, env!("CARGO_PKG_VERSION"));
+            metrics.part().get_or_init(|| HistorySize(self.settings.history_bytes));
             let counting = Arc::clone(&metrics);
             self.invoker.observe_relayed(move |call| counting.relayed(call));
             let node = Arc::downgrade(self);

@@ -179,8 +179,7 @@ impl Sidecar {
             self.spawn("public http server", serve_http(host(), Surface::Public, listener, stop()));
         }
         for listener in listeners.metrics {
-            let (metrics, world) = (Arc::clone(self.host.metrics.node()), Arc::clone(&self.world));
-            self.spawn("metrics server", serve_metrics(metrics, world, listener, stop()));
+            self.spawn("metrics server", serve_metrics(host(), listener, stop()));
         }
     }
 

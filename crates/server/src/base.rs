@@ -1,13 +1,19 @@
 //! The part of the API that every runtime has, described like a block.
 
 use crate::{
-    Block, Description, calls,
+    Block, Description, FromStore, Host, backlog, calls,
     errors::catalogue,
     grpc::Rpc,
     health,
     http::{openapi, route::Route},
-    metadata, metrics, policies, registry, unsupported,
+    metadata,
+    metrics::{self, Sample},
+    policies,
+    problems::{self, Apps, ListedProblem},
+    registry, unsupported,
 };
+use futures_util::future::join;
+use std::sync::Arc;
 
 pub(crate) struct Base;
 
@@ -17,6 +23,7 @@ static ROUTES: &[&[Route]] = &[
     metadata::ROUTES,
     registry::ROUTES,
     policies::ROUTES,
+    problems::ROUTES,
     openapi::ROUTES,
     unsupported::ROUTES,
 ];
@@ -32,7 +39,20 @@ impl Block for Base {
             rpcs: RPCS,
             errors,
             metrics,
+            gauges: &[problems::GAUGE, backlog::GAUGE],
             ..Description::default()
         }
+    }
+
+    fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
+        problems::own_problems(host)
+    }
+
+    fn gauges<'a>(&self, host: &'a Arc<Host>, apps: &'a Apps) -> FromStore<'a, Sample> {
+        Box::pin(async move {
+            let (problems, backlogs) =
+                join(problems::gauges(host, apps), backlog::gauges(host)).await;
+            Ok([problems, backlogs].concat())
+        })
     }
 }

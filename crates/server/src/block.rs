@@ -5,15 +5,19 @@ use crate::{
     errors::Entry,
     grpc::{Methods, Rpc},
     http::route::{Route, Table},
-    metrics::Declared,
+    metrics::{Declared, Sample},
+    problems::{Apps, ListedProblem},
 };
 use outrigger_command::CommandSet;
 use outrigger_kernel::BoxFuture;
-use outrigger_keyspace::Space;
+use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1::GetMetadataResponse;
 use std::{
     collections::BTreeSet, fmt, future::ready, ops::RangeInclusive, sync::Arc, time::Duration,
 };
+
+/// A list that a block reads from the store.
+pub type FromStore<'a, T> = BoxFuture<'a, Result<Vec<T>, StoreFault>>;
 
 /// The parts of a block that the server and the reference pages list.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +32,8 @@ pub struct Description {
     pub errors: &'static [&'static Entry],
     /// Its metrics.
     pub metrics: &'static [Declared],
+    /// The gauges that [`Block::gauges`] returns.
+    pub gauges: &'static [Declared],
     /// Its commands.
     pub commands: Option<CommandSet>,
     /// The table numbers that it may use in the key space.
@@ -82,6 +88,34 @@ pub trait Block: Sync {
 
     /// Fills the fields that Dapr's metadata API has for the block.
     fn add_metadata(&self, _host: &Host, _metadata: &mut GetMetadataResponse) {}
+
+    /// The problems of the app that only this runtime knows of, from its memory.
+    fn own_problems(&self, _host: &Host) -> Vec<ListedProblem> {
+        Vec::new()
+    }
+
+    /// The problems of `apps` that the store shows, whether or not these apps run. `host` is that of any app.
+    fn stored_problems<'a>(
+        &self,
+        _host: &'a Arc<Host>,
+        _apps: &'a Apps,
+    ) -> FromStore<'a, ListedProblem> {
+        Box::pin(ready(Ok(Vec::new())))
+    }
+
+    /// The gauges that are worked out at a scrape, for `apps`. `host` is that of any app.
+    fn gauges<'a>(&self, _host: &'a Arc<Host>, _apps: &'a Apps) -> FromStore<'a, Sample> {
+        Box::pin(ready(Ok(Vec::new())))
+    }
+
+    /// The work that could start now, for the app with this storage name: each kind of it, and how much.
+    fn backlog<'a>(
+        &self,
+        _host: &'a Arc<Host>,
+        _app: &'a str,
+    ) -> FromStore<'a, (&'static str, u64)> {
+        Box::pin(ready(Ok(Vec::new())))
+    }
 }
 
 /// The blocks of a runtime, with the tables in which their routes and methods are found.

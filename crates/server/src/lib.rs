@@ -17,12 +17,14 @@
 //! | [`middleware`] | the configured handlers that requests pass before they are served |
 //! | `calls`, `health`, `metadata`, `policies`, `registry` | the routes and methods that every runtime has |
 //! | [`errors`] | how an error is rendered, and the codes that belong to no block |
-//! | [`metrics`], [`trace`] | metrics and spans |
+//! | [`problems`], `backlog` | what is wrong and what waits, gathered from all blocks |
+//! | [`metrics`], [`trace`], [`observation`] | metrics, spans, and the reports from which counts are made |
 //!
 //! Invariants: every request gets a response, with a stable code when it fails; nothing a client sends makes this crate
 //! panic, grow without bound or wait forever; a request that fails has written nothing.
 #![forbid(unsafe_code)]
 
+mod backlog;
 mod base;
 mod block;
 pub mod calls;
@@ -39,6 +41,7 @@ pub mod metadata;
 pub mod middleware;
 pub mod names;
 pub mod policies;
+pub mod problems;
 mod random_id;
 pub mod registry;
 mod telemetry;
@@ -46,7 +49,7 @@ mod type_map;
 mod unsupported;
 
 pub use self::http::{AdminToken, Surface, handle};
-pub use block::{Block, Blocks, Description};
+pub use block::{Block, Blocks, Description, FromStore};
 pub use calls::presence::HealthWatch;
 pub use components::{Component, Components, Registered};
 pub use errors::Fault;
@@ -55,12 +58,12 @@ pub use host::{
     AppConnection, AppHealthCheck, Host, HostParts, HostState, Settings, Shutdown, storage_name,
 };
 pub use listener::{
-    BodyMemory, DirectCallers, Listener, REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver,
-    SniTarget, StoreRequests, Upgrade, Upgrades, refuse_host, serve_direct, serve_grpc,
-    serve_hosts, serve_http, serve_metrics, serve_peers,
+    BodyMemory, BrowserRequests, DirectCallers, Listener, REFUSAL_CONNECTION_MAX, REFUSAL_HEADER,
+    SniResolver, SniTarget, StoreRequests, Upgrade, Upgrades, refuse_host, serve_browsers,
+    serve_direct, serve_grpc, serve_hosts, serve_http, serve_metrics, serve_peers,
 };
 pub use metadata::AppMetadata;
 pub use policies::{CallPolicies, ComponentPolicy};
 pub use random_id::fresh_id;
 pub use registry::{HostStatus, RegisteredNode, RegistryView};
-pub use telemetry::{metrics, trace};
+pub use telemetry::{metrics, observation, trace};

@@ -19,6 +19,7 @@ impl Block for ConfigurationBlock {
             metrics: crate::metrics::DECLARED,
             commands: Some(CommandSet::of::<Command>()),
             tables: Some(0x0500..=0x05ff),
+            ..Description::default()
         }
     }
 

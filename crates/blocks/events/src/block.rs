@@ -1,13 +1,22 @@
 //! The description of the block, and its part in the life of an app.
 
 use crate::{
-    api::{self, Pullers, Subscriptions},
+    api::{
+        self, Pullers, Subscriptions,
+        problems::{self, Findings},
+        readers::{Readers, Store},
+    },
     command::Command,
 };
 use outrigger_command::CommandSet;
 use outrigger_kernel::BoxFuture;
+use outrigger_keyspace::Space;
 use outrigger_proto::runtime::v1::GetMetadataResponse;
-use outrigger_server::{Block, Description, HealthWatch, Host};
+use outrigger_server::{
+    Block, Description, FromStore, HealthWatch, Host,
+    metrics::Sample,
+    problems::{Apps, ListedProblem},
+};
 use std::{sync::Arc, time::Duration};
 
 /// The block of publishing and subscribing.
@@ -22,9 +31,14 @@ impl Block for EventsBlock {
             rpcs: api::RPCS,
             errors: api::codes::ALL,
             metrics: crate::metrics::DECLARED,
+            gauges: &problems::GAUGES,
             commands: Some(CommandSet::of::<Command>()),
             tables: Some(0x0200..=0x02ff),
         }
+    }
+
+    fn open(&self, host: &Host, space: &Space) {
+        host.part().get_or_init(|| Store(space.clone()));
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, is_attached: bool) -> BoxFuture<'a, ()> {
@@ -59,6 +73,29 @@ impl Block for EventsBlock {
         Box::pin(async move {
             tokio::join!(Subscriptions::of(host).stop(grace), Pullers::of(host).stop(grace));
         })
+    }
+
+    fn stored_problems<'a>(
+        &self,
+        host: &'a Arc<Host>,
+        apps: &'a Apps,
+    ) -> FromStore<'a, ListedProblem> {
+        Box::pin(async move {
+            let readers = Readers::of(host);
+            Ok(Findings::read(&readers, apps).await?.problems(&readers, host.world.wall()))
+        })
+    }
+
+    fn gauges<'a>(&self, host: &'a Arc<Host>, apps: &'a Apps) -> FromStore<'a, Sample> {
+        Box::pin(async move {
+            Ok(Findings::read(&Readers::of(host), apps).await?.gauges(host.world.wall()))
+        })
+    }
+
+    fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
+        Box::pin(
+            async move { Ok(vec![("events", problems::backlog(&Readers::of(host), app).await?)]) },
+        )
     }
 
     fn add_metadata(&self, host: &Host, metadata: &mut GetMetadataResponse) {

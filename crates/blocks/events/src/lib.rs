@@ -96,6 +96,7 @@ pub mod routes;
 mod start_order;
 mod stats;
 mod subscription;
+mod survey;
 mod sweep;
 mod tables;
 

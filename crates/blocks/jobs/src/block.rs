@@ -4,7 +4,10 @@ use crate::{Jobs, api, command::Command};
 use outrigger_command::CommandSet;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
-use outrigger_server::{Block, Description, HealthWatch, Host};
+use outrigger_server::{
+    Block, Description, FromStore, HealthWatch, Host,
+    problems::{Apps, ListedProblem, running_apps},
+};
 use outrigger_work::Drain;
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -26,6 +29,7 @@ impl Block for JobsBlock {
             metrics: crate::metrics::DECLARED,
             commands: Some(CommandSet::of::<Command>()),
             tables: Some(0x0700..=0x07ff),
+            ..Description::default()
         }
     }
 
@@ -50,6 +54,24 @@ impl Block for JobsBlock {
 
     fn withdraw(&self, host: &Host) {
         Running::of(host).run_until(None);
+    }
+
+    fn stored_problems<'a>(
+        &self,
+        host: &'a Arc<Host>,
+        apps: &'a Apps,
+    ) -> FromStore<'a, ListedProblem> {
+        Box::pin(async move {
+            let Some(jobs) = host.part::<Jobs>().get() else { return Ok(Vec::new()) };
+            api::problems::problems(&jobs.space, apps, &running_apps(host)).await
+        })
+    }
+
+    fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
+        Box::pin(async move {
+            let Some(jobs) = host.part::<Jobs>().get() else { return Ok(vec![("jobs", 0)]) };
+            Ok(vec![("jobs", api::problems::backlog(&jobs.space, app).await?)])
+        })
     }
 
     fn drain<'a>(&self, host: &'a Host, grace: Duration) -> BoxFuture<'a, ()> {

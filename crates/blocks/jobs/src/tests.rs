@@ -1,5 +1,6 @@
 //! Job tests on the memory engine, with a simulated clock.
 
+mod problems;
 mod running;
 
 use crate::{CallFailure, Confirm, FailurePolicy, Handler, Job, JobError, Jobs, Missed, NewJob};

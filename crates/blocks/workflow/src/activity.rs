@@ -231,7 +231,8 @@ impl Attempt {
         let Self { hub, request, .. } = self;
         if let (Some(observer), Some(response)) = (hub.observer.get(), &response) {
             let took = hub.world().mono().since(self.sent_at);
-            observer.activity_ended(request, response.failure_details.is_none(), took);
+            let failure = response.failure_details.as_ref().map(|details| &details.error_message);
+            observer.activity_ended(request, failure, took);
         }
         let is_unknown = response.as_ref().is_some_and(|response| self.is_unknown(response));
         let result = response.map(|response| outcome(hub, request, response));

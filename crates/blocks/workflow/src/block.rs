@@ -5,7 +5,11 @@ use outrigger_command::CommandSet;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
 use outrigger_proto::runtime::v1 as pb;
-use outrigger_server::{Block, Description, Host};
+use outrigger_server::{
+    Block, Description, FromStore, Host,
+    metrics::Sample,
+    problems::{Apps, ListedProblem, running_apps},
+};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// The block of workflows.
@@ -20,6 +24,7 @@ impl Block for WorkflowBlock {
             rpcs: api::RPCS,
             errors: api::codes::ALL,
             metrics: crate::metrics::DECLARED,
+            gauges: &api::problems::GAUGES,
             commands: Some(CommandSet::of::<Command>()),
             tables: Some(0x0600..=0x06ff),
         }
@@ -56,6 +61,35 @@ impl Block for WorkflowBlock {
             if let Some(workflows) = Workflows::of(host) {
                 workflows.close().await;
             }
+        })
+    }
+
+    fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
+        Workflows::of(host).and_then(api::problems::blocked).into_iter().collect()
+    }
+
+    fn stored_problems<'a>(
+        &self,
+        host: &'a Arc<Host>,
+        apps: &'a Apps,
+    ) -> FromStore<'a, ListedProblem> {
+        Box::pin(async move {
+            let Some(workflows) = Workflows::of(host) else { return Ok(Vec::new()) };
+            api::problems::problems(workflows, apps, &running_apps(host)).await
+        })
+    }
+
+    fn gauges<'a>(&self, host: &'a Arc<Host>, apps: &'a Apps) -> FromStore<'a, Sample> {
+        Box::pin(async move {
+            let Some(workflows) = Workflows::of(host) else { return Ok(Vec::new()) };
+            api::problems::gauges(workflows, apps, running_apps(host)).await
+        })
+    }
+
+    fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
+        Box::pin(async move {
+            let Some(workflows) = Workflows::of(host) else { return Ok(vec![("workflows", 0)]) };
+            Ok(vec![("workflows", api::problems::backlog(workflows, app).await?)])
         })
     }
 

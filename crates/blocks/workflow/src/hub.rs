@@ -81,7 +81,12 @@ pub trait Observer: Send + Sync + 'static {
     fn activity_started(&self, request: &mut pb::ActivityRequest, waited: Duration);
 
     /// An activity has ended, `took` after it was handed to its worker. The request lacks its input.
-    fn activity_ended(&self, request: &pb::ActivityRequest, succeeded: bool, took: Duration);
+    fn activity_ended(
+        &self,
+        request: &pb::ActivityRequest,
+        failure: Option<&String>,
+        took: Duration,
+    );
 
     /// The access policy has decided on a call from a workflow of the app `caller`.
     fn access_decided(&self, caller: &str, action: Action, is_allowed: bool);

@@ -22,7 +22,7 @@ use std::{
 /// The maximum number of marked instances, of timers and of other running instances that are inspected, for each slot.
 const INSPECTED_MAX: usize = 32;
 /// The maximum number of an instance's most recent turns that are inspected.
-const TURNS_MAX: usize = 200;
+pub(crate) const TURNS_MAX: usize = 200;
 /// A single failure of an activity is not reported, since the retry may succeed.
 const FAILURES_MIN: u32 = 2;
 /// An activity that is interrupted less often is not reported, since a deploy does that.
@@ -109,7 +109,7 @@ impl Workflows {
             } else if let Some(app) = self.absent_app(&id, &instance).await? {
                 Some(Obstacle::NoWorkerOf(app))
             } else {
-                let events = last_events(&*snapshot, &keys).await?;
+                let events = last_events(&*snapshot, &keys, TURNS_MAX).await?;
                 failing(&events).or_else(|| interrupted(&instance, &events))
             };
             stuck.extend(why.map(|why| Stuck { id, name: instance.name, why }));
@@ -179,11 +179,13 @@ async fn active_instances(
     Ok((found, is_complete && !running.more))
 }
 
-async fn last_events(
+/// The events of the last `turns` turns.
+pub(crate) async fn last_events(
     snapshot: &dyn Snapshot,
     keys: &Keys,
+    turns: usize,
 ) -> Result<Vec<HistoryEvent>, StoreFault> {
-    let page = snapshot.scan(&keys.history(), TURNS_MAX, Direction::Backward).await?;
+    let page = snapshot.scan(&keys.history(), turns, Direction::Backward).await?;
     let mut events = Vec::new();
     for entry in page.entries.into_iter().rev() {
         let batch = Batch::decode_record(entry.value.bytes)?.events;
@@ -244,7 +246,7 @@ pub(crate) fn failing(events: &[HistoryEvent]) -> Option<Obstacle> {
 }
 
 /// An activity that keeps losing its worker, as one does that crashes it, or that has lost the last worker that knew it.
-fn interrupted(instance: &Instance, events: &[HistoryEvent]) -> Option<Obstacle> {
+pub(crate) fn interrupted(instance: &Instance, events: &[HistoryEvent]) -> Option<Obstacle> {
     events.iter().find_map(|event| {
         let Some(EventType::TaskScheduled(task)) = &event.event_type else { return None };
         let times = *instance.interruptions.get(&event.event_id)?;

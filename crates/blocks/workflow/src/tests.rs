@@ -9,6 +9,7 @@ mod events;
 mod fake_worker;
 mod family;
 mod lifecycle;
+mod problems;
 mod recorded;
 mod scripted;
 mod stuck;

@@ -19,7 +19,7 @@
 //! again. A stream is sent once.
 
 use super::{
-    AccessQuery, CallKind, Classify, Invocation, Invoker,
+    AccessQuery, AttemptLog, CallKind, Classify, Invocation, Invoker,
     balancing::{Chosen, Preferred},
     inbound,
     outcome::{grpc_class, http_class},
@@ -33,10 +33,10 @@ use crate::{
     http_client::{NEVER, Outgoing, Upload, is_grpc},
     peers::CallInfo,
 };
-use http::Response;
+use http::{Method, Response};
 use outrigger_kernel::{Deadline, Kind, Mono};
 use outrigger_resilience::{
-    Attempt, BudgetSettings, CallContext, Class, FaultPlan, Policy, Retry, Stack,
+    Attempt, BudgetSettings, CallContext, Class, FaultPlan, Idempotency, Policy, Retry, Stack,
 };
 use std::{sync::Arc, time::Duration};
 
@@ -62,6 +62,7 @@ pub(crate) struct Terms<'a> {
     pub(crate) context: CallContext,
     /// The deadline that the caller set in a header.
     pub(crate) header_deadline: Option<Deadline>,
+    pub(crate) log: Option<&'a AttemptLog>,
 }
 
 impl<'a> Terms<'a> {
@@ -82,6 +83,7 @@ impl<'a> Terms<'a> {
             classify: if kind == CallKind::Http { http_class } else { grpc_class },
             context: context.unwrap_or_else(|| CallContext::until(NEVER)),
             header_deadline,
+            log: call.log,
         }
     }
 }
@@ -160,6 +162,10 @@ impl Invoker {
                         balancing.update(&now, world.mono());
                     }
                     let first = preferred.as_ref();
+                    let has_key = context.idempotency == Idempotency::Key;
+                    terms
+                        .log
+                        .inspect(|log| log.begin(sent.head.method == Method::POST && !has_key));
                     let result = match policy.faults(&sent, world) {
                         None => self.attempt(&mut sent, terms, &now, first).await,
                         Some(plan) => {
@@ -167,6 +173,7 @@ impl Invoker {
                                 .await
                         }
                     };
+                    terms.log.inspect(|log| log.end(&result));
                     if let Some((preferred, response)) = first.zip(result.as_ref().ok()) {
                         preferred.ended(&(terms.classify)(response));
                     }
@@ -175,7 +182,7 @@ impl Invoker {
                 }
             },
         );
-        let mut result = policy.final_result(called.await, target.id());
+        let mut result = policy.final_result(called.await, target.id(), terms.log);
         policy.record_result(&result, operation, world);
         inbound::apply_shed_level(&result, target, &state, world);
         if let Some((counted, response)) = counted.zip(result.as_mut().ok()) {

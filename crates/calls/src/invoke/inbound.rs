@@ -86,7 +86,7 @@ impl AppChannel {
                 }
             },
         );
-        let mut response = policy.final_result(called.await, app_id)?;
+        let mut response = policy.final_result(called.await, app_id, None)?;
         if let Some(counted) = counted {
             counted.write_headers(&mut response);
         }

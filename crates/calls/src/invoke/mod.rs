@@ -9,6 +9,7 @@
 //! is decided in `attempts.rs`.
 
 pub mod access;
+mod attempt_log;
 mod attempts;
 mod balancing;
 pub mod grpc;
@@ -22,6 +23,7 @@ mod response;
 mod target_breaker;
 
 pub use access::{AccessList, Caller, Over, Refusal};
+pub use attempt_log::AttemptLog;
 pub(crate) use attempts::{Terms, any_instance};
 pub use balancing::StickyBy;
 pub use headers::{Forwarding, HeaderEdits};
@@ -81,6 +83,8 @@ pub struct Invocation<'a> {
     pub timeouts: Timeouts,
     /// Resolves the other targets that a fallback policy names.
     pub alternates: Option<&'a dyn Alternates>,
+    /// Where the policy's attempts are recorded.
+    pub log: Option<&'a AttemptLog>,
 }
 
 /// The protocol of a call.

@@ -9,7 +9,7 @@
 //!
 //! So it makes no difference whether an app refuses itself, or the runtime beside it does, or in which process that is.
 
-use super::{CallPolicy, RETRY, grpc};
+use super::{AttemptLog, CallPolicy, RETRY, grpc};
 use crate::{Body, CallError, Phase};
 use http::{HeaderValue, Response, StatusCode};
 use outrigger_kernel::{Kind, World};
@@ -85,8 +85,12 @@ impl CallPolicy {
         &self,
         called: Called<Result<Response<Body>, CallError>>,
         target: &str,
+        log: Option<&AttemptLog>,
     ) -> Result<Response<Body>, CallError> {
-        let Called { result, attempts, pushback, .. } = called;
+        let Called { result, attempts, pushback, reason, .. } = called;
+        if let Some((log, reason)) = log.zip(reason) {
+            log.decide(reason);
+        }
         let result = result.unwrap_or_else(|gave_up| Err(self.gave_up(target, gave_up)));
         // If retries are exhausted, mark the result, so that upstream hops do not retry.
         if pushback != Pushback::No || attempts == 0 {

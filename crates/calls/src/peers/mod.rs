@@ -324,6 +324,7 @@ impl Relay {
             reconnect: None,
             timeouts,
             alternates: None,
+            log: None,
         };
         let answer = match is_grpc {
             true => self.invoker.proxy(call).await,

@@ -54,6 +54,7 @@ async fn call(
         reconnect: None,
         timeouts: within_long(&stage.world),
         alternates: None,
+        log: None,
     });
     soon(&stage.world, call).await
 }

@@ -178,6 +178,7 @@ async fn an_alternate_target_is_called_only_when_that_is_safe() {
             reconnect: None,
             timeouts: within_long(&stage.world),
             alternates: Some(&other),
+            log: None,
         });
         let answer = soon(&stage.world, call).await.unwrap();
         let how = answer.headers()["outrigger-degraded"].to_str().unwrap().to_owned();
@@ -424,6 +425,7 @@ async fn an_alternate_target_gets_the_remaining_time() {
             reconnect: None,
             timeouts: within_long(&stage.world),
             alternates: Some(&other),
+            log: None,
         });
         let ended = soon(&stage.world, call).await;
         if is_whole {

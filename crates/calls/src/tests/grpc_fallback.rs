@@ -104,6 +104,7 @@ impl Fixture {
             reconnect: None,
             timeouts: Timeouts::stream(LONG),
             alternates: Some(&self.spare),
+            log: None,
         });
         let answer = soon(&self.world, answer).await;
         let (head, rest) = answer.unwrap_or_else(|error| grpc::refused(&error)).into_parts();

@@ -70,6 +70,7 @@ impl Bench {
             reconnect: None,
             timeouts: Timeouts::stream(self.quiet),
             alternates: None,
+            log: None,
         };
         soon(&self.world, self.invoker.proxy(call)).await.unwrap_or_else(|e| grpc::refused(&e))
     }

@@ -73,6 +73,7 @@ impl Bench {
                 reconnect: call.reconnect,
                 timeouts: call.timeouts.unwrap_or(within_long(&self.world)),
                 alternates: None,
+                log: None,
             }),
         )
         .await

@@ -149,6 +149,7 @@ impl CallerProcess {
             reconnect: None,
             timeouts: call.timeouts.unwrap_or(within_long(&self.world)),
             alternates: None,
+            log: None,
         };
         if call.grpc {
             return soon(&self.world, self.invoker.proxy(invocation))

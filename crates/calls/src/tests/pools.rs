@@ -292,6 +292,7 @@ async fn a_service_at_several_endpoints_is_called_by_its_own_name_wherever_it_an
                 policy,
                 reconnect: None,
                 alternates: None,
+                log: None,
                 timeouts: within_long(&world),
             });
             let answer = soon(&world, answer).await.unwrap();
@@ -360,6 +361,7 @@ async fn the_connect_timeout_of_a_policy_applies() {
         policy: Some(&hasty),
         reconnect: None,
         alternates: None,
+        log: None,
         timeouts: within_long(&world),
     });
     let error = soon(&world, call).await.unwrap_err();

@@ -114,6 +114,7 @@ impl Stage {
             reconnect: None,
             timeouts: within_long(&self.world),
             alternates: None,
+            log: None,
         });
         soon(&self.world, call).await
     }

@@ -53,6 +53,7 @@ pub(super) fn invocation<'a>(
         reconnect: None,
         timeouts,
         alternates: None,
+        log: None,
     }
 }
 

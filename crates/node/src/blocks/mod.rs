@@ -19,5 +19,7 @@ pub static BLOCKS: LazyLock<Blocks> = LazyLock::new(|| {
         &outrigger_secrets::SecretsBlock,
         &outrigger_bindings::BindingsBlock,
         &outrigger_cryptography::CryptographyBlock,
+        &outrigger_insight::InsightBlock,
+        &outrigger_console::ConsoleBlock,
     ])
 });

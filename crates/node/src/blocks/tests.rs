@@ -18,7 +18,7 @@ fn every_error_code_is_well_formed() {
 #[test]
 fn names_of_metrics_are_lower_snake_case_and_unique() {
     let mut seen = BTreeSet::new();
-    for metric in BLOCKS.descriptions().flat_map(|block| block.metrics) {
+    for metric in BLOCKS.descriptions().flat_map(|block| block.metrics.iter().chain(block.gauges)) {
         assert!(metric.name.bytes().all(|b| b.is_ascii_lowercase() || b == b'_'), "{metric:?}");
         assert!(seen.insert(metric.name), "{metric:?}");
     }

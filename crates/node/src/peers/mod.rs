@@ -13,6 +13,7 @@
 //! deleted socket is recreated.
 
 mod direct;
+mod forwarding;
 mod heartbeats;
 mod members;
 mod remote;
@@ -37,7 +38,11 @@ use outrigger_engine_remote::{ShareError, Shared};
 use outrigger_events::{Connection, Peers};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::Space;
-use outrigger_server::{Listener, StoreRequests, Upgrades, serve_peers};
+use outrigger_server::{
+    Listener, StoreRequests, Upgrades,
+    registry::forward::{ForwardError, ForwardedRequest, ForwardedResponse},
+    serve_peers,
+};
 use remote::RemoteStore;
 use sockets::{Open, PeerSockets};
 use std::{
@@ -191,6 +196,15 @@ impl PeerProcesses {
         name != self.sockets.own() && self.sockets.is_gone(name).await
     }
 
+    /// Passes an operator's request on to `process`.
+    pub(super) fn forward(
+        &self,
+        process: &str,
+        request: ForwardedRequest,
+    ) -> BoxFuture<'static, Result<ForwardedResponse, ForwardError>> {
+        Box::pin(forwarding::send(Arc::clone(&self.sockets), process.to_owned(), request))
+    }
+
     /// The heartbeats with the other processes.
     pub(super) fn heartbeats(&self) -> &Arc<Heartbeats> {
         &self.heartbeats
@@ -330,6 +344,7 @@ pub(crate) fn serve_http(
             EVENTS => serve_member::<UnixStream>,
             RESUMABLE_EVENTS => serve_member_of_host,
             topic_tail::PROTOCOL => topic_tail::serve,
+            forwarding::PROTOCOL => forwarding::serve,
             stop_request::PROTOCOL => stop_request::serve,
             _ => return Err(StatusCode::NOT_FOUND),
         };

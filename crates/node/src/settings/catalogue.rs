@@ -246,6 +246,27 @@ pub static CATALOGUE: &[Setting] = &[
     text("metrics.listen-address", "metrics-listen-address")
         .default("127.0.0.1")
         .help("Address of the metrics port."),
+    // The console.
+    switch("console.enabled", "enable-console")
+        .help("Serve the web console [default: with `run`, and wherever its port is set]."),
+    port("console.port", "console-port")
+        .default("3580")
+        .help("Port of the console; if it is taken, the next free one is used."),
+    text("console.listen-address", "console-listen-address")
+        .default("127.0.0.1")
+        .help("Address of the console. Any but a loopback address needs TLS or a proxy."),
+    list("console.hosts", "console-host")
+        .help("Host names under which browsers reach the console, besides localhost."),
+    path("console.tls-cert", "console-tls-cert").help("The console's certificate chain, as PEM."),
+    path("console.tls-key", "console-tls-key").help("The key of that certificate, as PEM."),
+    switch("console.behind-proxy", "console-behind-proxy")
+        .default("false")
+        .help("A proxy in front of the console provides TLS."),
+    text("console.trace-url", "trace-url")
+        .help("Link from a trace in the console to another tool, with {id} for the trace's id."),
+    bytes("history.size", "history-size")
+        .default("128Mi")
+        .help("Room in the store for the counts behind the console and SLOs; 0 records neither counts nor spans."),
     // The API.
     text("api.token", "dapr-api-token")
         .env(&["DAPR_API_TOKEN"])

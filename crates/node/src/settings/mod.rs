@@ -9,6 +9,7 @@
 pub mod app;
 pub mod catalogue;
 pub mod cluster;
+pub(crate) mod console;
 pub mod data_dir;
 pub mod flags;
 pub mod node;

@@ -4,6 +4,7 @@ use super::{
     Environment, Layers,
     app::Port,
     cluster::{self, ClusterSettings},
+    console::ConsoleSettings,
     data_dir,
 };
 use outrigger_command::failure::{Exit, Failure};
@@ -40,6 +41,10 @@ pub struct NodeSettings {
     pub direct_port: u16,
     /// The apps' identities towards other hosts.
     pub(crate) identity: IdentitySettings,
+    /// The web console.
+    pub(crate) console: ConsoleSettings,
+    /// The room in the store for counts.
+    pub(crate) history_bytes: u64,
 }
 
 /// The apps' identities towards other hosts, and the port for those hosts.
@@ -335,6 +340,8 @@ impl NodeSettings {
             },
             direct_port: layers.served_port("peer.direct-port").number,
             identity: IdentitySettings::read(layers)?,
+            console: ConsoleSettings::read(layers)?,
+            history_bytes: layers.bytes("history.size").unwrap_or_default(),
         })
     }
 }

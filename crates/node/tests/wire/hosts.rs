@@ -169,6 +169,7 @@ impl Hosts {
                 body: body::empty(),
                 policy: None,
                 alternates: None,
+                log: None,
                 reconnect: None,
                 timeouts: Timeouts::until(Deadline::after(&*self.world, TIMEOUT)),
             })

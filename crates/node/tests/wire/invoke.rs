@@ -79,10 +79,13 @@ async fn headers_towards_the_app() {
     assert!(parent.starts_with("00-4bf92f3577b34da6a3ce929d0e0e4736-") && parent.ends_with("-01"));
     assert_ne!(parent, traceparent, "the app's parent is our span, not our caller's");
     let spans = node.spans.0.lock().unwrap();
-    let span = spans.first().expect("a sampled request leaves a span");
-    assert_eq!(span.parent, Some(0x00f0_67aa_0ba9_02b7));
-    assert_eq!(parent, span.context.to_string());
-    assert_eq!(span.name, "InvokeService");
+    let [callee, call] = &spans[..] else { panic!("a sampled call leaves two spans: {spans:?}") };
+    assert_eq!((&*call.name, call.parent), ("InvokeService", Some(0x00f0_67aa_0ba9_02b7)));
+    assert_eq!(
+        (&*callee.name, callee.parent),
+        ("CallLocal/compat/echo", Some(call.context.span_id))
+    );
+    assert_eq!(parent, callee.context.to_string());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -124,9 +124,8 @@ async fn metrics_count_requests_operations_and_errors() {
     call_api(node.http, "POST", "/v1.0/publish/pubsub/orders", &[]).await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let metrics = Arc::clone(node.host.metrics.node());
-    let serving = serve_metrics(metrics, Arc::clone(&node.world), listener, node.stop.clone());
-    let _task = node.world.spawn("metrics", Box::pin(serving));
+    let serving = serve_metrics(Arc::clone(&node.host), listener, node.stop.clone());
+    let _task = node.world.spawn("metrics", serving);
     // A client that connects and sends nothing blocks no other.
     let silent = (0..100).map(|_| std::net::TcpStream::connect(("127.0.0.1", port)).unwrap());
     let _silent: Vec<_> = silent.collect();

@@ -1,12 +1,12 @@
 //! `outrigger doctor`: checks the requirements of a runtime on this machine, with a hint for each problem.
 
+mod problems;
+
 use super::{cluster::Survey, postgres, registry};
-use http::StatusCode;
 use outrigger_command::{
     Context, Outcome,
     failure::Exit,
     output::{self, OutputArgs, OutputFormat},
-    target::client_at,
 };
 use outrigger_engine_postgres::{Replication, Standby};
 use outrigger_node::{
@@ -17,13 +17,8 @@ use outrigger_node::{
     settings::{Layers, app::AppSettings, data_dir, flags::Flags, node::StoreDatabase},
 };
 use outrigger_resources::Severity;
-use outrigger_server::{
-    health::http::{HealthQuery, Healthz, ListedOutage, OutageList},
-    http::Operation,
-};
-use outrigger_workflow::api::{http::ListStuckWorkflows, messages::StuckWorkflow};
 use serde_json::json;
-use std::{collections::HashSet, fs, path::Path, process::ExitCode, sync::Arc, time::Duration};
+use std::{fs, path::Path, process::ExitCode, sync::Arc};
 
 /// Check this machine, with a hint for each problem.
 #[derive(Clone, Debug, clap::Args)]
@@ -41,12 +36,6 @@ pub(super) struct DoctorArgs {
 const SKEW_MAX_MS: i64 = 250;
 /// Silence of another host, which is probed every ten seconds, after which a warning is shown.
 const HOST_SILENT_MAX_MS: u64 = 30_000;
-/// Maximum number of stuck workflow instances listed per app.
-const STUCK_MAX: usize = 10;
-/// Timeout for a runtime's list of outages.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for a runtime's scan for stuck workflows.
-const WORKFLOWS_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Grade {
@@ -91,9 +80,8 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
             ports(&layers, context, &mut findings);
             resources(&layers, &mut findings);
             runtimes(context, &mut findings).await;
-            outages(context, &mut findings).await;
             cluster(&layers, context, &mut findings).await;
-            workflows(context, &mut findings).await;
+            problems::check(context, &mut findings).await;
             if let Some(app) = &args.resolve {
                 resolve(app, &layers, context, &mut findings).await;
             }
@@ -174,83 +162,6 @@ async fn runtimes(context: &Context, findings: &mut Vec<Finding>) {
         let check =
             format!("host {address} sends heartbeats, and its clock agrees ({ahead} ms ahead)");
         findings.push(warn_if_hint(group, check, hint));
-    }
-}
-
-/// Reports what the running apps depend on and is away.
-async fn outages(context: &Context, findings: &mut Vec<Finding>) {
-    let (group, query) =
-        ("outages", HealthQuery { components: Some(true).into(), ..HealthQuery::default() });
-    let mut seen = HashSet::new();
-    for runtime in context.running() {
-        for app in &runtime.apps {
-            let client = client_at(app.address(), HEALTH_TIMEOUT, context);
-            // A runtime that does not answer is named among the runtimes.
-            let Ok(answer) = Healthz::call(&client, []).query(&query).response().await else {
-                continue;
-            };
-            let app = &app.app_id;
-            if answer.status == StatusCode::NO_CONTENT {
-                findings.push(passed(group, format!("nothing that {app} uses is away")));
-            }
-            let answer: OutageList = serde_json::from_slice(&answer.body).unwrap_or_default();
-            for ListedOutage { kind, what, since, seconds, cause, .. } in answer.outages {
-                let user = match &*kind {
-                    "store" | "disk" => format!("process {}", runtime.pid),
-                    _ => app.clone(),
-                };
-                let check = format!("{user}: {what} since {since} ({seconds} s)");
-                let hint = cause.as_deref().unwrap_or("set DAPR_API_TOKEN to see the cause");
-                if seen.insert((runtime.pid, user, what)) {
-                    findings.push(failed(group, check, hint));
-                }
-            }
-        }
-    }
-}
-
-/// Reports the stuck workflow instances of the apps on this machine, with the reason.
-async fn workflows(context: &Context, findings: &mut Vec<Finding>) {
-    let group = "workflows";
-    let mut seen = HashSet::new();
-    for (store, app) in context.running().into_iter().flat_map(|runtime| {
-        let store = runtime.data_dir.ok_or(runtime.pid);
-        runtime.apps.into_iter().map(move |app| (store.clone(), app))
-    }) {
-        // Processes that share a store have the same instances.
-        if !seen.insert((store, app.app_id.clone())) {
-            continue;
-        }
-        let client = client_at(app.address(), WORKFLOWS_TIMEOUT, context);
-        // A runtime does not answer if it is stopped, of another release, or requires a token that was not given.
-        let Ok(reported) = ListStuckWorkflows::call(&client, []).send("workflows").await else {
-            continue;
-        };
-        let (app, stuck) = (app.app_id, reported.workflows);
-        if stuck.is_empty() {
-            findings.push(passed(group, format!("the instances of {app} make progress")));
-        }
-        for StuckWorkflow { id, why, .. } in stuck.iter().take(STUCK_MAX) {
-            let hint = format!("{why}\n`outrigger workflow history {id} -a {app}` tells more");
-            findings.push(warn_if_hint(group, format!("{id} of {app} is stuck"), hint));
-        }
-        let more = stuck.len().saturating_sub(STUCK_MAX);
-        if more > 0 {
-            let hint = "they are listed once the instances above make progress";
-            findings.push(warn_if_hint(
-                group,
-                format!("{more} more instances of {app} are stuck"),
-                hint,
-            ));
-        }
-        if !reported.is_complete {
-            let hint = "too many instances are running; only some were checked";
-            findings.push(warn_if_hint(
-                group,
-                format!("all instances of {app} were checked"),
-                hint,
-            ));
-        }
     }
 }
 
@@ -348,17 +259,22 @@ fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
             Ok(_) => findings.push(passed(group, check)),
             Err(_) if port.number != 0 => {
                 let holder = outrigger_command::procfs::holder(port.number);
-                let ours = holder.as_ref().is_some_and(|holder| ours.contains(&holder.pid));
+                if let Some(pid) = holder.as_ref().map(|it| it.pid).filter(|pid| ours.contains(pid))
+                {
+                    let check = format!(
+                        "your runtime runs (process {pid}); another `run` takes the next free ports"
+                    );
+                    if !findings.iter().any(|finding| finding.check == check) {
+                        findings.push(passed(group, check));
+                    }
+                    continue;
+                }
                 let who = holder
                     .map_or_else(|| "another process".to_owned(), |holder| holder.to_string());
-                let hint = if ours {
-                    format!("{who} is a runtime of yours; `run` takes the next free port")
-                } else {
-                    format!(
-                        "{who} listens there; `run` takes the next free port, `sidecar` needs --{}",
-                        port.flag
-                    )
-                };
+                let hint = format!(
+                    "{who} listens there; `run` takes the next free port, `sidecar` needs --{}",
+                    port.flag
+                );
                 findings.push(warn_if_hint(group, taken, hint));
             }
             Err(failure) => findings.push(failed(group, taken, failure)),

@@ -78,7 +78,10 @@ fn table(name: &str) -> Option<String> {
             };
             (
                 "metric | type | labels | what",
-                blocks.flat_map(|block| block.metrics).map(row).collect(),
+                blocks
+                    .flat_map(|block| block.metrics.iter().chain(block.gauges))
+                    .map(row)
+                    .collect(),
             )
         }
         _ => return None,

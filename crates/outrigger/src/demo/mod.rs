@@ -117,6 +117,9 @@ async fn play(
     world: &Arc<dyn World>,
 ) -> Result<AuditReport> {
     screen.note("five services are up: gateway, orders, inventory, payments, shipping");
+    if let Some(url) = runtime.console() {
+        screen.note(&format!("console: {url} (`outrigger console` signs you in)"));
+    }
     let load = Load::start(runtime.gateway_port(), args.rate, world.clone());
     let end = world.mono().plus(Duration::from_secs(args.seconds));
     let mut next_kill = world.mono().plus(CHAOS_EVERY);

@@ -5,7 +5,7 @@
 
 use super::{
     steps::{EVENT, STEPS, Step},
-    web::Dapr,
+    web::{Dapr, TRACEPARENT},
 };
 use anyhow::{Context, Result};
 use dapr_durabletask::{
@@ -52,8 +52,9 @@ pub(super) async fn work(grpc_port: u16, dapr: Dapr) -> Result<()> {
         worker.registry_mut().add_named_activity(name, move |_, input| {
             let dapr = dapr.clone();
             async move {
-                let order = serde_json::from_str(input.as_deref().unwrap_or_default())?;
-                let response = dapr.invoke(service, method, &order).await;
+                let order: Value = serde_json::from_str(input.as_deref().unwrap_or_default())?;
+                let trace = order["traceparent"].as_str().unwrap_or_default().to_owned();
+                let response = TRACEPARENT.scope(trace, dapr.invoke(service, method, &order)).await;
                 match response.map_err(|error| DurableTaskError::Other(error.to_string()))? {
                     (status, response) if status.is_success() => Ok(Some(response.to_string())),
                     (_, error) => Err(DurableTaskError::Other(error.to_string())),

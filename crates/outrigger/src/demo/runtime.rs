@@ -55,6 +55,13 @@ impl ChildRuntime {
         &self.folder
     }
 
+    /// The address of the runtime's console.
+    pub(super) fn console(&self) -> Option<String> {
+        let log = fs::read_to_string(self.folder.join("runtime.log")).ok()?;
+        let line = log.lines().find_map(|line| line.trim_start().strip_prefix("Console"))?;
+        line.split_whitespace().next().map(ToOwned::to_owned)
+    }
+
     /// The HTTP port of the gateway's sidecar, to which the demo sends its requests.
     pub(super) fn gateway_port(&self) -> u16 {
         self.ports[0].http

@@ -12,7 +12,7 @@
 use super::{
     ACCOUNTS, ITEMS, STOCK_AT_START, ledger_key, order,
     steps::{EVENT, STEPS, StartLog, Step},
-    web::{Dapr, StateWrite, serve},
+    web::{Dapr, StateWrite, TRACEPARENT, serve},
 };
 use anyhow::{Context, Result, bail};
 use http::StatusCode;
@@ -132,7 +132,10 @@ impl Service {
             // Starting a workflow that has ended would run it again.
             return Ok(success());
         }
-        self.dapr.start_workflow(order::WORKFLOW, id(order)?, order).await?;
+        // The SDK does not give an activity its trace, so that travels in the input.
+        let mut input = order.clone();
+        input["traceparent"] = TRACEPARENT.try_with(String::clone).unwrap_or_default().into();
+        self.dapr.start_workflow(order::WORKFLOW, id(order)?, &input).await?;
         Ok(success())
     }
 

@@ -9,7 +9,7 @@ use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::rt::TokioIo;
-use outrigger_command::client::Client;
+use outrigger_command::client::{ApiResponse, Client};
 use outrigger_kernel::World;
 use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
@@ -19,6 +19,11 @@ use tokio::net::TcpListener;
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 /// Timeout of a call to the runtime; far longer than a step takes in a backlog, since a timeout would repeat it.
 const CALL_TIMEOUT: Duration = Duration::from_secs(300);
+
+tokio::task_local! {
+    /// The `traceparent` of the request that is being served, which its own requests pass on.
+    pub(super) static TRACEPARENT: String;
+}
 
 /// A client of the HTTP API of a service's sidecar.
 #[derive(Clone)]
@@ -31,19 +36,23 @@ impl Dapr {
         Self(Client::new(port, token, CALL_TIMEOUT, world))
     }
 
+    async fn send(&self, method: Method, path: &str, body: String) -> Result<ApiResponse> {
+        let trace = TRACEPARENT.try_with(String::clone).unwrap_or_default();
+        let headers = [("content-type", "application/json"), ("traceparent", &trace)];
+        let client = self.0.within(CALL_TIMEOUT);
+        client.send(method, path, &headers, body).await.with_context(|| format!("calling {path}"))
+    }
+
     /// Posts `body`; returns the status and the JSON of the response (null when empty).
     async fn post(&self, path: &str, body: &Value) -> Result<(StatusCode, Value)> {
-        let headers = [("content-type", "application/json")];
-        let client = self.0.within(CALL_TIMEOUT);
-        let response = client.send(Method::POST, path, &headers, body.to_string()).await;
-        let response = response.with_context(|| format!("calling {path}"))?;
+        let response = self.send(Method::POST, path, body.to_string()).await?;
         Ok((response.status, serde_json::from_slice(&response.body).unwrap_or_default()))
     }
 
     /// Reads one state key: its value and etag.
     pub(super) async fn state(&self, key: &str) -> Result<Option<(Value, String)>> {
         let path = format!("/v1.0/state/store/{key}");
-        let response = self.0.within(CALL_TIMEOUT).send(Method::GET, &path, &[], "").await?;
+        let response = self.send(Method::GET, &path, String::new()).await?;
         match response.status {
             StatusCode::OK => {
                 let value = serde_json::from_slice(&response.body).unwrap_or_default();
@@ -101,7 +110,7 @@ impl Dapr {
     /// Whether the workflow instance `id` exists, under way or ended.
     pub(super) async fn has_workflow(&self, id: &str) -> Result<bool> {
         let path = format!("/v1.0/workflows/dapr/{id}");
-        let response = self.0.within(CALL_TIMEOUT).send(Method::GET, &path, &[], "").await?;
+        let response = self.send(Method::GET, &path, String::new()).await?;
         if !response.status.is_success() && response.status != StatusCode::NOT_FOUND {
             bail!("reading the workflow {id} answered {}", response.status);
         }
@@ -159,10 +168,12 @@ async fn respond(
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>> {
     let path = request.uri().path().to_owned();
+    let trace = request.headers().get("traceparent").and_then(|value| value.to_str().ok());
+    let trace = trace.unwrap_or_default().to_owned();
     let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect().await;
     let body = body.map_err(|error| anyhow!(error))?.to_bytes();
-    let (status, reply) =
-        service.handle(&path, &serde_json::from_slice(&body).unwrap_or_default()).await;
+    let body = serde_json::from_slice(&body).unwrap_or_default();
+    let (status, reply) = TRACEPARENT.scope(trace, service.handle(&path, &body)).await;
     Ok(Response::builder()
         .status(status)
         .header("content-type", "application/json")

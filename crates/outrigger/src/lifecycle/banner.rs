@@ -3,18 +3,25 @@
 use super::RunOptions;
 use crate::launch::Launch;
 use outrigger_command::dapr_output::{Mark, print};
+use outrigger_console::Console;
+use outrigger_kernel::World;
 use outrigger_node::{
     FolderRole, Node, Ports, Sidecar,
     cluster::ClusterFile,
     settings::{data_dir, node::DataLocation},
 };
-use std::{fmt::Write, io::Write as _, sync::Arc, time::Duration};
+use std::{
+    fmt::Write,
+    io::{IsTerminal, Write as _, stderr},
+    sync::Arc,
+    time::Duration,
+};
 
 /// The banner that is printed before any app output.
 pub(super) fn head(
     launch: &Launch,
     sidecars: &[Arc<Sidecar>],
-    node: &Node,
+    (node, console): (&Node, Option<String>),
     options: &RunOptions,
 ) -> String {
     let data = match &launch.node.data {
@@ -48,6 +55,9 @@ pub(super) fn head(
         [sidecar] => one(&mut out, sidecar.ports()),
         sidecars => many(&mut out, sidecars),
     }
+    if let Some(console) = console {
+        line(&mut out, "Console", &console);
+    }
     for moved in sidecars.iter().flat_map(|sidecar| &sidecar.ports().moved) {
         line(&mut out, "", moved);
     }
@@ -58,6 +68,14 @@ pub(super) fn head(
     }
     out.push('\n');
     out
+}
+
+/// How to open the console. A link with a token goes only to a terminal, since logs are kept and shared.
+pub(super) fn console(url: &str, console: &Console, world: &dyn World) -> String {
+    match stderr().is_terminal().then(|| console.terminal_token(world)).flatten() {
+        Some(token) => format!("{url}/#token={token}"),
+        None => format!("{url}  (`outrigger console` signs you in)"),
+    }
 }
 
 fn one(out: &mut String, ports: &Ports) {

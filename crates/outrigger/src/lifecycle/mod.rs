@@ -138,8 +138,11 @@ pub(crate) async fn start(
     node.watch_store();
     node.start_identities(options.when_taken).await?;
     node.join_registry().await;
+    let console = node.serve_console(options.banner)?;
     if options.banner {
-        banner::show(&banner::head(launch, &sidecars, &node, &options));
+        let console =
+            console.as_ref().map(|(url, console)| banner::console(url, console, &**world));
+        banner::show(&banner::head(launch, &sidecars, (&node, console), &options));
     }
     node.notice(launch.notices.clone());
     if launch.run_file.is_some() {
@@ -155,7 +158,8 @@ pub(crate) async fn start(
         // Print it before the app's first line. If an app has a configured port, the line waits until it listens.
         up.take().into_iter().for_each(|line| dapr_output::print(Mark::Success, line));
     }
-    let announcement = announce(launch, &sidecars, &options, &node, world);
+    let announcement =
+        announce(launch, &sidecars, &options, (&node, console.map(|(url, _)| url)), world);
     node.watch_resources();
     sidecars.iter().for_each(|sidecar| sidecar.started());
     let ready = report_when_ready(sidecars.clone(), options.banner, up, Arc::clone(world), began);
@@ -315,7 +319,7 @@ fn announce(
     launch: &Launch,
     sidecars: &[Arc<Sidecar>],
     options: &RunOptions,
-    node: &Arc<Node>,
+    (node, console): (&Arc<Node>, Option<String>),
     world: &Arc<TokioWorld>,
 ) -> Option<(Announcement, Option<topic_tail::Socket>)> {
     let pid = i32::try_from(std::process::id()).ok()?;
@@ -351,6 +355,7 @@ fn announce(
             DataLocation::Memory | DataLocation::Host(_) | DataLocation::Database(_) => None,
         },
         apps: apps.collect(),
+        console,
     };
     let folder = running::folder(&options.environment);
     let announcement = Announcement::write(&folder, running)

@@ -62,7 +62,10 @@ impl Sandbox {
     /// A sidecar on free ports, ready.
     pub(crate) fn sidecar(&self, more: &[&str]) -> (Running, u16) {
         let http = free_port().to_string();
-        let mut arguments = vec!["sidecar", "--app-id", "app", "--dapr-http-port", &http];
+        let mut arguments = vec!["sidecar", "--dapr-http-port", &http];
+        if !more.contains(&"--app-id") {
+            arguments.extend(["--app-id", "app"]);
+        }
         arguments.extend(["--dapr-grpc-port", "0", "--metrics-port", "0"]);
         arguments.extend(more);
         let mut running = self.start(&arguments);
@@ -188,10 +191,20 @@ pub(crate) struct HttpResponse {
 
 /// One HTTP request; `None` when nothing answers.
 pub(crate) fn try_http(port: u16, method: &str, path: &str, body: &str) -> Option<HttpResponse> {
+    try_http_with(port, (method, path), "host: 127.0.0.1\r\n", body)
+}
+
+/// The same with these lines of headers, which include `host`.
+pub(crate) fn try_http_with(
+    port: u16,
+    (method, path): (&str, &str),
+    headers: &str,
+    body: &str,
+) -> Option<HttpResponse> {
     let mut socket = TcpStream::connect(("127.0.0.1", port)).ok()?;
     socket.set_read_timeout(Some(TIMEOUT)).ok()?;
     let request = format!(
-        "{method} {path} HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\ncontent-type: application/json\r\n\
+        "{method} {path} HTTP/1.1\r\n{headers}connection: close\r\ncontent-type: application/json\r\n\
          content-length: {}\r\n\r\n{body}",
         body.len()
     );

@@ -7,6 +7,7 @@
 
 mod admin;
 mod commands;
+mod console;
 mod dapr_cli;
 mod drain;
 mod durability;

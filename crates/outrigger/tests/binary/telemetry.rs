@@ -74,7 +74,8 @@ fn a_request_becomes_a_span_of_its_trace() {
     let resource = &request.resource_spans[0];
     let service = format!("{:?}", resource.resource);
     assert!(service.contains("service.name") && service.contains("shop"), "{service}");
-    let span = &resource.scope_spans[0].spans[0];
+    let [store, span] = &resource.scope_spans[0].spans[..] else { panic!("{resource:?}") };
+    assert_eq!((&*store.name, &store.parent_span_id), ("set statestore", &span.span_id));
     assert!(span.name.contains("SaveState"), "{}", span.name);
     assert_eq!((span.trace_id.len(), span.span_id.len()), (16, 8));
     assert!(span.end_time_unix_nano >= span.start_time_unix_nano);
@@ -134,7 +135,7 @@ fn spans_over_http_and_to_zipkin() {
     assert!(resource.contains("store") && !resource.contains("shop"), "{resource}");
     let (path, body) = requests.recv_timeout(TIMEOUT).unwrap();
     let spans: serde_json::Value = serde_json::from_slice(&body).unwrap();
-    assert_eq!((&*path, &spans[0]["name"]), ("/api/v2/spans", &"SaveState".into()));
+    assert_eq!((&*path, &spans[1]["name"]), ("/api/v2/spans", &"SaveState".into()));
 }
 
 #[test]

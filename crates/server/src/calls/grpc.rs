@@ -2,6 +2,7 @@
 
 use super::{
     app_grpc,
+    observed::ObservedCall,
     operation::{Callee, FallbackTargets, fault, invocation, record_result, resolve},
 };
 use crate::{
@@ -9,7 +10,7 @@ use crate::{
     grpc::{Answer, Arriving, Call, Rpc, rpc},
     names,
     telemetry::access_log,
-    trace::{SpanStatus, Started},
+    trace::SpanStatus,
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -23,7 +24,7 @@ use outrigger_resources::ApiProtocol;
 use prost::Message;
 use std::collections::BTreeMap;
 use tonic::{
-    Request, Response, Status,
+    Code, Request, Response, Status,
     metadata::{KeyRef, MetadataMap, MetadataValue},
 };
 
@@ -34,7 +35,6 @@ async fn invoke(
     x: Call,
     request: Request<pb::InvokeServiceRequest>,
 ) -> Answer<common::InvokeResponse> {
-    let started = Started::now(&*x.host.world);
     let (metadata, _, invoke_request) = request.into_parts();
     let mut message =
         invoke_request.message.ok_or_else(|| malformed("the request has no message"))?;
@@ -44,9 +44,15 @@ async fn invoke(
         let message = "the request names no app";
         return Err(Fault::new(&catalogue::DIRECT_INVOKE_NO_APP, message).into());
     }
-    let callee = resolve(&x.host, id, x.named_deadline).await;
-    let callee = callee.map_err(|error| fault(id, &error))?;
     let path = CanonicalPath::parse(&message.method).map_err(|bad| fault(id, &bad.into()))?;
+    let method = match message.http_extension.as_ref().map(common::HttpExtension::verb) {
+        None | Some(Verb::None) => "POST",
+        Some(verb) => verb.as_str_name(),
+    };
+    let mut observed = ObservedCall::begin(&x.host, &x.trace, id, (method, path.as_str()));
+    let callee = resolve(&x.host, id, x.named_deadline).await;
+    let callee = callee.inspect_err(|error| observed.unresolved(error));
+    let callee = callee.map_err(|error| fault(id, &error))?;
     let headers = app_grpc::forwardable_headers(metadata.as_ref());
     let (status, answer) = if callee.is_grpc_app() {
         to_grpc(&x, id, &callee, &path, headers, message).await
@@ -56,8 +62,7 @@ async fn invoke(
         let answer = answer.map_err(Status::from);
         (status, answer.and_then(|(head, content)| convert_http_response(&head, &content)))
     };
-    let took = started.elapsed(&*x.host.world);
-    x.host.metrics.invoked(callee.label(), &Method::POST, status, took);
+    observed.end(&callee, &Method::POST, status);
     answer
 }
 
@@ -236,15 +241,18 @@ pub(crate) async fn proxy(
     let refuse = |error: &CallError| {
         proxy_grpc::refusal(proxy_grpc::code(error), &error.to_string()).map(tonic::body::Body::new)
     };
-    let callee = match resolve(host, address, x.named_deadline).await {
-        Ok(callee) => callee,
-        Err(error) => return refuse(&error),
-    };
     let path = match CanonicalPath::parse_grpc(head.uri.path()) {
         Ok(path) => path,
         Err(bad) => return refuse(&bad.into()),
     };
+    let mut observed = ObservedCall::begin(host, &x.trace, address, ("", path.as_str()));
+    let callee = resolve(host, address, x.named_deadline).await;
+    let callee = match callee.inspect_err(|error| observed.unresolved(error)) {
+        Ok(callee) => callee,
+        Err(error) => return refuse(&error),
+    };
     if callee.speaks_http1() {
+        observed.end(&callee, &Method::POST, StatusCode::NOT_IMPLEMENTED);
         let message =
             format!("the app {address} speaks HTTP; only apps that speak gRPC are called this way");
         return Status::unimplemented(message).into_http();
@@ -266,7 +274,9 @@ pub(crate) async fn proxy(
     let took = x.started.elapsed(&*host.world);
     let refused = answer.headers().get("grpc-status").is_some_and(|code| code != "0");
     let status = if refused { SpanStatus::Error("refused".to_owned()) } else { SpanStatus::Unset };
-    host.metrics.invoked(callee.label(), &Method::POST, answer.status(), took);
+    // Only a status in the head is seen, which is where a unary call that fails has it.
+    let code = answer.headers().get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
+    observed.end(&callee, &Method::POST, code.map_or(answer.status(), http_of));
     access_log::passed(&x, path.as_str(), address, took, status);
     answer.map(tonic::body::Body::new)
 }

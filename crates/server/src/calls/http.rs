@@ -6,6 +6,7 @@
 
 use super::{
     app_grpc,
+    observed::ObservedCall,
     operation::{Callee, FallbackTargets, fault, invocation, record_result, resolve},
 };
 use crate::{
@@ -19,7 +20,6 @@ use crate::{
         route::{Route, unlisted},
     },
     names,
-    trace::Started,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::{HeaderMap, StatusCode, header};
@@ -114,8 +114,10 @@ async fn call(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Reply, Fault> {
-    let started = Started::now(&*x.host.world);
+    let mut observed =
+        ObservedCall::begin(x.host, x.trace, address, (x.parts.method.as_str(), path));
     let callee = resolve(x.host, address, x.named_deadline).await;
+    let callee = callee.inspect_err(|error| observed.unresolved(error));
     let callee = callee.map_err(|error| fault(address, &error))?;
     let answer = match CanonicalPath::parse(path) {
         Err(bad) => Err(fault(address, &CallError::BadPath(bad))),
@@ -138,8 +140,7 @@ async fn call(
         }
     };
     let status = answer.as_ref().map_or_else(Fault::http, Reply::status);
-    let took = started.elapsed(&*x.host.world);
-    x.host.metrics.invoked(callee.label(), &x.parts.method, status, took);
+    observed.end(&callee, &x.parts.method, status);
     answer
 }
 

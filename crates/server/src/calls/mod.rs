@@ -3,6 +3,7 @@
 pub mod app_grpc;
 mod grpc;
 pub mod http;
+mod observed;
 mod operation;
 pub mod presence;
 

@@ -1,6 +1,7 @@
 //! Service invocation shared by HTTP and gRPC: resolves target and policy, sets the caller's headers, maps call errors to
 //! API errors.
 
+use super::observed::{Ending, callee_span};
 use crate::{
     errors::{Fault, catalogue},
     health,
@@ -11,12 +12,16 @@ use crate::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
 use outrigger_calls::{
-    Alternate, Alternates, AppProtocol, Body, CallError, CallPolicy, Caller, CanonicalPath,
-    Forwarding, HeaderEdits, Invocation, Target, Timeouts, body,
+    Alternate, Alternates, AppProtocol, AttemptLog, Body, CallError, CallPolicy, Caller,
+    CanonicalPath, Forwarding, HeaderEdits, Invocation, Target, Timeouts, body,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Kind};
 use outrigger_resilience::Retry;
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 /// Request headers that are meant for the runtime and not forwarded.
 static RUNTIME_HEADERS: [HeaderName; 4] = [
@@ -26,6 +31,7 @@ static RUNTIME_HEADERS: [HeaderName; 4] = [
     HeaderName::from_static(names::FORCE_SHUTDOWN),
 ];
 
+static DEGRADED: HeaderName = HeaderName::from_static("outrigger-degraded");
 static CALLER_APP_ID: HeaderName = HeaderName::from_static(names::CALLER_APP_ID);
 static CALLER_NAMESPACE: HeaderName = HeaderName::from_static(names::CALLER_NAMESPACE);
 static CALLEE_APP_ID: HeaderName = HeaderName::from_static(names::CALLEE_APP_ID);
@@ -68,6 +74,10 @@ pub(crate) struct Callee {
     pub(crate) reconnect: Arc<Retry>,
     /// Whether no such app is known (any more).
     is_absent: bool,
+    /// Whether the caller has set a deadline.
+    pub(super) has_deadline: bool,
+    pub(super) log: AttemptLog,
+    pub(super) ending: OnceLock<Ending>,
 }
 
 /// Resolves `address` to a target and its policy. Looking up an app on another host is bounded by the call's deadline.
@@ -100,7 +110,15 @@ pub(crate) async fn resolve(
     };
     let calls = &components.calls;
     let policy = calls.of(&target, &host.namespace);
-    let callee = Callee { target, policy, reconnect: calls.reconnect(), is_absent };
+    let callee = Callee {
+        target,
+        policy,
+        reconnect: calls.reconnect(),
+        is_absent,
+        has_deadline: named.is_some(),
+        log: AttemptLog::default(),
+        ending: OnceLock::new(),
+    };
     if let Some(policy) = &callee.policy {
         policy.watch_with(|| {
             let (names, target) = (&components.resiliencies, format!("app_{}", callee.label()));
@@ -190,13 +208,19 @@ pub(super) fn invocation<'a>(
         reconnect: Some(&callee.reconnect),
         timeouts: named_deadline.map_or(timeouts, |deadline| timeouts.answer_by(deadline)),
         alternates: None,
+        log: Some(&callee.log),
     }
 }
 
 /// The edits to the caller's headers. Runtime headers are not sent to external services.
 fn edits<'a>(host: &'a Host, callee: &Callee, trace: &Trace) -> HeaderEdits<'a> {
     let mut set = Vec::with_capacity(6);
-    set.extend(trace.headers(host.telemetry.exports()));
+    let exports = host.telemetry.exports();
+    if exports && trace.context.sampled && matches!(callee.target, Target::App(_)) {
+        set.extend(Trace { context: callee_span(trace.context), ..trace.clone() }.headers(exports));
+    } else {
+        set.extend(trace.headers(exports));
+    }
     if callee.is_grpc_app() {
         let mut headers = HeaderMap::from_iter(set.iter().cloned());
         add_binary(&mut headers);
@@ -220,6 +244,16 @@ pub(crate) fn record_result(
     result: &Result<Response<Body>, CallError>,
 ) {
     let policy = callee.policy.as_deref();
+    let ending = match result {
+        Err(error) => {
+            Some(Ending::Failed { cause: error.to_string(), nothing_sent: error.nothing_sent() })
+        }
+        Ok(response) => response
+            .headers()
+            .get(&DEGRADED)
+            .map(|how| Ending::Degraded(String::from_utf8_lossy(how.as_bytes()).into_owned())),
+    };
+    drop(ending.map(|ending| callee.ending.set(ending)));
     match &callee.target {
         Target::App(app) => health::called(host, (app.app_id(), app.namespace()), policy, result),
         Target::Endpoint(_) => health::called(host, (callee.target.id(), ""), policy, result),

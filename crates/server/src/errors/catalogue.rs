@@ -99,11 +99,8 @@ catalogue! {
         "Give the entry a value that the message names, or choose a name that does not begin with outrigger.";
     REGISTRY_UNAVAILABLE = "ERR_REGISTRY_UNAVAILABLE", "", 503, Unavailable,
         "Ask again when the runtime has started.";
-
-
-
-
-
+    NO_RUNTIME = "ERR_NO_RUNTIME", "", 503, Unavailable,
+        "Start the app, or look at it through a runtime of the same release.";
     STORE_NO_MAJORITY = "ERR_STORE_NO_MAJORITY", "", 503, Unavailable,
         "Nothing was changed. Start the nodes that are down; state can still be read with consistency=eventual.";
     BAD_REQUEST = "ERR_BAD_REQUEST", "", 400, InvalidArgument, "";

@@ -8,6 +8,7 @@ mod grpc;
 pub mod http;
 mod outages;
 mod probes;
+mod problems;
 #[cfg(test)]
 mod tests;
 mod traffic;
@@ -17,6 +18,7 @@ pub(crate) use grpc::GrpcHealth;
 pub(crate) use http::ROUTES;
 pub(crate) use outages::Outages;
 pub use probes::{Probe, watch_store};
+pub(crate) use problems::problems;
 pub(crate) use traffic::{called, not_reached};
 
 use crate::{Components, Host};

@@ -7,6 +7,7 @@ use crate::{
     names,
 };
 use http::HeaderMap;
+use outrigger_kernel::BoxFuture;
 use std::fmt;
 
 /// The token that operators' routes need. Its `Debug` form does not show it.
@@ -20,16 +21,34 @@ impl AdminToken {
         (!text.is_empty()).then(|| Self(text.trim().to_owned()))
     }
 
+    /// Whether `given` is this token.
+    #[must_use]
+    pub fn is(&self, given: &[u8]) -> bool {
+        !given.is_empty() && constant_time_eq(given, self.0.as_bytes())
+    }
+
     /// Whether `headers` have this token.
     pub(crate) fn is_in(&self, headers: &HeaderMap) -> bool {
-        let given = headers.get(names::ADMIN_TOKEN).filter(|given| !given.is_empty());
-        given.is_some_and(|given| constant_time_eq(given.as_bytes(), self.0.as_bytes()))
+        headers.get(names::ADMIN_TOKEN).is_some_and(|given| self.is(given.as_bytes()))
     }
 }
 
 impl fmt::Debug for AdminToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("AdminToken(..)")
+    }
+}
+
+/// A [part](crate::HostState::part) of a host: tells whether a token that is not the admin token opens this request all the same.
+#[derive(Clone, Copy, Debug)]
+pub struct OperatorTokens(pub for<'a> fn(&'a Exchange<'a>, &'a str) -> BoxFuture<'a, bool>);
+
+/// Whether the request carries the stored token of an operator.
+pub(super) async fn has_operator_token(x: &Exchange<'_>) -> bool {
+    let given = x.parts.headers.get(names::ADMIN_TOKEN).and_then(|given| given.to_str().ok());
+    match x.host.part::<OperatorTokens>().get().zip(given) {
+        Some((OperatorTokens(opens), given)) => opens(x, given).await,
+        None => false,
     }
 }
 

@@ -19,14 +19,14 @@ pub mod query;
 pub mod route;
 pub mod typed;
 
-pub use admin::AdminToken;
+pub use admin::{AdminToken, OperatorTokens};
 pub use call::Call;
 pub use message::{ErrorCode, Query, Reply, data, empty, reply, set_header};
 pub use typed::{Operation, Request};
 
 use crate::{
     calls,
-    errors::{Fault, malformed},
+    errors::{Fault, catalogue, malformed},
     host::Host,
     listener::body_memory::{BodyMemory, Held, Whole, held},
     metrics::Served,
@@ -47,7 +47,7 @@ use outrigger_calls::{Body, body};
 use outrigger_coordination::WAIT_MAX;
 use outrigger_kernel::Deadline;
 use outrigger_resources::ApiProtocol;
-use route::Matched;
+use route::{Matched, Role, Route};
 use std::{
     borrow::Cow,
     collections::BTreeMap,
@@ -162,10 +162,9 @@ pub(crate) async fn handle_from(
     let request_bytes = body.size_hint().exact();
     let trace =
         Trace::from_headers(&*host.world, &parts.headers, host.settings.sampling_rate.get());
-    let uri = std::mem::take(&mut parts.uri);
+    let (uri, named) = (std::mem::take(&mut parts.uri), header_timeout(&parts.headers));
     let cleaned = clean(uri.path());
     let matched = permitted(&host, surface, host.blocks.routes.find(&parts.method, &cleaned));
-    let named = header_timeout(&parts.headers);
     let exchange = Exchange {
         host: &host,
         parts: &parts,
@@ -183,8 +182,9 @@ pub(crate) async fn handle_from(
     let mut reply = if !has_one_host(&parts) {
         malformed("the request must have one Host header").into_reply()
     } else if needs_no_token || host.settings.admits(&parts.headers) {
-        let answer = match pipeline_result.and_then(|()| admin::authorize(&exchange)) {
-            Ok(()) => (matched.route.handler)(&exchange, body).await,
+        let answer = match pipeline_result.map(|()| admin::authorize(&exchange)) {
+            Ok(Err(fault)) if !Box::pin(admin::has_operator_token(&exchange)).await => Err(fault),
+            Ok(_) => (matched.route.handler)(&exchange, body).await,
             Err(fault) => Err(fault),
         };
         answer.unwrap_or_else(Fault::into_reply)
@@ -217,6 +217,44 @@ pub(crate) async fn handle_from(
         host.metrics.failed(matched.api, code);
     }
     access_log::http(&exchange, started, took, reply.status(), code);
+    reply
+}
+
+/// The route that the console serves for this method and raw path, and the least role that it needs.
+#[must_use]
+pub fn console_route(host: &Host, method: &Method, path: &str) -> Option<(&'static Route, Role)> {
+    let route = host.blocks.routes.find(method, &clean(path))?.route;
+    Some((route, route.role?))
+}
+
+/// Answers a request of an operator whom a console has authorised. It is not the app's, so the app's tokens, middleware and
+/// allow lists do not apply, and it appears in none of its metrics.
+pub(crate) async fn handle_for_operator(host: &Arc<Host>, request: http::Request<Body>) -> Reply {
+    let (mut parts, body) = request.into_parts();
+    let uri = std::mem::take(&mut parts.uri);
+    let cleaned = clean(uri.path());
+    let matched = host.blocks.routes.find(&parts.method, &cleaned);
+    let Some(matched) = matched.filter(|matched| matched.route.role.is_some()) else {
+        let message = "this runtime has no such route for the console";
+        return Fault::new(&catalogue::UNIMPLEMENTED, message).into_reply();
+    };
+    let exchange = Exchange {
+        host,
+        parts: &parts,
+        path: uri.path(),
+        matched,
+        query: Query(uri.query().unwrap_or_default()),
+        trace: &Trace::root(&*host.world, 0.0),
+        deadline: Deadline::after(&*host.world, host.settings.request_timeout),
+        named_deadline: None,
+        held: Held::empty(&host.settings.body_memory),
+        content: OnceLock::new(),
+    };
+    let mut reply =
+        (matched.route.handler)(&exchange, body).await.unwrap_or_else(Fault::into_reply);
+    if let Some(Whole(content)) = reply.extensions_mut().remove() {
+        *reply.body_mut() = body::full(content);
+    }
     reply
 }
 

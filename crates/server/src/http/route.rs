@@ -6,6 +6,8 @@ use crate::errors::Fault;
 use http::Method;
 use outrigger_calls::Body;
 use outrigger_kernel::BoxFuture;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Answers a request.
@@ -48,6 +50,8 @@ pub struct Route {
     pub api: Option<&'static str>,
     /// Who may use it.
     pub access: Access,
+    /// The least role with which it can be used in the console; `None` if it cannot.
+    pub role: Option<Role>,
     /// Answers its requests.
     pub handler: Handler,
     /// Adds it to the OpenAPI document.
@@ -69,6 +73,20 @@ pub enum Access {
     Admin,
 }
 
+/// What a token of the console allows. Each role includes the ones before it.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "camelCase")]
+pub enum Role {
+    /// Seeing counts, traces and problems, but no payloads.
+    Metrics,
+    /// Seeing payloads too.
+    Read,
+    /// Acting, in the console and through operators' routes.
+    Write,
+}
+
 /// A route that is in no OpenAPI document, since it only answers that something is not served, or has no path.
 pub(crate) const fn unlisted(
     versions: &'static [&'static str],
@@ -83,6 +101,7 @@ pub(crate) const fn unlisted(
         name,
         api: None,
         access: Access::App,
+        role: None,
         handler,
         document: |_, _| {},
     }

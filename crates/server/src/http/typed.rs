@@ -133,6 +133,7 @@ pub const fn placeholders(path: &str) -> usize {
 ///     /// Adds a job. The doc comment is the description in the OpenAPI document.
 ///     ScheduleJob: App WRITE V1_AND_ALPHA1 "jobs/{name+}" {
 ///         api: "jobs",          // optional: the name in allow and deny lists, if not the first segment
+///         console: Write,       // optional: the least `Role` with which the console serves it
 ///         headers: ["If-Match"], // optional
 ///         query: JobQuery,      // optional: see `parameters!`
 ///         json: JobBody<'a>,    // optional; for other bodies `content: "text/plain",`
@@ -154,6 +155,7 @@ macro_rules! routes {
     (@json $json:ty) => { $crate::names::JSON };
     ($($(#[doc = $doc:literal])+ $name:ident: $access:ident $methods:ident $versions:tt $path:literal {
         $(api: $api:literal,)?
+        $(console: $role:ident,)?
         $(headers: [$($header:literal),+],)?
         $(query: $query:ty,)?
         $(json: $json:ty,)?
@@ -174,6 +176,7 @@ macro_rules! routes {
                     name: stringify!($name),
                     api: $crate::routes!(@first $(Some($api),)? None),
                     access: $crate::http::route::Access::$access,
+                    role: $crate::routes!(@first $(Some($crate::http::route::Role::$role),)? None),
                     handler: |x, body| $crate::http::typed::serve::<Self, _>(x, body, $handler),
                     document: |route, document| document.add::<Self>(route),
                 };

@@ -12,6 +12,7 @@
 
 mod authenticated;
 pub(crate) mod body_memory;
+mod browsers;
 mod connection;
 mod direct;
 mod hosts;
@@ -48,6 +49,7 @@ use tokio::{
 use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
 
 pub use body_memory::BodyMemory;
+pub use browsers::{BrowserRequests, serve_browsers};
 pub use direct::{DirectCallers, serve_direct};
 pub use hosts::{
     REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests, refuse_host,

@@ -1,15 +1,23 @@
-//! The metrics port: serves `/metrics` to Prometheus.
+//! The metrics port: serves `/metrics` to Prometheus, and `/scale/{app}` to autoscalers.
 
 use super::{
     Listener, Server, builder,
     connection::{Limits, connection},
 };
-use crate::metrics::{Metrics, TEXT_TYPE};
+use crate::{
+    backlog,
+    host::{Host, storage_name},
+    metrics::{TEXT_TYPE, write_samples},
+    names,
+    problems::Apps,
+};
+use futures_util::future::join_all;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use outrigger_calls::{Body, body};
-use outrigger_kernel::World;
-use std::{future::ready, sync::Arc, time::Duration};
+use outrigger_kernel::{BoxFuture, Deadline, within};
+use percent_encoding::percent_decode_str;
+use std::{sync::Arc, time::Duration};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -21,28 +29,60 @@ const LIMITS: Limits = Limits {
     unread: Duration::from_secs(60),
 };
 
-/// Serves `/metrics` (and `/`) until `stop`.
-pub async fn serve_metrics(
-    metrics: Arc<Metrics>,
-    world: Arc<dyn World>,
+/// How long a scrape waits for gauges that are read from the store. It goes on without them.
+const GAUGES_TIMEOUT: Duration = Duration::from_millis(3_500);
+
+/// Serves the metrics of the process of `host` until `stop`.
+pub fn serve_metrics(
+    host: Arc<Host>,
     listener: TcpListener,
     stop: CancellationToken,
-) {
+) -> BoxFuture<'static, ()> {
+    let world = Arc::clone(&host.world);
     let builder = builder(&world, LIMITS);
-    let answer = move |request: Request<Incoming>| ready(answer(&metrics, &request));
+    let answer = move |request: Request<Incoming>| Box::pin(answer(Arc::clone(&host), request));
     let server = Server::new(Arc::clone(&world), Duration::from_secs(1), LIMITS);
-    let connect = |socket| connection(&builder, &world, socket, answer.clone());
-    server.serve(Listener::Tcp(listener), stop, "metrics connection", connect).await;
+    let connect = move |socket| connection(&builder, &world, socket, answer.clone());
+    Box::pin(server.serve(Listener::Tcp(listener), stop, "metrics connection", connect))
 }
 
-fn answer(metrics: &Metrics, request: &Request<Incoming>) -> Response<Body> {
-    let known = matches!(request.uri().path(), "/" | "/metrics");
-    if !known || !matches!(*request.method(), Method::GET | Method::HEAD) {
-        let mut answer = Response::new(body::empty());
-        *answer.status_mut() = StatusCode::NOT_FOUND;
-        return answer;
-    }
-    let mut answer = Response::new(body::full(metrics.text()));
-    answer.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(TEXT_TYPE));
+async fn answer(host: Arc<Host>, request: Request<Incoming>) -> Response<Body> {
+    let path = request.uri().path();
+    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+    let app = path.strip_prefix("/scale/").map(|app| app.trim_end_matches('/'));
+    let (status, media_type, text) = match app.filter(|app| !app.is_empty()) {
+        Some(app) if is_read => scale(&host, &percent_decode_str(app).decode_utf8_lossy()).await,
+        None if is_read && matches!(path, "/" | "/metrics") => {
+            (StatusCode::OK, TEXT_TYPE, metrics(&host).await)
+        }
+        _ => (StatusCode::NOT_FOUND, TEXT_TYPE, String::new()),
+    };
+    let mut answer = Response::new(body::full(text));
+    *answer.status_mut() = status;
+    answer.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
     answer
+}
+
+async fn metrics(host: &Arc<Host>) -> String {
+    let (world, apps) = (&*host.world, Apps::not_elsewhere(host));
+    // A scrape must be quick above all in an outage.
+    let timeout = if host.is_store_away() { Duration::from_millis(50) } else { GAUGES_TIMEOUT };
+    let deadline = Deadline::after(world, timeout);
+    let asked = host.blocks.iter().map(|block| within(world, deadline, block.gauges(host, &apps)));
+    let samples = join_all(asked).await.into_iter().flatten().flatten().flatten().collect();
+    let mut text = host.metrics.node().text();
+    write_samples(&mut text, samples);
+    text
+}
+
+/// The backlog of `app`, which is `id` or `namespace/id`.
+async fn scale(host: &Arc<Host>, app: &str) -> (StatusCode, &'static str, String) {
+    let (namespace, id) = app.split_once('/').unwrap_or(("", app));
+    match backlog::of(host, &storage_name(namespace, id)).await {
+        Ok(mut kinds) => {
+            kinds.insert("backlog", kinds.values().sum());
+            (StatusCode::OK, names::JSON, serde_json::json!(kinds).to_string())
+        }
+        Err(fault) => (StatusCode::SERVICE_UNAVAILABLE, TEXT_TYPE, format!("{fault}\n")),
+    }
 }

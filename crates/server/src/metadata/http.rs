@@ -12,6 +12,7 @@ use crate::{
 crate::routes! {
     /// Describes the runtime and its app.
     GetMetadata: Read GET V1 "metadata" {
+        console: Read,
         answer: Json<RuntimeMetadata>,
         handler: get,
     }

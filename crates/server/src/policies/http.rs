@@ -21,11 +21,13 @@ const ALL: &str = "*";
 crate::routes! {
     /// Returns the state of the policy of an app, an endpoint or a component.
     GetPolicy: Read GET ALPHA1 "policies/{target}" {
+        console: Metrics,
         answer: Json<PolicyStatus>,
         handler: get,
     }
     /// Overrides a policy. The verb is `open`, `close`, `auto`, `stop-faults` or `clear-cache`.
     SetPolicy: Admin POST ALPHA1 "policies/{target}/{verb}" {
+        console: Write,
         answer: Json<PolicyStatus>,
         handler: apply_verb,
     }

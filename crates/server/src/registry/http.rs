@@ -19,6 +19,7 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 crate::routes! {
     /// Lists the instances of one app, or of all. With `after`, the request waits until the registry changes.
     GetRegistry: Read GET ALPHA1 "registry/{app?}" {
+        console: Metrics,
         query: LongPoll,
         answer: Json<RegistryListing>,
         handler: get,

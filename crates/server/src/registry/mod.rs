@@ -2,6 +2,7 @@
 //!
 //! The node maintains the registry; this module only reads it, through a [`RegistryView`].
 
+pub mod forward;
 pub mod http;
 pub mod messages;
 mod operation;

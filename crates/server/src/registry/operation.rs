@@ -1,5 +1,6 @@
 //! The read-only view of the service registry, and waiting for it to change.
 
+use super::forward::{ForwardError, ForwardedRequest, ForwardedResponse};
 use crate::{
     errors::{Fault, catalogue},
     host::Host,
@@ -8,8 +9,8 @@ use outrigger_coordination::{
     App, Instance,
     nodes::{NodeStatus, Skew},
 };
-use outrigger_kernel::{Deadline, within};
-use std::{fmt, time::Duration};
+use outrigger_kernel::{BoxFuture, Deadline, within};
+use std::{fmt, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// A process in the registry.
@@ -38,12 +39,20 @@ pub struct HostStatus {
     pub skew: Option<Skew>,
 }
 
+type Sender = dyn Fn(&str, ForwardedRequest) -> BoxFuture<'static, Result<ForwardedResponse, ForwardError>>
+    + Send
+    + Sync;
+
 /// Read access to the registry, which the node maintains.
 pub struct RegistryView {
     /// Returns all current processes.
     pub read: Box<dyn Fn() -> Vec<RegisteredNode> + Send + Sync>,
     /// Returns the other hosts.
     pub hosts: Box<dyn Fn() -> Vec<HostStatus> + Send + Sync>,
+    /// Returns the hosts of the apps of this process.
+    pub local_hosts: Box<dyn Fn() -> Vec<Arc<Host>> + Send + Sync>,
+    /// Sends a request to the process with this id.
+    pub send: Box<Sender>,
     /// Changes whenever a process or app joins, leaves, changes, is suspected or recovers.
     pub changes: watch::Receiver<u64>,
 }

@@ -2,4 +2,5 @@
 
 pub(crate) mod access_log;
 pub mod metrics;
+pub mod observation;
 pub mod trace;

@@ -35,6 +35,7 @@ use outrigger_server::{
     http::json::any_case,
     metrics::{Served, policies::Direction},
     names,
+    observation::{EdgeKind, Observation, Outcome},
     trace::{FinishedSpan, SpanKind, SpanStatus, Started, Trace, add_binary},
 };
 use outrigger_state::api::{save_items, save_json};
@@ -122,7 +123,10 @@ pub(super) async fn deliver(
         response => response.map_err(|missing| missing.to_string()),
     };
     let response = response.and_then(|response| response.map_err(|failure| failure.1));
-    metrics::input_binding_called(&host.metrics, name, response.is_ok(), started.elapsed(world));
+    let (took, outcome) = (started.elapsed(world), Outcome::of(response.as_ref().err()));
+    metrics::input_binding_called(&host.metrics, name, response.is_ok(), took);
+    let observation = Observation::new(EdgeKind::Trigger, ("", name), took, outcome);
+    host.metrics.observe(&Observation { trace: Some(trace.context), ..observation });
     if trace.context.sampled {
         let failure = response.as_ref().err().cloned();
         host.telemetry.span(FinishedSpan {
@@ -132,7 +136,7 @@ pub(super) async fn deliver(
             context: trace.context,
             parent: trace.parent,
             start: started.wall(),
-            duration: started.elapsed(world),
+            duration: took,
             attributes: vec![("messaging.destination.name", (&**name).into())],
             status: failure.map_or(SpanStatus::Unset, SpanStatus::Error),
             links: Vec::new(),
@@ -315,10 +319,10 @@ impl ResponseActions {
         let deadline = Deadline::after(&*host.world, host.settings.request_timeout);
         match self.save {
             Some((store, StateItems::Json(list))) => {
-                save_json(host, &store, &list, deadline).await?;
+                save_json(host, trace, &store, &list, deadline).await?;
             }
             Some((store, StateItems::Grpc(items))) => {
-                save_items(host, &store, items, deadline).await?;
+                save_items(host, trace, &store, items, deadline).await?;
             }
             None => {}
         }

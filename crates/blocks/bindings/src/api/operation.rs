@@ -8,6 +8,7 @@ use outrigger_server::{
     Component, Host,
     errors::Fault,
     names,
+    observation::{EdgeKind, Observation, Outcome},
     policies::{ComponentPolicy, given_up},
     trace::Trace,
 };
@@ -132,6 +133,15 @@ pub(super) async fn invoke(
         matches!(result, Ok(Ok(_))),
         took,
     );
+    let outcome = match &result {
+        Ok(answer) => Outcome::of(answer.as_ref().err()),
+        Err(gave_up) => Outcome::Failed(gave_up),
+    };
+    host.metrics.observe(&Observation {
+        operation: &operation,
+        trace: Some(trace.context),
+        ..Observation::new(EdgeKind::Binding, ("", name), took, outcome)
+    });
     let result = result.map_err(|gave_up| given_up(failed(&gave_up), &gave_up))?;
     result.map_err(|error| {
         let fault = failed(&error);

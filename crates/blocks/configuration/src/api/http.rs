@@ -24,6 +24,7 @@ use std::collections::BTreeMap;
 routes! {
     /// Returns the values of keys. The response has no body if none of them has a value.
     GetConfiguration: Read GET V1_AND_ALPHA1 "configuration/{store}" {
+        console: Read,
         query: KeysQuery,
         answer: Option<Json<Items>>,
         handler: get,
@@ -41,12 +42,14 @@ routes! {
     }
     /// Changes keys in one commit, and returns their values.
     SetConfiguration: Admin WRITE ALPHA1 "configuration/{store}" {
+        console: Write,
         json: UpdateBody,
         answer: Json<Items>,
         handler: set,
     }
     /// Returns the versions of a key, newest first.
     GetConfigurationHistory: Read GET ALPHA1 "configuration/{store}/{key}/history" {
+        console: Read,
         query: HistoryQuery,
         answer: Json<Vec<ConfigurationVersion>>,
         handler: history,

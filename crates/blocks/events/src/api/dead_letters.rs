@@ -29,18 +29,21 @@ use std::{borrow::Cow, time::Duration};
 routes! {
     /// Lists the dead letters of a dead-letter topic, in pages. With `id` it returns that one with its message.
     ListDeadLetters: Read GET ALPHA1 "dead-letters/{pubsub}/{topic}" {
+        console: Read,
         query: DeadLetterQuery,
         answer: Json<FoundDeadLetters>,
         handler: list,
     }
     /// Delivers dead letters again, only to the consumer group that gave them up.
     RedriveDeadLetters: Admin POST ALPHA1 "dead-letters/{pubsub}/{topic}/redrive" {
+        console: Write,
         json: SelectionBody,
         answer: Json<RedrivenDeadLetters>,
         handler: redrive,
     }
     /// Deletes dead letters.
     DiscardDeadLetters: Admin POST ALPHA1 "dead-letters/{pubsub}/{topic}/discard" {
+        console: Write,
         json: SelectionBody,
         answer: Json<DiscardedDeadLetters>,
         handler: discard,

@@ -4,19 +4,24 @@ pub mod asyncapi;
 pub(crate) mod codes;
 pub mod dead_letters;
 mod deliver;
+mod event_types;
 mod grpc;
 pub mod http;
 pub mod messages;
 mod operation;
+pub(crate) mod problems;
 pub mod pull;
+pub(crate) mod readers;
 mod schema_check;
 pub mod topics;
 mod upcast;
 
 pub use deliver::attach;
 pub use deliver::{DeliveryTarget, Subscriptions};
+pub use event_types::EventTypes;
 pub use operation::{CAPABILITIES as PUBSUB_CAPABILITIES, PubsubComponent};
 pub use operation::{Topic, key_of};
+pub use problems::overdue;
 pub(crate) use pull::Pullers;
 
 use outrigger_server::{grpc::Rpc, http::route::Route};

@@ -1,6 +1,7 @@
 //! Publishing shared by HTTP and gRPC: checks topic scopes and schema, builds the CloudEvents envelope, and appends in one
 //! commit.
 
+use super::EventTypes;
 use crate::{
     AnyBroker, NewMessage, Once, PublishError, Relay,
     api::{codes, schema_check},
@@ -20,6 +21,7 @@ use outrigger_server::{
     fresh_id,
     http::json::why_unread,
     names,
+    observation::{EdgeKind, Observation, Outcome},
     policies::{ComponentPolicy, given_up},
     trace::Trace,
 };
@@ -189,8 +191,10 @@ impl<'a> Topic<'a> {
             let publishing = Box::pin(self.publish_all(self.of_batch(event)?, trace, deadline));
             return publishing.await.map_err(|failure| failure.fault);
         }
+        let types = EventTypes::of(std::slice::from_ref(&event));
         let message = self.checked(event, trace, Self::invalid_event).await?;
         let (result, took) = self.append(vec![message], deadline).await;
+        self.observe(&types, trace, took, result.as_ref().err().map(|failure| &failure.fault));
         metrics::published(
             &self.host.metrics,
             &self.component.name,
@@ -225,9 +229,11 @@ impl<'a> Topic<'a> {
         trace: &Trace,
         deadline: Deadline,
     ) -> Result<(), NotPublished> {
+        let types = EventTypes::of(&events);
         let messages = self.messages(events, trace).await?;
         let count = messages.len();
         let (result, took) = self.append(messages, deadline).await;
+        self.observe(&types, trace, took, result.as_ref().err().map(|failure| &failure.fault));
         let in_part = |failure: &NotPublished| failure.results.iter().flatten().count();
         let published = result.as_ref().map_or_else(in_part, |()| count);
         let component = &self.component.name;
@@ -360,10 +366,40 @@ impl<'a> Topic<'a> {
     }
 
     /// Records the metrics of events that another block has committed, or failed to commit.
-    pub fn planned(&self, count: usize, ok: bool, since: Mono) {
+    pub fn planned(
+        &self,
+        types: &EventTypes,
+        trace: &Trace,
+        since: Mono,
+        result: &Result<(), Fault>,
+    ) {
         let (component, took) = (&self.component.name, self.host.world.mono().since(since));
-        let count = if ok { count } else { 0 };
-        metrics::bulk_published(&self.host.metrics, component, &self.name, count, ok, took);
+        let count = if result.is_ok() { types.total() } else { 0 };
+        metrics::bulk_published(
+            &self.host.metrics,
+            component,
+            &self.name,
+            count,
+            result.is_ok(),
+            took,
+        );
+        // A transaction that was refused, as for its etag, has not tried to publish.
+        if !result.as_ref().is_err_and(|fault| fault.http().is_client_error()) {
+            self.observe(types, trace, took, result.as_ref().err());
+        }
+    }
+
+    fn observe(&self, types: &EventTypes, trace: &Trace, took: Duration, failure: Option<&Fault>) {
+        let (topic, outcome) = ((&*self.component.name, &*self.name), Outcome::of(failure));
+        for (operation, count) in types.counts() {
+            self.host.metrics.observe(&Observation {
+                operation,
+                count,
+                trace: Some(trace.context),
+                continues_trace: trace.parent.is_some(),
+                ..Observation::new(EdgeKind::Publish, topic, took, outcome)
+            });
+        }
     }
 
     /// Builds the message to store: in an envelope, unless the payload is raw.

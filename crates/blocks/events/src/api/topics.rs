@@ -22,28 +22,33 @@ use std::{borrow::Cow, sync::Arc};
 routes! {
     /// Lists the topics of an embedded broker.
     ListTopics: Read GET ALPHA1 "topics/{pubsub}" {
+        console: Metrics,
         answer: Json<TopicList>,
         handler: list,
     }
     /// Returns the state of a topic and its consumer groups.
     GetTopic: Read GET ALPHA1 "topics/{pubsub}/{topic}" {
+        console: Metrics,
         answer: Json<TopicDetails>,
         handler: get,
     }
     /// Moves a consumer group to another position, while its consumers run.
     ReplayTopic: Admin POST ALPHA1 "topics/{pubsub}/{topic}/replay" {
+        console: Write,
         json: ReplayBody,
         answer: Json<ConsumerGroupPosition>,
         handler: replay,
     }
     /// Pauses the deliveries to a consumer group until it is resumed.
     PauseGroup: Admin POST ALPHA1 "topics/{pubsub}/{topic}/pause" {
+        console: Write,
         json: PauseBody,
         answer: Json<ConsumerGroupPause>,
         handler: pause,
     }
     /// Resumes a paused consumer group.
     ResumeGroup: Admin POST ALPHA1 "topics/{pubsub}/{topic}/resume" {
+        console: Write,
         json: PauseBody,
         answer: Json<ConsumerGroupPause>,
         handler: resume,

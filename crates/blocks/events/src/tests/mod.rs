@@ -18,6 +18,7 @@ mod faulty_engine;
 mod groups;
 pub(crate) mod machine;
 mod order;
+mod problems;
 mod publishing;
 mod pulling;
 mod random;

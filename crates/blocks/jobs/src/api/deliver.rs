@@ -27,6 +27,7 @@ use outrigger_server::{
         presence::Presence,
     },
     names,
+    observation::{EdgeKind, Observation, Outcome},
     trace::{FinishedSpan, SpanKind, SpanStatus, Started, Trace, add_binary},
 };
 use outrigger_work::{Away, Caller, NoAnswer};
@@ -114,6 +115,17 @@ impl AppJobHandler {
     fn record(&self, name: &str, trace: &Trace, started: Started, done: &Result<(), CallFailure>) {
         let duration = started.elapsed(&*self.host.world);
         metrics::job_done(&self.host.metrics, done.is_ok(), duration);
+        self.host.metrics.observe(&Observation {
+            operation: name,
+            subject: name,
+            trace: Some(trace.context),
+            ..Observation::new(
+                EdgeKind::Job,
+                ("", "jobs"),
+                duration,
+                Outcome::of(done.as_ref().err()),
+            )
+        });
         if !trace.context.sampled {
             return;
         }

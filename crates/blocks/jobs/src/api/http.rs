@@ -28,12 +28,14 @@ routes! {
     }
     /// Lists the app's jobs, in pages.
     ListJobs: Read GET ALPHA1 "jobs" {
+        console: Read,
         query: JobSelection,
         answer: Json<JobPage>,
         handler: list,
     }
     /// Returns a job.
     GetJob: Read GET V1_AND_ALPHA1 "jobs/{name+}" {
+        console: Read,
         answer: Json<ShownJob>,
         handler: get,
     }

@@ -7,6 +7,7 @@ mod grpc;
 pub mod http;
 pub mod messages;
 mod operation;
+pub(crate) mod problems;
 
 pub(crate) use deliver::run_jobs;
 

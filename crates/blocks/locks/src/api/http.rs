@@ -41,6 +41,7 @@ routes! {
     }
     /// Returns the holders and waiters of a lock. With a fencing token as `after`, it waits until the holder changes.
     GetLock: Read GET ALPHA1 "lock/{store}/{resource}" {
+        console: Read,
         query: LongPoll,
         answer: Json<LockStatus>,
         handler: status,
@@ -48,6 +49,7 @@ routes! {
     /// Takes a lock from all its holders.
     ForceUnlock: Admin DELETE ALPHA1 "lock/{store}/{resource}" {
         api: "unlock",
+        console: Write,
         answer: Json<ForcedUnlock>,
         handler: force,
     }

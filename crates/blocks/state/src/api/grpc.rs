@@ -23,6 +23,7 @@ use outrigger_server::{
     errors::{Fault, malformed},
     grpc::{Answer, Call, Rpc, rpc},
     names,
+    trace::Trace,
 };
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
@@ -45,7 +46,7 @@ async fn get(x: Call, request: Request<pb::GetStateRequest>) -> Answer<pb::GetSt
         StateConsistency::ConsistencyEventual => Some("eventual"),
         StateConsistency::ConsistencyStrong => Some("strong"),
     };
-    let store = find(&x.host, &request.store_name)?
+    let store = find(&x.host, &x.trace, &request.store_name)?
         .with_consistency(consistency, headers.as_ref())?
         .with_metadata(&request.metadata);
     let item = store.get(&request.key, x.deadline).await?;
@@ -64,7 +65,7 @@ async fn get_many(
 ) -> Answer<pb::GetBulkStateResponse> {
     let (headers, _, request) = request.into_parts();
     let consistency = consistency_in(&request.metadata);
-    let store = find(&x.host, &request.store_name)?
+    let store = find(&x.host, &x.trace, &request.store_name)?
         .with_consistency(consistency, headers.as_ref())?
         .with_metadata(&request.metadata);
     let found = store.get_many(&request.keys, x.deadline).await?;
@@ -85,7 +86,7 @@ async fn get_many(
 async fn save(x: Call, request: Request<pb::SaveStateRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
     let request = request.into_inner();
-    let store = find(&x.host, &request.store_name)?;
+    let store = find(&x.host, &x.trace, &request.store_name)?;
     let changes = request.states.into_iter().map(|item| set(&store, item, &BTreeMap::new()));
     let changes = changes.collect::<Result<_, _>>()?;
     store.apply(SAVE, changes, fences, x.deadline).await?;
@@ -95,11 +96,12 @@ async fn save(x: Call, request: Request<pb::SaveStateRequest>) -> Answer<()> {
 /// Saves the state items of an app's response.
 pub async fn save_items(
     host: &Host,
+    trace: &Trace,
     store: &str,
     items: Vec<StateItem>,
     deadline: Deadline,
 ) -> Result<(), Fault> {
-    let store = find(host, store)?;
+    let store = find(host, trace, store)?;
     let changes = items.into_iter().map(|item| set(&store, item, &BTreeMap::new()));
     store.apply(SAVE, changes.collect::<Result<_, _>>()?, Vec::new(), deadline).await
 }
@@ -107,7 +109,7 @@ pub async fn save_items(
 async fn delete(x: Call, request: Request<pb::DeleteStateRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
     let request = request.into_inner();
-    let store = find(&x.host, &request.store_name)?;
+    let store = find(&x.host, &x.trace, &request.store_name)?;
     let write_options =
         write_options(request.etag, request.options, request.metadata, &BTreeMap::new());
     let change = store.delete(&request.key, write_options)?;
@@ -118,7 +120,7 @@ async fn delete(x: Call, request: Request<pb::DeleteStateRequest>) -> Answer<()>
 async fn delete_many(x: Call, request: Request<pb::DeleteBulkStateRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
     let request = request.into_inner();
-    let store = find(&x.host, &request.store_name)?;
+    let store = find(&x.host, &x.trace, &request.store_name)?;
     let changes = request.states.into_iter().map(|item| remove(&store, item, &BTreeMap::new()));
     let changes = changes.collect::<Result<_, _>>()?;
     store.apply(BULK_DELETE, changes, fences, x.deadline).await?;
@@ -128,7 +130,7 @@ async fn delete_many(x: Call, request: Request<pb::DeleteBulkStateRequest>) -> A
 async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
     let request = request.into_inner();
-    let store = find(&x.host, &request.store_name)?.with_metadata(&request.metadata);
+    let store = find(&x.host, &x.trace, &request.store_name)?.with_metadata(&request.metadata);
     let mut changes = Transaction::new(&store);
     for step in request.operations {
         let item = step.request.ok_or_else(|| malformed("an operation has no request"))?;
@@ -148,7 +150,7 @@ async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>)
 }
 
 async fn query(x: Call, request: Request<pb::QueryStateRequest>) -> Answer<pb::QueryStateResponse> {
-    Err(find(&x.host, &request.into_inner().store_name)?.no_queries().into())
+    Err(find(&x.host, &x.trace, &request.into_inner().store_name)?.no_queries().into())
 }
 
 /// A response with the revision that was read or written.

@@ -20,6 +20,7 @@ use outrigger_server::{
         json::{Metadata, parse_list},
     },
     names, routes,
+    trace::Trace,
 };
 use std::collections::BTreeMap;
 
@@ -77,7 +78,7 @@ async fn get(
     request: Request<'_, GetState>,
 ) -> Result<AtRevision<Option<StoredValue>>, Fault> {
     let [store, key] = x.name_and_key()?;
-    let store = find(x.host, &store)?
+    let store = find(x.host, x.trace, &store)?
         .with_consistency(request.query().consistency.get(), &x.parts.headers)?
         .with_metadata(&x.metadata());
     let item = store.get(&key, x.deadline).await?;
@@ -89,7 +90,7 @@ async fn delete(
     request: Request<'_, DeleteState>,
 ) -> Result<AtRevision<Empty>, Fault> {
     let ([store, key], query) = (x.name_and_key()?, request.query());
-    let store = find(x.host, &store)?;
+    let store = find(x.host, x.trace, &store)?;
     let mut tags = x.parts.headers.get_all(header::IF_MATCH).iter();
     let etag = tags.next().map(|value| {
         let text = value.to_str().map_err(|_| malformed("If-Match is not text"))?;
@@ -112,7 +113,7 @@ async fn save(
     x: &Exchange<'_>,
     request: Request<'_, SaveState>,
 ) -> Result<AtRevision<Empty>, Fault> {
-    let store = find(x.host, &request.path()?[0])?;
+    let store = find(x.host, x.trace, &request.path()?[0])?;
     let items = request.json_with(parse_list).await?;
     let changes = changes(&store, items, x.content(), &x.metadata())?;
     let fences = fences(x.host, &x.parts.headers)?;
@@ -123,11 +124,12 @@ async fn save(
 /// Saves a JSON list of items, in the format of `POST state/{store}`.
 pub async fn save_json(
     host: &Host,
+    trace: &Trace,
     store: &str,
     list: &Bytes,
     deadline: Deadline,
 ) -> Result<(), Fault> {
-    let store = find(host, store)?;
+    let store = find(host, trace, store)?;
     let changes = changes(&store, parse_list(list)?, list, &BTreeMap::new())?;
     store.apply(SAVE, changes, Vec::new(), deadline).await
 }
@@ -146,7 +148,7 @@ async fn transact(
     x: &Exchange<'_>,
     request: Request<'_, ExecuteStateTransaction>,
 ) -> Result<AtRevision<WithHeaders<Empty>>, Fault> {
-    let store = find(x.host, &request.path()?[0])?;
+    let store = find(x.host, x.trace, &request.path()?[0])?;
     let transaction = request.json().await?;
     let Metadata(mut metadata) = transaction.metadata.unwrap_or_default();
     metadata.extend(x.metadata());
@@ -173,7 +175,7 @@ async fn get_many(
     x: &Exchange<'_>,
     request: Request<'_, GetBulkState>,
 ) -> Result<AtRevision<BulkValues>, Fault> {
-    let store = find(x.host, &request.path()?[0])?;
+    let store = find(x.host, x.trace, &request.path()?[0])?;
     let store = store.with_consistency(request.query().consistency.get(), &x.parts.headers)?;
     let wanted = request.json().await?;
     let Metadata(mut metadata) = wanted.metadata.unwrap_or_default();
@@ -188,7 +190,7 @@ async fn query(
     x: &Exchange<'_>,
     request: Request<'_, QueryStateAlpha1>,
 ) -> Result<Unsupported, Fault> {
-    Err(find(x.host, &request.path()?[0])?.no_queries())
+    Err(find(x.host, x.trace, &request.path()?[0])?.no_queries())
 }
 
 /// Builds the change for `item`: with `body` (which contains the value) a set, without it a delete.

@@ -1,9 +1,9 @@
 //! State operations shared by HTTP and gRPC: applies key prefix, TTL and encryption, the store's resiliency policy, and metrics.
 
-use super::outbox::Outbox;
+use super::{outbox::Outbox, telemetry};
 use crate::{
     AnyStore, ApplyError, Change, Concurrency, Delete, Encryption, EncryptionError, GetError,
-    IllegalKey, Item, KeyPrefix, Set, StoreStatus, Ttl, api::codes, metrics,
+    IllegalKey, Item, KeyPrefix, Set, StoreStatus, Ttl, api::codes,
 };
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
@@ -19,6 +19,7 @@ use outrigger_server::{
     errors::{Entry, Fault, malformed},
     names,
     policies::{ComponentPolicy, given_up},
+    trace::Trace,
 };
 use std::{
     collections::BTreeMap,
@@ -75,6 +76,7 @@ impl fmt::Debug for StateComponent {
 /// A state store, bound to one app.
 pub(super) struct StateStore<'a> {
     host: &'a Host,
+    trace: &'a Trace,
     component: Arc<StateComponent>,
     /// The oldest revision that a read accepts; `None` for the newest.
     oldest: Option<u64>,
@@ -114,12 +116,17 @@ pub(super) const TRANSACT: WriteKind =
     WriteKind("transaction", &codes::STATE_TRANSACTION, "execute the transaction on");
 
 /// Finds the store called `name`.
-pub(super) fn find<'a>(host: &'a Host, name: &str) -> Result<StateStore<'a>, Fault> {
+pub(super) fn find<'a>(
+    host: &'a Host,
+    trace: &'a Trace,
+    name: &str,
+) -> Result<StateStore<'a>, Fault> {
     let entries = [&codes::STATE_STORE_NOT_CONFIGURED, &codes::STATE_STORE_NOT_FOUND];
     let component = components::find(&host.components.load(), "state", name, entries);
     let component = component.map_err(|fault| fault.with("appID", &*host.app_id))?;
     let store = StateStore {
         host,
+        trace,
         component,
         oldest: None,
         revision: AtomicU64::new(0),
@@ -386,7 +393,7 @@ impl StateStore<'_> {
     }
 
     /// Runs an operation under the store's policy and records its metrics. `attempt` is given its deadline.
-    async fn run<T, E, F>(
+    async fn run<T, E: fmt::Display, F>(
         &self,
         operation: &'static str,
         deadline: Deadline,
@@ -405,13 +412,13 @@ impl StateStore<'_> {
             // An app that can use the store again must not find it listed as away.
             host.component_answered(target.1, matches!(operation, "get" | "bulk_get"));
         }
+        let failure: Option<&dyn fmt::Display> = match &result {
+            Err(gave_up) => Some(gave_up),
+            Ok(answer @ Err(error)) if class(answer) != Class::Ignored => Some(error),
+            Ok(_) => None,
+        };
         let took = host.world.mono().since(started);
-        host.metrics.component_operation(
-            (metrics::OPERATIONS, &component.name),
-            operation,
-            ok,
-            took,
-        );
+        telemetry::record(host, self.trace, component, operation, (took, ok, failure));
         result
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_events::{
     NewMessage, Relay,
-    api::Topic,
+    api::{EventTypes, Topic},
     envelope::{self, Envelope},
 };
 use outrigger_kernel::Deadline;
@@ -97,11 +97,11 @@ impl<'a> Transaction<'a> {
             return store.apply(TRANSACT, changes, fences, deadline).await;
         };
         let topic = Topic::find(store.host(), &outbox.pubsub, &outbox.topic)?;
-        let count = events.len();
         let id = || format!("{ID_PREFIX}{}", fresh_id(&*store.host().world));
         let (mut events, additions): (Vec<_>, Vec<_>) =
             events.into_iter().map(|event| event.message(&projections, id())).unzip();
         number_equal_ids(&mut events);
+        let types = EventTypes::of(&events);
         let mut messages = topic.messages(events, trace).await?;
         messages.iter_mut().zip(additions).for_each(|(message, added)| added.apply(message));
         topic.check(&messages).await?;
@@ -117,7 +117,7 @@ impl<'a> Transaction<'a> {
         }
         let started = store.host().world.mono();
         let result = store.apply_with(TRANSACT, changes, fences, also, deadline).await;
-        topic.planned(count, result.is_ok(), started);
+        topic.planned(&types, trace, started, &result);
         match (&result, record) {
             (Ok(()), Some(record)) => record.committed(),
             (Err(fault), Some(record)) if fault.http().is_client_error() => record.refused(),

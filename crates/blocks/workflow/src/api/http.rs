@@ -40,24 +40,28 @@ routes! {
     }
     /// Returns an instance.
     GetWorkflow: Read GET ["v1.0", "v1.0-beta1", "v1.0-alpha1"] "workflows/{component}/{id}" {
+        console: Read,
         query: StatusQuery,
         answer: Json<WorkflowStatus>,
         handler: get,
     }
     /// Terminates an instance and its child workflows.
     TerminateWorkflow: Owner POST ["v1.0", "v1.0-beta1", "v1.0-alpha1"] "workflows/{component}/{id}/terminate" {
+        console: Write,
         query: TerminateQuery,
         answer: Empty<202>,
         handler: terminate,
     }
     /// Suspends an instance.
     PauseWorkflow: Owner POST ["v1.0", "v1.0-beta1", "v1.0-alpha1"] "workflows/{component}/{id}/pause" {
+        console: Write,
         query: SuspendQuery,
         answer: Empty<202>,
         handler: pause,
     }
     /// Resumes a suspended instance.
     ResumeWorkflow: Owner POST ["v1.0", "v1.0-beta1", "v1.0-alpha1"] "workflows/{component}/{id}/resume" {
+        console: Write,
         query: SuspendQuery,
         answer: Empty<202>,
         handler: resume,
@@ -70,24 +74,28 @@ routes! {
     }
     /// Lists the instances that match a search, in pages.
     ListWorkflows: Read GET ALPHA1 "workflows" {
+        console: Read,
         query: SearchQuery,
         answer: Json<WorkflowPage>,
         handler: list,
     }
     /// Lists the instances that make no progress, with the reason.
     ListStuckWorkflows: Read GET ALPHA1 "workflows/stuck" {
+        console: Read,
         query: AppQuery,
         answer: Json<StuckWorkflows>,
         handler: stuck,
     }
     /// Returns what has happened to an instance.
     GetWorkflowHistory: Read GET ALPHA1 "workflows/{component}/{id}/history" {
+        console: Read,
         query: AppQuery,
         answer: Json<WorkflowHistory>,
         handler: history,
     }
     /// Starts a copy of an instance that has ended. The copy continues from one of its steps.
     RerunWorkflow: Owner POST ALPHA1 "workflows/{component}/{id}/rerun" {
+        console: Write,
         query: AppQuery,
         json: RerunBody<'a>,
         answer: Json<StartedWorkflow, 202>,
@@ -95,6 +103,7 @@ routes! {
     }
     /// Sends an event to an instance. The body is its data; plain text becomes a JSON string.
     RaiseEventWorkflow: App POST ["v1.0", "v1.0-beta1", "v1.0-alpha1"] "workflows/{component}/{id+}/raiseEvent/{event+}" {
+        console: Write,
         query: AppQuery,
         content: "application/json",
         answer: Empty<202>,

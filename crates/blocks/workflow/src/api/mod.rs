@@ -8,6 +8,7 @@ pub mod messages;
 mod observer;
 mod operation;
 pub mod parameters;
+pub(crate) mod problems;
 mod tasks;
 mod timeline;
 mod waits;

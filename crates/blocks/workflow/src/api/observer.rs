@@ -7,6 +7,7 @@ use outrigger_proto::workflows::{self as pb, OrchestrationStatus, history_event:
 use outrigger_server::{
     Host,
     metrics::AppMetrics,
+    observation::{EdgeKind, Observation, Outcome},
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, TelemetrySink, Trace},
 };
 use prost::Message;
@@ -126,11 +127,15 @@ pub(super) fn below(
     pb::TraceContext { trace_parent: own.to_string(), span_id, trace_state: state }
 }
 
+/// The context of a stored span.
+fn context(trace: Option<&pb::TraceContext>) -> Option<TraceContext> {
+    TraceContext::parse(&trace?.trace_parent)
+}
+
 /// The context of a stored span and the id of its parent span, if the trace is sampled.
 fn sampled(trace: Option<&pb::TraceContext>) -> Option<(TraceContext, Option<u64>)> {
-    let trace = trace?;
-    let context = TraceContext::parse(&trace.trace_parent).filter(|context| context.sampled)?;
-    Some((context, u64::from_str_radix(&trace.span_id, 16).ok()))
+    let context = context(trace).filter(|context| context.sampled)?;
+    Some((context, u64::from_str_radix(&trace?.span_id, 16).ok()))
 }
 
 impl Observer for Telemetry {
@@ -160,6 +165,12 @@ impl Observer for Telemetry {
         let took = Duration::from_micros(instance.ended_us.saturating_sub(instance.created_us));
         let is_completed = instance.status() == OrchestrationStatus::Completed;
         metrics::workflow_ended(&self.metrics, &instance.name, is_completed, took);
+        let failure = instance.failure.as_ref().map(|failure| &failure.error_message);
+        self.metrics.observe(&Observation {
+            trace: context(instance.trace.as_ref()),
+            subject: id,
+            ..Observation::new(EdgeKind::Workflow, ("", &instance.name), took, Outcome::of(failure))
+        });
         if let Some(ids) = sampled(instance.trace.as_ref()) {
             let span = Span {
                 step: Step::Workflow(super::operation::status(instance)),
@@ -167,7 +178,7 @@ impl Observer for Telemetry {
                 version: Some(&instance.version),
                 instance: id,
                 took,
-                failure: instance.failure.as_ref().map(|failure| failure.error_message.clone()),
+                failure: failure.cloned(),
             };
             self.record(ids, span);
         }
@@ -182,16 +193,27 @@ impl Observer for Telemetry {
         }
     }
 
-    fn activity_ended(&self, request: &pb::ActivityRequest, succeeded: bool, took: Duration) {
-        metrics::activity_ended(&self.metrics, &request.name, succeeded, took);
+    fn activity_ended(
+        &self,
+        request: &pb::ActivityRequest,
+        failure: Option<&String>,
+        took: Duration,
+    ) {
+        metrics::activity_ended(&self.metrics, &request.name, failure.is_none(), took);
+        let instance = request.workflow_instance.as_ref().map_or("", |one| &one.instance_id);
+        self.metrics.observe(&Observation {
+            trace: context(request.parent_trace_context.as_ref()),
+            subject: instance,
+            ..Observation::new(EdgeKind::Activity, ("", &request.name), took, Outcome::of(failure))
+        });
         if let Some(ids) = sampled(request.parent_trace_context.as_ref()) {
             let span = Span {
                 step: Step::Activity(request.task_id),
                 name: &request.name,
                 version: request.version.as_deref(),
-                instance: request.workflow_instance.as_ref().map_or("", |one| &one.instance_id),
+                instance,
                 took,
-                failure: (!succeeded).then(|| "the activity failed".to_owned()),
+                failure: failure.cloned(),
             };
             self.record(ids, span);
         }

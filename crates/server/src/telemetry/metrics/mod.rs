@@ -14,6 +14,7 @@ mod labels;
 mod paths;
 pub mod policies;
 mod reports;
+mod samples;
 mod spellings;
 #[cfg(test)]
 mod tests;
@@ -26,8 +27,14 @@ pub use families::{
 pub use kinds::{AtomicCounter, AtomicGauge, AtomicHistogram, Bounds};
 pub use labels::{AppLabels, LabelNames, LabelValue};
 pub use reports::{ClusterReport, EngineReport, FolderReport, NodesReport, StoreReport};
+pub use samples::Sample;
+pub(crate) use samples::write_samples;
 
-use crate::{health::Outages, type_map::TypeMap};
+use crate::{
+    health::Outages,
+    observation::{EdgeKind, Observation, Observer},
+    type_map::TypeMap,
+};
 use arc_swap::ArcSwapOption;
 use base::Families;
 use handles::{HandleTables, static_str_id};
@@ -41,7 +48,7 @@ use std::{
     collections::HashMap,
     fmt,
     sync::{
-        Arc, PoisonError, RwLock,
+        Arc, OnceLock, PoisonError, RwLock,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
@@ -52,7 +59,7 @@ use tokio::sync::Notify;
 pub struct Metrics {
     registrar: RwLock<Registrar>,
     families: Families,
-    /// The families of the blocks, each set registered at its first use.
+    /// What blocks keep for the whole process, such as their families.
     of_blocks: TypeMap,
     store: Source<StoreReport>,
     nodes: Source<NodesReport>,
@@ -90,6 +97,11 @@ impl Metrics {
     /// effect.
     pub fn follow_nodes(&self, source: impl Fn() -> Option<NodesReport> + Send + Sync + 'static) {
         self.nodes.follow(Box::new(source));
+    }
+
+    /// The place of the process's one value of type `T`.
+    pub fn part<T: Send + Sync + 'static>(&self) -> &OnceLock<T> {
+        self.of_blocks.cell()
     }
 
     /// The metrics of one app.
@@ -184,6 +196,7 @@ pub struct AppMetrics {
 struct MetricsConfig {
     http: ArcSwapOption<HttpLabels>,
     no_error_codes: AtomicBool,
+    observer: OnceLock<Arc<dyn Observer>>,
 }
 
 /// Finds the families that count the operations on one kind of component, and record their latency.
@@ -234,6 +247,22 @@ impl AppMetrics {
         self.config.no_error_codes.store(silent, Ordering::Relaxed);
         self.config.http.store(HttpLabels::new(metrics)?.map(Arc::new));
         Ok(())
+    }
+
+    /// Sets the observer of the app's operations. Only the first call has an effect.
+    pub fn observe_with(&self, observer: Arc<dyn Observer>) {
+        self.config.observer.get_or_init(|| observer);
+    }
+
+    /// Reports an operation to the observer. The path of a call is replaced by the pattern of `pathMatching` that it matches.
+    pub fn observe(&self, observation: &Observation<'_>) {
+        let Some(observer) = self.config.observer.get() else { return };
+        let labels = (observation.kind == EdgeKind::Call).then(|| self.config.http.load());
+        let labels = labels.as_ref().and_then(|labels| labels.as_ref());
+        match labels.and_then(|labels| labels.pattern(observation.operation)) {
+            Some(operation) => observer.observe(&Observation { operation, ..*observation }),
+            None => observer.observe(observation),
+        }
     }
 
     /// Records a request. `raw_path` is its path as received.

@@ -46,6 +46,12 @@ impl HttpLabels {
         Ok(Some(Self { whole: metrics.increased_cardinality, patterns, has_methods }))
     }
 
+    /// The pattern that the path of a call matches.
+    pub(super) fn pattern(&self, path: &str) -> Option<&str> {
+        let path = format!("/{}", path.trim_start_matches('/'));
+        self.patterns.at(&path).ok().map(|found| &**found.value)
+    }
+
     /// The path as a label.
     pub(crate) fn path(&self, route: &'static str, path: &str) -> LabelValue {
         let matching = |path: &str| self.patterns.at(path).ok().map(|found| found.value.into());

@@ -27,16 +27,19 @@ use std::collections::BTreeMap;
 routes! {
     /// Lists the feature flags.
     ListFlags: Read GET ALPHA1 "flags" {
+        console: Read,
         answer: Json<Vec<ListedFlag>>,
         handler: list,
     }
     /// Returns a flag, and the state of its roll-out.
     GetFlag: Read GET ALPHA1 "flags/{flag}" {
+        console: Read,
         answer: Json<StoredFlag>,
         handler: get,
     }
     /// Sets the document of a flag.
     SetFlag: Admin WRITE ALPHA1 "flags/{flag}" {
+        console: Write,
         query: FlagChangeQuery,
         json: Document,
         answer: Json<StoredFlag>,
@@ -50,6 +53,7 @@ routes! {
     }
     /// Returns the versions of a flag, newest first.
     GetFlagHistory: Read GET ALPHA1 "flags/{flag}/history" {
+        console: Read,
         answer: Json<Vec<ConfigurationVersion>>,
         handler: history,
     }

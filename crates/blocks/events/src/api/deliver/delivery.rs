@@ -22,15 +22,14 @@ use super::{
     stream::StreamingSubscriptions,
     subscription::{Key, Subscription},
 };
-use crate::metrics;
 use crate::{
     Consumer, Delivery, StartOrder, Verdict,
     api::{
-        PubsubComponent,
+        PubsubComponent, event_types,
         upcast::{has_version, upcast},
     },
     deliver_until,
-    metrics::Outcome,
+    metrics::{self, Outcome},
 };
 use http::{HeaderMap, HeaderValue};
 use outrigger_calls::{AppChannel, CallError};
@@ -40,6 +39,7 @@ pub(super) use outrigger_server::calls::presence::is_unreachable;
 use outrigger_server::{
     metrics::{AppMetrics, policies::Direction},
     names,
+    observation::{self, EdgeKind, Observation},
     trace::{
         AttributeValue, FinishedSpan, SamplingRate, SpanKind, SpanStatus, Started, TelemetrySink,
         Trace,
@@ -322,6 +322,7 @@ impl Context {
             self.policy.retry.is_some() && verdicts.iter().any(Verdict::is_failure),
         );
         self.log_failure(events, &verdicts);
+        self.observe(&span, events, &verdicts);
         self.end(span, &verdicts);
         verdicts
     }
@@ -420,6 +421,27 @@ impl Context {
         }
         span.trace.write(&mut headers, self.target.telemetry.exports());
         headers
+    }
+
+    /// Reports the attempt at each event of a finished request, in the event's own trace.
+    fn observe(&self, span: &Span, events: &[Event], verdicts: &[Verdict]) {
+        let took = span.started.elapsed(self.world());
+        let sent = events.iter().zip(verdicts).filter(|(_, it)| !matches!(it, Verdict::Release));
+        for (Event { id, envelope, delivery, .. }, verdict) in sent {
+            let (topic, reason) = ((&*self.pubsub, &*self.topic), verdict.reason());
+            let outcome = observation::Outcome::of(reason.as_ref());
+            let own_trace =
+                self.bulk.then(|| TraceContext::parse(&envelope.trace_parent()?)).flatten();
+            let waited_ms = span.started.wall().0.saturating_sub(delivery.published_at.0);
+            self.target.metrics.observe(&Observation {
+                operation: &event_types::of_envelope(envelope),
+                trace: own_trace.or(Some(span.trace.context)),
+                waited: Duration::from_millis(waited_ms),
+                subject: id,
+                attempts: delivery.attempt,
+                ..Observation::new(EdgeKind::Delivery, topic, took, outcome)
+            });
+        }
     }
 
     /// Records the metrics and the span of a finished request.

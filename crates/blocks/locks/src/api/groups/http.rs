@@ -49,6 +49,7 @@ routes! {
     }
     /// Returns the members of a group and the owners of its slots.
     GetGroup: Read GET ALPHA1 "groups/{store}/{group}" {
+        console: Read,
         query: GroupQuery,
         answer: Json<GroupStatus>,
         handler: status,

@@ -1,0 +1,58 @@
+//! The description of the block, and the way in which its tokens open operators' routes.
+
+use crate::{api, audit, command::Command, tables::Action, tokens::Tokens};
+use outrigger_command::CommandSet;
+use outrigger_keyspace::Space;
+use outrigger_server::{
+    Block, Description, Host,
+    http::{Exchange, OperatorTokens, route::Role},
+};
+
+/// The block of the console.
+#[derive(Debug)]
+pub struct ConsoleBlock;
+
+impl Block for ConsoleBlock {
+    fn describe(&self) -> Description {
+        Description {
+            name: "console",
+            routes: api::ROUTES,
+            errors: api::codes::ALL,
+            commands: Some(CommandSet::of::<Command>()),
+            tables: Some(0x0a00..=0x0aff),
+            ..Description::default()
+        }
+    }
+
+    fn open(&self, host: &Host, space: &Space) {
+        host.part().get_or_init(|| Tokens::new(space.clone()));
+        host.part().get_or_init(|| OperatorTokens(|x, secret| Box::pin(opens(x, secret))));
+    }
+}
+
+/// Whether `secret` is a token with the role `write`. Its use is recorded.
+async fn opens(x: &Exchange<'_>, secret: &str) -> bool {
+    // Only the admin token manages tokens: one that could make others would outlive its revocation.
+    let Some(tokens) = x
+        .host
+        .part::<Tokens>()
+        .get()
+        .filter(|_| !x.matched.route.path.starts_with("console/tokens"))
+    else {
+        return false;
+    };
+    let Ok(Some(token)) = tokens.check(secret, x.host.is_store_away()).await else { return false };
+    let may_act = token.role() == Role::Write;
+    if may_act && x.parts.method != http::Method::GET {
+        let (time_ms, app, operation) =
+            (x.host.world.wall().0, x.host.storage_name(), x.matched.route.name.to_owned());
+        let request = format!("{} {}", x.parts.method, x.path);
+        audit::record(
+            &tokens.space,
+            None,
+            Action { time_ms, name: token.name, app, operation, request, status: 0 },
+        )
+        .await;
+    }
+    may_act
+}

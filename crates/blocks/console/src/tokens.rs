@@ -1,0 +1,132 @@
+//! Tokens. Only their hashes are stored.
+
+use crate::tables::{TOKENS, Token};
+use aws_lc_rs::digest::{SHA256, digest};
+use bytes::Bytes;
+use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_keyspace::{Direction, Level, Space, StoreFault, TransactError};
+use outrigger_work::Scan;
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+/// The most tokens of a store.
+pub(crate) const TOKENS_MAX: usize = 1_000;
+/// What every token begins with, so that scanners for leaked secrets can find it.
+const PREFIX: &str = "outrigger_";
+/// How long the check of a token waits for the store.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The tokens of a store.
+#[derive(Debug)]
+pub(crate) struct Tokens {
+    pub(crate) space: Space,
+    /// The tokens that were valid when they were last checked. They stay so while the store is away, when a console is needed most.
+    last_known: Mutex<BTreeMap<Bytes, Token>>,
+}
+
+/// A new secret; `None` if the system has no random bytes.
+pub(crate) fn new_secret() -> Option<String> {
+    let mut random = [0; 20];
+    aws_lc_rs::rand::fill(&mut random).ok()?;
+    Some(random.iter().fold(PREFIX.to_owned(), |text, byte| format!("{text}{byte:02x}")))
+}
+
+pub(crate) fn hash(secret: &str) -> Bytes {
+    Bytes::copy_from_slice(digest(&SHA256, secret.as_bytes()).as_ref())
+}
+
+impl Tokens {
+    pub(crate) fn new(space: Space) -> Self {
+        Self { space, last_known: Mutex::default() }
+    }
+
+    /// Stores `token` for `secret`. Returns false if there are too many.
+    pub(crate) async fn add(
+        &self,
+        secret: &str,
+        token: &Token,
+        deadline: Deadline,
+    ) -> Result<bool, StoreFault> {
+        let key = &(hash(secret),);
+        let adding = self.space.transact(deadline, |tx| async move {
+            let has_room =
+                tx.scan(&TOKENS.range(&()), TOKENS_MAX, Direction::Forward).await?.entries.len()
+                    < TOKENS_MAX;
+            if has_room {
+                tx.put(&TOKENS, key, token, Some(Wall(token.expires_ms)));
+                // An operator must be able to look at a store that is full.
+                tx.making_room();
+            }
+            Ok::<_, TransactError<StoreFault>>(has_room)
+        });
+        Ok(adding.await.map_err(TransactError::into_error)?.0)
+    }
+
+    /// The tokens that have not expired, by name.
+    pub(crate) async fn list(&self) -> Result<Vec<Token>, StoreFault> {
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let rows = Scan::new(&*snapshot, &TOKENS, TOKENS.range(&())).rows().await?;
+        let mut tokens: Vec<_> =
+            rows.into_iter().map(|row| row.value).filter(|token| self.is_current(token)).collect();
+        tokens.sort_by(|a, b| (&a.name, a.created_ms).cmp(&(&b.name, b.created_ms)));
+        Ok(tokens)
+    }
+
+    /// Removes all tokens called `name`, and returns their number.
+    pub(crate) async fn revoke(&self, name: &str, deadline: Deadline) -> Result<usize, StoreFault> {
+        let revoking = self.space.transact(deadline, |tx| async move {
+            let mut count = 0;
+            for entry in tx.scan(&TOKENS.range(&()), TOKENS_MAX, Direction::Forward).await?.entries
+            {
+                if TOKENS.decode(entry.value.bytes)?.name == name {
+                    tx.delete(&TOKENS, &TOKENS.decode_key(&entry.key)?);
+                    count += 1;
+                }
+            }
+            Ok::<_, TransactError<StoreFault>>(count)
+        });
+        Ok(revoking.await.map_err(TransactError::into_error)?.0)
+    }
+
+    /// The token of `secret`, if it is valid. Fails only if the store is away and the token has not been seen before.
+    pub(crate) async fn check(
+        &self,
+        secret: &str,
+        is_store_away: bool,
+    ) -> Result<Option<Token>, StoreFault> {
+        if !secret.starts_with(PREFIX) {
+            return Ok(None);
+        }
+        let (hash, world) = (hash(secret), &**self.space.world());
+        let reading = async {
+            let stored = self
+                .space
+                .snapshot(Level::Linearizable)
+                .await?
+                .get(&TOKENS.key(&(hash.clone(),)))
+                .await?;
+            Ok::<_, StoreFault>(stored.map(|value| TOKENS.decode(value.bytes)).transpose()?)
+        };
+        let deadline =
+            Deadline::after(world, if is_store_away { Duration::ZERO } else { CHECK_TIMEOUT });
+        let read = within(world, deadline, reading).await;
+        let read =
+            read.unwrap_or_else(|_| Err(StoreFault::Unavailable("it does not answer".to_owned())));
+        let mut last_known = self.last_known.lock().unwrap_or_else(PoisonError::into_inner);
+        last_known.retain(|_, token| self.is_current(token));
+        match read {
+            Ok(Some(token)) if self.is_current(&token) => {
+                Ok(Some(last_known.entry(hash).or_insert(token).clone()))
+            }
+            Ok(_) => Ok(last_known.remove(&hash).and(None)),
+            Err(error) => last_known.get(&hash).cloned().map(Some).ok_or(error),
+        }
+    }
+
+    fn is_current(&self, token: &Token) -> bool {
+        self.space.now().0 < token.expires_ms
+    }
+}

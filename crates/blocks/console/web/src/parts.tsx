@@ -1,0 +1,254 @@
+// The pieces that screens are made of.
+import type { ComponentChildren as Children } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { type Polled, route, usePoll } from "./api";
+import { indented } from "./json";
+import { appOf, type Failure, type Figures, type Registry } from "./messages";
+import { go, here, link } from "./place";
+import { ago, count, duration, errors, NONE, rate, utc } from "./words";
+
+export type Tone = "good" | "warn" | "bad" | "busy" | "plain";
+/** A heading, how a row fills the cell, and the class of both. */
+export type Column<T> = [string, (row: T) => Children, string?];
+const ROWS_AT_ONCE = 100;
+const SHOWN_CHARACTERS_MAX = 200_000;
+
+export function Page(props: {
+  title: string;
+  parent?: [string, string];
+  cli: string;
+  tools?: Children;
+  children: Children;
+}) {
+  useEffect(() => {
+    document.title = `${props.title} · Outrigger`;
+  }, [props.title]);
+  return (
+    <>
+      <div class="page-head">
+        {props.parent && (
+          <a class="parent" href={props.parent[1]}>
+            {props.parent[0]}
+          </a>
+        )}
+        <h1>{props.title}</h1>
+        <div class="tools">{props.tools}</div>
+      </div>
+      {props.children}
+      <p class="cli">
+        In a terminal: <Command text={props.cli} />
+      </p>
+    </>
+  );
+}
+
+export function Card(props: { title: string; tools?: Children; children: Children }) {
+  return (
+    <section class="card">
+      <div class="card-head">
+        <h2>{props.title}</h2>
+        <div class="tools">{props.tools}</div>
+      </div>
+      {props.children}
+    </section>
+  );
+}
+
+export function Command({ text }: { text: string }) {
+  const [copied, setCopied] = useState("");
+  const copy = () =>
+    navigator.clipboard?.writeText(text).then(
+      () => setCopied(text),
+      () => setCopied(""),
+    );
+  return (
+    <span class="command">
+      <code>{text}</code>
+      {navigator.clipboard && (
+        <button type="button" class="quiet" onClick={copy}>
+          {copied === text ? "Copied" : "Copy"}
+        </button>
+      )}
+    </span>
+  );
+}
+
+export const Badge = (props: { tone: Tone; children: Children }) => (
+  <span class={`badge ${props.tone}`}>{props.children}</span>
+);
+export const Empty = (props: { children: Children }) => <p class="empty">{props.children}</p>;
+export const Notice = (props: { tone: Tone; children: Children }) => (
+  <div class={`notice ${props.tone}`}>{props.children}</div>
+);
+export const Time = ({ at }: { at?: string | null }) =>
+  at ? (
+    <time dateTime={at} title={utc(at)}>
+      {ago(at)}
+    </time>
+  ) : (
+    NONE
+  );
+export const AppLink = ({ app }: { app: string }) => <a href={link("app", { app })}>{app}</a>;
+export const Missing = ({ missing }: { missing: string[] }) =>
+  missing.length ? <Notice tone="warn">Not heard, so this may be incomplete: {missing.join("; ")}</Notice> : null;
+
+export function Payload({ text }: { text: string }) {
+  const isLong = text.length > SHOWN_CHARACTERS_MAX;
+  return (
+    <pre tabIndex={0}>
+      {isLong ? `${text.slice(0, SHOWN_CHARACTERS_MAX)}\n… cut here; the command shows all of it` : indented(text)}
+    </pre>
+  );
+}
+
+/** Shows an answer once it is there. When a later request fails, the old answer stays and is marked. */
+export function Loaded<T>({ from, children }: { from: Polled<T>; children: (data: T) => Children }) {
+  return (
+    <>
+      {from.error && (
+        <Notice tone="bad">
+          <span role="alert">
+            {from.error.message}
+            {from.data !== undefined && " This is the last answer."}
+          </span>
+        </Notice>
+      )}
+      {from.data !== undefined ? children(from.data) : !from.error && <Empty>Loading…</Empty>}
+    </>
+  );
+}
+
+export function Table<T>(props: {
+  rows: T[];
+  columns: Column<T>[];
+  empty: Children;
+  id?: (row: T) => string;
+  first?: number;
+}) {
+  const [shown, setShown] = useState(props.first ?? ROWS_AT_ONCE);
+  if (!props.rows.length) return <Empty>{props.empty}</Empty>;
+  return (
+    <div class="scroll" tabIndex={0}>
+      <table>
+        <thead>
+          <tr>
+            {props.columns.map(([name, , kind]) => (
+              <th scope="col" class={kind}>
+                {name}
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {props.rows.slice(0, shown).map((row, at) => (
+            <tr key={props.id?.(row) ?? at}>
+              {props.columns.map(([, cell, kind]) => (
+                <td class={kind}>{cell(row)}</td>
+              ))}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {props.rows.length > shown && (
+        <button type="button" class="more" onClick={() => setShown(shown + ROWS_AT_ONCE)}>
+          Show more of {count(props.rows.length)}
+        </button>
+      )}
+    </div>
+  );
+}
+
+export function figureColumns<T extends { figures?: Figures }>(): Column<T>[] {
+  return [
+    ["Rate", ({ figures }) => (figures ? rate(figures.rate) : NONE), "number"],
+    [
+      "Errors",
+      ({ figures }) => (figures ? <span class={figures.failed ? "failing" : "muted"}>{errors(figures)}</span> : NONE),
+      "number",
+    ],
+    ["p50", ({ figures }) => duration(figures?.p50Ms), "number wide-only"],
+    ["p99", ({ figures }) => duration(figures?.p99Ms), "number"],
+  ];
+}
+
+export function Facts({ facts }: { facts: [string, Children][] }) {
+  return (
+    <dl class="facts">
+      {facts.map(([name, value]) => (
+        <div>
+          <dt>{name}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+export function LastFailure({ failure }: { failure: Failure }) {
+  return (
+    <>
+      {failure.cause}{" "}
+      <span class="muted">
+        <Time at={failure.time} />
+      </span>{" "}
+      {failure.traceId && <a href={link("trace", { id: failure.traceId })}>Open trace</a>}
+    </>
+  );
+}
+
+/** Selects a parameter of the screen. `any` is the label of the empty value. */
+export function Choice(props: { label: string; name: string; value?: string; options: string[]; any?: string }) {
+  const options = [...new Set([...props.options, props.value ?? ""])].filter(Boolean);
+  return (
+    <select
+      aria-label={props.label}
+      value={props.value ?? ""}
+      onChange={(event) => go(here({ [props.name]: event.currentTarget.value, after: "" }))}
+    >
+      {props.any && <option value="">{props.any}</option>}
+      {options.map((option) => (
+        <option value={option}>{option}</option>
+      ))}
+    </select>
+  );
+}
+
+/** A line of text that leads somewhere on Enter. */
+export function Find(props: { label: string; value?: string; to: (text: string) => string }) {
+  return (
+    <input
+      key={props.value}
+      type="search"
+      aria-label={props.label}
+      placeholder={props.label}
+      defaultValue={props.value}
+      onKeyDown={(event) => event.key === "Enter" && go(props.to(event.currentTarget.value.trim()))}
+    />
+  );
+}
+
+export function Tabs(props: { name: string; value?: string; tabs: [string, string][] }) {
+  return (
+    <div class="tabs">
+      {props.tabs.map(([value, label]) => (
+        <a href={here({ [props.name]: value })} aria-current={value === (props.value ?? "")}>
+          {label}
+        </a>
+      ))}
+    </div>
+  );
+}
+
+/** The links of a list that the API returns in pages. */
+export function Pages({ list, after, next }: { list?: string; after?: string; next: string | number | null }) {
+  return (
+    <>
+      {after && <a href={here({ after: "" })}>First page</a>}
+      {next != null && <a href={here({ list, after: next })}>Next page</a>}
+    </>
+  );
+}
+
+export const useRegistry = () => usePoll<Registry>(route("-", ["registry"]));
+/** The names of the apps that run. */
+export const appsIn = (registry?: Registry) => [...new Set(registry?.instances.map(appOf))].sort();

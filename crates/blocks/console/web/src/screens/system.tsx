@@ -1,0 +1,157 @@
+// The review of the architecture, the processes, and the audit trail.
+import { insight, route, usePoll } from "../api";
+import { appOf, type Instance } from "../messages";
+import { AppLink, Badge, Card, Loaded, Missing, Page, Pages, Table, Time, type Tone, useRegistry } from "../parts";
+import { link, type Parameters, since, useRole, useSession } from "../place";
+import { command, counted, duration, NONE } from "../words";
+
+type Review = {
+  findings: { rule: string; app: string; evidence: string; traceId: string | null; remedy: string }[];
+  operations: number;
+  traces: number;
+  missing: string[];
+};
+type AuditPage = {
+  actions: { time: string; name: string; app: string; operation: string; request: string; status: number | null }[];
+  next: number | null;
+};
+const HEALTH: Record<string, Tone> = { ready: "good", "partly-ready": "warn", "not-callable": "plain" };
+
+export function Instances({ instances }: { instances: Instance[] }) {
+  return (
+    <Table
+      rows={instances}
+      empty="No instance runs."
+      columns={[
+        ["Health", (it) => <Badge tone={HEALTH[it.health] ?? "bad"}>{it.health.replace("-", " ")}</Badge>, "narrow"],
+        ["App", (it) => <AppLink app={appOf(it)} />],
+        [
+          "Process",
+          (it) => (
+            <>
+              {it.process} <span class="muted">pid {it.pid}</span>
+            </>
+          ),
+        ],
+        ["Version", (it) => it.version ?? NONE, "wide-only"],
+        ["Zone", (it) => it.zone ?? NONE, "wide-only"],
+        ["Runtime", (it) => it.runtimeVersion, "wide-only"],
+        ["Started", (it) => <Time at={it.since} />, "number"],
+      ]}
+    />
+  );
+}
+
+function Findings() {
+  const review = usePoll<Review>(insight("review", { since: since() }), 10_000);
+  return (
+    <Card
+      title="Review"
+      tools={
+        review.data && (
+          <span class="muted">
+            of {counted(review.data.operations, "operation")} and {counted(review.data.traces, "trace")}
+          </span>
+        )
+      }
+    >
+      <Loaded from={review}>
+        {({ findings, missing, operations }) => (
+          <>
+            <Missing missing={missing} />
+            <Table
+              rows={findings}
+              empty={
+                operations
+                  ? "No known mistake was seen in the traffic."
+                  : "There is no traffic to review in this time range."
+              }
+              columns={[
+                ["Rule", (it) => <Badge tone="warn">{it.rule}</Badge>, "narrow"],
+                ["App", (it) => <AppLink app={it.app} />],
+                [
+                  "Evidence and remedy",
+                  (it) => (
+                    <>
+                      {it.evidence} {it.traceId && <a href={link("trace", { id: it.traceId })}>Open trace</a>}
+                      <div class="muted">{it.remedy}</div>
+                    </>
+                  ),
+                  "text",
+                ],
+              ]}
+            />
+          </>
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+function Audit({ after }: { after?: string }) {
+  const page = usePoll<AuditPage>(route("-", ["console", "audit"], { before: after }));
+  return (
+    <Card title="Audit trail" tools={<Pages after={after} next={page.data?.next ?? null} />}>
+      <Loaded from={page}>
+        {({ actions }) => (
+          <Table
+            rows={actions}
+            empty="Nobody has changed anything through the console."
+            columns={[
+              ["When", (it) => <Time at={it.time} />, "narrow"],
+              ["Who", (it) => it.name],
+              ["App", (it) => it.app || NONE],
+              [
+                "Action",
+                (it) => (
+                  <>
+                    {it.operation}
+                    <div class="muted">{it.request}</div>
+                  </>
+                ),
+                "text",
+              ],
+              [
+                "Status",
+                ({ status }) => (
+                  <Badge tone={status == null ? "warn" : status < 300 ? "good" : "bad"}>{status ?? "unknown"}</Badge>
+                ),
+                "number",
+              ],
+            ]}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+export function System({ at }: { at: Parameters }) {
+  const registry = useRegistry();
+  const hosts = registry.data?.hosts ?? [];
+  return (
+    <Page
+      title="System"
+      cli={command("review", "--since", since())}
+      tools={<span class="muted">Outrigger {useSession().version}</span>}
+    >
+      <Findings />
+      <Card title="Processes">
+        <Loaded from={registry}>{(it) => <Instances instances={it.instances} />}</Loaded>
+      </Card>
+      {hosts.length > 0 && (
+        <Card title="Other hosts">
+          <Table
+            rows={hosts}
+            empty=""
+            columns={[
+              ["Host", (it) => it.host],
+              ["Silent for", (it) => duration(it.silentMs), "number"],
+            ]}
+          />
+        </Card>
+      )}
+      {useRole("read") && <Audit after={at.after} />}
+    </Page>
+  );
+}

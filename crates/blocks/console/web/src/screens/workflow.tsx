@@ -1,0 +1,272 @@
+// One instance of a workflow: why it stands as it does, its timeline, its payloads, and what an operator can do.
+import { useMemo, useState } from "preact/hooks";
+import { Action } from "../action";
+import { post, route, usePoll } from "../api";
+import { parseExactly } from "../json";
+import { AppLink, Badge, Card, Empty, Facts, Loaded, Notice, Page, Payload, Tabs, type Tone } from "../parts";
+import { go, link, type Parameters } from "../place";
+import { fold, type HistoryEvent, STEP_TONES, type Step } from "../steps";
+import { Waterfall } from "../waterfall";
+import { ago, appOption, command, counted, duration, utc } from "../words";
+
+type Wait = { kind: string; name?: string; attempt?: number; state?: string; until?: string };
+export type Instance = {
+  instanceID: string;
+  workflowName: string;
+  runtimeStatus: string;
+  createdAt: string;
+  lastUpdatedAt: string;
+  properties?: Record<string, string>;
+  waitsFor?: Wait[];
+};
+type Act = <T>(segments: string[], body?: unknown) => Promise<T>;
+
+/** The path of an instance names a component, which the runtime ignores. */
+const COMPONENT = "outrigger";
+const TONES: Record<string, Tone> = {
+  COMPLETED: "good",
+  FAILED: "bad",
+  RUNNING: "busy",
+  SUSPENDED: "warn",
+  STALLED: "bad",
+};
+const WAITS: Record<string, string> = {
+  resume: "an operator to resume it",
+  turn: "a worker",
+  start: "its start",
+  timer: "a timer",
+  retry: "a retry",
+  child: "the child workflow",
+};
+
+export const hasEnded = (it: Instance) => ["COMPLETED", "FAILED", "TERMINATED", "CANCELED"].includes(it.runtimeStatus);
+export const Status = ({ of }: { of: Instance }) => (
+  <Badge tone={TONES[of.runtimeStatus] ?? "plain"}>{of.runtimeStatus.toLowerCase()}</Badge>
+);
+const property = (it: Instance, name: string) =>
+  Object.entries(it.properties ?? {}).find(([key]) => key.endsWith(`.workflow.${name}`))?.[1];
+const tookOf = (it: Step) => duration((it.bars.at(-1)?.end ?? 0) - (it.bars[0]?.start ?? 0));
+
+function sentence(it: Instance, steps: Step[]): string {
+  const step = steps.findLast((step) => step.state === "failed" || (step.state === "open" && step.error));
+  const failure = step
+    ? ` The ${step.kind} ${step.name} failed${step.bars.length > 1 ? ` (${step.bars.length} attempts)` : ""}: ${step.error}`
+    : "";
+  const own = property(it, "failure.error_message") ?? "no reason is known";
+  if (it.runtimeStatus === "FAILED")
+    return step && own.includes(step.error?.replace(/^.*?: /, "") ?? "") ? failure : `It failed: ${own}`;
+  if (hasEnded(it))
+    return `It ${it.runtimeStatus === "COMPLETED" ? "completed" : "was stopped"} after ${duration(Date.parse(it.lastUpdatedAt) - Date.parse(it.createdAt))}.${failure}`;
+  const wait = ({ kind, name, state, until }: Wait) =>
+    [WAITS[kind] ?? `the ${kind}`, name, state && `(${state})`, until && `(due ${ago(until)})`]
+      .filter(Boolean)
+      .join(" ");
+  const waits = it.waitsFor ?? [];
+  return `It waits for ${waits.slice(0, 3).map(wait).join(" and ") || "an event"}${waits.length > 3 ? ` and ${waits.length - 3} more` : ""}.${failure}`;
+}
+
+function Actions({ it, act }: { it: Instance; act: Act }) {
+  const id = it.instanceID;
+  if (hasEnded(it)) return null;
+  const raise = async ({ name = "", data }: Record<string, string>) => {
+    await act(["raiseEvent", name], data?.trim() ? parseExactly(data) : undefined);
+    return `${name} was sent to ${id}.`;
+  };
+  return (
+    <>
+      <Action
+        label="Raise event"
+        question={`Send an event to ${id}`}
+        run={raise}
+        fields={[
+          {
+            name: "name",
+            label: "Name",
+            value: it.waitsFor?.find((wait) => wait.kind === "event")?.name,
+            isRequired: true,
+          },
+          { name: "data", label: "Data, as JSON", isLong: true },
+        ]}
+      />
+      {it.runtimeStatus === "SUSPENDED" ? (
+        <Action label="Resume" question={`Resume ${id}?`} run={() => act(["resume"]).then(() => `${id} is resumed.`)} />
+      ) : (
+        <Action
+          label="Suspend"
+          question={`Suspend ${id}?`}
+          detail="It begins no further step until it is resumed."
+          run={() => act(["pause"]).then(() => `${id} is suspended.`)}
+        />
+      )}
+      <Action
+        label="Terminate"
+        isDestructive
+        question={`Terminate ${id} and its child workflows?`}
+        detail="Its code does not run again, so it undoes nothing that it has done."
+        run={() => act(["terminate"]).then(() => `${id} is terminated.`)}
+      />
+    </>
+  );
+}
+
+function StepDetails({ app, it, step, act }: { app: string; it: Instance; step: Step; act: Act }) {
+  const rerun = async ({ input }: Record<string, string>) => {
+    const copy = await act<Instance>(["rerun"], {
+      event: step.number,
+      input: input?.trim() ? parseExactly(input) : undefined,
+    });
+    go(link("workflow", { app, id: copy.instanceID }));
+    return `The copy ${copy.instanceID} has started.`;
+  };
+  const tools = hasEnded(it) && step.number !== undefined && (
+    <Action
+      label="Rerun from here"
+      question={`Start a copy of ${it.instanceID} from ${step.kind} ${step.name}?`}
+      run={rerun}
+      detail="This step and all later ones run again, with their effects."
+      fields={
+        step.kind === "activity"
+          ? [{ name: "input", label: "Another input, as JSON; leave it empty to keep the input", isLong: true }]
+          : []
+      }
+    />
+  );
+  const payloads = [
+    [step.kind === "activity" ? "Input" : "Due", step.kind === "child" ? null : step.input],
+    [step.state ? "Result" : "Data", step.output],
+    ["Last error", step.error],
+  ];
+  return (
+    <Card
+      title={`${step.kind} ${step.name}`}
+      tools={
+        <>
+          {step.kind === "child" && <a href={link("workflow", { app, id: step.input })}>Open it</a>}
+          {tools}
+        </>
+      }
+    >
+      <Facts
+        facts={[
+          ["Began", utc(step.bars[0]?.start ?? 0)],
+          ["Duration", tookOf(step)],
+          ["Attempts", step.bars.length],
+        ]}
+      />
+      <Payloads all={payloads} />
+    </Card>
+  );
+}
+
+function Payloads({ all }: { all: (string | null | undefined)[][] }) {
+  return (
+    <div class="payloads">
+      {all.map(
+        ([name, text]) =>
+          text && (
+            <div>
+              <h3>{name}</h3>
+              <Payload text={text} />
+            </div>
+          ),
+      )}
+    </div>
+  );
+}
+
+function Story({ app, it, act, only }: { app: string; it: Instance; act: Act; only?: string }) {
+  const history = usePoll<{ events: HistoryEvent[] }>(
+    route(app, ["workflows", COMPONENT, it.instanceID, "history"]),
+    hasEnded(it) ? 60_000 : 2_000,
+  );
+  const all = useMemo(
+    () => fold(history.data?.events ?? [], hasEnded(it) ? Date.parse(it.lastUpdatedAt) : Date.now()),
+    [history.data, it],
+  );
+  const steps = only ? all.filter((step) => step.error) : all;
+  const [chosen, choose] = useState<{ at: number; only?: string }>();
+  const selected =
+    chosen && chosen.only === only
+      ? chosen.at
+      : Math.max(
+          0,
+          steps.findLastIndex((step) => step.state === "failed"),
+        );
+  const rows = steps.map((step) => ({
+    label: (
+      <>
+        <span class="muted">{step.kind}</span> <strong>{step.name}</strong>{" "}
+        {step.bars.length > 1 && <span class="muted">{step.bars.length} attempts</span>}{" "}
+        {step.state && step.state !== "done" && <Badge tone={STEP_TONES[step.state] ?? "warn"}>{step.state}</Badge>}
+      </>
+    ),
+    note: step.state && tookOf(step),
+    depth: 0,
+    bars: step.bars,
+  }));
+  const step = steps[selected];
+  return (
+    <>
+      <Notice tone={TONES[it.runtimeStatus] ?? "plain"}>{sentence(it, all)}</Notice>
+      <Card
+        title={`Timeline of ${counted(history.data?.events.length ?? 0, "event")}`}
+        tools={
+          <Tabs
+            name="only"
+            value={only}
+            tabs={[
+              ["", "All steps"],
+              ["errors", "With errors"],
+            ]}
+          />
+        }
+      >
+        <Facts
+          facts={[
+            ["State", <Status of={it} />],
+            ["Workflow", it.workflowName],
+            ["App", <AppLink app={app} />],
+            ["Began", utc(it.createdAt)],
+            ["Traces", <a href={link("traces", { subject: it.instanceID })}>Find them</a>],
+          ]}
+        />
+        <Loaded from={history}>
+          {() =>
+            rows.length ? (
+              <Waterfall rows={rows} selected={selected} onSelect={(at) => choose({ at, only })} />
+            ) : (
+              <Empty>There is no such step.</Empty>
+            )
+          }
+        </Loaded>
+      </Card>
+      {step && <StepDetails app={app} it={it} step={step} act={act} />}
+      <Card title="Payloads of the instance">
+        <Payloads
+          all={[
+            ["Input", property(it, "input") ?? "none"],
+            ["Output", property(it, "output")],
+            ["Custom status", property(it, "custom_status")],
+            ["Failure", property(it, "failure.error_message")],
+            ["Stack", property(it, "failure.stack_trace")],
+          ]}
+        />
+      </Card>
+    </>
+  );
+}
+
+export function Workflow({ at: { app = "-", id = "", only } }: { at: Parameters }) {
+  const instance = usePoll<Instance>(route(app, ["workflows", COMPONENT, id], { waits: true }));
+  const act: Act = (segments, body) => post(route(app, ["workflows", COMPONENT, id, ...segments]), body);
+  return (
+    <Page
+      title={id}
+      parent={["Workflows", link("workflows", { app })]}
+      cli={command("workflow", "show", id, appOption(app))}
+      tools={instance.data && <Actions it={instance.data} act={act} />}
+    >
+      <Loaded from={instance}>{(it) => <Story app={app} it={it} act={act} only={only} />}</Loaded>
+    </Page>
+  );
+}

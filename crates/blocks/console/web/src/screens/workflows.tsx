@@ -1,0 +1,88 @@
+// The instances of an app's workflows.
+import { insight, route, usePoll } from "../api";
+import type { EdgeList } from "../messages";
+import { appsIn, Card, Choice, Find, Loaded, Page, Pages, Table, Time, useRegistry } from "../parts";
+import { link, type Parameters } from "../place";
+import { appOption, command, count, duration } from "../words";
+import { hasEnded, type Instance, Status } from "./workflow";
+
+const STATES = ["RUNNING", "FAILED", "COMPLETED", "SUSPENDED", "TERMINATED", "PENDING", "STALLED"];
+
+export function Workflows({ at }: { at: Parameters }) {
+  const registry = useRegistry();
+  const apps = appsIn(registry.data);
+  const traffic = usePoll<EdgeList>(insight("edges", { since: "30d" }), 60_000);
+  const busy = traffic.data?.edges.find(
+    (it) => ["workflow", "activity"].includes(it.kind) && apps.includes(it.app),
+  )?.app;
+  const app = at.app ?? busy ?? (traffic.data || traffic.error ? apps[0] : undefined) ?? "";
+  const { status, name, after } = at;
+  const list = usePoll<{ workflows: (Instance & { events: number })[]; next: string | null }>(
+    app && route(app, ["workflows"], { order: "newest", status, name, after }),
+  );
+  const stuck =
+    usePoll<{ workflows: { instanceID: string; workflowName: string; why: string }[] }>(
+      app && route(app, ["workflows", "stuck"]),
+      10_000,
+    ).data?.workflows ?? [];
+  const open = (it: { instanceID: string }) => (
+    <a class="strong" href={link("workflow", { app, id: it.instanceID })}>
+      {it.instanceID}
+    </a>
+  );
+  const tools = (
+    <>
+      <Find label="Id of an instance" to={(id) => link(id ? "workflow" : "workflows", { app, id })} />
+      <Choice
+        label="Workflow"
+        name="name"
+        value={name}
+        options={list.data?.workflows.map((it) => it.workflowName).sort() ?? []}
+        any="All workflows"
+      />
+      <Choice label="State" name="status" value={status} options={STATES} any="All states" />
+      <Choice label="App" name="app" value={app} options={apps} />
+    </>
+  );
+  return (
+    <Page title="Workflows" cli={command("workflow", "list", app && appOption(app))} tools={tools}>
+      {stuck.length > 0 && (
+        <Card title="Making no progress">
+          <Table
+            rows={stuck}
+            empty=""
+            columns={[
+              ["Instance", open, "text"],
+              ["Workflow", (it) => it.workflowName],
+              ["Why", (it) => it.why, "text"],
+            ]}
+          />
+        </Card>
+      )}
+      <Card title={`Instances of ${app}`} tools={<Pages after={after} next={list.data?.next ?? null} />}>
+        <Loaded from={app ? list : { error: registry.error }}>
+          {({ workflows }) => (
+            <Table
+              rows={workflows}
+              id={(it) => it.instanceID}
+              empty="No instance matches. Choose another app, or start one with: outrigger workflow start NAME"
+              columns={[
+                ["State", (it) => <Status of={it} />, "narrow"],
+                ["Instance", open, "text"],
+                ["Workflow", (it) => it.workflowName],
+                ["Events", (it) => count(it.events), "number wide-only"],
+                [
+                  "Duration",
+                  (it) =>
+                    duration((hasEnded(it) ? Date.parse(it.lastUpdatedAt) : Date.now()) - Date.parse(it.createdAt)),
+                  "number",
+                ],
+                ["Began", (it) => <Time at={it.createdAt} />, "number wide-only"],
+              ]}
+            />
+          )}
+        </Loaded>
+      </Card>
+    </Page>
+  );
+}

@@ -1,0 +1,291 @@
+//! The problems, gauges and backlog of consumer groups, for all apps that share the store.
+
+use super::readers::Readers;
+use crate::{
+    survey::{self, DeadLetters, Lag, Registered},
+    tables::{Attempts, RELAY_QUEUES},
+};
+use outrigger_kernel::Wall;
+use outrigger_keyspace::{Level, Snapshot, StoreFault};
+use outrigger_server::{
+    Host,
+    metrics::{Declared, Sample},
+    problems::{Apps, ListedProblem, Severity, command_line, most_urgent},
+    storage_name,
+};
+use outrigger_work::{Limit, Scan};
+use std::{sync::Arc, time::Duration};
+
+/// A group lags when an event has waited for this long.
+const LATE_AFTER_MS: u64 = 60_000;
+/// How the names of the groups of `outrigger topic tail` begin.
+const TAIL_GROUP: &str = "outrigger-tail-";
+/// How the name of a broker begins that holds an outbox, and how that of one with copies of dead letters ends.
+const OUTBOX: &str = "outbox:";
+const COPIES: &str = "/dead-letters";
+/// How many queues of an outbox are searched for their app.
+const QUEUES_MAX: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
+
+const LABELS: &[&str] = &["app_id", "component", "topic", "group"];
+pub(crate) static GAUGES: [Declared; 3] = [
+    Declared {
+        name: "outrigger_consumer_lag_events",
+        kind: "gauge",
+        labels: LABELS,
+        help: "Events that a consumer group has not handled yet",
+    },
+    Declared {
+        name: "outrigger_consumer_lag_seconds",
+        kind: "gauge",
+        labels: LABELS,
+        help: "How long the oldest event has waited that a consumer group has not handled yet",
+    },
+    Declared {
+        name: "outrigger_dead_letters",
+        kind: "gauge",
+        labels: LABELS,
+        help: "Dead letters of a consumer group, among the last 1,000 events or 2 MiB of their topic",
+    },
+];
+
+/// For each topic (`pubsub/topic`) that `app` subscribes to, how long its oldest event has been due.
+///
+/// # Errors
+/// When the store cannot be read.
+pub async fn overdue(host: &Arc<Host>, app: &str) -> Result<Vec<(String, Duration)>, StoreFault> {
+    let (lags, now) = (lags_of(&Readers::of(host), app).await?, host.world.wall());
+    let waited = |(one, lag): (Registered, Lag)| {
+        Some((
+            format!("{}/{}", one.broker, one.topic),
+            Duration::from_millis(age_ms(lag.oldest?, now)),
+        ))
+    };
+    Ok(lags.into_iter().filter_map(waited).collect())
+}
+
+/// The events that are due for `app`, with those that it is handling.
+pub(crate) async fn backlog(readers: &Readers, app: &str) -> Result<u64, StoreFault> {
+    Ok(lags_of(readers, app).await?.iter().map(|(_, lag)| lag.due).sum())
+}
+
+async fn lags_of(readers: &Readers, app: &str) -> Result<Vec<(Registered, Lag)>, StoreFault> {
+    let mut lags = Vec::new();
+    for (space, broker) in readers.spaces() {
+        let snapshot = space.snapshot(Level::Linearizable).await?;
+        for one in survey::groups(&*snapshot, broker).await? {
+            if !one.broker.starts_with(OUTBOX) && readers.reads(app, &one.broker, &one.group) {
+                let lag = one.lag(&*snapshot, space.world().wall()).await?;
+                lags.push((one, lag));
+            }
+        }
+    }
+    Ok(lags)
+}
+
+/// What the store shows, each with the storage name of its app.
+#[derive(Default)]
+pub(crate) struct Findings {
+    groups: Vec<(String, Registered, Lag)>,
+    /// Their `topic` is the one that the events are for.
+    outboxes: Vec<(String, Registered, Lag)>,
+    /// Their `broker` is the name of the component.
+    letters: Vec<(String, DeadLetters)>,
+}
+
+impl Findings {
+    pub(crate) async fn read(readers: &Readers, apps: &Apps) -> Result<Self, StoreFault> {
+        let mut found = Self::default();
+        for (space, broker) in readers.spaces() {
+            let (snapshot, now) =
+                (space.snapshot(Level::Linearizable).await?, space.world().wall());
+            for one in survey::groups(&*snapshot, broker).await? {
+                if one.broker.starts_with(OUTBOX) {
+                    found.add_outbox(&*snapshot, one, apps, now).await?;
+                    continue;
+                }
+                let app = readers.app_of(&one.broker, &one.group);
+                if apps.contains(&app) && !one.group.starts_with(TAIL_GROUP) {
+                    let lag = one.lag(&*snapshot, now).await?;
+                    found.groups.push((app, one, lag));
+                }
+            }
+            for mut letters in survey::dead_letters(&*snapshot, broker).await? {
+                let copied =
+                    letters.broker.strip_suffix(COPIES).and_then(|name| name.split_once('/'));
+                let (app, broker) = match copied {
+                    Some((id, name)) => {
+                        (storage_name(letters.namespace.as_deref().unwrap_or(""), id), name)
+                    }
+                    None => {
+                        (readers.app_of(&letters.broker, &letters.newest.group), &*letters.broker)
+                    }
+                };
+                letters.broker = broker.to_owned();
+                found.letters.extend(apps.contains(&app).then_some((app, letters)));
+            }
+        }
+        Ok(found)
+    }
+
+    async fn add_outbox(
+        &mut self,
+        snapshot: &dyn Snapshot,
+        queue: Registered,
+        apps: &Apps,
+        now: Wall,
+    ) -> Result<(), StoreFault> {
+        let lag = queue.lag(snapshot, now).await?;
+        if lag.oldest.is_none_or(|since| age_ms(since, now) < LATE_AFTER_MS) {
+            return Ok(());
+        }
+        let all = RELAY_QUEUES.range(&(queue.broker.clone(),));
+        let rows = Scan::new(snapshot, &RELAY_QUEUES, all).limit(QUEUES_MAX).rows().await?;
+        let owner = rows.into_iter().find(|row| row.value.topic == queue.topic);
+        let (_, topic, id) = owner
+            .map_or_else(|| (String::new(), queue.topic.clone(), String::new()), |row| row.key);
+        let name = queue.broker.trim_start_matches(OUTBOX);
+        let (namespace, store) = name.split_once('/').unwrap_or(("", name));
+        let (app, broker) = (storage_name(namespace, &id), store.to_owned());
+        if apps.contains(&app) {
+            self.outboxes.push((app, Registered { broker, topic, ..queue }, lag));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn gauges(&self, now: Wall) -> Vec<Sample> {
+        let sample = |gauge, labels: [&String; 4], value| Sample {
+            gauge,
+            labels: labels.map(String::clone).into(),
+            value,
+        };
+        let ([events, seconds, dead], mut samples) = (&GAUGES, Vec::new());
+        for (app, one, lag) in &self.groups {
+            let labels = [app, &one.broker, &one.topic, &one.group];
+            samples.push(sample(events, labels, lag.events as f64));
+            samples.push(sample(
+                seconds,
+                labels,
+                lag.oldest.map_or(0, |since| age_ms(since, now)) as f64 / 1e3,
+            ));
+        }
+        for (app, one) in &self.letters {
+            samples.push(sample(
+                dead,
+                [app, &one.broker, &one.topic, &one.newest.group],
+                one.count as f64,
+            ));
+        }
+        samples
+    }
+
+    pub(crate) fn problems(&self, readers: &Readers, now: Wall) -> Vec<ListedProblem> {
+        let mut problems = Vec::new();
+        for (app, one, lag) in &self.groups {
+            let Registered { broker, topic, group, record } = one;
+            let asked = readers.asked(app, broker);
+            let show = command_line("topic show", &[broker, topic], asked);
+            let mut found = Vec::new();
+            if record.paused {
+                let what = format!("the group {group} of {broker}/{topic} is paused");
+                let problem = ListedProblem::new(Severity::Warning, "group-paused", app, what)
+                    .cause(format!(
+                        "an operator has paused it; it has not handled {}",
+                        counted(lag.events, "event")
+                    ))
+                    .next(command_line("topic resume", &[broker, topic, group], asked));
+                found.push(lag.oldest.into_iter().fold(problem, ListedProblem::since));
+            } else {
+                found.extend(
+                    lag.failing
+                        .iter()
+                        .map(|(id, failed)| failing(app, one, id, failed).next(&show)),
+                );
+                found.extend(late(readers, app, one, lag, now).map(|problem| problem.next(&show)));
+            }
+            problems.extend(found.into_iter().map(|problem| about(problem, broker, topic, group)));
+        }
+        for (app, Registered { broker, topic, .. }, lag) in &self.outboxes {
+            let what = format!(
+                "the outbox of {broker} has not passed on {} for {topic}",
+                counted(lag.events, "event")
+            );
+            let reason = lag.failing.first().map(|(_, failed)| &*failed.reason);
+            let problem = ListedProblem::new(Severity::Error, "outbox-lags", app, what)
+                .cause(reason.unwrap_or("its broker does not take them, or the app does not run"))
+                .next("outrigger list")
+                .about("topic", topic);
+            problems.push(lag.oldest.into_iter().fold(problem, ListedProblem::since));
+        }
+        problems.extend(self.letters.iter().map(|(app, letters)| dead(readers, app, letters)));
+        most_urgent(problems)
+    }
+}
+
+fn failing(app: &str, one: &Registered, id: &str, attempts: &Attempts) -> ListedProblem {
+    let (Registered { broker, topic, group, .. }, Attempts { failed, key, reason, .. }) =
+        (one, attempts);
+    let blocks =
+        if key.is_empty() { String::new() } else { format!(", and blocks the key {key:?}") };
+    let what = format!(
+        "the event {id} of {broker}/{topic} has failed {failed} times in the group {group}{blocks}"
+    );
+    ListedProblem::new(Severity::Error, "event-failing", app, what)
+        .since(Wall(attempts.first_failed_ms))
+        .cause(reason)
+}
+
+/// The problem of a group whose oldest event has waited too long.
+fn late(
+    readers: &Readers,
+    app: &str,
+    one: &Registered,
+    lag: &Lag,
+    now: Wall,
+) -> Option<ListedProblem> {
+    let Registered { broker, topic, group, .. } = one;
+    let has_consumer = readers.may_have_consumer(broker, topic, group);
+    let since = if has_consumer { lag.waiting_since } else { lag.oldest };
+    let since = since.filter(|since| age_ms(*since, now) >= LATE_AFTER_MS)?;
+    let what =
+        format!("the group {group} of {broker}/{topic} is {} behind", counted(lag.events, "event"));
+    let (kind, cause) = match lag.failing.iter().find(|(_, failed)| !failed.key.is_empty()) {
+        _ if !has_consumer => {
+            ("no-consumer", "no running app is known to read as this group".to_owned())
+        }
+        Some((id, _)) => (
+            "group-lags",
+            format!("the event {id} keeps failing, and later events of its key wait for it"),
+        ),
+        None => ("group-lags", "its consumers are too slow, hang, or are not ready".to_owned()),
+    };
+    Some(ListedProblem::new(Severity::Error, kind, app, what).since(since).cause(cause))
+}
+
+fn dead(readers: &Readers, app: &str, letters: &DeadLetters) -> ListedProblem {
+    let DeadLetters { broker, topic, newest, .. } = letters;
+    let (count, group) = (counted(letters.count, "dead letter"), &newest.group);
+    let at_least = if letters.is_complete { "" } else { "at least " };
+    let what = format!("{broker}/{topic} holds {at_least}{count} of the group {group}");
+    // Only its own app reaches the copies for an external broker.
+    let asked = if letters.namespace.is_some() { Some(app) } else { readers.asked(app, broker) };
+    let problem = ListedProblem::new(Severity::Error, "dead-letters", app, what)
+        .since(letters.since)
+        .cause(format!(
+            "the last one came from {} ({}): {}",
+            newest.topic, newest.cause, newest.reason
+        ))
+        .next(command_line("dead-letter list", &[broker, topic], asked));
+    about(problem, broker, topic, group)
+}
+
+fn about(problem: ListedProblem, broker: &str, topic: &str, group: &str) -> ListedProblem {
+    problem.about("pubsub", broker).about("topic", topic).about("group", group)
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn age_ms(since: Wall, now: Wall) -> u64 {
+    now.0.saturating_sub(since.0)
+}

@@ -1,0 +1,204 @@
+//! Reads how far each consumer group is behind, and which topics hold dead letters. It needs no open broker, and writes nothing.
+
+use crate::{
+    dead_letter::{NAMESPACE, Notes},
+    tables::{
+        ATTEMPTS, Attempts, CURSORS, GROUPS, Group, Message, PARTITION, STORED_MESSAGES, TALLIES,
+        TOPICS, TRIMS, TopicKeys, id,
+    },
+};
+use outrigger_kernel::Wall;
+use outrigger_keyspace::{
+    Direction, KeyRange, KeyTuple, Record, Snapshot, Stamp, StoreFault, Table,
+};
+use outrigger_work::{Limit, Row, Scan};
+use std::collections::BTreeMap;
+
+/// How many groups, and how many topics, are read.
+const NAMES_MAX: Limit = Limit { rows: 10_000, bytes: 4 << 20 };
+/// How many failed events of one group are read.
+const FAILED_MAX: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
+/// How much of one topic is read to count its dead letters.
+const LETTERS_MAX: Limit = Limit { rows: 1_000, bytes: 2 << 20 };
+/// Fewer failures of an event are not reported, since a retry may well succeed.
+const FAILURES_MIN: u32 = 3;
+
+/// A registered group.
+pub(crate) struct Registered {
+    pub(crate) broker: String,
+    pub(crate) topic: String,
+    pub(crate) group: String,
+    pub(crate) record: Group,
+}
+
+/// How far a group is behind.
+#[derive(Default)]
+pub(crate) struct Lag {
+    /// The events that it has not handled, with those that wait for a retry.
+    pub(crate) events: u64,
+    /// The same without those whose retry is not due. None while the group is paused.
+    pub(crate) due: u64,
+    /// Since when the oldest event that has not failed is waiting.
+    pub(crate) waiting_since: Option<Wall>,
+    /// The same for all events.
+    pub(crate) oldest: Option<Wall>,
+    /// The events that keep failing, with their ids.
+    pub(crate) failing: Vec<(String, Attempts)>,
+}
+
+/// The dead letters of one group in one topic.
+pub(crate) struct DeadLetters {
+    pub(crate) broker: String,
+    pub(crate) topic: String,
+    /// For the copies that are kept for an external broker: the namespace of their app.
+    pub(crate) namespace: Option<String>,
+    pub(crate) count: u64,
+    /// Whether the whole topic was read.
+    pub(crate) is_complete: bool,
+    pub(crate) since: Wall,
+    pub(crate) newest: Notes,
+}
+
+/// The groups of `broker`, or of all brokers.
+pub(crate) async fn groups(
+    snapshot: &dyn Snapshot,
+    broker: Option<&str>,
+) -> Result<Vec<Registered>, StoreFault> {
+    let rows =
+        Scan::new(snapshot, &GROUPS, of_broker(&GROUPS, broker)).limit(NAMES_MAX).rows().await?;
+    let registered = |row: Row<(String, String, String), Group>| {
+        let (broker, topic, group) = row.key;
+        Registered { broker, topic, group, record: row.value }
+    };
+    Ok(rows.into_iter().map(registered).collect())
+}
+
+impl Registered {
+    pub(crate) async fn lag(&self, snapshot: &dyn Snapshot, now: Wall) -> Result<Lag, StoreFault> {
+        let partition = (self.broker.clone(), self.topic.clone(), PARTITION);
+        let name = (self.broker.clone(), self.topic.clone(), PARTITION, self.group.clone());
+        let published = read(snapshot, &TALLIES, &partition).await?.0;
+        let cursor = read(snapshot, &CURSORS, &name).await?;
+        let unsettled = published.saturating_sub(cursor.settled);
+        let mut lag = Lag { events: unsettled, due: unsettled, ..Lag::default() };
+        if unsettled > 0 {
+            let after =
+                Stamp::from(cursor.floor).max(read(snapshot, &TRIMS, &partition).await?.start().0);
+            let range = TopicKeys::new(&self.broker, &self.topic).between(after, None);
+            // An event is not late for a group that did not exist yet.
+            let first = end_of(snapshot, &range, Direction::Forward).await?;
+            let published_ms = first.map(|first| first.published_at_ms).filter(|ms| *ms > 0);
+            lag.waiting_since = published_ms.map(|ms| Wall(ms.max(self.record.registered_at_ms)));
+        }
+        lag.oldest = lag.waiting_since;
+        let mut failed = Scan::new(snapshot, &ATTEMPTS, ATTEMPTS.range(&name)).limit(FAILED_MAX);
+        while let Some(Row { key: (.., stamp), value, .. }) = failed.next().await? {
+            let is_due = value.not_before_ms <= now.0;
+            lag.events += 1;
+            lag.due += u64::from(is_due);
+            // A redriven event has not failed yet, and may have been put off on purpose.
+            let redriven_since =
+                is_due.then_some(Wall(value.not_before_ms)).filter(|_| value.failed == 0);
+            let failed_since = (value.failed > 0).then_some(Wall(value.first_failed_ms));
+            lag.waiting_since = lag.waiting_since.into_iter().chain(redriven_since).min();
+            lag.oldest = lag.oldest.into_iter().chain(redriven_since).chain(failed_since).min();
+            if value.failed >= FAILURES_MIN {
+                lag.failing.push((id(stamp), value));
+            }
+        }
+        if self.record.paused {
+            lag.due = 0;
+        }
+        Ok(lag)
+    }
+}
+
+/// The dead letters of `broker`, or of all brokers.
+pub(crate) async fn dead_letters(
+    snapshot: &dyn Snapshot,
+    broker: Option<&str>,
+) -> Result<Vec<DeadLetters>, StoreFault> {
+    let mut found = Vec::new();
+    let mut topics = Scan::new(snapshot, &TOPICS, of_broker(&TOPICS, broker)).limit(NAMES_MAX);
+    while let Some(Row { key: (broker, topic), .. }) = topics.next().await? {
+        let trim = read(snapshot, &TRIMS, &(broker.clone(), topic.clone(), PARTITION)).await?;
+        let range = TopicKeys::new(&broker, &topic).between(trim.start().0, None);
+        // Only a topic that begins or ends with a dead letter, or with the empty row that one has left, is searched.
+        let is_sign = |message: Message| {
+            message == Message::default()
+                || message.metadata.contains_key(crate::dead_letter::CAUSE)
+        };
+        let Some(last) = end_of(snapshot, &range, Direction::Backward).await? else { continue };
+        if is_sign(last) || end_of(snapshot, &range, Direction::Forward).await?.is_some_and(is_sign)
+        {
+            let scan = || Scan::new(snapshot, &STORED_MESSAGES, range.clone()).limit(LETTERS_MAX);
+            let (mut letters, is_complete) = count(scan().backward(), &broker, &topic).await?;
+            if letters.is_empty() && !is_complete {
+                letters = count(scan(), &broker, &topic).await?.0;
+            }
+            found.extend(letters);
+        }
+    }
+    Ok(found)
+}
+
+/// The dead letters that `scan` finds, by group, and whether it has reached the end.
+async fn count(
+    mut scan: Scan<'_, (String, String, u32, Stamp), crate::tables::Stored>,
+    broker: &str,
+    topic: &str,
+) -> Result<(Vec<DeadLetters>, bool), StoreFault> {
+    let mut by_group = BTreeMap::new();
+    while let Some(row) = scan.next().await? {
+        let Ok(mut message) = Message::decode_record(row.value.0) else { continue };
+        let Some(notes) = Notes::take(&mut message.metadata) else { continue };
+        let namespace = message.metadata.remove(NAMESPACE);
+        let letters =
+            by_group.entry((namespace.clone(), notes.group.clone())).or_insert_with(|| {
+                let (broker, topic, newest) =
+                    (broker.to_owned(), topic.to_owned(), Notes::default());
+                DeadLetters {
+                    broker,
+                    topic,
+                    namespace,
+                    count: 0,
+                    is_complete: true,
+                    since: notes.at,
+                    newest,
+                }
+            });
+        letters.count += 1;
+        letters.since = letters.since.min(notes.at);
+        if notes.at >= letters.newest.at {
+            letters.newest = notes;
+        }
+    }
+    let is_complete = !scan.has_more();
+    Ok((
+        by_group.into_values().map(|one| DeadLetters { is_complete, ..one }).collect(),
+        is_complete,
+    ))
+}
+
+/// The first or last message of `range`. One that is damaged reads as empty.
+async fn end_of(
+    snapshot: &dyn Snapshot,
+    range: &KeyRange,
+    direction: Direction,
+) -> Result<Option<Message>, StoreFault> {
+    let entry = snapshot.scan(range, 1, direction).await?.entries.pop();
+    Ok(entry.map(|entry| Message::decode_record(entry.value.bytes).unwrap_or_default()))
+}
+
+fn of_broker<K: KeyTuple, V: Record>(table: &Table<K, V>, broker: Option<&str>) -> KeyRange {
+    broker.map_or_else(|| table.range(&()), |broker| table.range(&(broker.to_owned(),)))
+}
+
+async fn read<K: KeyTuple, V: Record + Default>(
+    snapshot: &dyn Snapshot,
+    table: &Table<K, V>,
+    key: &K,
+) -> Result<V, StoreFault> {
+    let value = snapshot.get(&table.key(key)).await?;
+    Ok(value.map(|value| table.decode(value.bytes)).transpose()?.unwrap_or_default())
+}

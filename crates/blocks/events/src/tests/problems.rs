@@ -1,0 +1,69 @@
+//! The problems, gauges and backlog that the store shows.
+
+use super::{Recorder, Setup, message, options, subscribe};
+use crate::{
+    DeadLetterAction, Filter, NewMessage, Verdict,
+    api::{
+        problems::{Findings, backlog},
+        readers::Readers,
+    },
+};
+use outrigger_kernel::World;
+use outrigger_server::problems::Apps;
+use std::{sync::Arc, time::Duration};
+
+#[tokio::test(start_paused = true)]
+async fn trouble_is_named_until_its_cause_is_gone() {
+    let setup = Setup::new();
+    let broker = setup.broker();
+    let local = vec![(Arc::clone(&broker), "shop".to_owned(), "g".to_owned())];
+    let readers = Readers { store: Some(setup.space()), local, ..Readers::default() };
+    let read = async || Findings::read(&readers, &Apps::default()).await.unwrap();
+    let problems = async || read().await.problems(&readers, setup.world.wall());
+    let kinds = async || problems().await.into_iter().map(|one| one.kind).collect::<Vec<_>>();
+
+    let mut asked = options("t", "g");
+    (asked.retry.max_retries, asked.dead_letter_topic) = (None, Some("dead ones".to_owned()));
+    let recorder = Recorder::new(&setup, |seen| match &*seen.text {
+        "poison" => Verdict::retry("status 500"),
+        "unwanted" => Verdict::drop("no route"),
+        _ => Verdict::Ack,
+    });
+    let handle = subscribe(&broker, asked, &recorder).await;
+    let later =
+        NewMessage { not_before: Some(setup.world.wall().plus(super::LONG)), ..message("later") };
+    broker.publish("t", vec![message("fine"), later], setup.soon()).await.unwrap();
+    setup.pass(Duration::from_secs(100)).await;
+    assert_eq!((problems().await, backlog(&readers, "shop").await), (Vec::new(), Ok(0)));
+
+    let keyed = |text| NewMessage { key: "k".to_owned(), ..message(text) };
+    let events = vec![keyed("poison"), keyed("held"), message("unwanted")];
+    broker.publish("t", events, setup.soon()).await.unwrap();
+    setup.pass(Duration::from_secs(100)).await;
+    assert_eq!(kinds().await, ["dead-letters", "event-failing", "group-lags"]);
+    let found = problems().await;
+    assert_eq!(found[0].next, "outrigger dead-letter list b 'dead ones' -a shop");
+    assert!(
+        found[1].what.ends_with("blocks the key \"k\"") && found[1].cause == "status 500",
+        "{found:?}"
+    );
+    let values: Vec<_> =
+        read().await.gauges(setup.world.wall()).iter().map(|one| one.value.round()).collect();
+    assert_eq!(values, [2.0, 100.0, 1.0]);
+
+    broker
+        .settle_dead_letters("dead ones", &Filter::default(), 10, &DeadLetterAction::Discard)
+        .await
+        .unwrap();
+    drop(handle);
+    setup.pass(Duration::from_secs(100)).await;
+    assert_eq!(kinds().await, ["event-failing", "no-consumer"]);
+    assert_eq!(backlog(&readers, "shop").await, Ok(2));
+    assert_eq!(backlog(&readers, "other").await, Ok(0));
+
+    broker.set_paused("t", "g", true).await.unwrap();
+    assert_eq!(
+        (kinds().await, backlog(&readers, "shop").await),
+        (vec!["group-paused".to_owned()], Ok(0))
+    );
+}

@@ -1,0 +1,182 @@
+//! The routes of counts, traces, the flow of events and the review.
+
+use super::{
+    codes, edges,
+    messages::{
+        EdgeList, EdgeQuery, Flow, OwnSpans, RangeQuery, Review, Series, ShownTrace, SpanOutcome,
+        SpanQuery, Trace, TraceList, TraceSummary,
+    },
+    selection::Range,
+    with_store,
+};
+use crate::{block::Insight, flow, review, tables::Edge, traces};
+use outrigger_kernel::Wall;
+use outrigger_server::{
+    clock::rfc3339,
+    errors::{Fault, malformed},
+    http::{Exchange, Request, answer::Json},
+    routes,
+};
+use std::collections::BTreeSet;
+
+routes! {
+    /// Returns the rate, failures and latency of each edge, for all apps that share the store.
+    ListEdges: Read GET ALPHA1 "insight/edges" {
+        console: Metrics,
+        query: EdgeQuery,
+        answer: Json<EdgeList>,
+        handler: list_edges,
+    }
+    /// Returns the sums of the selected edges over time.
+    GetSeries: Read GET ALPHA1 "insight/series" {
+        console: Metrics,
+        query: EdgeQuery,
+        answer: Json<Series>,
+        handler: get_series,
+    }
+    /// Lists the newest traces that any runtime of the store remembers.
+    ListTraces: Read GET ALPHA1 "insight/traces" {
+        console: Metrics,
+        query: SpanQuery,
+        answer: Json<TraceList>,
+        handler: list_traces,
+    }
+    /// Returns a trace. The id may also be a whole `traceparent`.
+    GetTrace: Read GET ALPHA1 "insight/traces/{id}" {
+        console: Metrics,
+        answer: Json<ShownTrace>,
+        handler: get_trace,
+    }
+    /// Returns recent spans of this process alone.
+    ListOwnSpans: Read GET ALPHA1 "insight/spans" {
+        console: Metrics,
+        query: SpanQuery,
+        answer: Json<OwnSpans>,
+        handler: list_own_spans,
+    }
+    /// Returns who publishes and who handles each event.
+    GetFlow: Read GET ALPHA1 "insight/flow" {
+        console: Metrics,
+        query: RangeQuery,
+        answer: Json<Flow>,
+        handler: get_flow,
+    }
+    /// Finds known mistakes of architecture in the observed traffic.
+    GetReview: Read GET ALPHA1 "insight/review" {
+        console: Metrics,
+        query: RangeQuery,
+        answer: Json<Review>,
+        handler: get_review,
+    }
+}
+
+async fn list_edges(
+    x: &Exchange<'_>,
+    request: Request<'_, ListEdges>,
+) -> Result<Json<EdgeList>, Fault> {
+    let (recorder, query) = (&Insight::of(x.host)?.recorder, request.query());
+    let range = Range::parse(x.host, &query.since, &query.until)?;
+    let by_operation = query.by_operation.get() == Some("true");
+    with_store(x, edges::list(recorder, range, query.selection()?, by_operation)).await.map(Json)
+}
+
+async fn get_series(
+    x: &Exchange<'_>,
+    request: Request<'_, GetSeries>,
+) -> Result<Json<Series>, Fault> {
+    let (space, query) = (&Insight::of(x.host)?.recorder.space, request.query());
+    let range = Range::parse(x.host, &query.since, &query.until)?;
+    with_store(x, edges::series(space, range, query.selection()?)).await.map(Json)
+}
+
+async fn list_traces(
+    x: &Exchange<'_>,
+    request: Request<'_, ListTraces>,
+) -> Result<Json<TraceList>, Fault> {
+    let (found, missing) =
+        traces::find(x.host, &Insight::of(x.host)?.recorder, &request.query()).await?;
+    Ok(Json(TraceList { traces: found.into_iter().map(summary).collect(), missing }))
+}
+
+fn summary(Trace { id, spans, .. }: Trace) -> TraceSummary {
+    let start_us = spans.iter().map(|span| span.start_us).min().unwrap_or_default();
+    let end_us =
+        spans.iter().map(|span| span.start_us + span.duration_us).max().unwrap_or_default();
+    let failed = spans
+        .iter()
+        .filter(|span| span.outcome == SpanOutcome::Failed)
+        .max_by_key(|span| span.depth);
+    let apps = spans
+        .iter()
+        .flat_map(|it| [Some(&*it.app), traces::serving_app(&it.app, it.kind, &it.target)]);
+    TraceSummary {
+        id,
+        title: spans.first().map(|span| span.title()).unwrap_or_default(),
+        start: rfc3339(Wall(start_us / 1_000)),
+        duration_us: end_us - start_us,
+        spans: spans.len(),
+        apps: apps.flatten().collect::<BTreeSet<_>>().into_iter().map(ToOwned::to_owned).collect(),
+        failure: failed.map(|span| format!("{}: {}", span.title(), span.cause)),
+    }
+}
+
+async fn get_trace(
+    x: &Exchange<'_>,
+    request: Request<'_, GetTrace>,
+) -> Result<Json<ShownTrace>, Fault> {
+    let [given] = request.path()?;
+    let is_id = |part: &&str| part.len() == 32 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let id = given.trim().split('-').find(is_id).map(str::to_ascii_lowercase);
+    let id = id.ok_or_else(|| {
+        malformed(&format!("{given:?} is not the id of a trace, which has 32 hexadecimal digits"))
+    })?;
+    let query = SpanQuery { traces: vec![id.clone()], ..SpanQuery::default() };
+    let (mut found, missing) = traces::find(x.host, &Insight::of(x.host)?.recorder, &query).await?;
+    let unheard: String = missing.iter().map(|one| format!("; not heard: {one}")).collect();
+    let trace = found.pop().ok_or_else(|| {
+        Fault::new(&codes::TRACE_NOT_FOUND, format!("no runtime remembers the trace {id}{unheard}"))
+    })?;
+    Ok(Json(ShownTrace { trace, missing }))
+}
+
+async fn list_own_spans(
+    x: &Exchange<'_>,
+    request: Request<'_, ListOwnSpans>,
+) -> Result<Json<OwnSpans>, Fault> {
+    Ok(Json(OwnSpans { spans: traces::own(&Insight::of(x.host)?.recorder, &request.query())? }))
+}
+
+/// The operations in a range, a sample of its traces, and the processes that were not heard.
+async fn observed(
+    x: &Exchange<'_>,
+    query: RangeQuery,
+) -> Result<(Vec<(String, Edge)>, Vec<Trace>, Vec<String>), Fault> {
+    let (recorder, range) =
+        (&Insight::of(x.host)?.recorder, Range::parse(x.host, &query.since, &query.until)?);
+    let operations = with_store(x, edges::operations(&recorder.space, range)).await?;
+    let sample = SpanQuery { sample: Some(true).into(), ..SpanQuery::default() };
+    let (mut found, missing) = traces::find(x.host, recorder, &sample).await?;
+    found.retain(|trace| {
+        trace.spans.iter().any(|it| (range.from_ms..range.to_ms).contains(&(it.start_us / 1_000)))
+    });
+    Ok((operations, found, missing))
+}
+
+async fn get_flow(x: &Exchange<'_>, request: Request<'_, GetFlow>) -> Result<Json<Flow>, Fault> {
+    let (operations, traces, missing) = observed(x, request.query()).await?;
+    Ok(Json(Flow { events: flow::of(&operations, &traces), missing }))
+}
+
+async fn get_review(
+    x: &Exchange<'_>,
+    request: Request<'_, GetReview>,
+) -> Result<Json<Review>, Fault> {
+    let (operations, traces, missing) = observed(x, request.query()).await?;
+    let total = operations.iter().map(|(_, edge)| edge.counts.total()).sum();
+    Ok(Json(Review {
+        findings: review::of(&operations, &traces),
+        operations: total,
+        traces: traces.len(),
+        missing,
+    }))
+}

@@ -1,0 +1,29 @@
+//! Counts, traces, the review and SLOs over HTTP.
+
+pub(crate) mod codes;
+mod edges;
+pub mod http;
+pub mod messages;
+pub(crate) mod selection;
+pub mod slos;
+
+use outrigger_keyspace::StoreFault;
+use outrigger_server::{errors::Fault, http::route::Route};
+
+pub(crate) static ROUTES: &[&[Route]] = &[http::ROUTES, slos::ROUTES];
+
+fn fault(error: StoreFault) -> Fault {
+    Fault::new(&codes::INSIGHT_STORE, error.to_string()).of_store(&error)
+}
+
+/// Runs an operation on the store within the request's deadline, and not at all while the store is known to be away.
+async fn with_store<T>(
+    x: &outrigger_server::http::Exchange<'_>,
+    work: impl Future<Output = Result<T, StoreFault>>,
+) -> Result<T, Fault> {
+    if x.host.is_store_away() {
+        return Err(fault(StoreFault::Unavailable("it is away".to_owned())));
+    }
+    let done = outrigger_kernel::within(&*x.host.world, x.deadline, Box::pin(work)).await;
+    done.unwrap_or(Err(StoreFault::Elapsed)).map_err(fault)
+}

@@ -1,0 +1,81 @@
+//! The ranges of time and selections of edges that requests name.
+
+use super::messages::{EdgeQuery, SpanQuery};
+use crate::{history::Resolution, traces::serving_app};
+use outrigger_kernel::Wall;
+use outrigger_server::{
+    Host,
+    clock::past,
+    errors::{Fault, malformed},
+    http::query::Parameter,
+    observation::EdgeKind,
+};
+
+/// A selection of edges; what is `None` does not restrict it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Selection<'a> {
+    app: Option<&'a str>,
+    served_by: Option<&'a str>,
+    kind: Option<EdgeKind>,
+    target: Option<&'a str>,
+    operation: Option<&'a str>,
+}
+
+impl<'a> Selection<'a> {
+    fn new(kind: &Parameter<EdgeKind>, texts: [&'a Parameter; 4]) -> Result<Self, Fault> {
+        let kind = kind.get().map(|word| serde_json::from_value(word.into())).transpose();
+        let kind = kind.map_err(|error| malformed(&format!("kind: {error}")))?;
+        let [app, served_by, target, operation] = texts.map(Parameter::get);
+        Ok(Self { app, served_by, kind, target, operation })
+    }
+
+    pub(crate) fn has(&self, app: &str, kind: EdgeKind, target: &str, operation: &str) -> bool {
+        self.app.is_none_or(|it| it == app)
+            && self.served_by.is_none_or(|it| server(app, kind, target) == Some(it))
+            && self.kind.is_none_or(|it| it == kind)
+            && self.target.is_none_or(|it| it == target)
+            && self.operation.is_none_or(|it| it == operation)
+    }
+}
+
+/// The app that serves an edge. A workflow is left out, since it mostly waits, and its activities count.
+pub(super) fn server<'a>(app: &'a str, kind: EdgeKind, target: &'a str) -> Option<&'a str> {
+    serving_app(app, kind, target).filter(|_| kind != EdgeKind::Workflow)
+}
+
+impl EdgeQuery {
+    pub(super) fn selection(&self) -> Result<Selection<'_>, Fault> {
+        Selection::new(&self.kind, [&self.app, &self.served_by, &self.target, &self.operation])
+    }
+}
+
+impl SpanQuery {
+    pub(crate) fn selection(&self) -> Result<Selection<'_>, Fault> {
+        Selection::new(&self.kind, [&self.app, &self.served_by, &self.target, &self.operation])
+    }
+}
+
+/// A range of time that begins with an interval of its resolution.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Range {
+    pub(super) step: Resolution,
+    pub(super) from_ms: u64,
+    pub(super) to_ms: u64,
+}
+
+impl Range {
+    /// The range from `since` to `until`, as far as counts are kept.
+    pub(super) fn parse(host: &Host, since: &Parameter, until: &Parameter) -> Result<Self, Fault> {
+        let (world, Wall(now_ms)) = (&*host.world, host.world.wall());
+        let Wall(from_ms) = past(world, since.get().unwrap_or("15m"))?;
+        let Wall(to_ms) = until.get().map_or(Ok(Wall(now_ms)), |until| past(world, until))?;
+        if from_ms > to_ms {
+            return Err(malformed("since is later than until"));
+        }
+        let step = Resolution::reaching(now_ms.saturating_sub(from_ms));
+        let from_ms = step.start_of(from_ms.clamp(now_ms.saturating_sub(step.kept_ms()), now_ms));
+        // An interval that the range ends in is read whole.
+        let to_ms = (step.start_of(to_ms) + step.step_ms()).min(now_ms + 1).max(from_ms);
+        Ok(Self { step, from_ms, to_ms })
+    }
+}

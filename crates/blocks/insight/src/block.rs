@@ -1,0 +1,171 @@
+//! The description of the block, and its part in the life of a process.
+
+use crate::{
+    api::{self, codes, slos::SloStatus},
+    command::Command,
+    metrics,
+    recorder::Recorder,
+    slo::{alerts, status::Slos},
+};
+use futures_util::future::join;
+use outrigger_command::CommandSet;
+use outrigger_kernel::{BoxFuture, Deadline, within};
+use outrigger_keyspace::{Space, StoreFault};
+use outrigger_server::{
+    Block, Description, Fault, FromStore, Host,
+    metrics::Sample,
+    problems::{Apps, ListedProblem, Severity},
+    registry::forward::other_processes,
+};
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::Ordering},
+    time::Duration,
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// How long the end of an app waits for its last counts to be written.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The block of counts, traces and SLOs.
+#[derive(Debug)]
+pub struct InsightBlock;
+
+/// A [part](outrigger_server::metrics::Metrics::part) of the process: the bytes that counts may take in the store. With 0, or
+/// without it, nothing is recorded.
+#[derive(Clone, Copy, Debug)]
+pub struct HistorySize(pub u64);
+
+/// What the apps of one process share.
+pub(crate) struct Insight {
+    pub(crate) recorder: Arc<Recorder>,
+    pub(crate) slos: Slos,
+    /// The apps that are served. The background work ends with the last of them.
+    served: Mutex<(Vec<Weak<Host>>, Option<DropGuard>)>,
+}
+
+impl Insight {
+    pub(crate) fn of(host: &Host) -> Result<&Arc<Self>, Fault> {
+        let part = host.metrics.node().part().get();
+        part.ok_or_else(|| Fault::new(&codes::INSIGHT_STORE, "this runtime has no store"))
+    }
+
+    fn served(&self) -> MutexGuard<'_, (Vec<Weak<Host>>, Option<DropGuard>)> {
+        self.served.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn run(self: Arc<Self>) {
+        let host = || self.served().0.iter().find_map(Weak::upgrade);
+        let others = || host().map_or(0, |host| other_processes(&host).len());
+        let processes = || u32::try_from(others() + 1).unwrap_or(u32::MAX);
+        join(Box::pin(self.recorder.run(processes)), Box::pin(alerts::run(&self.slos, host))).await;
+    }
+}
+
+/// The status of the SLOs of `apps`.
+async fn statuses(host: &Arc<Host>, apps: &Apps) -> Result<Vec<SloStatus>, StoreFault> {
+    let Ok(insight) = Insight::of(host) else { return Ok(Vec::new()) };
+    let all = Box::pin(insight.slos.evaluate(Some(host))).await?.into_iter();
+    Ok(all.map(|one| one.status).filter(|status| apps.contains(&status.app)).collect())
+}
+
+fn problems(slo: SloStatus) -> Vec<ListedProblem> {
+    let SloStatus { name, app, alert, last_failure, webhook_failure, .. } = slo;
+    let new = |severity, kind, what: String, since| {
+        let problem = ListedProblem { since, ..ListedProblem::new(severity, kind, &app, what) };
+        problem.next(format!("outrigger slo show {name}")).about("slo", &name)
+    };
+    let alert = alert.map(|alert| {
+        let severity = if alert.severity == "page" { Severity::Error } else { Severity::Warning };
+        let last =
+            last_failure.map(|last| format!("; last: {}: {}", last.what, last.failure.cause));
+        let problem = new(severity, "slo-alert", format!("the SLO {name} is at risk"), alert.since);
+        problem.cause(alert.reason + &last.unwrap_or_default())
+    });
+    let webhook = webhook_failure.map(|failure| {
+        let what = format!("the alerts of the SLO {name} do not reach its webhook");
+        new(Severity::Warning, "webhook-failing", what, Some(failure.time)).cause(failure.cause)
+    });
+    alert.into_iter().chain(webhook).collect()
+}
+
+impl Block for InsightBlock {
+    fn describe(&self) -> Description {
+        Description {
+            name: "insight",
+            routes: api::ROUTES,
+            errors: codes::ALL,
+            gauges: &metrics::GAUGES,
+            commands: Some(CommandSet::of::<Command>()),
+            tables: Some(0x0900..=0x09ff),
+            ..Description::default()
+        }
+    }
+
+    fn open(&self, host: &Host, space: &Space) {
+        let process = host.metrics.node();
+        let bytes = process.part().get().map_or(0, |HistorySize(bytes)| *bytes);
+        let insight: &Arc<Insight> = process.part().get_or_init(|| {
+            let (recorder, slos) = (Recorder::new(space.clone(), bytes), Slos::new(space.clone()));
+            Arc::new(Insight { recorder, slos, served: Mutex::default() })
+        });
+        if bytes > 0 {
+            host.metrics.observe_with(insight.recorder.observer(host.storage_name()));
+        }
+    }
+
+    fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
+        if let Ok(insight) = Insight::of(host) {
+            let (hosts, running) = &mut *insight.served();
+            if !hosts.iter().any(|known| known.as_ptr() == Arc::as_ptr(host)) {
+                hosts.push(Arc::downgrade(host));
+            }
+            running.get_or_insert_with(|| {
+                let stop = CancellationToken::new();
+                let running =
+                    stop.clone().run_until_cancelled_owned(Box::pin(Arc::clone(insight).run()));
+                drop(
+                    host.world
+                        .spawn("insight", Box::pin(async { running.await.unwrap_or_default() })),
+                );
+                stop.drop_guard()
+            });
+        }
+        Box::pin(async {})
+    }
+
+    fn close<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Ok(insight) = Insight::of(host) else { return };
+            if !host.is_store_away() {
+                let deadline = Deadline::after(&*host.world, FLUSH_TIMEOUT);
+                let _ = within(&*host.world, deadline, insight.recorder.flush()).await;
+            }
+            let (hosts, running) = &mut *insight.served();
+            hosts.retain(|known| !std::ptr::eq(known.as_ptr(), host));
+            running.take_if(|_| hosts.is_empty());
+        })
+    }
+
+    fn stored_problems<'a>(
+        &self,
+        host: &'a Arc<Host>,
+        apps: &'a Apps,
+    ) -> FromStore<'a, ListedProblem> {
+        Box::pin(
+            async move { Ok(statuses(host, apps).await?.into_iter().flat_map(problems).collect()) },
+        )
+    }
+
+    fn gauges<'a>(&self, host: &'a Arc<Host>, apps: &'a Apps) -> FromStore<'a, Sample> {
+        Box::pin(async move {
+            let dropped = Insight::of(host)
+                .map(|it| metrics::dropped(it.recorder.dropped.load(Ordering::Relaxed)));
+            Ok(statuses(host, apps)
+                .await?
+                .iter()
+                .flat_map(metrics::of_slo)
+                .chain(dropped)
+                .collect())
+        })
+    }
+}

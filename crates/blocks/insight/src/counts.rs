@@ -1,0 +1,155 @@
+//! The counts of an edge: latency histograms, merging, and the names of operations.
+
+use crate::tables::{Counts, Edge, Example};
+use std::{collections::BTreeMap, time::Duration};
+
+/// The upper bounds of the buckets in microseconds: 1, 2, 3 and 5 times each power of ten, from 0.1 ms to 5,000 s. One more
+/// bucket holds the rest. Stored histograms depend on them.
+pub(crate) const BOUNDS_US: [u64; 32] = {
+    let (mut bounds, mut index) = ([0; 32], 0);
+    while index < 32 {
+        bounds[index as usize] = [100, 200, 300, 500][index as usize % 4] * 10_u64.pow(index / 4);
+        index += 1_u32;
+    }
+    bounds
+};
+/// The most edges of an app that keep their operations, and the most that keep their targets.
+pub(crate) const EDGES_MAX: (usize, usize) = (200, 300);
+/// The name of the operations and targets beyond those limits.
+pub(crate) const OTHER: &str = "other";
+/// The longest name of an operation or target.
+pub(crate) const NAME_BYTES_MAX: usize = 200;
+
+pub(crate) fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Adds `count` operations with this latency to a histogram.
+pub(crate) fn add_latency(histogram: &mut Vec<u64>, latency_us: u64, count: u64) {
+    let bucket = BOUNDS_US.partition_point(|bound| *bound < latency_us);
+    if histogram.len() <= bucket {
+        histogram.resize(bucket + 1, 0);
+    }
+    histogram[bucket] += count;
+}
+
+fn add_histogram(sum: &mut Vec<u64>, more: &[u64]) {
+    sum.resize(sum.len().max(more.len()), 0);
+    sum.iter_mut().zip(more).for_each(|(sum, more)| *sum += more);
+}
+
+/// Replaces `known` if `other` is later.
+pub(crate) fn keep_later(known: &mut Option<Example>, other: Option<&Example>) {
+    if other.is_some_and(|other| known.as_ref().is_none_or(|known| known.time_ms <= other.time_ms))
+    {
+        *known = other.cloned();
+    }
+}
+
+impl Counts {
+    pub(crate) fn merge(&mut self, other: &Self) {
+        add_histogram(&mut self.ok, &other.ok);
+        add_histogram(&mut self.degraded, &other.degraded);
+        add_histogram(&mut self.failed, &other.failed);
+        self.retries += other.retries;
+        self.untraced += other.untraced;
+        self.untimed += other.untimed;
+        self.resent += other.resent;
+        self.longest_us = self.longest_us.max(other.longest_us);
+        self.first_ms = [self.first_ms, other.first_ms]
+            .into_iter()
+            .filter(|ms| *ms > 0)
+            .min()
+            .unwrap_or_default();
+        keep_later(&mut self.last_failure, other.last_failure.as_ref());
+        keep_later(&mut self.last_resent, other.last_resent.as_ref());
+    }
+
+    pub(crate) fn total(&self) -> u64 {
+        self.ok.iter().chain(&self.degraded).chain(&self.failed).sum()
+    }
+
+    /// The latency in milliseconds below which this share of the operations lies, interpolated within its bucket.
+    pub(crate) fn percentile_ms(&self, share: f64) -> Option<f64> {
+        let mut all = self.ok.clone();
+        add_histogram(&mut all, &self.degraded);
+        add_histogram(&mut all, &self.failed);
+        let mut rank = share * self.total() as f64;
+        for (bucket, count) in all.iter().enumerate().filter(|(_, count)| **count > 0) {
+            let count = *count as f64;
+            if rank <= count {
+                let upper =
+                    BOUNDS_US.get(bucket).map_or(self.longest_us, |it| self.longest_us.min(*it));
+                let lower = bucket
+                    .checked_sub(1)
+                    .and_then(|below| BOUNDS_US.get(below))
+                    .map_or(0, |it| upper.min(*it));
+                return Some(
+                    (lower as f64 + (upper - lower) as f64 * rank / count).round() / 1_000.0,
+                );
+            }
+            rank -= count;
+        }
+        None
+    }
+}
+
+/// Adds `more` to the edges of one app, within [`EDGES_MAX`].
+pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge]) {
+    let key = |edge: &Edge| (edge.kind, edge.target.clone(), edge.operation.clone());
+    let mut places: BTreeMap<_, _> = edges.iter().map(key).zip(0..).collect();
+    for edge in more {
+        let mut name = key(edge);
+        if !places.contains_key(&name) && edges.len() >= EDGES_MAX.0 {
+            name.2 = OTHER.to_owned();
+        }
+        if !places.contains_key(&name) && edges.len() >= EDGES_MAX.1 {
+            name.1 = OTHER.to_owned();
+        }
+        let place = *places.entry(name).or_insert_with_key(|(kind, target, operation)| {
+            edges.push(Edge {
+                kind: *kind,
+                target: target.clone(),
+                operation: operation.clone(),
+                ..Edge::default()
+            });
+            edges.len() - 1
+        });
+        edges[place].counts.merge(&edge.counts);
+        edges[place].shared_prefix.clone_from(&edge.shared_prefix);
+    }
+}
+
+/// Appends `name`, cut at [`NAME_BYTES_MAX`].
+pub(crate) fn push_name(out: &mut String, name: &str) {
+    out.push_str(&name[..name.floor_char_boundary(NAME_BYTES_MAX)]);
+}
+
+/// Appends a path, or the name of a job, with `{id}` for each segment that is an id, and for the id in `order-17`.
+pub(crate) fn push_without_ids(out: &mut String, path: &str) {
+    let path = &path[..path.floor_char_boundary(NAME_BYTES_MAX)];
+    if !path.bytes().any(|byte| byte.is_ascii_digit()) {
+        return out.push_str(path);
+    }
+    for segment in path.split_inclusive('/') {
+        let name = segment.trim_end_matches('/');
+        let after_word = name
+            .split_inclusive(['-', '_', ':'])
+            .take_while(|word| !is_id(word.trim_end_matches(['-', '_', ':'])));
+        let words: usize = after_word.map(str::len).sum();
+        out.push_str(&name[..words]);
+        if words < name.len() {
+            out.push_str("{id}");
+        }
+        out.push_str(&segment[name.len()..]);
+    }
+}
+
+/// Whether a word is a number, or a long mix of letters and digits such as a hash or the start of a UUID. `v2` and `oauth2` are not.
+fn is_id(word: &str) -> bool {
+    let digits = word.bytes().filter(u8::is_ascii_digit).count();
+    let is_hex = word.len() >= 8 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_hex
+        || digits > 0 && digits == word.len()
+        || digits >= 3 && word.len() >= 12 && !word.contains('.')
+}

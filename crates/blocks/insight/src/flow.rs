@@ -1,0 +1,51 @@
+//! The flow of events: who publishes which event, in reaction to what, and who handles it.
+//!
+//! Publishers and consumers come from counts. That handling one event publishes another comes from traces.
+
+use crate::{
+    api::messages::{EventFlow, EventName, FlowApp, Trace},
+    tables::Edge,
+};
+use outrigger_server::observation::EdgeKind;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The events of `edges`, each of which comes with its app.
+pub(crate) fn of(edges: &[(String, Edge)], traces: &[Trace]) -> Vec<EventFlow> {
+    let name =
+        |topic: &str, kind: &str| EventName { topic: topic.to_owned(), r#type: kind.to_owned() };
+    let mut causes = BTreeMap::<_, BTreeSet<_>>::new();
+    for trace in traces {
+        trace.for_each_path(|path| {
+            let Some((span, ancestors)) =
+                path.split_last().filter(|(it, _)| it.kind == EdgeKind::Publish)
+            else {
+                return;
+            };
+            if let Some(handled) = ancestors.iter().rfind(|it| it.kind == EdgeKind::Delivery) {
+                let published = (span.app.clone(), name(&span.target, &span.operation));
+                causes
+                    .entry(published)
+                    .or_default()
+                    .insert(name(&handled.target, &handled.operation));
+            }
+        });
+    }
+    let mut events = BTreeMap::<_, EventFlow>::new();
+    for (app, edge) in
+        edges.iter().filter(|(_, it)| matches!(it.kind(), EdgeKind::Publish | EdgeKind::Delivery))
+    {
+        let event = name(&edge.target, &edge.operation);
+        let flow = events
+            .entry(event.clone())
+            .or_insert_with(|| EventFlow { event: event.clone(), ..EventFlow::default() });
+        let (total, failed) = (edge.counts.total(), edge.counts.failed.iter().sum());
+        let mut entry = FlowApp { app: app.clone(), total, failed, after: Vec::new() };
+        if edge.kind() == EdgeKind::Publish {
+            entry.after.extend(causes.remove(&(app.clone(), event)).unwrap_or_default());
+            flow.publishers.push(entry);
+        } else {
+            flow.consumers.push(entry);
+        }
+    }
+    events.into_values().collect()
+}

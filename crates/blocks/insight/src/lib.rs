@@ -1,0 +1,38 @@
+//! # Insight: counts, recent traces, SLOs and the review of an architecture
+//!
+//! ```text
+//!   Observation --> recorder --+-- counts in memory --every 2 s--> history in the store --> edges, series, SLOs --+
+//!                              '-- recent spans in memory ---------- asked of every process --> traces, flow ------+-- review
+//! ```
+//!
+//! | file | what |
+//! |---|---|
+//! | `counts.rs` | what is counted for an edge, and its percentiles |
+//! | `recorder.rs` | takes observations, and writes their counts in the background |
+//! | `history.rs` | the counts in the store: adding, reading, retention |
+//! | `spans.rs` | the recent spans of a process |
+//! | `traces.rs` | gathers the spans of all processes, and nests them |
+//! | `flow.rs`, `review.rs` | pure functions of counts and traces |
+//! | `slo/` | definitions, burn rates, and alerts to webhooks |
+//!
+//! **Guarantees.** All runtimes of a store show the same counts. Counts survive restarts, and nothing counts twice. Recording
+//! never blocks or fails a request, and an idle runtime writes nothing unless there are SLOs to evaluate.
+#![forbid(unsafe_code)]
+
+pub mod api;
+mod block;
+mod command;
+mod counts;
+mod flow;
+mod history;
+mod metrics;
+mod recorder;
+mod review;
+mod slo;
+mod spans;
+mod tables;
+#[cfg(test)]
+mod tests;
+mod traces;
+
+pub use block::{HistorySize, InsightBlock};

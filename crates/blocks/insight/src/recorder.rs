@@ -1,0 +1,330 @@
+//! Takes the observations of the apps of one process, and writes their counts to the store in the background.
+//!
+//! Counting is a look-up under the app's lock, and allocates only for an edge that is new in the interval.
+
+use crate::{
+    api::messages::{Span, SpanOutcome},
+    counts::{EDGES_MAX, OTHER, add_latency, merge_edges, micros, push_name, push_without_ids},
+    history::{self, FINEST, Increments},
+    spans::Spans,
+    tables::{Edge, Example},
+};
+use outrigger_kernel::{Mono, Wall, World};
+use outrigger_keyspace::Space;
+use outrigger_server::observation::{EdgeKind, Observation, Observer, Outcome};
+use std::{
+    collections::HashMap,
+    fmt,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use tokio::sync::Notify;
+
+/// How often the counts of the apps are collected.
+const TICK_MS: u64 = 2_000;
+/// Each process adds this to the pause between its commits, so that all together make five a second.
+const PAUSE_PER_PROCESS: Duration = Duration::from_millis(200);
+/// How often old counts are removed while new ones are written.
+const TRIM_INTERVAL: Duration = Duration::from_secs(60);
+/// The most edges that wait in memory for a store that is away. Beyond that, the oldest are dropped.
+const UNWRITTEN_EDGES_MAX: usize = 20_000;
+/// The duration from which a span counts as slow.
+const SLOW: Duration = Duration::from_secs(1);
+/// The longest cause of a failure that is kept.
+const CAUSE_BYTES_MAX: usize = 300;
+
+/// The recorder of one process.
+pub(crate) struct Recorder {
+    pub(crate) space: Space,
+    pub(crate) spans: Spans,
+    /// The room in the store.
+    pub(crate) history_bytes: u64,
+    /// The operations whose counts were dropped.
+    pub(crate) dropped: AtomicU64,
+    apps: Mutex<Vec<Arc<Counter>>>,
+    /// Notified by the first observation of an interval.
+    observed: Notify,
+    unwritten: Mutex<Increments>,
+    /// Held during a commit, so that the last flush waits for it.
+    writing: tokio::sync::Mutex<()>,
+    /// One instant on both clocks, from which spans get their microseconds.
+    anchor: Mutex<(Wall, Mono)>,
+}
+
+/// The counts of one app since they were last collected.
+#[derive(Debug, Default)]
+struct Counter {
+    app: String,
+    /// The edges by a key made of kind, target and operation, and a buffer in which to build such keys.
+    edges: Mutex<(HashMap<String, Edge>, String)>,
+}
+
+#[derive(Debug)]
+struct AppObserver(Arc<Recorder>, Arc<Counter>);
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Recorder {
+    pub(crate) fn new(space: Space, history_bytes: u64) -> Arc<Self> {
+        let anchor = Mutex::new((space.world().wall(), space.world().mono()));
+        Arc::new(Self {
+            space,
+            spans: Spans::default(),
+            history_bytes,
+            dropped: AtomicU64::new(0),
+            apps: Mutex::default(),
+            observed: Notify::new(),
+            unwritten: Mutex::default(),
+            writing: tokio::sync::Mutex::default(),
+            anchor,
+        })
+    }
+
+    /// The observer for the app with this storage name.
+    pub(crate) fn observer(self: &Arc<Self>, app: String) -> Arc<dyn Observer> {
+        let counter = Arc::new(Counter { app, ..Counter::default() });
+        lock(&self.apps).push(Arc::clone(&counter));
+        Arc::new(AppObserver(Arc::clone(self), counter))
+    }
+
+    fn world(&self) -> &dyn World {
+        &**self.space.world()
+    }
+
+    /// Collects and writes counts for ever. `processes` tells how many share the store.
+    pub(crate) async fn run(&self, processes: impl Fn() -> u32) {
+        let (world, mut next_write, mut next_trim) = (self.world(), Mono(0), Mono(0));
+        self.observed.notified().await;
+        loop {
+            // Counts are collected just after an even second, so that they belong to one interval of the history.
+            world.sleep(Duration::from_millis(TICK_MS - self.space.now().0 % TICK_MS + 1)).await;
+            let is_idle = !self.collect(self.space.now().0.saturating_sub(TICK_MS / 2));
+            self.spans.tick(is_idle);
+            if lock(&self.unwritten).is_empty() {
+                self.observed.notified().await;
+            } else if world.mono() >= next_write {
+                // Instances of one app write the same rows.
+                world.sleep(Duration::from_millis(world.random() % 400)).await;
+                let is_written = self.write().await;
+                next_write = world.mono().plus(PAUSE_PER_PROCESS * processes());
+                if is_written && world.mono() >= next_trim {
+                    next_trim = world.mono().plus(TRIM_INTERVAL);
+                    if let Err(error) = history::trim(&self.space, self.history_bytes).await {
+                        tracing::debug!(%error, "old counts were not removed");
+                    }
+                }
+            }
+        }
+    }
+
+    /// Writes what has been counted so far.
+    pub(crate) async fn flush(&self) {
+        self.collect(self.space.now().0);
+        self.write().await;
+    }
+
+    /// Moves the counts of the apps to the interval of `time_ms`. Returns whether there were any.
+    fn collect(&self, time_ms: u64) -> bool {
+        let (mut unwritten, mut any) = (lock(&self.unwritten), false);
+        for counter in lock(&self.apps).iter() {
+            let taken = std::mem::take(&mut lock(&counter.edges).0);
+            if !taken.is_empty() {
+                let mut edges: Vec<Edge> = taken.into_values().collect();
+                edges.sort_by(|a, b| {
+                    (a.kind, &a.target, &a.operation).cmp(&(b.kind, &b.target, &b.operation))
+                });
+                merge_edges(
+                    unwritten.entry((FINEST.start_of(time_ms), counter.app.clone())).or_default(),
+                    &edges,
+                );
+                any = true;
+            }
+        }
+        while unwritten.values().map(Vec::len).sum::<usize>() > UNWRITTEN_EDGES_MAX {
+            self.count_dropped(unwritten.pop_first().iter().map(|(_, edges)| edges));
+        }
+        any
+    }
+
+    /// Commits the collected counts. After a failure they wait for the next time, unless they may have been written.
+    async fn write(&self) -> bool {
+        let _writing = self.writing.lock().await;
+        let increments = std::mem::take(&mut *lock(&self.unwritten));
+        let Err(error) = history::add(&self.space, &increments).await else { return true };
+        tracing::debug!(%error, "counts were not written");
+        if error.is_uncertain() {
+            self.count_dropped(increments.values());
+        } else {
+            let mut unwritten = lock(&self.unwritten);
+            for (key, edges) in increments {
+                merge_edges(unwritten.entry(key).or_default(), &edges);
+            }
+        }
+        false
+    }
+
+    fn count_dropped<'a>(&self, rows: impl Iterator<Item = &'a Vec<Edge>>) {
+        self.dropped.fetch_add(rows.flatten().map(|edge| edge.counts.total()).sum(), Relaxed);
+    }
+
+    /// The time in microseconds since 1970.
+    fn now_us(&self) -> u64 {
+        let (now, mut anchor) = ((self.world().wall(), self.world().mono()), lock(&self.anchor));
+        let from = |(wall, mono): (Wall, Mono)| wall.0 * 1_000 + micros(now.1.since(mono));
+        // The wall clock may have been set.
+        if from(*anchor).abs_diff(now.0.0 * 1_000) > 5_000 {
+            *anchor = now;
+        }
+        from(*anchor)
+    }
+}
+
+impl Observer for AppObserver {
+    fn observe(&self, seen: &Observation<'_>) {
+        let Self(recorder, counter) = self;
+        let is_slow = seen.took >= SLOW && seen.kind != EdgeKind::Workflow;
+        let is_notable =
+            is_slow || seen.call.was_resent_unsafely || !matches!(seen.outcome, Outcome::Ok);
+        let ring = seen.trace.and_then(|trace| recorder.spans.admit(trace.trace_id, is_notable));
+        if let Some(ring) = ring {
+            recorder.spans.push(ring, span(&counter.app, seen, recorder.now_us()));
+        }
+        let (edges, key) = &mut *lock(&counter.edges);
+        if edges.is_empty() {
+            recorder.observed.notify_one();
+        }
+        // Beyond the limits, first the operation and then the target lose their names.
+        let mut names = *seen;
+        for limit in [EDGES_MAX.0, EDGES_MAX.1, usize::MAX] {
+            key.clear();
+            key.push(char::from(b'0' + names.kind as u8));
+            push_target(key, &names);
+            let split = key.len();
+            key.push('\n');
+            push_operation(key, &names);
+            if let Some(edge) = edges.get_mut(key.as_str()) {
+                return count(edge, seen, ring.is_some(), &recorder.space);
+            }
+            if edges.len() < limit {
+                let (target, operation) = (key[1..split].to_owned(), key[split + 1..].to_owned());
+                let shared_prefix = seen.shared_prefix.map(ToOwned::to_owned);
+                let mut edge = Edge {
+                    kind: seen.kind.into(),
+                    target,
+                    operation,
+                    shared_prefix,
+                    ..Edge::default()
+                };
+                edge.counts.first_ms = recorder.space.now().0;
+                return count(
+                    edges.entry(key.clone()).or_insert(edge),
+                    seen,
+                    ring.is_some(),
+                    &recorder.space,
+                );
+            }
+            let target = if limit == EDGES_MAX.0 { names.target } else { ("", OTHER) };
+            names = Observation { target, method: "", operation: OTHER, ..names };
+        }
+    }
+}
+
+fn push_target(out: &mut String, seen: &Observation<'_>) {
+    if !seen.target.0.is_empty() {
+        push_name(out, seen.target.0);
+        out.push('/');
+    }
+    push_name(out, seen.target.1);
+}
+
+fn push_operation(out: &mut String, seen: &Observation<'_>) {
+    if !seen.method.is_empty() {
+        push_name(out, seen.method);
+        out.push_str(if seen.operation.starts_with('/') { " " } else { " /" });
+    }
+    match seen.kind {
+        EdgeKind::Call | EdgeKind::Job => push_without_ids(out, seen.operation),
+        _ => push_name(out, seen.operation),
+    }
+}
+
+fn count(edge: &mut Edge, seen: &Observation<'_>, has_span: bool, space: &Space) {
+    let (counts, count) = (&mut edge.counts, u64::from(seen.count));
+    let example =
+        || Example { time_ms: space.now().0, cause: cause(seen), trace_id: trace_id(seen) };
+    // An event is handled when it is acknowledged, so its latency includes its wait.
+    let (histogram, latency) = match seen.outcome {
+        Outcome::Ok => (&mut counts.ok, seen.took.saturating_add(seen.waited)),
+        Outcome::Degraded(_) => (&mut counts.degraded, seen.took),
+        Outcome::Failed(_) => {
+            // An example is of most use if its trace can be opened.
+            if has_span || counts.last_failure.is_none() {
+                counts.last_failure = Some(example());
+            }
+            (&mut counts.failed, seen.took)
+        }
+    };
+    add_latency(histogram, micros(latency), count);
+    counts.longest_us = counts.longest_us.max(micros(latency));
+    if !seen.continues_trace {
+        counts.untraced += count;
+    }
+    if seen.kind == EdgeKind::Call {
+        counts.retries += u64::from(seen.attempts.saturating_sub(1));
+        counts.untimed += u64::from(seen.call.has_no_timeout);
+    }
+    if seen.call.was_resent_unsafely {
+        counts.resent += 1;
+        counts.last_resent = Some(example());
+    }
+}
+
+fn cause(seen: &Observation<'_>) -> String {
+    let (Outcome::Failed(cause) | Outcome::Degraded(cause)) = seen.outcome else {
+        return String::new();
+    };
+    let cause = cause.to_string();
+    cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].to_owned()
+}
+
+fn trace_id(seen: &Observation<'_>) -> String {
+    seen.trace.map(|trace| format!("{:032x}", trace.trace_id)).unwrap_or_default()
+}
+
+fn span(app: &str, seen: &Observation<'_>, now_us: u64) -> Span {
+    let (mut target, mut operation, mut subject) = Default::default();
+    push_target(&mut target, seen);
+    push_operation(&mut operation, seen);
+    push_name(&mut subject, seen.subject);
+    Span {
+        trace_id: trace_id(seen),
+        app: app.to_owned(),
+        kind: seen.kind,
+        target,
+        operation,
+        subject,
+        start_us: now_us.saturating_sub(micros(seen.took)),
+        duration_us: micros(seen.took),
+        outcome: match seen.outcome {
+            Outcome::Ok => SpanOutcome::Ok,
+            Outcome::Degraded(_) => SpanOutcome::Degraded,
+            Outcome::Failed(_) => SpanOutcome::Failed,
+        },
+        cause: cause(seen),
+        attempts: seen.attempts,
+        decision: seen.call.decision.unwrap_or_default().to_owned(),
+        unchecked_attempts: seen.call.unchecked_attempts,
+        depth: 0,
+    }
+}
+
+impl fmt::Debug for Recorder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Recorder")
+    }
+}

@@ -1,0 +1,6 @@
+//! Service level objectives. They are computed from the stored counts, so a new one has its history at once.
+
+pub(crate) mod alerts;
+pub(crate) mod burn;
+pub(crate) mod objective;
+pub(crate) mod status;

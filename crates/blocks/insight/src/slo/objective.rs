@@ -1,0 +1,160 @@
+//! [`Objective`]: an SLO that has been checked, and which operations are good and bad for it.
+
+use super::burn::Tally;
+use crate::{api::slos::SloSpec, counts::BOUNDS_US, tables::Edge};
+use outrigger_calls::ServiceUrl;
+use outrigger_resources::spellings;
+use outrigger_server::{observation::EdgeKind, storage_name};
+use serde_json::Value;
+
+/// An SLO that has been checked.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Objective {
+    pub(crate) name: String,
+    /// The share of operations that must be good, in percent.
+    pub(crate) percent: f64,
+    pub(crate) kind: EdgeKind,
+    /// The app whose edges count; for calls, all apps unless one is named.
+    pub(crate) app: Option<String>,
+    /// The callee, the workflow, or the topic with or without its broker.
+    pub(crate) target: Option<String>,
+    pub(crate) operation: Option<String>,
+    /// The last bucket of latencies that is good.
+    pub(crate) latency_bucket: Option<usize>,
+    pub(crate) is_degraded_bad: bool,
+    pub(crate) webhook: Option<ServiceUrl>,
+}
+
+impl Objective {
+    /// Checks `spec`. The error names the field.
+    pub(crate) fn new(name: &str, spec: &SloSpec) -> Result<Self, String> {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        if name.is_empty() || name.len() > 100 || !name.bytes().all(is_plain) {
+            return Err(format!(
+                "the name {name:?} must have 1 to 100 letters, digits, hyphens, underscores or dots"
+            ));
+        }
+        let (kind, app, target, operation) = match (&spec.calls, &spec.events, &spec.workflow) {
+            (Some(it), None, None) => {
+                let from = it.from.as_deref().map(app_name).transpose()?;
+                (
+                    EdgeKind::Call,
+                    from,
+                    Some(app_name(&it.app)?),
+                    it.operation.as_deref().map(call_name),
+                )
+            }
+            (None, Some(it), None) => {
+                (EdgeKind::Delivery, Some(app_name(&it.app)?), it.topic.clone(), it.r#type.clone())
+            }
+            (None, None, Some(it)) => {
+                (EdgeKind::Workflow, Some(app_name(&it.app)?), it.name.clone(), None)
+            }
+            _ => return Err("spec needs exactly one of calls, events and workflow".to_owned()),
+        };
+        let is_degraded_bad = match spec.degraded.as_deref().map(str::to_ascii_lowercase).as_deref()
+        {
+            None | Some("good") => false,
+            Some("bad") => true,
+            Some(other) => return Err(format!("degraded is good or bad, not {other:?}")),
+        };
+        let webhook = spec.webhook.as_deref().map(|url| ServiceUrl::parse(url.trim())).transpose();
+        Ok(Self {
+            name: name.to_owned(),
+            percent: percent(&spec.target)?,
+            kind,
+            app,
+            target,
+            operation,
+            latency_bucket: spec.latency.as_ref().map(latency_bucket).transpose()?,
+            is_degraded_bad,
+            webhook: webhook.map_err(|error| format!("webhook: {error}"))?,
+        })
+    }
+
+    /// The app that it watches.
+    pub(crate) fn watched_app(&self) -> &str {
+        let named = if self.kind == EdgeKind::Call { &self.target } else { &self.app };
+        named.as_deref().unwrap_or_default()
+    }
+
+    pub(crate) fn has_target(&self, target: &str) -> bool {
+        let topic = target
+            .split_once('/')
+            .filter(|_| self.kind == EdgeKind::Delivery)
+            .map(|(_, topic)| topic);
+        self.target.as_deref().is_none_or(|own| own == target || Some(own) == topic)
+    }
+
+    /// The good and bad operations of an edge of `app`; `None` if the SLO is not about it.
+    pub(crate) fn tally(&self, app: &str, edge: &Edge) -> Option<Tally> {
+        let is_watched = edge.kind() == self.kind
+            && self.app.as_deref().is_none_or(|own| own == app)
+            && self.has_target(&edge.target)
+            && self.operation.as_deref().is_none_or(|own| is_operation(own, &edge.operation));
+        let buckets = self.latency_bucket.map_or(usize::MAX, |last| last + 1);
+        let in_time = |histogram: &[u64]| histogram.iter().take(buckets).sum::<u64>();
+        is_watched.then(|| {
+            let counts = &edge.counts;
+            let good = in_time(&counts.ok)
+                + if self.is_degraded_bad { 0 } else { in_time(&counts.degraded) };
+            Tally { total: counts.total(), bad: counts.total() - good }
+        })
+    }
+}
+
+/// Whether a counted operation is the one that an SLO names. A path alone stands for all its methods.
+fn is_operation(named: &str, counted: &str) -> bool {
+    named == counted
+        || named.starts_with('/') && counted.split_once(' ').is_some_and(|(_, path)| path == named)
+}
+
+/// The storage name of an app that is given as `id`, `namespace/id` or, as in calls, `id.namespace`.
+fn app_name(given: &str) -> Result<String, String> {
+    let given = given.trim();
+    let dotted = given
+        .split_once('.')
+        .filter(|_| !given.contains('/'))
+        .map(|(id, namespace)| (namespace, id));
+    match dotted.or(given.split_once('/').filter(|_| !given.contains(':'))).unwrap_or(("", given)) {
+        (_, "") => Err("app must name an app".to_owned()),
+        (namespace, id) => Ok(storage_name(namespace, id)),
+    }
+}
+
+/// An operation as calls are counted: `POST /checkout`, or a path alone.
+fn call_name(given: &str) -> String {
+    let path = |path: &str| format!("/{}", path.trim().trim_start_matches('/'));
+    match given.trim().split_once(' ') {
+        Some((method, rest)) => format!("{} {}", method.to_ascii_uppercase(), path(rest)),
+        None => path(given),
+    }
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), ToOwned::to_owned)
+}
+
+fn percent(given: &Value) -> Result<f64, String> {
+    let text = text(given);
+    match spellings::percent(&text) {
+        Ok(share) if share <= 1.0 && !text.contains('%') => {
+            Err(format!("target is in percent: write 99.9% rather than {text}"))
+        }
+        Ok(share) if share > 0.0 && share < 100.0 => Ok(share),
+        _ => Err(format!("target must be above 0% and below 100%, such as 99.9%, not {text}")),
+    }
+}
+
+fn latency_bucket(given: &Value) -> Result<usize, String> {
+    let text = text(given);
+    if text.trim().parse::<f64>().is_ok() {
+        return Err(format!("latency needs a unit: write {text}ms or {text}s"));
+    }
+    let latency = spellings::duration(&text).map_err(|error| format!("latency: {error}"))?;
+    BOUNDS_US.binary_search(&crate::counts::micros(latency)).map_err(|above| {
+        let nearest = BOUNDS_US[above.saturating_sub(1)..BOUNDS_US.len().min(above + 1)].iter();
+        let nearest: Vec<_> = nearest.map(|us| format!("{:?}", std::time::Duration::from_micros(*us))).collect();
+        format!("latency must be 1, 2, 3 or 5 times a power of ten milliseconds, which latencies are counted by: write {}", nearest.join(" or "))
+    })
+}

@@ -1,0 +1,136 @@
+//! The key space tables and records of this crate. It owns the table numbers `0x0900` to `0x09ff`; a number is never reused.
+//!
+//! | number | key | value |
+//! |---|---|---|
+//! | `0x0900` | step in seconds, start of the interval, app | [`Edges`]: the app's counts in that interval |
+//! | `0x0901` | step in seconds, start of the interval | a counter: the bytes of that interval's rows |
+//! | `0x0902` | name | [`StoredSlo`] |
+//! | `0x0903` | name | [`AlertState`] of that SLO |
+//! | `0x0904` | none | [`Lease`] of the process that sends alerts |
+//!
+//! Times are milliseconds since 1970.
+
+use bytes::Bytes;
+use outrigger_keyspace::{Corrupt, Record, Table};
+use outrigger_server::observation::EdgeKind;
+
+pub(crate) const COUNTS: Table<(u64, u64, String), Edges> = Table::new(0x0900);
+pub(crate) const SIZES: Table<(u64, u64), Size> = Table::new(0x0901);
+pub(crate) const SLOS: Table<(String,), StoredSlo> = Table::new(0x0902);
+pub(crate) const ALERTS: Table<(String,), AlertState> = Table::new(0x0903);
+pub(crate) const LEASE: Table<(), Lease> = Table::new(0x0904);
+
+/// The edges of one app.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Edges {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) edges: Vec<Edge>,
+}
+
+/// One kind of operation of an app on one target, with its counts.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Edge {
+    #[prost(enumeration = "EdgeKind", tag = "1")]
+    pub(crate) kind: i32,
+    #[prost(string, tag = "2")]
+    pub(crate) target: String,
+    #[prost(string, tag = "3")]
+    pub(crate) operation: String,
+    #[prost(message, required, tag = "4")]
+    pub(crate) counts: Counts,
+    /// The key prefix of a state store, if other apps can have the same.
+    #[prost(string, optional, tag = "5")]
+    pub(crate) shared_prefix: Option<String>,
+}
+
+/// The counts of an edge. Each outcome has a histogram of latencies, whose bounds are in `counts.rs`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Counts {
+    #[prost(uint64, repeated, tag = "1")]
+    pub(crate) ok: Vec<u64>,
+    #[prost(uint64, repeated, tag = "2")]
+    pub(crate) degraded: Vec<u64>,
+    #[prost(uint64, repeated, tag = "3")]
+    pub(crate) failed: Vec<u64>,
+    /// The attempts at calls beyond the first.
+    #[prost(uint64, tag = "4")]
+    pub(crate) retries: u64,
+    #[prost(uint64, tag = "5")]
+    pub(crate) longest_us: u64,
+    /// When counting began; 0 if nothing is counted.
+    #[prost(uint64, tag = "6")]
+    pub(crate) first_ms: u64,
+    #[prost(message, optional, tag = "7")]
+    pub(crate) last_failure: Option<Example>,
+    /// The operations that continued no trace.
+    #[prost(uint64, tag = "8")]
+    pub(crate) untraced: u64,
+    /// The calls without a timeout.
+    #[prost(uint64, tag = "9")]
+    pub(crate) untimed: u64,
+    /// The calls that were resent although that is not safe, and the last of them.
+    #[prost(uint64, tag = "10")]
+    pub(crate) resent: u64,
+    #[prost(message, optional, tag = "11")]
+    pub(crate) last_resent: Option<Example>,
+}
+
+/// One operation that stands for others.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Example {
+    #[prost(uint64, tag = "1")]
+    pub(crate) time_ms: u64,
+    #[prost(string, tag = "2")]
+    pub(crate) cause: String,
+    /// Empty if it had no trace.
+    #[prost(string, tag = "3")]
+    pub(crate) trace_id: String,
+}
+
+/// A counter of the key space, to which commits add.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Size(pub(crate) i64);
+
+impl Record for Size {
+    fn encode_record(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.0.to_le_bytes())
+    }
+
+    fn decode_record(bytes: Bytes) -> Result<Self, Corrupt> {
+        let bytes = bytes[..].try_into().map_err(|_| Corrupt("not a counter"))?;
+        Ok(Self(i64::from_le_bytes(bytes)))
+    }
+}
+
+/// An SLO that has been checked.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct StoredSlo {
+    /// Its `spec`, as JSON.
+    #[prost(string, tag = "1")]
+    pub(crate) spec: String,
+}
+
+/// The last alert of an SLO, and what its webhook has yet to be told.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct AlertState {
+    /// `page` or `ticket`; empty without an alert.
+    #[prost(string, tag = "1")]
+    pub(crate) severity: String,
+    #[prost(uint64, tag = "2")]
+    pub(crate) since_ms: u64,
+    /// The JSON bodies that are still to be posted, the oldest first.
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) unsent: Vec<String>,
+    /// Why the last post failed.
+    #[prost(message, optional, tag = "4")]
+    pub(crate) webhook_failure: Option<Example>,
+}
+
+/// Which process sends alerts, and until when.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Lease {
+    #[prost(uint64, tag = "1")]
+    pub(crate) holder: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) until_ms: u64,
+}

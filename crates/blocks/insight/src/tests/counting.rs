@@ -1,0 +1,149 @@
+//! Observations become counts in the store, within bounds.
+
+use super::{edge, space, store};
+use crate::{
+    counts::{EDGES_MAX, add_latency, push_without_ids},
+    history::{self, FINEST, HOURS, MINUTES, Resolution},
+    recorder::Recorder,
+    tables::{Counts, Edge},
+};
+use outrigger_kernel::{TaskHandle, TraceContext};
+use outrigger_keyspace::{Level, Space};
+use outrigger_server::observation::{EdgeKind, Observation, Observer, Outcome};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+fn process(space: &Space) -> (Arc<Recorder>, Arc<dyn Observer>, TaskHandle) {
+    let recorder = Recorder::new(space.clone(), 1 << 20);
+    let running = Arc::clone(&recorder);
+    let task = space.world().spawn("recorder", Box::pin(async move { running.run(|| 2).await }));
+    (Arc::clone(&recorder), recorder.observer("shop".to_owned()), task)
+}
+
+fn call<'a>(target: &'a str, path: &'a str) -> Observation<'a> {
+    let call =
+        Observation::new(EdgeKind::Call, ("", target), Duration::from_millis(4), Outcome::Ok);
+    Observation { method: "GET", operation: path, ..call }
+}
+
+async fn stored(space: &Space, step: Resolution) -> Vec<Edge> {
+    let (snapshot, mut edges) = (space.snapshot(Level::Local).await.unwrap(), Vec::new());
+    history::read(&*snapshot, step, (0, u64::MAX), |_, _, edge| edges.push(edge.clone()))
+        .await
+        .unwrap();
+    edges
+}
+
+async fn total(space: &Space, step: Resolution) -> u64 {
+    stored(space, step).await.iter().map(|edge| edge.counts.total()).sum()
+}
+
+#[tokio::test(start_paused = true)]
+async fn instances_add_up_and_a_crash_loses_only_the_last_interval() {
+    let space = space();
+    let ((_, first, crashing), (_, second, _task)) = (process(&space), process(&space));
+    for _ in 0..1_000 {
+        first.observe(&call("till", "/orders/7"));
+        second.observe(&call("till", "orders/1234567890123456789"));
+        space.world().sleep(Duration::from_millis(100)).await;
+    }
+    crashing.abort();
+    space.world().sleep(Duration::from_secs(10)).await;
+    for step in [FINEST, MINUTES, HOURS] {
+        assert!((1_975..=2_000).contains(&total(&space, step).await), "{step:?}");
+    }
+    assert!(stored(&space, HOURS).await.iter().all(|edge| edge.operation == "GET /orders/{id}"));
+    let revision = async || space.snapshot(Level::Local).await.unwrap().revision();
+    let before = revision().await;
+    space.world().sleep(Duration::from_secs(3_600)).await;
+    assert_eq!(revision().await, before, "an idle runtime writes nothing");
+    let counted = total(&space, HOURS).await;
+    second.observe(&call("till", "/"));
+    space.world().sleep(Duration::from_secs(3)).await;
+    assert_eq!(total(&space, HOURS).await, counted + 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn names_beyond_the_limits_count_as_other() {
+    let space = space();
+    let (recorder, observer, _task) = process(&space);
+    for round in ["a", "b"] {
+        for number in 0..1_000 {
+            observer.observe(&call(&format!("app{round}{number}"), &"/long".repeat(1_000)));
+        }
+        recorder.flush().await;
+    }
+    let edges = stored(&space, HOURS).await;
+    assert_eq!((edges.len(), total(&space, HOURS).await), (EDGES_MAX.1 + 1, 2_000));
+    assert!(edges.iter().all(|edge| edge.operation.len() < 210));
+}
+
+#[tokio::test(start_paused = true)]
+async fn forty_days_stay_within_age_and_room() {
+    for (room, hours) in [(64 << 20, 744..=746), (100_000, 10..=200)] {
+        let space = space();
+        for _ in 0..40 * 24 {
+            store(
+                &space,
+                (0..10)
+                    .map(|n| edge(EdgeKind::Call, "till", &format!("GET /{n}"), 100, 1))
+                    .collect(),
+            )
+            .await;
+            history::trim(&space, room).await.unwrap();
+            space.world().sleep(Duration::from_secs(3_600)).await;
+        }
+        let snapshot = space.snapshot(Level::Local).await.unwrap();
+        let kept = history::intervals(&*snapshot, HOURS).await.unwrap();
+        assert!(hours.contains(&kept.len()), "{} hours in {room} bytes", kept.len());
+        assert!(kept.iter().map(|it| it.bytes).sum::<u64>() <= room / 2);
+        assert_eq!(stored(&space, HOURS).await.len(), kept.len() * 10, "rows go with their sizes");
+        assert_eq!(stored(&space, FINEST).await.len(), 10);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn under_load_processes_keep_the_same_traces_and_all_of_them_afterwards() {
+    let space = space();
+    let all = [process(&space), process(&space)];
+    let observe = |trace_id, outcome| {
+        let trace = Some(TraceContext { trace_id, span_id: 1, sampled: false });
+        all.iter().for_each(|(_, observer, _)| {
+            observer.observe(&Observation { trace, outcome, ..call("till", "/") })
+        });
+    };
+    (1..50_000).for_each(|id| observe(id, Outcome::Ok));
+    observe(1 << 100, Outcome::Failed(&"500"));
+    space.world().sleep(Duration::from_secs(10)).await;
+    observe(1 << 101, Outcome::Ok);
+    let [first, second] = all.each_ref().map(|(it, ..)| {
+        it.spans.select(|_| true).into_iter().map(|span| span.trace_id).collect::<BTreeSet<_>>()
+    });
+    assert!((400..3_000).contains(&first.len()) && first == second, "{}", first.len());
+    assert!([100, 101].iter().all(|shift| first.contains(&format!("{:032x}", 1_u128 << shift))));
+}
+
+#[test]
+fn ids_are_no_part_of_an_operation() {
+    for (path, name) in [
+        ("/orders/17/items/", "/orders/{id}/items/"),
+        ("/v2/oauth2/feed", "/v2/oauth2/feed"),
+        ("/users/550e8400-e29b-41d4-a716-446655440000/cart", "/users/{id}/cart"),
+        ("remind-order-17", "remind-order-{id}"),
+        ("/charges/ch_3MmlLrLkdIwHu7ix0snN0B15", "/charges/ch_{id}"),
+        ("/shop.v1beta1.Orders2024/Get", "/shop.v1beta1.Orders2024/Get"),
+        ("/caf\u{e9}/1", "/caf\u{e9}/{id}"),
+    ] {
+        let mut out = String::new();
+        push_without_ids(&mut out, path);
+        assert_eq!(out, name);
+    }
+}
+
+#[test]
+fn percentiles_lie_in_their_bucket_and_below_the_longest() {
+    let mut counts = Counts { longest_us: 620_000, ..Counts::default() };
+    assert_eq!(counts.percentile_ms(0.5), None);
+    add_latency(&mut counts.ok, 4_000, 98);
+    add_latency(&mut counts.failed, 620_000, 2);
+    assert_eq!((counts.percentile_ms(0.49), counts.percentile_ms(0.99)), (Some(4.0), Some(560.0)));
+}

@@ -1,0 +1,151 @@
+//! Definitions, burn rates and alerts.
+
+use super::{edge, space, store};
+use crate::{
+    api::slos::{SloSpec, SloStatus},
+    slo::{alerts, burn::Tally, objective::Objective, status::Slos},
+};
+use outrigger_kernel::Deadline;
+use outrigger_keyspace::Space;
+use outrigger_server::observation::EdgeKind;
+use serde_json::{Value, json};
+use std::{sync::Mutex, time::Duration};
+
+fn spec(more: Value) -> SloSpec {
+    let mut spec = json!({ "calls": { "app": "till" }, "target": "99.9%" });
+    spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    serde_json::from_value(spec).unwrap()
+}
+
+async fn slos(space: &Space) -> Slos {
+    let (slos, deadline) =
+        (Slos::new(space.clone()), Deadline::after(&**space.world(), Duration::from_secs(5)));
+    assert!(
+        slos.put("pay", &spec(json!({ "webhook": "http://hooks.test/secret" })), deadline)
+            .await
+            .unwrap()
+    );
+    slos
+}
+
+async fn minutes(space: &Space, count: u32, ok: u64, failed: u64) {
+    for _ in 0..count {
+        store(space, vec![edge(EdgeKind::Call, "till", "POST /pay", ok, failed)]).await;
+        space.world().sleep(Duration::from_secs(60)).await;
+    }
+}
+
+async fn status(slos: &Slos) -> SloStatus {
+    slos.evaluate(None).await.unwrap().remove(0).status
+}
+
+async fn severity(slos: &Slos) -> String {
+    status(slos).await.alert.map(|alert| alert.severity).unwrap_or_default()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fast_burn_pages_and_ends_with_its_short_window() {
+    let space = space();
+    minutes(&space, 7 * 60, 1_000, 0).await;
+    let slos = slos(&space).await;
+    let healthy = status(&slos).await;
+    assert_eq!(
+        (healthy.total, healthy.budget_remaining),
+        (420_000, Some(1.0)),
+        "a new SLO has its history"
+    );
+    assert_eq!(healthy.webhook.as_deref(), Some("http://hooks.test"));
+    // At 10 %, the 1.44 % of an hour are exceeded in the ninth minute.
+    minutes(&space, 8, 900, 100).await;
+    assert_eq!(severity(&slos).await, "ticket");
+    minutes(&space, 1, 900, 100).await;
+    assert_eq!(severity(&slos).await, "page");
+    minutes(&space, 5, 1_000, 0).await;
+    assert_eq!(severity(&slos).await, "ticket");
+    minutes(&space, 6 * 60, 1_000, 0).await;
+    assert_eq!((severity(&slos).await, status(&slos).await.bad), (String::new(), 900));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_traffic_is_no_data_and_few_failures_do_not_alert() {
+    let space = space();
+    let slos = slos(&space).await;
+    assert_eq!(status(&slos).await.budget_remaining, None);
+    for failures in 1..=5 {
+        // All in one minute, whose rows keep their size.
+        store(&space, vec![edge(EdgeKind::Call, "till", "POST /pay", 0, 1)]).await;
+        assert_eq!(severity(&slos).await, if failures < 5 { "" } else { "page" });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_change_reaches_a_webhook_that_was_away_once_and_in_order() {
+    let space = space();
+    let (slos, posted) = (slos(&space).await, Mutex::new(Vec::new()));
+    let round = async |is_up: bool| {
+        let post = |_, json: String| -> outrigger_kernel::BoxFuture<'static, _> {
+            let body: Value = serde_json::from_str(&json).unwrap();
+            posted.lock().unwrap().extend(is_up.then(|| body["status"].clone()));
+            Box::pin(async move { is_up.then_some(()).ok_or_else(|| "it answered 500".to_owned()) })
+        };
+        alerts::notify(&slos, slos.evaluate(None).await.unwrap(), &post).await;
+    };
+    minutes(&space, 1, 0, 10).await;
+    round(false).await;
+    let failing = status(&slos).await;
+    assert!(failing.webhook_failure.is_some() && failing.alert.unwrap().since.is_some());
+    space.world().sleep(Duration::from_secs(7 * 3_600)).await;
+    for is_up in [false, true, true] {
+        round(is_up).await;
+    }
+    assert_eq!(*posted.lock().unwrap(), ["firing", "resolved"]);
+    assert_eq!(status(&slos).await.webhook_failure, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_process_sends_alerts_until_it_vanishes() {
+    let space = space();
+    let slos = slos(&space).await;
+    for (seconds, holder, has_it) in
+        [(0, 1, true), (30, 2, false), (0, 1, true), (49, 2, false), (2, 2, true), (0, 1, false)]
+    {
+        space.world().sleep(Duration::from_secs(seconds)).await;
+        assert_eq!(alerts::lease(&slos, holder).await.unwrap(), has_it);
+    }
+}
+
+#[test]
+fn slow_and_degraded_operations_are_bad_if_the_slo_says_so() {
+    let mut calls = edge(EdgeKind::Call, "till", "POST /pay", 10, 1);
+    calls.counts.degraded = vec![2];
+    let tally = |more| Objective::new("a", &spec(more)).unwrap().tally("shop", &calls);
+    for (more, bad) in [
+        (json!({}), 1),
+        (json!({ "degraded": "bad" }), 3),
+        (json!({ "latency": "3ms" }), 11),
+        (json!({ "latency": "5ms" }), 1),
+    ] {
+        assert_eq!(tally(more), Some(Tally { total: 13, bad }));
+    }
+    for (operation, is_watched) in [("post pay", true), ("/pay", true), ("GET /pay", false)] {
+        assert_eq!(
+            tally(json!({ "calls": { "app": "till.default", "operation": operation } })).is_some(),
+            is_watched
+        );
+    }
+}
+
+#[test]
+fn mistakes_name_their_field_and_the_remedy() {
+    for (more, message) in [
+        (json!({ "target": 0.999 }), "write 99.9%"),
+        (json!({ "target": "100%" }), "below 100%"),
+        (json!({ "latency": "250ms" }), "write 200ms or 300ms"),
+        (json!({ "latency": 300 }), "write 300ms"),
+        (json!({ "workflow": { "app": "a" } }), "exactly one"),
+        (json!({ "webhook": "hooks.test" }), "webhook"),
+    ] {
+        let error = Objective::new("a", &spec(more)).unwrap_err();
+        assert!(error.contains(message), "{error}");
+    }
+}

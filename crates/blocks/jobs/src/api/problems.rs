@@ -1,0 +1,107 @@
+//! The jobs that keep failing or are overdue, and the backlog of jobs, for all apps that share the store.
+
+use crate::tables::{DUE, Due, JOBS, Job, RUNNING};
+use outrigger_kernel::Wall;
+use outrigger_keyspace::{KeyRange, Level, Snapshot, Space, StoreFault};
+use outrigger_server::problems::{
+    Apps, ListedProblem, Severity, command_line, most_urgent, stored_apps,
+};
+use outrigger_work::{Limit, Row, Scan};
+use std::collections::BTreeSet;
+
+/// How many jobs of an app are searched for failures, and how many for delays.
+const INSPECTED_MAX: Limit = Limit { rows: 1_000, bytes: 2 << 20 };
+/// How many jobs of an app are counted as its backlog.
+const COUNTED_MAX: Limit = Limit { rows: 10_000, bytes: 2 << 20 };
+/// A job is overdue when its call has not begun this long after its time.
+const OVERDUE_AFTER_MS: u64 = 60_000;
+/// Fewer failures are no error, since a retry may well succeed.
+const FAILURES_MIN: u32 = 3;
+
+/// The problems of `apps`, of which those in `running` have a runtime.
+pub(crate) async fn problems(
+    space: &Space,
+    apps: &Apps,
+    running: &BTreeSet<String>,
+) -> Result<Vec<ListedProblem>, StoreFault> {
+    let (snapshot, now) = (space.snapshot(Level::Linearizable).await?, space.world().wall());
+    let (snapshot, mut problems) = (&*snapshot, Vec::new());
+    for app in stored_apps(snapshot, &JOBS, |key| key.0).await? {
+        if !apps.contains(&app) {
+            continue;
+        }
+        let (runs, late_ms) = (running.contains(&app), now.0.saturating_sub(OVERDUE_AFTER_MS));
+        let mut found = Vec::new();
+        let mut jobs = Scan::new(snapshot, &JOBS, JOBS.range(&(app.clone(),))).limit(INSPECTED_MAX);
+        while let Some(Row { key: (_, name), value, .. }) = jobs.next().await? {
+            found.extend(failing(&app, &name, &value).map(|problem| (name, problem)));
+        }
+        let mut late = due_by(snapshot, &app, late_ms).limit(INSPECTED_MAX).rows().await?;
+        if !runs {
+            // Their calls were interrupted, and only a runtime of the app repeats them.
+            late.extend(being_called(snapshot, &app).limit(INSPECTED_MAX).rows().await?);
+        }
+        let cause = if runs {
+            "the app is not ready, or is busy with other jobs"
+        } else {
+            "the app does not run"
+        };
+        for Row { key: (_, due_ms, name), value, .. } in late {
+            let since = value.claim.map_or(due_ms, |claim| claim.since_ms);
+            let problem = ListedProblem::new(
+                Severity::Error,
+                "job-overdue",
+                &app,
+                format!("the job {name} is overdue"),
+            );
+            found.extend(
+                (since <= late_ms).then(|| (name, problem.since(Wall(since)).cause(cause))),
+            );
+        }
+        for (name, problem) in found {
+            let next = if runs {
+                command_line("job show", &[&name], Some(&app))
+            } else {
+                "outrigger list".to_owned()
+            };
+            problems.push(problem.next(next).about("job", name));
+        }
+    }
+    Ok(most_urgent(problems))
+}
+
+/// The problem of a job whose last call has failed. One failure counts, since the record forgets those of earlier runs.
+fn failing(app: &str, name: &str, job: &Job) -> Option<ListedProblem> {
+    let last = job.last.as_ref()?;
+    let cause = last.failure.as_ref()?;
+    let severity = if last.attempt >= FAILURES_MIN { Severity::Error } else { Severity::Warning };
+    let (what, since) = match job.run.filter(|run| run.failures > 0) {
+        Some(run) if run.failures == 1 => {
+            (format!("the job {name} has failed, and is retried"), run.started_ms)
+        }
+        Some(run) => {
+            (format!("the job {name} has failed {} times in a row", run.failures), run.started_ms)
+        }
+        None => (format!("the last run of the job {name} has failed"), last.ended_ms),
+    };
+    Some(ListedProblem::new(severity, "job-failing", app, what).since(Wall(since)).cause(cause))
+}
+
+/// The jobs of `app` that are due. Those that are being called count too, since only a running app ends or repeats a call.
+pub(crate) async fn backlog(space: &Space, app: &str) -> Result<u64, StoreFault> {
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let due = due_by(&*snapshot, app, space.world().wall().0).limit(COUNTED_MAX).rows().await?;
+    let called = being_called(&*snapshot, app).limit(COUNTED_MAX).rows().await?;
+    Ok((due.len() + called.len()) as u64)
+}
+
+type Timers<'a> = Scan<'a, (String, u64, String), Due>;
+
+fn due_by<'a>(snapshot: &'a dyn Snapshot, app: &str, time_ms: u64) -> Timers<'a> {
+    let at = |time_ms: u64| DUE.start_with(&(app.to_owned(), time_ms));
+    Scan::new(snapshot, &DUE, KeyRange::new(at(0), at(time_ms + 1)))
+}
+
+fn being_called<'a>(snapshot: &'a dyn Snapshot, app: &str) -> Timers<'a> {
+    Scan::new(snapshot, &DUE, DUE.range(&(app.to_owned(), RUNNING)))
+}

@@ -1,0 +1,40 @@
+//! The problems and the backlog that the store shows.
+
+use super::Setup;
+use crate::{
+    FailurePolicy, NewJob,
+    api::problems::{backlog, problems},
+};
+use outrigger_server::problems::Apps;
+
+#[tokio::test(start_paused = true)]
+async fn overdue_and_failing_jobs_are_named_until_they_succeed() {
+    let setup = Setup::new();
+    let (space, running) = (&setup.jobs.space, ["shop".to_owned()].into());
+    let found = async || problems(space, &Apps::default(), &running).await.unwrap();
+    setup.add("future", setup.at(9_999)).await;
+    let failure_policy = Some(FailurePolicy { retries: None, pause_ms: 1_000 });
+    for number in 0..12 {
+        setup.add(&format!("-job {number}"), NewJob { failure_policy, ..setup.at(1) }).await;
+    }
+    setup.pass(10).await;
+    assert_eq!((found().await, backlog(space, "shop").await), (Vec::new(), Ok(12)));
+
+    setup.pass(60).await;
+    let overdue = found().await;
+    assert_eq!(overdue[0].next, "outrigger job show -a shop -- '-job 0'");
+    assert_eq!(
+        (overdue.len(), &*overdue[10].what),
+        (11, "2 more problems of the kind job-overdue")
+    );
+
+    *setup.app.fails.lock().unwrap() = (usize::MAX, false);
+    let _process = setup.process();
+    setup.pass(30).await;
+    let failing = found().await;
+    assert_eq!((failing.len(), &*failing[0].kind, &*failing[0].cause), (11, "job-failing", "no"));
+
+    *setup.app.fails.lock().unwrap() = (0, false);
+    setup.pass(30).await;
+    assert_eq!((found().await, backlog(space, "shop").await), (Vec::new(), Ok(0)));
+}

@@ -1,0 +1,54 @@
+//! Records an operation on a state store in metrics, counts and traces.
+
+use super::StateComponent;
+use crate::{KeyPrefix, metrics};
+use outrigger_kernel::Wall;
+use outrigger_server::{
+    Host,
+    observation::{EdgeKind, Observation, Outcome},
+    trace::{FinishedSpan, SpanKind, SpanStatus, Trace},
+};
+use std::{fmt::Display, sync::Arc, time::Duration};
+
+/// Records an operation that has just ended. A refusal, such as of a wrong etag, is not `ok`, but no `failure` of the store.
+pub(super) fn record(
+    host: &Host,
+    trace: &Trace,
+    store: &StateComponent,
+    operation: &'static str,
+    (took, ok, failure): (Duration, bool, Option<&dyn Display>),
+) {
+    let name = &*store.name;
+    host.metrics.component_operation((metrics::OPERATIONS, &store.name), operation, ok, took);
+    let outcome = failure.map_or(Outcome::Ok, Outcome::Failed);
+    host.metrics.observe(&Observation {
+        operation,
+        trace: Some(trace.context),
+        continues_trace: trace.parent.is_some(),
+        shared_prefix: match &store.prefix {
+            KeyPrefix::AppId | KeyPrefix::Namespace => None,
+            KeyPrefix::Name => Some(name),
+            KeyPrefix::None => Some(""),
+            KeyPrefix::Literal(prefix) => Some(prefix),
+        },
+        ..Observation::new(EdgeKind::State, ("", name), took, outcome)
+    });
+    if trace.context.sampled {
+        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+        host.telemetry.span(FinishedSpan {
+            name: format!("{operation} {name}").into(),
+            kind: SpanKind::Client,
+            app_id: Arc::clone(&host.app_id),
+            context: trace.context.child(&*host.world),
+            parent: Some(trace.context.span_id),
+            start: Wall(host.world.wall().0.saturating_sub(took_ms)),
+            duration: took,
+            attributes: vec![
+                ("db.namespace", name.into()),
+                ("db.operation.name", operation.into()),
+            ],
+            status: failure.map_or(SpanStatus::Unset, |cause| SpanStatus::Error(cause.to_string())),
+            links: Vec::new(),
+        });
+    }
+}

@@ -1,0 +1,321 @@
+//! The workflows that are stuck, the number that run, and their backlog, for all apps that share the store.
+//!
+//! Unlike [`Workflows::stuck`], this runs every few seconds. It looks only at instances that have work or a timer, and reads more
+//! than their last turns only if those show failures.
+
+use crate::{
+    Obstacle, Workflows,
+    history::decoded,
+    read::current_record,
+    stuck::{TURNS_MAX, failing, interrupted, last_events},
+    tables::{BY_STATUS, INBOX, Instance, Keys, MARKS, PURGE_TIMER, SLOTS, TIMERS, listed},
+    time::micros,
+};
+use futures_util::future::try_join_all;
+use outrigger_kernel::Wall;
+use outrigger_keyspace::{KeyRange, Level, Snapshot, StoreFault};
+use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus, history_event::EventType};
+use outrigger_server::{
+    metrics::{Declared, Sample},
+    problems::{Apps, ListedProblem, Severity, command_line, most_urgent, stored_apps},
+};
+use outrigger_work::{Limit, Scan};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// For each slot, how many instances with work are inspected, and how many with timers.
+const INSPECTED_MAX: usize = 32;
+/// How many rows of a slot are read for the backlog, and how many of an app to count a status.
+const OF_SLOT_MAX: usize = 1_000;
+const COUNTED_MAX: usize = 10_000;
+/// How many of the last turns are searched for a sign of failures.
+const RECENT_TURNS: usize = 12;
+/// Fewer failures of an activity are not reported, since a retry may well succeed.
+const FAILURES_MIN: u32 = 3;
+/// How long work may wait for a worker before that is a warning, and before it is an error.
+const UNSERVED_AFTER_US: (u64, u64) = (5_000_000, 60_000_000);
+/// How long an activity may run before it is taken to hang.
+const HANGS_AFTER_US: u64 = 300_000_000;
+
+pub(crate) static GAUGES: [Declared; 1] = [Declared {
+    name: "outrigger_workflows_running",
+    kind: "gauge",
+    labels: &["app_id"],
+    help: "Workflow instances with the status running, counted up to 10,000",
+}];
+
+/// The problems of `apps`, of which those in `running` have a runtime. `workflows` are those of any app.
+pub(crate) async fn problems(
+    workflows: &Workflows,
+    apps: &Apps,
+    running: &BTreeSet<String>,
+) -> Result<Vec<ListedProblem>, StoreFault> {
+    let snapshot = workflows.0.space.snapshot(Level::Linearizable).await?;
+    let (snapshot, now_us, mut problems) = (&*snapshot, workflows.0.now_us(), Vec::new());
+    let mut active = stored_apps(snapshot, &MARKS, |key| key.0).await?;
+    active.extend(stored_apps(snapshot, &TIMERS, |key| key.0).await?);
+    active.retain(|app| apps.contains(app));
+    for app in &active {
+        let has_workers = !workflows.0.members(app).await?.is_empty();
+        let search = Search { snapshot, app, now_us, has_workers, runs: running.contains(app) };
+        let slots = try_join_all((0..SLOTS).map(|slot| search.slot(slot))).await?;
+        if has_workers && slots.iter().any(|(_, is_complete)| !is_complete) {
+            let what = "not all workflow instances were checked";
+            let problem = ListedProblem::new(Severity::Warning, "not-checked", app, what);
+            let next = command_line("workflow list", &[], Some(app));
+            problems.push(problem.cause("too many of them have work at once").next(next));
+        }
+        problems.extend(slots.into_iter().flat_map(|(found, _)| found));
+    }
+    Ok(most_urgent(problems))
+}
+
+/// The problem of an app whose workers in this process have no room left.
+pub(crate) fn blocked(workflows: &Workflows) -> Option<ListedProblem> {
+    let (app, why) = (&workflows.0.app, Obstacle::Blocked(workflows.0.workers.blocked_by()?));
+    let problem =
+        ListedProblem::new(Severity::Error, "workers-blocked", app, "no activity can start");
+    Some(problem.cause(why.to_string()).next(command_line("workflow list", &[], Some(app))))
+}
+
+/// The search among the instances of one app.
+struct Search<'a> {
+    snapshot: &'a dyn Snapshot,
+    app: &'a str,
+    now_us: u64,
+    has_workers: bool,
+    runs: bool,
+}
+
+impl Search<'_> {
+    /// The problems in a slot, and whether all of its instances with work were inspected.
+    async fn slot(&self, slot: u32) -> Result<(Vec<ListedProblem>, bool), StoreFault> {
+        let marked = marked(self.snapshot, self.app, slot, INSPECTED_MAX + 1).await?;
+        let is_complete = marked.len() <= INSPECTED_MAX;
+        let mut instances: BTreeMap<_, _> = marked.into_iter().map(|id| (id, true)).collect();
+        // The timers for purging lie between the others.
+        let timers = timed(self.snapshot, self.app, slot, u64::MAX, 4 * INSPECTED_MAX).await?;
+        for (id, due_us) in timers.into_iter().take(INSPECTED_MAX) {
+            *instances.entry(id).or_default() |= due_us <= self.now_us;
+        }
+        let mut problems = Vec::new();
+        for (id, has_work) in instances {
+            problems.extend(self.instance(&id, has_work).await?);
+        }
+        Ok((problems, is_complete))
+    }
+
+    async fn instance(
+        &self,
+        id: &str,
+        has_work: bool,
+    ) -> Result<Option<ListedProblem>, StoreFault> {
+        let keys = Keys::new(self.app, id);
+        let record = current_record(self.snapshot, &keys).await?;
+        // An activity that another app requested has no record.
+        let (is_request, instance) = (record.is_none(), record.unwrap_or_default());
+        if instance.has_ended() || instance.is_suspended {
+            return Ok(None);
+        }
+        let subject = match is_request {
+            true => format!("the activity {id} of another app"),
+            false => format!("the workflow {id} ({})", instance.name),
+        };
+        let problem = |severity, kind, what: &str, since_us: u64| {
+            let problem = ListedProblem::new(severity, kind, self.app, format!("{subject} {what}"));
+            let problem = problem.since(Wall(since_us / 1_000));
+            match (is_request, self.runs) {
+                (true, _) => problem.next("outrigger list"),
+                (false, false) => problem.next("outrigger list").about("workflow", id),
+                (false, true) => problem
+                    .next(command_line("workflow history", &[id], Some(self.app)))
+                    .about("workflow", id),
+            }
+        };
+        if has_work && !self.has_workers {
+            let Some(since_us) = self.waiting_since(&keys, &instance).await? else {
+                return Ok(None);
+            };
+            let waited_us = self.now_us.saturating_sub(since_us);
+            let severity =
+                if waited_us < UNSERVED_AFTER_US.1 { Severity::Warning } else { Severity::Error };
+            let cause = if self.runs {
+                Obstacle::NoWorker.to_string()
+            } else {
+                "the app does not run".to_owned()
+            };
+            let problem = problem(severity, "workflow-stuck", "is stuck", since_us).cause(cause);
+            return Ok((waited_us >= UNSERVED_AFTER_US.0).then_some(problem));
+        }
+        let (obstacle, events) = self.obstacle(&keys, &instance).await?;
+        Ok(match obstacle {
+            Some(Obstacle::Failing { activity, times, error }) => {
+                let what =
+                    format!("has an activity, {activity}, that has failed {times} times in a row");
+                let since_us = failing_since(&events, times).unwrap_or(instance.updated_us);
+                Some(problem(Severity::Error, "activity-failing", &what, since_us).cause(error))
+            }
+            Some(why) => Some(
+                problem(Severity::Error, "workflow-stuck", "is stuck", instance.updated_us)
+                    .cause(why.to_string()),
+            ),
+            None => self.hanging(&instance).map(|(number, since_us)| {
+                let name = events.iter().find_map(|event| match &event.event_type {
+                    Some(EventType::TaskScheduled(task)) if event.event_id == number => {
+                        Some(task.name.clone())
+                    }
+                    _ => None,
+                });
+                let (name, minutes) = (
+                    name.unwrap_or_else(|| format!("number {number}")),
+                    (self.now_us - since_us) / 60_000_000,
+                );
+                problem(
+                    Severity::Warning,
+                    "activity-hangs",
+                    &format!("has an activity, {name}, that does not end"),
+                    since_us,
+                )
+                .cause(format!("a worker took it {minutes} minutes ago, and has not answered"))
+            }),
+        })
+    }
+
+    /// What holds the instance up although its app has workers, and the events that were read to tell.
+    async fn obstacle(
+        &self,
+        keys: &Keys,
+        instance: &Instance,
+    ) -> Result<(Option<Obstacle>, Vec<HistoryEvent>), StoreFault> {
+        if instance.is_stalled {
+            return Ok((Some(Obstacle::Stalled(instance.stall_reason.clone())), Vec::new()));
+        }
+        // Each failure takes two events at least.
+        let may_fail = instance.events > 2 * FAILURES_MIN;
+        if !may_fail && instance.interruptions.is_empty() && self.hanging(instance).is_none() {
+            return Ok((None, Vec::new()));
+        }
+        let mut events = last_events(self.snapshot, keys, RECENT_TURNS).await?;
+        if failing(&events).is_some() || !instance.interruptions.is_empty() {
+            events = last_events(self.snapshot, keys, TURNS_MAX).await?;
+        }
+        let often = |why: &Obstacle| matches!(why, Obstacle::Failing { times, .. } if *times >= FAILURES_MIN);
+        Ok((failing(&events).filter(often).or_else(|| interrupted(instance, &events)), events))
+    }
+
+    /// The event number of the activity that has run longest and since when, if that is too long.
+    fn hanging(&self, instance: &Instance) -> Option<(i32, u64)> {
+        let running = instance
+            .claims
+            .iter()
+            .filter_map(|claim| Some((*claim.activities.first()?, claim.since_us)));
+        let longest = running.min_by_key(|(_, since_us)| *since_us);
+        longest.filter(|(_, since_us)| self.now_us.saturating_sub(*since_us) >= HANGS_AFTER_US)
+    }
+
+    /// Since when the instance has had work; `None` if it has none.
+    async fn waiting_since(
+        &self,
+        keys: &Keys,
+        instance: &Instance,
+    ) -> Result<Option<u64>, StoreFault> {
+        let first = Scan::new(self.snapshot, &INBOX, keys.inbox()).limit(rows(1)).next().await?;
+        let sent_us =
+            first.and_then(|row| decoded(&row.value.event).ok()?.timestamp.as_ref().map(micros));
+        let due = instance
+            .timers
+            .iter()
+            .filter(|timer| timer.fires_by(self.now_us))
+            .map(|timer| timer.due_us);
+        Ok(due.chain(sent_us).chain(instance.needs_owner().then_some(instance.updated_us)).min())
+    }
+}
+
+/// The time of the first of the last `times` failures.
+fn failing_since(events: &[HistoryEvent], times: u32) -> Option<u64> {
+    let failures = events
+        .iter()
+        .rev()
+        .filter(|event| matches!(event.event_type, Some(EventType::TaskFailed(_))));
+    failures.take(times as usize).last()?.timestamp.as_ref().map(micros)
+}
+
+/// The instances of `app` that have work for a worker, or work in flight. Suspended ones are left out.
+pub(crate) async fn backlog(workflows: &Workflows, app: &str) -> Result<u64, StoreFault> {
+    let snapshot = workflows.0.space.snapshot(Level::Linearizable).await?;
+    let (snapshot, now_us, mut instances) = (&*snapshot, workflows.0.now_us(), BTreeSet::new());
+    for slot in 0..SLOTS {
+        instances.extend(marked(snapshot, app, slot, OF_SLOT_MAX).await?);
+        let due = timed(snapshot, app, slot, now_us + 1, OF_SLOT_MAX).await?;
+        instances.extend(due.into_iter().map(|(id, _)| id));
+    }
+    if !instances.is_empty() {
+        for id in with_status(snapshot, app, OrchestrationStatus::Suspended).await? {
+            instances.remove(&id);
+        }
+    }
+    Ok(instances.len() as u64)
+}
+
+/// The number of running instances of each of `apps` that has any instance or is in `running`.
+pub(crate) async fn gauges(
+    workflows: &Workflows,
+    apps: &Apps,
+    mut running: BTreeSet<String>,
+) -> Result<Vec<Sample>, StoreFault> {
+    let snapshot = workflows.0.space.snapshot(Level::Linearizable).await?;
+    running.extend(stored_apps(&*snapshot, &BY_STATUS, |key| key.0).await?);
+    running.retain(|app| apps.contains(app));
+    let mut samples = Vec::new();
+    for app in running {
+        let value = with_status(&*snapshot, &app, OrchestrationStatus::Running).await?.len() as f64;
+        samples.push(Sample { gauge: &GAUGES[0], labels: vec![app], value });
+    }
+    Ok(samples)
+}
+
+async fn with_status(
+    snapshot: &dyn Snapshot,
+    app: &str,
+    status: OrchestrationStatus,
+) -> Result<Vec<String>, StoreFault> {
+    let range = BY_STATUS.range(&(app.to_owned(), listed(status).unwrap_or_default()));
+    let found = Scan::new(snapshot, &BY_STATUS, range).limit(rows(COUNTED_MAX)).rows().await?;
+    Ok(found.into_iter().map(|row| row.key.2).collect())
+}
+
+async fn marked(
+    snapshot: &dyn Snapshot,
+    app: &str,
+    slot: u32,
+    max: usize,
+) -> Result<Vec<String>, StoreFault> {
+    let found = Scan::new(snapshot, &MARKS, MARKS.range(&(app.to_owned(), slot)))
+        .limit(rows(max))
+        .rows()
+        .await?;
+    Ok(found.into_iter().map(|row| row.key.2).collect())
+}
+
+/// The instances with timers before `end_us`, each with the time, the earliest first.
+async fn timed(
+    snapshot: &dyn Snapshot,
+    app: &str,
+    slot: u32,
+    end_us: u64,
+    max: usize,
+) -> Result<Vec<(String, u64)>, StoreFault> {
+    let at = |time_us: u64| TIMERS.start_with(&(app.to_owned(), slot, time_us));
+    let found = Scan::new(snapshot, &TIMERS, KeyRange::new(at(0), at(end_us)))
+        .limit(rows(max))
+        .rows()
+        .await?;
+    Ok(found
+        .into_iter()
+        .filter(|row| row.key.4 != PURGE_TIMER)
+        .map(|row| (row.key.3, row.key.2))
+        .collect())
+}
+
+const fn rows(rows: usize) -> Limit {
+    Limit { rows, bytes: 2 << 20 }
+}

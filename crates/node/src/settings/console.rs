@@ -1,0 +1,74 @@
+//! The settings of the web console.
+
+use super::{
+    Layers,
+    app::{Port, address},
+};
+use outrigger_command::failure::{Exit, Failure};
+use outrigger_console::{ConsoleOptions, host_name};
+use std::{net::IpAddr, path::PathBuf};
+
+/// Whether, where and how the console is served.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ConsoleSettings {
+    /// `None` leaves it to the command.
+    pub(crate) enabled: Option<bool>,
+    pub(crate) address: IpAddr,
+    pub(crate) port: Port,
+    /// The files of the certificate chain and of its key.
+    pub(crate) tls: Option<[PathBuf; 2]>,
+    pub(crate) options: ConsoleOptions,
+}
+
+impl ConsoleSettings {
+    pub(super) fn read(layers: &Layers) -> Result<Self, Failure> {
+        let wrong = |key: &str, what: &str, help: &str| {
+            Failure::new("OUTR-0001", Exit::Usage, what).at(layers.origin(key)).help(help)
+        };
+        let tls = match ["console.tls-cert", "console.tls-key"].map(|key| (key, layers.text(key))) {
+            [(_, Some(chain)), (_, Some(key))] => Some([chain, key].map(PathBuf::from)),
+            [(_, None), (_, None)] => None,
+            [(key, Some(_)), _] | [_, (key, _)] => {
+                let help = "give both --console-tls-cert and --console-tls-key";
+                return Err(wrong(key, "the console needs a certificate and its key", help));
+            }
+        };
+        let key = "console.listen-address";
+        let address = address(layers, key, layers.text(key).unwrap_or_default())?;
+        let is_behind_proxy = layers.switch("console.behind-proxy");
+        if !address.is_loopback() && tls.is_none() && !is_behind_proxy {
+            let help = "give --console-tls-cert and --console-tls-key, or --console-behind-proxy if a proxy provides TLS";
+            return Err(wrong(
+                key,
+                "the console's tokens would cross the network unencrypted",
+                help,
+            ));
+        }
+        let trace_url = layers.owned("console.trace-url");
+        let is_link = |url: &str| {
+            ["http://", "https://"].iter().any(|it| url.starts_with(it)) && url.contains("{id}")
+        };
+        if trace_url.as_deref().is_some_and(|url| !is_link(url)) {
+            let help = "give an address such as http://localhost:16686/trace/{id}";
+            return Err(wrong(
+                "console.trace-url",
+                "the link to a trace needs http:// or https://, and {id}",
+                help,
+            ));
+        }
+        let hosts = layers
+            .list("console.hosts")
+            .iter()
+            .flat_map(|it| it.split(',').map(host_name))
+            .collect();
+        let port = layers.served_port("console.port");
+        let enabled = layers.text("console.enabled").map(|_| layers.switch("console.enabled"));
+        Ok(Self {
+            enabled: enabled.or(port.explicit.then_some(true)),
+            address,
+            port,
+            tls,
+            options: ConsoleOptions { hosts, is_behind_proxy, trace_url },
+        })
+    }
+}

@@ -1,0 +1,158 @@
+//! The part of `doctor` that asks the running runtimes what is wrong in their apps.
+
+use super::{Finding, Grade, failed, passed, warn_if_hint};
+use outrigger_command::{Context, failure::Failure, running::Running, target::client_at};
+use outrigger_server::{
+    health::http::{HealthQuery, Healthz, ListedOutage, OutageList},
+    http::Operation,
+    problems::{
+        ListedProblem, ProblemList, Severity,
+        http::{ListOwnProblems, ListProblems},
+    },
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+const GROUP: &str = "problems";
+/// Timeout for what a runtime knows from its memory.
+const OWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for the problems of a store, for which a runtime reads it and asks the others.
+const STORE_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// Reports the problems of all apps that share a store with a runtime of this machine.
+pub(super) async fn check(context: &Context, findings: &mut Vec<Finding>) {
+    let mut stores = BTreeMap::<_, Vec<Running>>::new();
+    for runtime in context.running() {
+        stores.entry(runtime.data_dir.clone().ok_or(runtime.pid)).or_default().push(runtime);
+    }
+    let mut report = Report::default();
+    for runtimes in stores.values() {
+        report.add_store(runtimes, context).await;
+    }
+    if report.findings.is_empty() && !stores.is_empty() {
+        findings.push(passed(GROUP, "the running apps have no problems"));
+    }
+    findings.append(&mut report.findings);
+}
+
+/// What tells a problem from others, although the numbers in its text change.
+type Identity = (String, String, Option<String>, BTreeMap<String, String>);
+
+#[derive(Default)]
+struct Report {
+    findings: Vec<Finding>,
+    /// The problems of earlier lists. The nodes of a cluster have different folders, and report the same.
+    seen: BTreeSet<Identity>,
+}
+
+impl Report {
+    async fn add_store(&mut self, runtimes: &[Running], context: &Context) {
+        let mut answer = None;
+        for runtime in runtimes {
+            let Some(asked) = ask(runtime, true, context).await else { continue };
+            if answer.insert(asked).is_ok() {
+                break;
+            }
+        }
+        match answer {
+            None => return,
+            Some(Ok(list)) => {
+                // While the store is away, its runtimes may not know of each other.
+                let is_partial =
+                    |one: &ListedProblem| matches!(&*one.kind, "not-checked" | "store-away");
+                let is_complete = !list.problems.iter().any(is_partial);
+                self.add(list);
+                if is_complete {
+                    return;
+                }
+            }
+            Some(Err(failure)) => {
+                let check = format!(
+                    "the events, workflows and jobs of process {} were not checked",
+                    runtimes[0].pid
+                );
+                let hint = format!(
+                    "{failure}\nit is stopped, is of an older release, or needs DAPR_API_TOKEN"
+                );
+                self.findings.push(warn_if_hint(GROUP, check, hint));
+            }
+        }
+        for runtime in runtimes {
+            match ask(runtime, false, context).await {
+                Some(Ok(list)) => self.add(list),
+                _ => outages(runtime, context, &mut self.findings).await,
+            }
+        }
+    }
+
+    fn add(&mut self, ProblemList { mut problems, more }: ProblemList) {
+        let identity = |one: &ListedProblem| {
+            (one.app.clone(), one.kind.clone(), one.since.clone(), one.about.clone())
+        };
+        problems.retain(|one| !self.seen.contains(&identity(one)));
+        self.seen.extend(problems.iter().map(identity));
+        self.findings.extend(problems.iter().map(finding));
+        if more > 0 {
+            let hint = "they are listed once those above are mended";
+            self.findings.push(warn_if_hint(
+                GROUP,
+                format!("there are {more} more problems"),
+                hint,
+            ));
+        }
+    }
+}
+
+/// The problems of the runtime's whole store, or only its own; `None` if it serves no app.
+async fn ask(
+    runtime: &Running,
+    of_store: bool,
+    context: &Context,
+) -> Option<Result<ProblemList, Failure>> {
+    let address = runtime.apps.iter().find(|app| !app.stopped)?.address();
+    Some(if of_store {
+        ListProblems::call(&client_at(address, STORE_TIMEOUT, context), []).send(GROUP).await
+    } else {
+        ListOwnProblems::call(&client_at(address, OWN_TIMEOUT, context), []).send(GROUP).await
+    })
+}
+
+fn finding(problem: &ListedProblem) -> Finding {
+    let ListedProblem { app, what, since, cause, next, .. } = problem;
+    // Names and causes come from apps, and must not steer the terminal.
+    let plain = |text: &str| text.trim().replace(char::is_control, " ");
+    let check = if app.is_empty() { plain(what) } else { plain(&format!("{app}: {what}")) };
+    let lines = [("since", since.as_deref().unwrap_or("")), ("cause", cause), ("next", next)];
+    let lines = lines.iter().filter(|(_, text)| !text.is_empty());
+    let hint =
+        lines.map(|(name, text)| format!("{name}: {}", plain(text))).collect::<Vec<_>>().join("\n");
+    let grade = if problem.severity == Severity::Error { Grade::Error } else { Grade::Warning };
+    Finding { group: GROUP, check, grade, hint }
+}
+
+/// Reports the outages that the health check of a runtime shows, which every release has and which needs no token.
+async fn outages(runtime: &Running, context: &Context, findings: &mut Vec<Finding>) {
+    let query = HealthQuery { components: Some(true).into(), ..HealthQuery::default() };
+    let mut seen = BTreeSet::new();
+    for app in &runtime.apps {
+        let client = client_at(app.address(), OWN_TIMEOUT, context);
+        // A runtime that does not answer is named among the runtimes.
+        let Ok(answer) = Healthz::call(&client, []).query(&query).response().await else {
+            continue;
+        };
+        let answer: OutageList = serde_json::from_slice(&answer.body).unwrap_or_default();
+        for ListedOutage { kind, what, since, seconds, cause, .. } in answer.outages {
+            let user = match &*kind {
+                "store" | "disk" => format!("process {}", runtime.pid),
+                _ => app.app_id.clone(),
+            };
+            let check = format!("{user}: {what} since {since} ({seconds} s)");
+            let hint = cause.as_deref().unwrap_or("set DAPR_API_TOKEN to see the cause");
+            if seen.insert((user, what)) {
+                findings.push(failed(GROUP, check, hint));
+            }
+        }
+    }
+}

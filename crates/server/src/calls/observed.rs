@@ -1,0 +1,152 @@
+//! [`ObservedCall`]: records the end of a call in metrics, counts and traces, also if its caller has stopped waiting.
+
+use super::operation::Callee;
+use crate::{
+    host::Host,
+    observation::{CallFacts, EdgeKind, Observation, Outcome},
+    trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
+};
+use http::{Method, StatusCode};
+use outrigger_calls::{CallError, Target};
+use outrigger_kernel::TraceContext;
+use std::time::Duration;
+
+/// What is known about the end of a call, besides its status.
+#[derive(Debug)]
+pub(super) enum Ending {
+    /// There was no response.
+    Failed { cause: String, nothing_sent: bool },
+    /// The response is a substitute, as this value of its header says.
+    Degraded(String),
+}
+
+/// A call that has begun. Dropping it before its end records a failure.
+pub(super) struct ObservedCall<'a> {
+    host: &'a Host,
+    trace: &'a Trace,
+    address: &'a str,
+    /// The method, which a call of a gRPC service lacks, and the path.
+    operation: (&'a str, &'a str),
+    started: Started,
+    has_ended: bool,
+}
+
+impl<'a> ObservedCall<'a> {
+    pub(super) fn begin(
+        host: &'a Host,
+        trace: &'a Trace,
+        address: &'a str,
+        operation: (&'a str, &'a str),
+    ) -> Self {
+        let started = Started::now(&*host.world);
+        Self { host, trace, address, operation, started, has_ended: false }
+    }
+
+    /// Records that the callee was not found.
+    pub(super) fn unresolved(&mut self, error: &CallError) {
+        self.has_ended = true;
+        self.host.metrics.observe(&self.observation(Outcome::Failed(error)));
+    }
+
+    /// Records that the call has ended with `status`. `method` is the label in metrics.
+    pub(super) fn end(mut self, callee: &Callee, method: &Method, status: StatusCode) {
+        self.has_ended = true;
+        let is_failure = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+        let outcome = match callee.ending.get() {
+            Some(Ending::Failed { cause, .. }) => Outcome::Failed(cause),
+            _ if is_failure => Outcome::Failed(&status),
+            Some(Ending::Degraded(how)) => Outcome::Degraded(how),
+            None => Outcome::Ok,
+        };
+        let target = match &callee.target {
+            Target::App(app) => (named(app.namespace()), app.app_id()),
+            Target::Endpoint(_) => ("", callee.target.id()),
+            Target::Url(base) => ("", base.root()),
+        };
+        let (attempts, call) = (callee.log.attempts(), self.facts(callee));
+        let observation = Observation { target, attempts, call, ..self.observation(outcome) };
+        self.host.metrics.invoked(callee.label(), method, status, observation.took);
+        self.host.metrics.observe(&observation);
+        self.export_callee_span(callee, status, &observation);
+    }
+
+    fn observation<'o>(&'o self, outcome: Outcome<'o>) -> Observation<'o> {
+        let Self { host, trace, address, operation: (method, operation), .. } = *self;
+        let target = match address.split_once('.') {
+            _ if address.contains([':', '%']) => ("", "url"),
+            Some((id, namespace)) => (named(namespace), id),
+            None => (named(&host.namespace), address),
+        };
+        Observation {
+            method,
+            operation,
+            trace: Some(trace.context),
+            continues_trace: trace.parent.is_some(),
+            ..Observation::new(EdgeKind::Call, target, self.started.elapsed(&*host.world), outcome)
+        }
+    }
+
+    fn facts(&self, callee: &Callee) -> CallFacts {
+        let policy = callee.policy.as_ref().map(|policy| policy.policy());
+        let has_timeout = callee.has_deadline
+            || self.host.settings.call_timeout != Duration::MAX
+            || policy
+                .is_some_and(|it| it.timeout.or(it.overall).is_some() || it.adaptive.is_some());
+        let unchecked = policy.filter(|it| it.restraint.is_none() && it.budget.is_none());
+        let retries = unchecked.and_then(|it| it.retry.as_ref()).map(|retry| retry.max_retries);
+        CallFacts {
+            decision: callee.log.decision(),
+            has_no_timeout: !has_timeout,
+            unchecked_attempts: retries.map_or(0, |max| max.unwrap_or(u32::MAX).saturating_add(1)),
+            was_resent_unsafely: callee.log.was_resent_unsafely(),
+        }
+    }
+
+    /// Exports the callee's side of a sampled call, under the name that Dapr gives it.
+    fn export_callee_span(&self, callee: &Callee, status: StatusCode, call: &Observation<'_>) {
+        let Target::App(app) = &callee.target else { return };
+        let was_not_sent =
+            matches!(callee.ending.get(), Some(Ending::Failed { nothing_sent: true, .. }));
+        if !self.trace.context.sampled || was_not_sent {
+            return;
+        }
+        let path = call.operation.trim_start_matches('/');
+        self.host.telemetry.span(FinishedSpan {
+            name: format!("CallLocal/{}/{path}", app.app_id()).into(),
+            kind: SpanKind::Server,
+            app_id: app.app_id().into(),
+            context: callee_span(self.trace.context),
+            parent: Some(self.trace.context.span_id),
+            start: self.started.wall(),
+            duration: call.took,
+            attributes: vec![
+                ("url.path", AttributeValue::Text(format!("/{path}"))),
+                ("http.response.status_code", AttributeValue::Number(status.as_u16().into())),
+            ],
+            status: match call.outcome {
+                Outcome::Failed(cause) => SpanStatus::Error(cause.to_string()),
+                Outcome::Ok | Outcome::Degraded(_) => SpanStatus::Unset,
+            },
+            links: Vec::new(),
+        });
+    }
+}
+
+impl Drop for ObservedCall<'_> {
+    fn drop(&mut self) {
+        if !self.has_ended {
+            let outcome = Outcome::Failed(&"the caller stopped waiting for the response");
+            self.host.metrics.observe(&self.observation(outcome));
+        }
+    }
+}
+
+/// The callee's span below the span `call`. Its id is derived, so that the headers and the export agree without sharing state.
+pub(super) fn callee_span(call: TraceContext) -> TraceContext {
+    TraceContext { span_id: (!call.span_id).rotate_left(17).max(1), ..call }
+}
+
+/// A namespace, unless it is the default one.
+fn named(namespace: &str) -> &str {
+    if namespace == "default" { "" } else { namespace }
+}

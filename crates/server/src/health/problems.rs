@@ -1,0 +1,42 @@
+//! Outages, as entries of the list of problems.
+
+use super::outages::{Kind, State};
+use crate::{
+    Host,
+    problems::{ListedProblem, Severity},
+};
+
+/// The outages of the app and of its process.
+pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
+    let (app, id) = (host.storage_name(), &host.app_id);
+    let away = host.outages().troubles(id).into_iter().filter(|one| one.state == State::Away);
+    away.map(|one| {
+        let ([what, _], name) =
+            (one.kind.sentences(&one.name), outrigger_command::output::shell_value(&one.name));
+        let (kind, app, next) = match one.kind {
+            Kind::Store => ("store-away", "", "outrigger doctor".to_owned()),
+            Kind::Disk => ("store-full", "", "outrigger doctor".to_owned()),
+            Kind::Component => ("component-away", &*app, format!("outrigger metadata -a {id}")),
+            Kind::Callee => ("callee-away", &*app, "outrigger list".to_owned()),
+            Kind::Breaker => {
+                ("breaker-open", &*app, format!("outrigger policy status {name} -a {id}"))
+            }
+        };
+        let problem = ListedProblem::new(Severity::Error, kind, app, what);
+        problem.since(one.since.0).cause(one.cause).next(next).about("target", one.name)
+    })
+    .collect()
+}
+
+impl Host {
+    /// Whether the runtime's own store is known to be away.
+    #[must_use]
+    pub fn is_store_away(&self) -> bool {
+        let outages = self.outages();
+        outages.has_trouble()
+            && outages
+                .troubles("")
+                .iter()
+                .any(|one| one.kind == Kind::Store && one.state == State::Away)
+    }
+}

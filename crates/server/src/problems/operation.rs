@@ -1,0 +1,133 @@
+//! Gathers the problems of all blocks and all processes into one list.
+
+use super::{ListedProblem, ProblemList, Severity, http::ListOwnProblems};
+use crate::{
+    host::Host,
+    metrics::{Declared, Sample},
+    registry::forward::{gather, local_hosts, other_processes},
+};
+use futures_util::future::{join, join_all};
+use outrigger_kernel::{Deadline, within};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+/// The most problems in a list.
+const LISTED_MAX: usize = 500;
+/// How long a block may take to read its problems from the store.
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(crate) const GAUGE: Declared = Declared {
+    name: "outrigger_problems",
+    kind: "gauge",
+    labels: &["app_id", "kind", "severity"],
+    help: "Problems that `outrigger doctor` lists, of the apps of this process and of those that run nowhere",
+};
+
+/// The apps that a block is asked about, by their [storage names](crate::storage_name).
+#[derive(Clone, Debug, Default)]
+pub struct Apps {
+    except: BTreeSet<String>,
+}
+
+impl Apps {
+    /// All apps but those that only other processes run, since these report on them.
+    #[must_use]
+    pub fn not_elsewhere(host: &Arc<Host>) -> Self {
+        let others = other_processes(host);
+        let answering = others.iter().filter(|node| !node.is_silent());
+        let mut except: BTreeSet<_> = answering.flat_map(|node| node.app_names()).collect();
+        for host in local_hosts(host) {
+            except.remove(&host.storage_name());
+        }
+        Self { except }
+    }
+
+    /// Whether `app` is one of them.
+    #[must_use]
+    pub fn contains(&self, app: &str) -> bool {
+        !self.except.contains(app)
+    }
+}
+
+/// The problems of all apps that share the store.
+pub(super) async fn all(host: &Arc<Host>) -> ProblemList {
+    let others = gather::<ListOwnProblems, ProblemList>(host, &());
+    let (mut problems, (lists, missing)) = join(stored(host, &Apps::default()), others).await;
+    problems.extend(of_process(host));
+    let more = lists.iter().map(|list| list.more).sum();
+    problems.extend(lists.into_iter().flat_map(|list| list.problems));
+    // One that is silent is a problem already.
+    for (node, why) in missing.into_iter().filter(|(node, _)| !node.is_silent()) {
+        let apps = node.app_names().collect::<Vec<_>>().join(", ");
+        let what = format!("process {} ({apps}) was not checked for outages", node.instance.pid);
+        let problem = ListedProblem::new(Severity::Warning, "not-checked", "", what);
+        problems.push(problem.cause(why).next("outrigger list").about("process", node.instance.id));
+    }
+    listed(problems, more)
+}
+
+/// The problems that only this process knows of.
+pub(super) fn of_process(host: &Arc<Host>) -> Vec<ListedProblem> {
+    let of_app = |host: &Arc<Host>| {
+        host.blocks.iter().flat_map(|block| block.own_problems(host)).collect::<Vec<_>>()
+    };
+    local_hosts(host).iter().flat_map(of_app).collect()
+}
+
+/// The problems that the store shows. A block that cannot tell says so, since silence would read as health.
+async fn stored(host: &Arc<Host>, apps: &Apps) -> Vec<ListedProblem> {
+    let timeout = if host.is_store_away() { Duration::ZERO } else { STORE_TIMEOUT };
+    let deadline = Deadline::after(&*host.world, timeout);
+    let asked = host
+        .blocks
+        .iter()
+        .map(|block| within(&*host.world, deadline, block.stored_problems(host, apps)));
+    let (mut problems, mut unchecked, mut cause) = (Vec::new(), Vec::new(), String::new());
+    for (block, answer) in host.blocks.descriptions().zip(join_all(asked).await) {
+        cause = match answer {
+            Ok(Ok(found)) => {
+                problems.extend(found);
+                continue;
+            }
+            Ok(Err(fault)) => fault.to_string(),
+            Err(_) => "the store does not answer in time".to_owned(),
+        };
+        unchecked.push(block.name);
+    }
+    if !unchecked.is_empty() {
+        let what = format!("these blocks were not checked: {}", unchecked.join(", "));
+        problems.push(
+            ListedProblem::new(Severity::Warning, "not-checked", "", what)
+                .cause(cause)
+                .next("outrigger doctor"),
+        );
+    }
+    problems
+}
+
+/// Puts problems in order. Of those that several runtimes report, the oldest report stays.
+pub(super) fn listed(mut problems: Vec<ListedProblem>, more: usize) -> ProblemList {
+    problems.sort_by_cached_key(|one| {
+        (one.severity, one.since.is_none(), one.since.clone(), one.app.clone(), one.what.clone())
+    });
+    let mut seen = BTreeSet::new();
+    problems.retain(|one| seen.insert((one.app.clone(), one.what.clone())));
+    let more = more + problems.len().saturating_sub(LISTED_MAX);
+    problems.truncate(LISTED_MAX);
+    ProblemList { problems, more }
+}
+
+/// The number of problems by app, kind and severity. No other process is asked, since each is scraped itself.
+pub(crate) async fn gauges(host: &Arc<Host>, apps: &Apps) -> Vec<Sample> {
+    let mut problems = stored(host, apps).await;
+    problems.extend(of_process(host));
+    let mut counts = BTreeMap::<_, f64>::new();
+    for ListedProblem { app, kind, severity, .. } in listed(problems, 0).problems {
+        let severity = if severity == Severity::Error { "error" } else { "warning" };
+        *counts.entry(vec![app, kind, severity.to_owned()]).or_default() += 1.0;
+    }
+    counts.into_iter().map(|(labels, value)| Sample { gauge: &GAUGE, labels, value }).collect()
+}

@@ -1,0 +1,27 @@
+//! The problems that belong to no block: outages, components that were left out, and processes that are silent.
+
+use super::{ListedProblem, Severity};
+use crate::{health, host::Host, registry::forward::other_processes};
+use outrigger_kernel::Wall;
+
+pub(crate) fn own_problems(host: &Host) -> Vec<ListedProblem> {
+    let (mut problems, app) = (health::problems(host), host.storage_name());
+    for ((type_name, name), why) in &host.components.load().left_out {
+        let what = format!("the component {name} ({type_name}) is left out");
+        let problem = ListedProblem::new(Severity::Warning, "component-left-out", &app, what);
+        problems.push(problem.cause(why).next("outrigger doctor").about("target", name));
+    }
+    for node in other_processes(host).into_iter().filter(|node| node.is_silent()) {
+        let apps = node.app_names().collect::<Vec<_>>().join(", ");
+        let what = format!("process {} ({apps}) is silent", node.instance.pid);
+        let silent_ms = node.status.map_or(0, |status| status.silence.as_millis());
+        let since =
+            host.world.wall().0.saturating_sub(u64::try_from(silent_ms).unwrap_or(u64::MAX));
+        let problem = ListedProblem::new(Severity::Error, "silent-process", "", what)
+            .since(Wall(since))
+            .cause("it sends no heartbeats: it is stopped, its host is away, or the machine is too busy")
+            .next("outrigger list");
+        problems.push(problem.about("process", node.instance.id));
+    }
+    problems
+}

@@ -1,0 +1,228 @@
+//! Passes an operator's request on to the runtime of an app, or to every runtime that shares the store.
+//!
+//! Only routes that have a [role](crate::http::route::Role) are served this way. The runtimes trust each other, so the one that
+//! passes a request on has to authorise it.
+
+use super::RegisteredNode;
+use crate::{
+    errors::{Fault, catalogue},
+    host::{Host, storage_name},
+    http::{Operation, Reply, handle_for_operator, query::Parameters},
+    names,
+};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use http::{HeaderValue, Method, Request, StatusCode, header};
+use outrigger_calls::body;
+use outrigger_kernel::{Deadline, within};
+use serde::de::DeserializeOwned;
+use std::{io, sync::Arc, time::Duration};
+
+/// The maximum size of a request or a response that is passed on.
+pub const FORWARDED_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// How long a request to all runtimes waits for the slowest.
+const GATHER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A request, as it is sent to another process.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ForwardedRequest {
+    /// The [storage name](storage_name) of the app; empty for any app of the process.
+    #[prost(string, tag = "1")]
+    pub app: String,
+    /// The HTTP method.
+    #[prost(string, tag = "2")]
+    pub method: String,
+    /// The path and query.
+    #[prost(string, tag = "3")]
+    pub uri: String,
+    /// The JSON body.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub body: Bytes,
+}
+
+/// The response to a [`ForwardedRequest`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ForwardedResponse {
+    /// The HTTP status.
+    #[prost(uint32, tag = "1")]
+    pub status: u32,
+    /// The JSON body.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub body: Bytes,
+}
+
+impl ForwardedResponse {
+    /// The status; 502 if the number is none.
+    #[must_use]
+    pub fn status_code(&self) -> StatusCode {
+        let status = u16::try_from(self.status).ok().and_then(|it| StatusCode::from_u16(it).ok());
+        status.unwrap_or(StatusCode::BAD_GATEWAY)
+    }
+
+    async fn of(mut reply: Reply) -> Self {
+        let status = reply.status().as_u16().into();
+        let content = std::mem::replace(reply.body_mut(), body::empty());
+        match body::collect(content, FORWARDED_BYTES_MAX).await {
+            Ok(body) => Self { status, body },
+            Err(error) => {
+                Self::refusal(&Fault::new(&catalogue::MALFORMED_RESPONSE, error.to_string()))
+            }
+        }
+    }
+
+    fn refusal(fault: &Fault) -> Self {
+        Self { status: fault.http().as_u16().into(), body: fault.to_json().to_string().into() }
+    }
+}
+
+/// Why another process gave no response.
+#[derive(Debug, thiserror::Error)]
+pub enum ForwardError {
+    /// It has not received the request.
+    #[error(transparent)]
+    NotSent(io::Error),
+    /// It may have acted on the request.
+    #[error("{0}; the outcome is unknown")]
+    Unanswered(io::Error),
+}
+
+/// The hosts of all apps of this process.
+#[must_use]
+pub fn local_hosts(host: &Arc<Host>) -> Vec<Arc<Host>> {
+    let all = host.registry.get().map(|view| (view.local_hosts)()).unwrap_or_default();
+    if all.is_empty() { vec![Arc::clone(host)] } else { all }
+}
+
+/// The other processes that share the store.
+#[must_use]
+pub fn other_processes(host: &Host) -> Vec<RegisteredNode> {
+    let mut all = host.registry.get().map(|view| (view.read)()).unwrap_or_default();
+    all.retain(|node| !node.own);
+    all
+}
+
+/// Serves `request` with the one of `hosts` that it names.
+pub async fn serve_forwarded(hosts: &[Arc<Host>], request: ForwardedRequest) -> ForwardedResponse {
+    let ForwardedRequest { app, method, uri, body } = request;
+    let Some(host) = hosts.iter().find(|host| app.is_empty() || host.storage_name() == app) else {
+        return ForwardedResponse::refusal(&no_runtime(&app, "none is running"));
+    };
+    let built = Request::builder().method(method.as_str()).uri(uri);
+    let built = built.header(header::CONTENT_TYPE, HeaderValue::from_static(names::JSON));
+    match built.body(body::full(body)) {
+        Ok(request) => ForwardedResponse::of(handle_for_operator(host, request).await).await,
+        Err(error) => ForwardedResponse::refusal(&crate::errors::malformed(&error.to_string())),
+    }
+}
+
+/// Sends `request` to a runtime of its app: the one in the process with the id `process`, or else any.
+pub async fn forward(
+    host: &Arc<Host>,
+    process: Option<&str>,
+    request: ForwardedRequest,
+) -> ForwardedResponse {
+    let (local, mut others) = (local_hosts(host), other_processes(host));
+    let is_local =
+        request.app.is_empty() || local.iter().any(|one| one.storage_name() == request.app);
+    others.retain(|node| {
+        node.has_app(&request.app) && process.is_none_or(|id| node.instance.id == id)
+    });
+    let is_own = |id| {
+        host.registry
+            .get()
+            .is_some_and(|view| (view.read)().iter().any(|node| node.own && node.instance.id == id))
+    };
+    if is_local && process.is_none_or(is_own) {
+        return serve_forwarded(&local, request).await;
+    }
+    others.sort_by_key(RegisteredNode::is_silent);
+    let mut why = "none is running".to_owned();
+    for node in &others {
+        match send(host, node, request.clone(), host.settings.request_timeout).await {
+            Ok(response) => return response,
+            Err(error) => {
+                why = format!("process {}: {error}", node.instance.pid);
+                if matches!(error, ForwardError::Unanswered(_))
+                    && request.method != Method::GET.as_str()
+                {
+                    break;
+                }
+            }
+        }
+    }
+    ForwardedResponse::refusal(&no_runtime(&request.app, &why))
+}
+
+/// Sends a `GET` of the operation `O`, which has no placeholders, to every other process. Returns the responses that arrive
+/// within a second, and the processes that gave none, each with the reason.
+pub async fn gather<O: Operation, T: DeserializeOwned>(
+    host: &Host,
+    query: &O::Query,
+) -> (Vec<T>, Vec<(RegisteredNode, String)>) {
+    let mut uri = format!("/{}/{}", O::ROUTE.versions.first().unwrap_or(&""), O::ROUTE.path);
+    query.write(&mut uri);
+    let request = &ForwardedRequest { method: Method::GET.to_string(), uri, ..Default::default() };
+    let ask = async |node: RegisteredNode| {
+        if node.is_silent() {
+            return Err((node, "it sends no heartbeats".to_owned()));
+        }
+        let answer = match send(host, &node, request.clone(), GATHER_TIMEOUT).await {
+            Ok(response) if response.status_code().is_success() => {
+                serde_json::from_slice(&response.body).map_err(|error| error.to_string())
+            }
+            Ok(response) => Err(format!("it answered {}", response.status_code())),
+            Err(ForwardError::NotSent(error) | ForwardError::Unanswered(error)) => {
+                Err(error.to_string())
+            }
+        };
+        answer.map_err(|why| (node, why))
+    };
+    let (mut answers, mut missing) = (Vec::new(), Vec::new());
+    for answer in join_all(other_processes(host).into_iter().map(ask)).await {
+        match answer {
+            Ok(answer) => answers.push(answer),
+            Err(gap) => missing.push(gap),
+        }
+    }
+    (answers, missing)
+}
+
+async fn send(
+    host: &Host,
+    node: &RegisteredNode,
+    request: ForwardedRequest,
+    timeout: Duration,
+) -> Result<ForwardedResponse, ForwardError> {
+    let view =
+        host.registry.get().ok_or_else(|| ForwardError::NotSent(io::ErrorKind::NotFound.into()))?;
+    let sending = (view.send)(&node.instance.id, request);
+    let late = || {
+        ForwardError::Unanswered(io::Error::other(format!(
+            "it has not answered within {timeout:?}"
+        )))
+    };
+    within(&*host.world, Deadline::after(&*host.world, timeout), sending)
+        .await
+        .unwrap_or_else(|_| Err(late()))
+}
+
+fn no_runtime(app: &str, why: &str) -> Fault {
+    Fault::new(&catalogue::NO_RUNTIME, format!("no runtime of the app {app} answers: {why}"))
+}
+
+impl RegisteredNode {
+    /// The [storage names](storage_name) of its apps.
+    pub fn app_names(&self) -> impl Iterator<Item = String> {
+        self.apps.iter().map(|app| storage_name(&app.namespace, &app.id))
+    }
+
+    /// Whether its heartbeats have stopped.
+    #[must_use]
+    pub fn is_silent(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| status.suspected)
+    }
+
+    fn has_app(&self, name: &str) -> bool {
+        name.is_empty() || self.app_names().any(|own| own == name)
+    }
+}

@@ -1,0 +1,22 @@
+# Alerts on Outrigger itself, and on its SLOs. The first rule expects the scrape job to be called outrigger.
+groups:
+  - name: outrigger
+    rules:
+      - alert: OutriggerDown
+        expr: up{job="outrigger"} == 0
+        for: 2m
+        labels: {severity: page}
+        annotations: {summary: "The runtime {{ $labels.instance }} cannot be scraped"}
+      - alert: OutriggerStoreOutage
+        expr: max by (kind) (outrigger_outage{kind=~"store|disk"}) == 1
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: "The store is away or full, so SLOs are not evaluated; run outrigger doctor"}
+      - alert: OutriggerProblem
+        expr: max by (app_id, kind) (outrigger_problems{severity="error", kind!~"slo-alert|store-.*"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.app_id }} has a problem of the kind {{ $labels.kind }}; run outrigger doctor"}
+      - alert: OutriggerSloBurn
+        expr: max by (app_id, slo, severity) (outrigger_slo_alert) == 1
+        annotations: {summary: "The SLO {{ $labels.slo }} is at risk; run outrigger slo show {{ $labels.slo }}"}

@@ -1,0 +1,36 @@
+# The broker, the subscriptions and the policies of the shop.
+apiVersion: dapr.io/v1alpha1
+kind: Component
+metadata: {name: pubsub}
+spec: {type: pubsub.outrigger, version: v1, metadata: []}
+---
+apiVersion: dapr.io/v1alpha1
+kind: Component
+metadata: {name: orders-db}
+spec: {type: state.outrigger, version: v1, metadata: []}
+---
+apiVersion: dapr.io/v1alpha1
+kind: Component
+metadata: {name: settings}
+spec: {type: configuration.outrigger, version: v1, metadata: []}
+---
+apiVersion: dapr.io/v2alpha1
+kind: Subscription
+metadata: {name: placed}
+spec:
+  pubsubname: pubsub
+  topic: placed
+  deadLetterTopic: placed-dead
+  routes: {default: /ship}
+scopes: [shipping]
+---
+apiVersion: dapr.io/v1alpha1
+kind: Resiliency
+metadata: {name: shop}
+spec:
+  policies:
+    circuitBreakers:
+      usual: {maxRequests: 1, timeout: 5s, trip: consecutiveFailures > 20}
+  targets:
+    apps:
+      payments: {circuitBreaker: usual}

@@ -1,0 +1,83 @@
+"""The apps of a shop with planted trouble: slow stock, failing payments, events that are given up, failing workflows."""
+import json
+import os
+import time
+import urllib.error
+import urllib.request
+from datetime import timedelta
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+API = f"http://127.0.0.1:{os.environ['DAPR_HTTP_PORT']}/v1.0/"
+
+
+class App(BaseHTTPRequestHandler):
+    def post(self, path, body):
+        headers = {"content-type": "application/json", "traceparent": self.headers.get("traceparent", "")}
+        try:
+            return urllib.request.urlopen(urllib.request.Request(API + path, json.dumps(body).encode(), headers), timeout=10).status
+        except urllib.error.HTTPError as error:
+            return error.code
+
+    def serve(self, body):
+        if self.path == "/buy":
+            return self.post("invoke/orders/method/checkout", body), {}
+        if self.path == "/checkout":
+            self.post("invoke/stock/method/reserve", body)
+            if self.post("invoke/payments/method/charge", body) != 200:
+                return 502, {}
+            self.post("state/orders-db", [{"key": str(body["order"]), "value": body}])
+            self.post("publish/pubsub/placed?metadata.cloudevent.type=order.placed", body)
+        if self.path == "/reserve":
+            time.sleep(0.25)
+        if self.path == "/charge" and body["order"] % 6 == 5:
+            return 503, {}
+        if self.path == "/ship":
+            order = body["data"]
+            if order["street"] == "":
+                return 200, {"status": "DROP"}
+            print("shipped", order["account"], "to", order["street"], flush=True)
+        return 200, {"status": "SUCCESS"}
+
+    def do_POST(self):
+        status, answer = self.serve(json.loads(self.rfile.read(int(self.headers["content-length"]))))
+        content = json.dumps(answer).encode()
+        self.send_response(status)
+        self.send_header("content-type", "application/json")
+        self.send_header("content-length", str(len(content)))
+        self.end_headers()
+        self.wfile.write(content)
+
+    def do_GET(self):
+        self.send_error(404)
+
+    def log_message(self, *_):
+        pass
+
+
+def start_workflows():
+    import dapr.ext.workflow as wf
+
+    runtime = wf.WorkflowRuntime()
+
+    @runtime.activity
+    def find_order(_, order):
+        return order
+
+    @runtime.activity
+    def pay_back(_, order):
+        raise ValueError(f"the bank refused {order['note']}")
+
+    @runtime.workflow
+    def refund(ctx, order):
+        yield ctx.call_activity(find_order, input=order)
+        yield ctx.wait_for_external_event("approved")
+        thrice = wf.RetryPolicy(first_retry_interval=timedelta(milliseconds=200), max_number_of_attempts=3)
+        yield ctx.call_activity(pay_back, input=order, retry_policy=thrice)
+
+    runtime.start()
+
+
+if os.environ["APP_ID"] == "orders":
+    start_workflows()
+ThreadingHTTPServer.request_queue_size = 64
+ThreadingHTTPServer(("127.0.0.1", int(os.environ["APP_PORT"])), App).serve_forever()

@@ -1,0 +1,77 @@
+//! `cargo xtask console`: builds the page of the web console, checks it, and uses it in a browser.
+//!
+//! The built files are committed, so that building Outrigger needs no Node. The packages are installed in `.tools/`, and the
+//! page's `node_modules` is a link to them.
+
+use crate::{shell, tools};
+use anyhow::{Result, bail};
+use std::{
+    fs,
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+const WEB: &str = "crates/blocks/console/web";
+const TYPESCRIPT: &str = "node_modules/typescript/bin/tsc";
+const BIOME: &str = "node_modules/@biomejs/biome/bin/biome";
+/// The picture in the README.
+const PICTURE: &str = "docs/console.png";
+
+pub(crate) fn run(arguments: &[String]) -> Result<()> {
+    match arguments {
+        [] => node(&[&[BIOME, "check", "--write"], &[TYPESCRIPT], &["build.mjs"]]),
+        [flag] if flag == "--check" => check(),
+        [flag] if flag == "--journeys" => {
+            let pictures = journeys(&crate::binary()?)?;
+            fs::copy(pictures.join("readme.png"), PICTURE)?;
+            shell::say(&format!("    wrote {PICTURE}; all screens are in {}", pictures.display()));
+            Ok(())
+        }
+        _ => bail!("console takes --check or --journeys"),
+    }
+}
+
+/// Fails on a finding of the linter or of the compiler, and if a built file is stale.
+pub(crate) fn check() -> Result<()> {
+    node(&[&[BIOME, "ci", "--error-on-warnings"], &[TYPESCRIPT], &["build.mjs", "--check"]])
+}
+
+/// Installs Chromium, unless it is on the path or `CHROMIUM` names a browser.
+pub(crate) fn browser() -> Result<()> {
+    let is_there = std::env::var_os("CHROMIUM").is_some() || shell::exists("chromium");
+    tools::debian(if is_there { &[] } else { &["chromium", "fonts-inter"] })
+}
+
+/// Runs the journeys in Chromium, and answers where the pictures of the screens are.
+pub(crate) fn journeys(binary: &Path) -> Result<PathBuf> {
+    browser()?;
+    let pictures = shell::target()?.join("console");
+    fs::create_dir_all(&pictures)?;
+    let mut command = node_command()?;
+    command.arg(shell::root()?.join("tests/console/journeys.mjs"));
+    command.env("OUTRIGGER_BIN", fs::canonicalize(binary)?);
+    shell::run(command.env("SCREENSHOTS", fs::canonicalize(&pictures)?))?;
+    Ok(pictures)
+}
+
+fn node(runs: &[&[&str]]) -> Result<()> {
+    runs.iter().try_for_each(|arguments| shell::run(node_command()?.args(*arguments)))
+}
+
+/// Node in the page's folder, with the tests' Python on the path. That folder also has Node, if the machine has none.
+fn node_command() -> Result<Command> {
+    let packages = tools::console(WEB)?;
+    let link = Path::new(WEB).join("node_modules");
+    if !link.exists() {
+        if link.is_symlink() {
+            fs::remove_file(&link)?;
+        }
+        symlink(packages, link)?;
+    }
+    let python = shell::root()?.join(".tools/python/bin");
+    let path = format!("{}:{}", python.display(), std::env::var("PATH").unwrap_or_default());
+    let mut command = Command::new("node");
+    command.current_dir(WEB).env("PATH", path);
+    Ok(command)
+}
