@@ -4,6 +4,7 @@ use super::traffic::{Access, Consumers, TOPICS, Writers};
 use outrigger_tests::{
     eventually, ports,
     servers::{Redis, redis::Sentinel},
+    wait,
 };
 use std::time::Duration;
 
@@ -179,8 +180,12 @@ fn a_cluster_fails_over() {
             eventually("it is in step", || {
                 server.cli(&["INFO", "replication"]).ok()?.find("link_status:up")
             });
-            server.cli(&["CLUSTER", "FAILOVER"]).unwrap();
-            server.wait_for_promotion();
+            // Redis gives a failover up after five seconds, as when the other primaries do not know the replica yet.
+            eventually("the replica is promoted", || {
+                server.cli(&["CLUSTER", "FAILOVER"]).ok()?;
+                let is_promoted = || server.cli(&["ROLE"]).ok()?.find("master");
+                wait::poll(Duration::from_secs(6), is_promoted)
+            });
         }
         for (server, replica) in servers.iter_mut().zip(&replicas).skip(1) {
             eventually("it is in step", || {
