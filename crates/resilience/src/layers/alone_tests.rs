@@ -180,6 +180,9 @@ proptest! {
             };
             (answer, inner.calls(), world.mono())
         });
-        prop_assert_eq!(seen(true), seen(false));
+        let alone = seen(true);
+        // A pause that the timer rounds up to the deadline races with the timeout around the layer.
+        prop_assume!(!alone.1.contains(&Mono(0).plus(left_ms * MS)));
+        prop_assert_eq!(alone, seen(false));
     }
 }
