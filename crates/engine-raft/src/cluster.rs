@@ -170,6 +170,7 @@ impl Cluster {
             transport,
             addresses: std::sync::Mutex::default(),
             waiting: std::sync::Mutex::default(),
+            reassembly: std::sync::Mutex::default(),
             election_timeout: options.election_timeout,
             world: world.clone(),
         });

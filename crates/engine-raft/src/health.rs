@@ -110,6 +110,17 @@ impl Cluster {
         }
     }
 
+    /// Each member with its last status; without one if it has not answered this node for a while.
+    #[must_use]
+    pub fn member_statuses(&self) -> Vec<(Member, Option<NodeStatus>)> {
+        let (own, seen) = (self.node_status(), self.observations());
+        let status_of = |node: u64| match seen.peers.get(&node) {
+            _ if node == self.id => Some(own.clone()),
+            peer => peer?.status.clone(),
+        };
+        own.members.iter().map(|member| (member.clone(), status_of(member.node))).collect()
+    }
+
     /// Records whether the leader of `term` has answered a forwarded commit.
     pub(crate) fn note_forwarded(&self, term: u64, is_answered: bool) {
         self.observations().failed_commit = (!is_answered).then(|| (term, self.world.mono()));
@@ -196,6 +207,7 @@ impl Cluster {
         loop {
             let round = self.world.sleep(self.tick() * ROUND_TICKS);
             self.probe().await;
+            self.network.reassembly().forget_idle(self.world.mono());
             let leads = matches!(self.route(), Route::Here { .. });
             let fitter = leads.then(|| self.fitter_voter()).flatten();
             outranked_rounds = if fitter.is_some() { outranked_rounds + 1 } else { 0 };

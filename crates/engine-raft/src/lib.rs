@@ -28,6 +28,7 @@
 //! | `founding` | a new cluster from one node's data |
 //! | `records`, `messages` | what is stored, and what is sent |
 //! | `network`, `server`, `tls` | asking other nodes, answering them, and the connections |
+//! | `pieces` | large requests on slow links |
 //! | `runtime` | openraft's clocks and tasks from a `World` |
 #![forbid(unsafe_code)]
 
@@ -42,6 +43,7 @@ mod maintenance;
 mod members;
 mod messages;
 mod network;
+mod pieces;
 mod planted;
 mod reads;
 mod records;

@@ -5,6 +5,7 @@ use crate::{
     records::{Entry, EntryId, Vote},
     snapshot::SnapshotHead,
 };
+use bytes::Bytes;
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{
     CommitError, Committed, Entry as Row, Transaction,
@@ -18,6 +19,9 @@ pub(crate) const ANY: u64 = 0;
 pub(crate) const OTHER_CLUSTER: &str = "that node belongs to another cluster";
 /// Why no connection is made to a node that is not trusted.
 pub(crate) const OTHER_SECRET: &str = "it has another cluster secret, or is not a cluster node";
+
+/// Why a node refuses a kind of request that it does not know.
+pub(crate) const NEWER_REQUEST: &str = "a request of a newer release";
 
 pub(crate) struct Envelope {
     pub(crate) cluster: u64,
@@ -66,6 +70,18 @@ pub(crate) enum Request {
     Command {
         command: Command,
     },
+    /// The last piece of a request gets the reply to that request.
+    Piece {
+        piece: Piece,
+    },
+}
+
+/// A part of an encoded [`Envelope`] of `total` bytes.
+pub(crate) struct Piece {
+    pub(crate) id: u64,
+    pub(crate) total: usize,
+    pub(crate) offset: usize,
+    pub(crate) bytes: Bytes,
 }
 
 pub(crate) enum Reply {
@@ -199,7 +215,7 @@ pub struct Member {
 }
 
 layout! { Envelope { cluster, node, request } }
-layout! { Request, "a request of a newer release":
+layout! { Request, NEWER_REQUEST:
     0 Append { vote, previous, entries, committed }
     1 Vote { vote, last, is_transfer, is_pre_vote }
     2 Transfer { vote, to, last }
@@ -209,6 +225,7 @@ layout! { Request, "a request of a newer release":
     6 ReadIndex { from }
     7 Status {}
     8 Command { command }
+    9 Piece { piece }
 }
 layout! { Reply, "a reply of a newer release":
     0 Done {}
@@ -224,6 +241,7 @@ layout! { Verdict, "a verdict of a newer release":
 layout! { Command, "a command of a newer release":
     0 Join { node, address } 1 Remove { node } 2 Promote {} 3 HandOver {}
 }
+layout! { Piece { id, total, offset, bytes } }
 layout! { Proposal { transaction, after } }
 layout! { SnapshotHead { applied, last, ids } }
 layout! { Member { node, address, is_voter } }

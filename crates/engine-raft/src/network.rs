@@ -1,7 +1,9 @@
 //! RPC client to other nodes: for openraft, for commits and reads, and for an operator's commands.
 
 use crate::{
+    cluster::REQUEST_TIMEOUT,
     messages::{ANY, Command, Envelope, NodeStatus, Reply, Request},
+    pieces::{Reassembly, WHOLE_BYTES_MAX},
     records::{Types, decode, encode},
     snapshot::{self, SnapshotData},
 };
@@ -23,11 +25,12 @@ use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use std::{
     collections::BTreeMap,
     io,
+    pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-/// The request timeout in election timeouts; one second is added for each 10 MB of the request.
+/// The request timeout in election timeouts.
 const TIMEOUTS: u32 = 5;
 
 /// How long an update of the commit index waits for the next entry, to share its request.
@@ -77,6 +80,7 @@ pub(crate) struct Network {
     pub(crate) addresses: Mutex<BTreeMap<u64, String>>,
     /// When each node last forwarded a commit or a read, after which it waits for the commit index to advance.
     pub(crate) waiting: Mutex<BTreeMap<u64, Mono>>,
+    pub(crate) reassembly: Mutex<Reassembly>,
     pub(crate) election_timeout: Duration,
     pub(crate) world: Arc<dyn World>,
 }
@@ -84,6 +88,10 @@ pub(crate) struct Network {
 impl Network {
     pub(crate) fn addresses(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
         self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn reassembly(&self) -> MutexGuard<'_, Reassembly> {
+        self.reassembly.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn note_waiting(&self, node: u64) {
@@ -110,13 +118,42 @@ impl Network {
         timeouts: u32,
         request: Request,
     ) -> io::Result<Reply> {
+        let follows_log = matches!(request, Request::Commit { .. } | Request::ReadIndex { .. });
+        let timeout = Timeout { length: self.election_timeout * timeouts, follows_log };
         let request = encode(&Envelope { cluster: self.cluster, node, request });
-        let time =
-            self.election_timeout * timeouts + Duration::from_micros(request.len() as u64 / 10);
-        let rpc = exchange(&*self.transport, address, request);
-        let response = within(&*self.world, Deadline::after(&*self.world, time), rpc).await;
-        response.map_err(|_| io::ErrorKind::TimedOut)?
+        if request.len() > WHOLE_BYTES_MAX {
+            return Box::pin(self.send_in_pieces((address, node), timeout, request.into())).await;
+        }
+        self.send(address, timeout, request).await
     }
+
+    pub(crate) async fn send(
+        &self,
+        address: &str,
+        Timeout { length, follows_log }: Timeout,
+        request: Vec<u8>,
+    ) -> io::Result<Reply> {
+        let (world, mut rpc) = (&*self.world, pin!(exchange(&*self.transport, address, request)));
+        let latest = Deadline::after(world, REQUEST_TIMEOUT);
+        loop {
+            let began = world.mono();
+            if let Ok(reply) = within(world, Deadline::after(world, length), &mut rpc).await {
+                return reply;
+            }
+            let is_log_arriving = self.reassembly().last_arrival > Some(began);
+            if !(follows_log && is_log_arriving) || latest.expired(world.mono()) {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+        }
+    }
+}
+
+/// How long a reply is waited for.
+#[derive(Clone, Copy)]
+pub(crate) struct Timeout {
+    pub(crate) length: Duration,
+    /// Whether the reply waits for the entry in flight. Then the time begins again for as long as pieces arrive here.
+    pub(crate) follows_log: bool,
 }
 
 /// Another node.

@@ -3,7 +3,7 @@
 use crate::{
     Cluster,
     messages::{ANY, Envelope, OTHER_CLUSTER, Reply, Request},
-    records::{Entry, decode, encode},
+    records::{Entry, Types, decode, encode},
     runtime::in_world,
     snapshot::SnapshotData,
 };
@@ -34,20 +34,32 @@ pub fn answer_without_cluster(request: &[u8], has_data: bool) -> Vec<u8> {
 impl Cluster {
     /// Handles a request that a [`crate::Transport`] has delivered, and returns the response.
     pub async fn answer(&self, request: Vec<u8>) -> Vec<u8> {
-        let reply = match decode(&request) {
-            Ok(Envelope { cluster, .. }) if ![ANY, self.network.cluster].contains(&cluster) => {
-                Err(io::Error::other(OTHER_CLUSTER))
-            }
-            Ok(Envelope { node, .. }) if ![ANY, self.id].contains(&node) => {
-                Err(io::Error::other("another node has that address"))
-            }
-            Ok(Envelope { node, request, .. }) => match self.check_disk(&request).await {
-                Ok(()) => in_world(self.world.clone(), self.reply(request, node == ANY)).await,
-                Err(error) => Err(error),
-            },
-            Err(error) => Err(error),
-        };
+        let reply = self.handle(request).await;
         encode(&reply.unwrap_or_else(|error| Reply::Refused { reason: error.to_string() }))
+    }
+
+    async fn handle(&self, request: Vec<u8>) -> io::Result<Reply> {
+        let mut envelope = self.decode_own(&request)?;
+        if let Request::Piece { piece } = &envelope.request {
+            let whole = self.network.reassembly().add(piece, self.world.mono())?;
+            let Some(whole) = whole else { return Ok(Reply::Done) };
+            envelope = self.decode_own(&whole)?;
+        }
+        let Envelope { node, request, .. } = envelope;
+        self.check_disk(&request).await?;
+        in_world(self.world.clone(), self.reply(request, node == ANY)).await
+    }
+
+    /// Decodes a request, and refuses one that is meant for another node.
+    fn decode_own(&self, request: &[u8]) -> io::Result<Envelope> {
+        let envelope: Envelope = decode(request)?;
+        if ![ANY, self.network.cluster].contains(&envelope.cluster) {
+            return Err(io::Error::other(OTHER_CLUSTER));
+        }
+        if ![ANY, self.id].contains(&envelope.node) {
+            return Err(io::Error::other("another node has that address"));
+        }
+        Ok(envelope)
     }
 
     /// Refuses a request that would wait for a hung disk, or meet a full one and so end this node. For the leader the node
@@ -86,6 +98,24 @@ impl Cluster {
         if lacks_room { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
+    async fn append(&self, request: AppendEntriesRequest<Types>) -> io::Result<Reply> {
+        let index = request.leader_commit.map_or(0, |id| id.index);
+        Ok(match self.raft.append_entries(request).await.map_err(io::Error::other)? {
+            AppendEntriesResponse::Success => {
+                self.note_contact();
+                self.leader_commit.fetch_max(index, Ordering::Relaxed);
+                Reply::Done
+            }
+            AppendEntriesResponse::Conflict => Reply::Conflict,
+            AppendEntriesResponse::HigherVote(vote) => {
+                Reply::Vote { vote: vote.into(), last: None, is_granted: false }
+            }
+            AppendEntriesResponse::PartialSuccess(_) => {
+                return Err(io::ErrorKind::Unsupported.into());
+            }
+        })
+    }
+
     async fn reply(&self, request: Request, may_forward: bool) -> io::Result<Reply> {
         Ok(match request {
             Request::Append { vote, previous, entries, committed } => {
@@ -95,21 +125,7 @@ impl Cluster {
                     entries: entries.into_iter().map(Into::into).collect(),
                     leader_commit: committed.map(Into::into),
                 };
-                match self.raft.append_entries(request).await.map_err(io::Error::other)? {
-                    AppendEntriesResponse::Success => {
-                        self.note_contact();
-                        let index = committed.map_or(0, |id| id.index);
-                        self.leader_commit.fetch_max(index, Ordering::Relaxed);
-                        Reply::Done
-                    }
-                    AppendEntriesResponse::Conflict => Reply::Conflict,
-                    AppendEntriesResponse::HigherVote(vote) => {
-                        Reply::Vote { vote: vote.into(), last: None, is_granted: false }
-                    }
-                    AppendEntriesResponse::PartialSuccess(_) => {
-                        return Err(io::ErrorKind::Unsupported.into());
-                    }
-                }
+                self.append(request).await?
             }
             Request::Vote { vote, last, is_transfer, is_pre_vote } => {
                 let (vote, last_log_id) = (vote.into(), last.map(Into::into));
@@ -149,6 +165,7 @@ impl Cluster {
                 self.network.note_waiting(from);
                 Reply::Verdicts { verdicts: vec![self.read_forwarded().await] }
             }
+            Request::Piece { .. } => return Err(io::ErrorKind::InvalidData.into()),
             Request::Status => Reply::Status { status: Some(self.node_status()) },
             Request::Command { command } => {
                 Box::pin(self.execute_command(command, may_forward)).await?;

@@ -7,10 +7,9 @@ mod credentials;
 
 pub use credentials::{Credentials, HostKey, RUNTIME_NAME, SERVER_NAME, derive, is_node};
 
-use crate::{Transport, messages::OTHER_SECRET};
+use crate::{Transport, messages::OTHER_SECRET, pieces::MESSAGE_BYTES_MAX};
 use futures_util::FutureExt;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
-use outrigger_keyspace::limits::TRANSACTION_BYTES_MAX;
 use rustls::{ClientConfig, ServerConfig, pki_types::ServerName};
 use std::{
     collections::HashMap,
@@ -30,8 +29,6 @@ pub const PROTOCOL: &[u8] = b"outrigger-raft/1";
 /// Timeout for connecting, including the TLS handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Fits the largest transaction after a full batch.
-const MESSAGE_BYTES_MAX: usize = TRANSACTION_BYTES_MAX + (16 << 20);
 /// Maximum number of idle connections to one node.
 const IDLE_MAX: usize = 16;
 /// How long an exchange continues after its caller has cancelled it.

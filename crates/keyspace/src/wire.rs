@@ -69,7 +69,7 @@ macro_rules! __wire_layout {
             }
         }
     };
-    ($type:ident, $unknown:literal: $($tag:literal $variant:ident { $($field:ident),* })*) => {
+    ($type:ident, $unknown:tt: $($tag:literal $variant:ident { $($field:ident),* })*) => {
         impl Wire for $type {
             fn put(&self, out: &mut Vec<u8>) {
                 match self {

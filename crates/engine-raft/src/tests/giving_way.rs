@@ -23,7 +23,7 @@ impl Hosts {
         self.simulation.run_for(Duration::from_secs(seconds));
     }
 
-    fn term(&self) -> u64 {
+    pub(super) fn term(&self) -> u64 {
         self.nodes().iter().map(|node| node.metrics().current_term).max().unwrap()
     }
 

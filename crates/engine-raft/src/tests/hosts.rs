@@ -1,8 +1,13 @@
 //! Simulated machines that run nodes: their disks, and the network between them.
 
 use super::storage;
-use crate::{Blocking, Cluster, Options, Transport, found, is_new, join, leadership::Route};
-use outrigger_kernel::{BoxFuture, World};
+use crate::{
+    Blocking, Cluster, Options, Transport, found, is_new, join,
+    leadership::Route,
+    messages::{Envelope, Reply, Request},
+    records::{decode, encode},
+};
+use outrigger_kernel::{BoxFuture, Mono, World};
 use outrigger_sim::{
     disk::{SimDisk, Survivors},
     simulation::{Node, Process, Simulation},
@@ -24,6 +29,10 @@ pub(super) struct Host {
     pub(super) disk_hangs: bool,
     /// The hosts whose requests are dropped, as by a firewall. Their replies arrive.
     pub(super) closed_to: Vec<usize>,
+    /// If its link is slow: the bytes that it sends in a second, and until when its queue is busy.
+    pub(super) uplink: Option<(u32, Mono)>,
+    /// Whether it refuses pieces, as the releases do that have none.
+    pub(super) refuses_pieces: bool,
     pub(super) node: Option<Arc<Cluster>>,
 }
 
@@ -48,6 +57,8 @@ impl Hosts {
                 disk_time: FAST_DISK,
                 disk_hangs: false,
                 closed_to: Vec::new(),
+                uplink: None,
+                refuses_pieces: false,
                 node: None,
             }
         };
@@ -183,20 +194,46 @@ impl Transport for Wire {
         address: &'a str,
         request: Vec<u8>,
     ) -> BoxFuture<'a, io::Result<Vec<u8>>> {
+        let (hosts, now) = (self.hosts.upgrade().unwrap(), self.from.mono());
+        let from = self.from.node().name().parse::<usize>().unwrap();
+        let sent = hosts.lock().unwrap()[from].uplink.as_mut().map(|(rate, busy)| {
+            *busy = now.max(*busy).plus(Duration::from_secs(request.len() as u64) / *rate);
+            busy.since(now)
+        });
+        let Some(sent) = sent else { return self.deliver(address, request) };
+        Box::pin(async move {
+            self.from.sleep(sent).await;
+            self.deliver(address, request).await
+        })
+    }
+}
+
+impl Wire {
+    fn deliver(&self, address: &str, request: Vec<u8>) -> BoxFuture<'static, io::Result<Vec<u8>>> {
         let (at, hosts) = (address.parse::<usize>().unwrap(), self.hosts.clone());
         let host = move || hosts.upgrade().unwrap().lock().unwrap()[at].clone();
         let (from, (sender, mut receiver)) = (self.from.node(), mpsc::channel(1));
         // A lost message causes no error: the reply just never arrives.
         let open = sender.clone();
         self.from.send(&host().machine, "request", move || {
-            let Host { machine, node: Some(node), closed_to, .. } = host() else { return };
+            let Host { machine, node: Some(node), closed_to, refuses_pieces, .. } = host() else {
+                return;
+            };
             if closed_to.contains(&from.name().parse().unwrap()) {
                 return;
             }
             let (request, sender, from, process) =
                 (request.clone(), sender.clone(), from.clone(), machine.process());
             let answering = async move {
-                let reply = node.answer(request).await;
+                let is_piece = || {
+                    matches!(decode(&request), Ok(Envelope { request: Request::Piece { .. }, .. }))
+                };
+                let reply = match refuses_pieces && is_piece() {
+                    true => {
+                        encode(&Reply::Refused { reason: "a request of a newer release".into() })
+                    }
+                    false => node.answer(request).await,
+                };
                 process.send(&from, "reply", move || drop(sender.try_send(reply.clone())));
             };
             drop(machine.process().spawn("answer", Box::pin(answering)));

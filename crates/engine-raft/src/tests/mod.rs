@@ -6,6 +6,7 @@ mod giving_way;
 mod hosts;
 mod load;
 mod operations;
+mod slow_links;
 mod storage_suite;
 
 use outrigger_kernel::{World, disk::Disk};
