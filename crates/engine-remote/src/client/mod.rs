@@ -43,7 +43,7 @@ pub(crate) struct Follower {
     numbers: AtomicU64,
     /// Counts the connections served by this process that have ended.
     pub(crate) departures: Arc<Sender<u64>>,
-    /// Why the engine of this process has failed permanently, or could not be opened.
+    /// Why the engine of this process has failed permanently or could not be opened, or why another's cannot be used.
     failure: Sender<Option<String>>,
 }
 
@@ -112,6 +112,7 @@ impl Follower {
     }
 
     pub(crate) fn set_missing(&self, why: Option<&str>) {
+        self.state.lose_holder();
         self.engine.send_replace(Engine::Missing(why.map(Arc::from)));
     }
 
@@ -129,7 +130,7 @@ impl Follower {
         }
     }
 
-    /// Records why this process can no longer hold the folder. Only the first reason is kept.
+    /// Records why this process can no longer use the folder. Only the first reason is kept.
     pub(crate) fn fail(&self, why: String) {
         self.failure.send_if_modified(|failure| {
             let is_first = failure.is_none();
@@ -153,6 +154,9 @@ impl Follower {
 
     /// Waits for a route to the engine; if there is none by `until`, returns the reason.
     async fn route(&self, until: Deadline) -> Result<Route, String> {
+        if let Some(why) = self.failure.borrow().clone() {
+            return Err(why);
+        }
         let mut engine = self.engine();
         let found = engine.wait_for(|engine| engine.route().is_some());
         if !until.expired(self.world.mono())

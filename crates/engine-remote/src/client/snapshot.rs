@@ -23,6 +23,8 @@ pub(crate) struct RemoteSnapshot {
     number: u64,
     /// The newest revision known when the snapshot was taken; it is pinned at this revision or later.
     floor: u64,
+    /// The newest revision known by then to be on disk.
+    durable: u64,
     pinned: OnceLock<Pinned>,
     /// The connection that reads were sent to, pinned or not. The holder keeps the snapshot until it is released.
     sent_to: Mutex<Option<Arc<Connection>>>,
@@ -55,7 +57,9 @@ impl RemoteSnapshot {
     ) -> Result<Arc<dyn Snapshot>, ReadError> {
         let (number, floor) = (follower.number(), follower.state.revision());
         let (pinned, sent_to) = (OnceLock::new(), Mutex::default());
-        let snapshot = Self { follower: follower.clone(), level, number, floor, pinned, sent_to };
+        let durable = follower.state.durable_revision();
+        let snapshot =
+            Self { follower: follower.clone(), level, number, floor, durable, pinned, sent_to };
         if let Level::AtLeast(_) = level {
             // This level must wait for the revision, so pin the snapshot now.
             snapshot.read(Read::Pin).await?;
@@ -110,6 +114,15 @@ impl RemoteSnapshot {
             Response::ReadFailed { error, .. } => return Err(error.clone()),
             _ => return Err(holder_changed()),
         };
+        if self.level == Level::Linearizable && revision < self.durable {
+            // All that this process remembers, such as its place in a topic, would be ahead of the store.
+            let why = format!(
+                "the store has gone back from revision {} to {revision}, as when its files are replaced with an older copy",
+                self.durable
+            );
+            self.follower.fail(why.clone());
+            return Err(unavailable(&why));
+        }
         self.follower.state.observe_revision(revision);
         let here = connection.clone();
         match self.pinned.get_or_init(|| Pinned::Remote { connection, revision }) {

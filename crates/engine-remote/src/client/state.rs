@@ -1,6 +1,7 @@
 //! A follower's cached state: the newest revision and time it has received, the last status, and its registered watches.
 //!
-//! Every number here is a lower bound that only grows, across holders too, since revisions and times do.
+//! Every number here is a lower bound that only grows, across holders too, since revisions and times do. A store whose files were
+//! replaced with an older copy breaks that rule, and is recognised by it.
 
 use super::Connection;
 use crate::{
@@ -15,12 +16,20 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
+    time::Duration,
 };
 use tokio::sync::watch;
+
+/// A revision that has been visible for this long is on disk, also that of a relaxed commit.
+const DURABLE_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(crate) struct FollowerState {
     revision: AtomicU64,
+    /// A revision that no failure can undo.
+    durable: AtomicU64,
+    /// The next such revision, and when it was seen on the current connection.
+    maturing: Mutex<Option<(u64, Mono)>>,
     time: Mutex<TimeEstimate>,
     status: Mutex<EngineStatus>,
     watches: Mutex<Watches>,
@@ -50,6 +59,10 @@ impl FollowerState {
         self.revision.load(Ordering::Acquire)
     }
 
+    pub(crate) fn durable_revision(&self) -> u64 {
+        self.durable.load(Ordering::Acquire)
+    }
+
     /// A lower bound of the holder's time at `now`.
     pub(crate) fn time(&self, now: Mono) -> Wall {
         lock(&self.time).now(now)
@@ -74,6 +87,11 @@ impl FollowerState {
     pub(crate) fn observe_heartbeat(&self, heartbeat: Heartbeat, at: Mono) {
         let Heartbeat { now: time, revision, status } = heartbeat;
         self.observe_commit(Committed { revision, time }, at);
+        let mut maturing = lock(&self.maturing);
+        let mature = maturing.take_if(|(_, since)| at.since(*since) >= DURABLE_AFTER);
+        self.durable.fetch_max(mature.map_or(0, |(revision, _)| revision), Ordering::AcqRel);
+        maturing.get_or_insert((revision, at));
+        drop(maturing);
         if let Some(status) = status {
             *lock(&self.status) = status;
         }
@@ -86,6 +104,11 @@ impl FollowerState {
     pub(super) fn observe_change(&self, watch: u64, revision: u64) {
         self.observe_revision(revision);
         lock(&self.watches).by_number.get(&watch).iter().for_each(|watch| watch.notify(revision));
+    }
+
+    /// The holder may have lost power, and with it the latest relaxed commits.
+    pub(super) fn lose_holder(&self) {
+        *lock(&self.maturing) = None;
     }
 
     /// Registers a watch with this number.

@@ -108,10 +108,16 @@ impl Shared {
         self.follower.holder()
     }
 
-    /// Why this process's engine has failed permanently, or could not be opened on takeover. Cheap to call.
+    /// Why this process's engine has failed permanently or could not be opened on takeover, or the holder's has lost durable
+    /// commits. Cheap to call.
     #[must_use]
     pub fn failed(&self) -> Option<String> {
         self.follower.failure().borrow().clone()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn durable_revision(&self) -> u64 {
+        self.follower.state.durable_revision()
     }
 
     /// Waits until [`Shared::failed`] returns a reason.

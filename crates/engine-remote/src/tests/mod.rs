@@ -1,6 +1,7 @@
 //! Engines over sockets, in one process: conformance tests, limits, and failover.
 
 mod conformance;
+mod going_back;
 mod greeting;
 mod limits;
 mod sharing;

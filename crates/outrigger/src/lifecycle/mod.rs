@@ -308,8 +308,11 @@ fn store_failed(node: &Node, reason: &str) -> Failure {
         DataLocation::Database(_) => failure.at("--store postgres://..."),
         DataLocation::Memory => failure,
     };
+    let failure = failure.why(reason);
+    if matches!(node.settings().data, DataLocation::Host(_)) {
+        return failure.help("start this runtime again: it then goes on from what the store has");
+    }
     failure
-        .why(reason)
         .help("everything that was acknowledged is on the disk; writes in flight may or may not be there")
         .help("check the disk and its free space, then start again")
 }
