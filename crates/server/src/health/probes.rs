@@ -38,7 +38,7 @@ const SLOW_ANSWERS: u32 = 4;
 /// After this time without an answer to its commits, the store is probed with a write; also the timeout of that.
 const WRITE_PATIENCE: Duration = Duration::from_secs(2);
 /// How much longer a probe waits. Clients discard a dead connection only when their own timeout expires.
-const PROBE_MAX: Duration = Duration::from_secs(25);
+const PROBE_MAX: Duration = Duration::from_secs(30);
 
 const STORE: Dependency<'static> = ("", Kind::Store, "store");
 const DISK: Dependency<'static> = ("", Kind::Disk, "store");
@@ -210,8 +210,9 @@ async fn probe<F: Future<Output = Result<(), String>>>(
     let began = world.mono();
     let fail = |why| outages.failed(world, key, (began, 1), on_failure(why));
     let mut twice = pin!(async {
-        if ping().await.is_ok() {
-            return Ok(());
+        let first = ping().await;
+        if first.is_ok() || world.mono().since(began) >= SILENCE_MAX {
+            return first;
         }
         world.sleep(REPEAT_AFTER).await;
         ping().await

@@ -83,8 +83,9 @@ const FULL_PAUSE: Duration = Duration::from_secs(1);
 const READ_PAUSE: Duration = Duration::from_millis(500);
 /// The timeout of a transaction, including its retries after conflicts.
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
-/// First and longest backoff after a failed commit; it doubles each time.
-const SAVE_PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
+/// First and longest backoff after a failed commit; it doubles each time. Shorter than a challenge leaves for its answer, so
+/// that a group is not lost just after the store has returned.
+const SAVE_PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 type Pages = Result<(Vec<(Stamp, Bytes)>, bool), StoreError>;
 type Loaded = (Vec<Stamp>, Result<Vec<Option<Bytes>>, StoreError>);
@@ -477,8 +478,9 @@ async fn save(space: Space, claimed: Claimed, plan: Plan, failing: Arc<AtomicBoo
             }
             Err(error) => error,
         };
-        tracing::warn!(%error, ?pause, "verdicts could not be committed");
-        failing.store(true, Ordering::Relaxed);
+        if !failing.swap(true, Ordering::Relaxed) {
+            tracing::warn!(%error, "verdicts could not be committed; trying again");
+        }
         space.world().sleep(pause).await;
         pause = (pause * 2).min(SAVE_PAUSES.1);
     }

@@ -62,7 +62,7 @@ pub trait Peers: Send + Sync + 'static {
 async fn until_lost(peers: &dyn Peers, space: &Space, name: &str) {
     loop {
         peers.until_silent(name).await;
-        let has_store = space.snapshot(Level::Linearizable).await.is_ok();
+        let has_store = space.ping().await.is_ok();
         space.world().sleep(RETURNS_WITHIN).await;
         if has_store && peers.until_silent(name).now_or_never().is_some() {
             return;

@@ -338,3 +338,19 @@ async fn a_challenged_dispatcher_that_resumes_delivers_only_if_it_keeps_its_grou
         assert_eq!([log.count("a"), log.count("b")], if keeps { [1, 0] } else { [0, 1] });
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_dispatcher_keeps_its_group_when_the_store_returns() {
+    for away_seconds in 11..16 {
+        let machine = Machine::new();
+        let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
+        let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
+        machine.set_refused("a", true);
+        machine.publish(&b, 0..1).await;
+        machine.world.sleep(Duration::from_secs(away_seconds)).await;
+        machine.set_refused("a", false);
+        machine.isolate("a");
+        assert!(b.subscribe(options(), acks("b", &log)).await.is_err(), "{away_seconds} s");
+        assert_eq!([log.count("a"), log.count("b")], [1, 0]);
+    }
+}

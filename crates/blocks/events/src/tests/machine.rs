@@ -4,7 +4,7 @@
 use super::faulty_engine::{Fault, FaultyEngine};
 use crate::{Broker, BrokerSettings, Connection, NewMessage, Peers, serve_member};
 use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World};
-use outrigger_keyspace::{KeySpace, Space, memory::Memory};
+use outrigger_keyspace::{CommitError, KeySpace, Space, memory::Memory};
 use outrigger_sim::SimWorld;
 use std::{
     collections::HashMap,
@@ -71,6 +71,13 @@ impl Machine {
     pub(crate) fn freeze(&self, name: &'static str) {
         self.processes.lock().unwrap()[name].engine.set(Fault::Slow(Duration::from_secs(86_400)));
         self.isolate(name);
+    }
+
+    /// Makes the store refuse the commits of a process, or take them again.
+    pub(crate) fn set_refused(&self, name: &str, is_refused: bool) {
+        let refusing = Fault::Refusing(CommitError::Unavailable("away".to_owned()));
+        let fault = if is_refused { refusing } else { Fault::None };
+        self.processes.lock().unwrap()[name].engine.set(fault);
     }
 
     /// Cuts a process off from the others, but not from the store: its connections stay open, and they find it silent.
