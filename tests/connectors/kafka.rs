@@ -162,7 +162,7 @@ async fn a_dead_letter_and_its_redrive_keep_the_bytes_of_key_and_headers() {
         server.topic(&topic, 1).await.unwrap();
         server.topic(&dead, 1).await.unwrap();
         let add = |all: OwnedHeaders, (key, value)| all.insert(Header { key, value });
-        let record = FutureRecord::to(&topic).key(&key).payload("x");
+        let record = FutureRecord::to(&topic).key(&key).payload("null");
         let record = record.headers(headers.into_iter().fold(OwnedHeaders::new(), add));
         let producer: FutureProducer = server.client().create().unwrap();
         producer.send(record, SOON).await.unwrap();
@@ -196,6 +196,7 @@ async fn a_dead_letter_and_its_redrive_keep_the_bytes_of_key_and_headers() {
         recorder.received(2).await.unwrap();
         for record in [&seen(server, &dead, 1)[0], &seen(server, &topic, 2)[1]] {
             assert_eq!(record.key(), Some(&key[..]));
+            assert_eq!(record.payload(), Some(&b"null"[..]), "it is no tombstone");
             let found = record.headers().unwrap().iter().map(|one| (one.key, one.value));
             let found: Vec<_> =
                 found.filter(|(name, _)| *name == ORIGINAL || !name.contains(['_', '.'])).collect();

@@ -15,6 +15,9 @@ pub(super) type Nullable = Option<Box<[u8]>>;
 pub(super) struct Original {
     key: Option<String>,
     headers: BTreeMap<String, Vec<Option<String>>>,
+    /// Whether the value is the text `null`, which apps cannot tell from a tombstone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_text_null: bool,
     /// The id of the schema that the value was written with.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) schema: Option<u32>,
@@ -26,7 +29,7 @@ pub(super) struct Original {
 impl Original {
     pub(super) fn new(key: Option<&[u8]>) -> Self {
         let key = key.map(|key| STANDARD.encode(key));
-        Self { key, headers: BTreeMap::new(), schema: None, value: None }
+        Self { key, headers: BTreeMap::new(), is_text_null: false, schema: None, value: None }
     }
 
     pub(super) fn parse(json: Option<&String>) -> Option<Self> {

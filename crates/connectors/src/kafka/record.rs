@@ -50,15 +50,16 @@ pub(super) struct Fetched {
     /// The bytes that it takes.
     pub(super) weight: usize,
     timestamp: i64,
-    value: Bytes,
+    /// `None` for a tombstone.
+    value: Option<Bytes>,
     key: Nullable,
     headers: Vec<(Box<[u8]>, Nullable)>,
 }
 
 impl Fetched {
     pub(super) fn copy(record: &BorrowedMessage<'_>) -> Self {
-        let value = record.payload().map_or(Bytes::from_static(TOMBSTONE), Bytes::copy_from_slice);
-        let mut weight = size_of::<Self>() + value.len() + record.key_len();
+        let value = record.payload().map(Bytes::copy_from_slice);
+        let mut weight = size_of::<Self>() + record.payload_len() + record.key_len();
         let mut headers = Vec::new();
         native::each_header(record, |name, value| {
             weight += HEADER_OVERHEAD + name.len() + value.map_or(0, <[u8]>::len);
@@ -113,7 +114,9 @@ pub(super) async fn outgoing(
     let value =
         match cluster.registry(entry(&metadata, SCHEMA_TYPE)).map_err(PublishError::Invalid)? {
             Some(registry) => Box::pin(registry.encode(topic, &data, original.as_ref())).await?,
-            None => Some(data).filter(|data| data != TOMBSTONE),
+            None => Some(data).filter(|data| {
+                data != TOMBSTONE || original.as_ref().is_some_and(|it| it.is_text_null)
+            }),
         };
     new(value, key, metadata, original, &cluster.options).map_err(PublishError::Invalid)
 }
@@ -181,10 +184,12 @@ fn metadata(record: &Fetched, options: &Options) -> (BTreeMap<String, String>, O
             inexact.insert(name);
         }
     }
-    if inexact.is_empty() && named_key(&metadata).map(str::as_bytes) == key {
+    let is_text_null = record.value.as_deref() == Some(TOMBSTONE);
+    if inexact.is_empty() && !is_text_null && named_key(&metadata).map(str::as_bytes) == key {
         return (metadata, None);
     }
     let mut original = Original::new(key);
+    original.is_text_null = is_text_null;
     for (name, value) in entries.filter(|(name, _)| inexact.contains(name)) {
         original.add(&name, value);
     }
@@ -222,7 +227,7 @@ pub(super) fn incoming(
     Received {
         receipt,
         id,
-        data: record.value,
+        data: record.value.unwrap_or(Bytes::from_static(TOMBSTONE)),
         content_type: String::new(),
         metadata,
         original,

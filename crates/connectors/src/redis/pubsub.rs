@@ -13,16 +13,20 @@ use crate::{
     ConnectorContext,
     sharing::{Membership, Source},
 };
+use base64::{Engine, engine::general_purpose::STANDARD};
 use outrigger_events::{
     ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received, SubscribeError,
+    dead_letter::ORIGINAL,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World};
 use outrigger_keyspace::StoreFault;
 use outrigger_resources::{Issue, Settings, spellings};
 use redis::{Arg, Cmd, FromRedisValue, Pipeline, RedisResult, Script, Value, cmd};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Mutex;
 
+/// The fields of an entry that are written here.
+const OWN_FIELDS: [&str; 3] = ["data", "metadata", "expires"];
 /// How long one command waits for messages.
 const BLOCK: Duration = Duration::from_secs(5);
 /// Maximum number of entry ids in one command.
@@ -121,8 +125,13 @@ impl Streams {
             add.arg("MINID").arg("~").arg(self.context.world.wall().0.saturating_sub(ttl));
         }
         add.arg("*").arg("data").arg(&message.data[..]);
-        if !message.metadata.is_empty()
-            && let Ok(metadata) = serde_json::to_string(&message.metadata)
+        let mut metadata = Cow::Borrowed(&message.metadata);
+        if let Some(fields) = message.metadata.get(ORIGINAL) {
+            metadata.to_mut().remove(ORIGINAL);
+            add.arg(decode_fields(fields));
+        }
+        if !metadata.is_empty()
+            && let Ok(metadata) = serde_json::to_string(&metadata)
         {
             add.arg("metadata").arg(metadata);
         }
@@ -484,6 +493,19 @@ fn entry(entry: Value) -> Option<(Receipt, Value)> {
     Some((Receipt { group: ms.parse().ok()?, number: number.parse().ok()? }, fields))
 }
 
+/// The fields that other producers have added to an entry, for its dead letter and its redrive: JSON, with values in Base64.
+fn encode_fields(fields: &BTreeMap<String, Vec<u8>>) -> Option<String> {
+    let encoded: BTreeMap<_, _> =
+        fields.iter().map(|(name, it)| (name, STANDARD.encode(it))).collect();
+    serde_json::to_string(&encoded).ok().filter(|_| !fields.is_empty())
+}
+
+fn decode_fields(json: &str) -> Vec<(String, Vec<u8>)> {
+    let fields: BTreeMap<String, String> = serde_json::from_str(json).unwrap_or_default();
+    let foreign = fields.into_iter().filter(|(name, _)| !OWN_FIELDS.contains(&&**name));
+    foreign.filter_map(|(name, value)| Some((name, STANDARD.decode(value).ok()?))).collect()
+}
+
 fn received(receipt: Receipt, fields: Value) -> Option<Received> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let fields = BTreeMap::<Vec<u8>, Vec<u8>>::from_redis_value(fields).ok()?;
@@ -499,8 +521,10 @@ fn received(receipt: Receipt, fields: Value) -> Option<Received> {
     };
     let metadata = fields.get("metadata").map(|json| serde_json::from_slice(json));
     let expires = fields.get("expires").and_then(|at| std::str::from_utf8(at).ok()?.parse().ok());
+    fields.retain(|name, _| !OWN_FIELDS.contains(&&**name));
     Some(Received {
         receipt,
+        original: encode_fields(&fields),
         id: id(receipt),
         data: data.into(),
         damage,
@@ -509,4 +533,13 @@ fn received(receipt: Receipt, fields: Value) -> Option<Received> {
         expires_at: expires.map(Wall),
         ..Received::default()
     })
+}
+
+#[cfg(test)]
+#[test]
+fn the_fields_of_other_producers_are_kept_for_a_dead_letter() {
+    let fields: [&[u8]; 4] = [b"data", b"{}", b"tenant", b"\xc8"];
+    let fields = Value::Array(fields.map(|it| Value::BulkString(it.to_vec())).to_vec());
+    let original = received(Receipt { group: 1, number: 0 }, fields).unwrap().original.unwrap();
+    assert_eq!(decode_fields(&original), [("tenant".to_owned(), vec![0xc8])]);
 }
