@@ -1,9 +1,12 @@
-//! Table layout for the terminal: text that is too long wraps within its column.
+//! Table layout for the terminal: text that is too long wraps within its column. If that would break words, the widest
+//! columns go below their rows.
 
 use std::io::{IsTerminal, stdout};
 
 /// The separator between columns.
 const GAP: &str = "  ";
+/// What stands before a cell that is below its row.
+const INDENT: &str = "    ";
 /// No column is made narrower than this.
 const WIDTH_MIN: usize = 12;
 
@@ -14,13 +17,34 @@ pub(super) fn max_width() -> Option<usize> {
     stdout().is_terminal().then(terminal).flatten().or_else(from_variable)
 }
 
-/// Lays out `rows`, which all have the same number of cells, as lines.
+/// Lays out `rows`, which all have the same number of cells, as lines. The first row has the titles.
 pub(super) fn lines(rows: &[Vec<String>], max_width: Option<usize>) -> Vec<String> {
-    let widths = widths(rows, max_width.unwrap_or(usize::MAX));
+    let max_width = max_width.unwrap_or(usize::MAX);
+    let (mut beside, mut below): (Vec<usize>, _) =
+        ((0..rows.first().map_or(0, Vec::len)).collect(), Vec::new());
+    let longest = |column: usize, length: fn(&str) -> usize| {
+        rows.iter().map(|row| length(&row[column])).max().unwrap_or_default()
+    };
+    let whole = |text: &str| text.chars().count();
+    let word =
+        |text: &str| text.split(' ').map(|word| word.chars().count()).max().unwrap_or_default();
+    let widths = loop {
+        let widths =
+            widths(beside.iter().map(|column| longest(*column, whole)).collect(), max_width);
+        let fits = widths.iter().map(|width| width + GAP.len()).sum::<usize>()
+            <= max_width.saturating_add(GAP.len())
+            && beside.iter().zip(&widths).all(|(column, width)| longest(*column, word) <= *width);
+        match (1..beside.len()).max_by_key(|at| longest(beside[*at], whole)).filter(|_| !fits) {
+            Some(widest) => below.push(beside.remove(widest)),
+            None => break widths,
+        }
+    };
+    // Errors and reasons are the last columns, and matter most.
+    below.sort_unstable_by(|a, b| b.cmp(a));
     let mut lines = Vec::new();
-    for row in rows {
+    for (number, row) in rows.iter().enumerate() {
         let wrapped: Vec<Vec<&str>> =
-            row.iter().zip(&widths).map(|(text, width)| wrap(text, *width)).collect();
+            beside.iter().zip(&widths).map(|(column, width)| wrap(&row[*column], *width)).collect();
         let height = wrapped.iter().map(Vec::len).max().unwrap_or_default();
         for at in 0..height {
             let pieces = wrapped.iter().zip(&widths).map(|(cell, width)| {
@@ -28,16 +52,18 @@ pub(super) fn lines(rows: &[Vec<String>], max_width: Option<usize>) -> Vec<Strin
             });
             lines.push(pieces.collect::<Vec<_>>().join(GAP).trim_end().to_owned());
         }
+        for column in below.iter().filter(|column| number > 0 && !row[**column].is_empty()) {
+            let text = format!("{}: {}", rows[0][*column].to_lowercase(), row[*column]);
+            let pieces = wrap(&text, max_width.saturating_sub(INDENT.len()));
+            lines.extend(pieces.into_iter().map(|piece| format!("{INDENT}{piece}")));
+        }
     }
     lines
 }
 
 /// Each column is as wide as its longest cell; if the table does not fit, the widest columns shrink.
-fn widths(rows: &[Vec<String>], max_width: usize) -> Vec<usize> {
-    let columns = rows.first().map_or(0, Vec::len);
-    let length = |at: usize| rows.iter().map(|row| row[at].chars().count()).max();
-    let mut widths: Vec<usize> = (0..columns).map(|at| length(at).unwrap_or_default()).collect();
-    let max_width = max_width.saturating_sub(GAP.len() * columns.saturating_sub(1));
+fn widths(mut widths: Vec<usize>, max_width: usize) -> Vec<usize> {
+    let max_width = max_width.saturating_sub(GAP.len() * widths.len().saturating_sub(1));
     while widths.iter().sum::<usize>() > max_width {
         match widths.iter_mut().max() {
             Some(widest) if *widest > WIDTH_MIN => *widest -= 1,
@@ -84,6 +110,29 @@ retry  up to 2 times, with waits    retries.careful
        that double from 50ms to 5s";
         assert_eq!(lines(&rows, Some(51)).join("\n"), expected);
         assert_eq!(lines(&rows, None).len(), 2);
+    }
+
+    #[test]
+    fn columns_go_below_their_row_before_words_are_broken() {
+        let rows = [
+            ["AT", "EVENT", "DATA", "ERROR"],
+            [
+                "2026-03-01T09:30:12.000Z",
+                "failed",
+                r#"{"account":9007199254740993}"#,
+                "the bank has refused the card",
+            ],
+            ["2026-03-01T09:30:13.000Z", "ended", "", ""],
+        ];
+        let expected = r#"AT                        EVENT
+2026-03-01T09:30:12.000Z  failed
+    error: the bank has refused the card
+    data: {"account":9007199254740993}
+2026-03-01T09:30:13.000Z  ended"#;
+        assert_eq!(
+            lines(&rows.map(|row| row.map(str::to_owned).to_vec()), Some(50)).join("\n"),
+            expected
+        );
     }
 
     #[test]

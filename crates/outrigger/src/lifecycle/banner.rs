@@ -62,7 +62,18 @@ pub(super) fn head(
         line(&mut out, "", moved);
     }
     let components = node.component_summary();
-    line(&mut out, "Components", &components.list);
+    // Lines end between components, so that they fit 80 columns.
+    let mut lists = vec![String::new()];
+    for component in components.list.split_inclusive(", ") {
+        match lists.last_mut().filter(|list| list.is_empty() || list.len() + component.len() <= 62)
+        {
+            Some(list) => list.push_str(component),
+            None => lists.push(component.to_owned()),
+        }
+    }
+    for (at, list) in lists.iter().enumerate() {
+        line(&mut out, if at == 0 { "Components" } else { "" }, list.trim_end());
+    }
     if components.defaults {
         line(&mut out, "", "defaults, because no resource is a component");
     }

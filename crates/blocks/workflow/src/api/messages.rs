@@ -142,7 +142,7 @@ pub struct WorkflowHistory {
 }
 
 /// An event in the history of an instance.
-#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct WorkflowEvent {
     /// When it happened.

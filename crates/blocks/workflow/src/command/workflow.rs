@@ -1,6 +1,7 @@
 //! `outrigger workflow`: lists workflow instances, shows their history, and controls them.
 
 mod purge;
+mod retries;
 mod search;
 
 use crate::api::{
@@ -191,7 +192,12 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
             let client = client_args.runtime.client(&context)?;
             let history =
                 GetWorkflowHistory::call(&client, [COMPONENT, &id]).send(&what(&id)).await?;
-            output::rows(client_args.output.format(), &EVENTS, &history.events);
+            match client_args.output.format() {
+                format @ OutputFormat::Table => {
+                    output::rows(format, &EVENTS, &retries::folded(&history.events))
+                }
+                format => output::rows(format, &EVENTS, &history.events),
+            }
         }
         WorkflowCommand::Start { name, input, id, tags, client_args } => {
             let query = StartQuery { id: id.into(), tags: by_name(&tags), ..StartQuery::default() };
