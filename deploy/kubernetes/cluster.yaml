@@ -81,6 +81,7 @@ spec:
             - --dapr-public-port=3501
             - --dapr-public-listen-address=$(POD_IP)
             - --metrics-listen-address=$(POD_IP)
+            - --console-port=3580
             - --log-format=json
           env:
             - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}

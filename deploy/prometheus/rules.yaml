@@ -12,6 +12,11 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations: {summary: "The store is away or full, so SLOs are not evaluated; run outrigger doctor"}
+      - alert: OutriggerDiskFills
+        expr: predict_linear(outrigger_store_free_bytes[1h], 4 * 3600) < 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations: {summary: "At this rate the disk of {{ $labels.instance }} is full within four hours"}
       - alert: OutriggerProblem
         expr: max by (app_id, kind) (outrigger_problems{severity="error", kind!~"slo-alert|store-.*"}) > 0
         for: 5m

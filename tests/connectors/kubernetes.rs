@@ -54,6 +54,26 @@ fn the_chart_the_plain_manifests_and_the_command_agree() -> Result<()> {
 }
 
 #[test]
+fn keda_scales_an_app_by_its_backlog() -> Result<()> {
+    let mut helm = Command::new(tools::helm()?);
+    helm.args(["template", "core"]).arg(tools::root().join("deploy/helm/outrigger"));
+    helm.args([
+        "-n",
+        "shop",
+        "--set",
+        "apps.mail.image=m,apps.mail.autoscale.min=0,apps.mail.autoscale.max=4",
+    ]);
+    let all = objects(&stdout(helm.output()?)?);
+    let spec = |kind: &str| &all.iter().find(|object| object["kind"] == kind).unwrap()["spec"];
+    assert!(spec("Deployment")["replicas"].is_null());
+    assert_eq!(spec("ScaledObject")["minReplicaCount"], 0);
+    let url = "http://core.shop.svc:9090/scale/shop/mail";
+    let trigger = json!({ "url": url, "valueLocation": "backlog", "targetValue": "100" });
+    assert_eq!(spec("ScaledObject")["triggers"][0]["metadata"], trigger);
+    Ok(())
+}
+
+#[test]
 fn the_api_server_accepts_all_of_it_under_the_restricted_policy() -> Result<()> {
     let cluster = Kubernetes::start()?;
     let labels = json!({ "pod-security.kubernetes.io/enforce": "restricted" });

@@ -10,6 +10,7 @@
 //! | end to end, examples | a promise to a real client that does not hold |
 //! | long: crash recovery, many seeds | a store that forgets or lies; rare orders of events |
 //! | long: release build, stable figures | a build that only works unoptimised; slow growth |
+//! | long: alert rules | alerts of SLOs that differ from those of Prometheus |
 //! | long: servers with several nodes | a connector that loses more in a failover than the server's usual client |
 //!
 //! Tests often wait and large crates compile on one core, so steps overlap. Tests that depend on real time have the
@@ -107,6 +108,7 @@ fn usual<'s>(scope: &'s Scope<'s, '_>) -> Result<(Vec<TestProgram>, Tally)> {
 fn long(programs: &[TestProgram]) -> Result<Tally> {
     let mut tally =
         step("crash recovery", || shell::tally(&mut checked::recovery_program()?.command()))?;
+    step("alert rules", alert_rules)?;
     step("stable figures", bench::check)?;
     let release = shell::release_binary()?;
     tally.add(step("end to end, on the release build", || end_to_end(programs, &release))?);
@@ -156,6 +158,13 @@ fn crate_tests(programs: &[TestProgram]) -> Result<Tally> {
         }
         Ok(tally)
     })
+}
+
+fn alert_rules() -> Result<()> {
+    let program = tools::promtool()?;
+    let promtool = |arguments| shell::run(&mut shell::command(&program, arguments));
+    promtool(&["check", "rules", "deploy/prometheus/rules.yaml"])?;
+    promtool(&["test", "rules", "tests/prometheus/burn.json"])
 }
 
 fn doc_tests() -> Result<Tally> {

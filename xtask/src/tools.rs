@@ -79,6 +79,22 @@ pub(crate) fn llvm_profdata() -> Result<String> {
     Ok(format!("{TOOLS}/llvm/bin/llvm-profdata"))
 }
 
+/// Answers where `promtool` is. Debian's package is only unpacked, since installing it would start a server.
+pub(crate) fn promtool() -> Result<String> {
+    let (home, program) =
+        (format!("{TOOLS}/prometheus"), format!("{TOOLS}/prometheus/usr/bin/promtool"));
+    if shell::exists("promtool") {
+        return Ok("promtool".to_owned());
+    }
+    if !Path::new(&program).is_file() {
+        fs::create_dir_all(&home)?;
+        let unpack = "(apt-get download -qq promtool || apt-get download -qq prometheus) && dpkg-deb -x prom*.deb .";
+        shell::run(shell::command("sh", &["-c", unpack]).current_dir(home))
+            .context("the tests need promtool")?;
+    }
+    Ok(program)
+}
+
 /// Debian packages for the programs that are missing.
 fn system_packages() -> Result<()> {
     let programs = [

@@ -34,6 +34,8 @@ extraArgs: []
 #     image: orders:1.0   # has to run as a user other than root
 #     port: 8080
 #     replicas: 2
+#     # In place of replicas, with KEDA installed: one instance for so many waiting events, workflows and jobs.
+#     autoscale: {min: 0, max: 10, backlog: 100}
 #     env: []
 #     resources: {}
 apps: {}

@@ -15,7 +15,9 @@ kind: Deployment
 metadata:
   name: {{ quote $id }}
 spec:
+  {{- if not $app.autoscale }}
   replicas: {{ dig "replicas" 2 $app }}
+  {{- end }}
   selector:
     matchLabels: {{ $labels }}
   template:

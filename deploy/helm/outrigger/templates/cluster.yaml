@@ -82,6 +82,7 @@ spec:
             - --dapr-public-port=3501
             - --dapr-public-listen-address=$(POD_IP)
             - --metrics-listen-address=$(POD_IP)
+            - --console-port=3580
             - --log-format=json
             {{- range .Values.extraArgs }}
             - {{ quote . }}
