@@ -5,7 +5,7 @@
 //! happens ([`screen`]); at the end every order that was accepted is looked up and every cent is counted ([`audit`]).
 //!
 //! An order is a workflow ([`order`]). One in twenty is paid with an expired card, and its steps are compensated. Two steps
-//! take seconds, and every start of a step is counted ([`steps`]).
+//! take seconds, and every start of a step is counted ([`steps`]). For the console there is also a dead letter, and an SLO that burns.
 //!
 //! The services know nothing of Outrigger but its HTTP API and the workflow SDK. What the demo proves is therefore what a user gets.
 
@@ -27,6 +27,7 @@ use outrigger_command::signals::Signals;
 use outrigger_kernel::World;
 use runtime::ChildRuntime;
 use screen::{Key, Screen};
+use serde_json::json;
 use std::{process::ExitCode, sync::Arc, time::Duration};
 use tokio::sync::Notify;
 
@@ -117,8 +118,12 @@ async fn play(
     world: &Arc<dyn World>,
 ) -> Result<AuditReport> {
     screen.note("five services are up: gateway, orders, inventory, payments, shipping");
+    let dapr = web::Dapr::new(runtime.gateway_port(), world.clone());
     if let Some(url) = runtime.console() {
         screen.note(&format!("console: {url} (`outrigger console` signs you in)"));
+    }
+    if let Err(error) = plant_trouble(&dapr).await {
+        screen.note(&format!("{error:#}"));
     }
     let load = Load::start(runtime.gateway_port(), args.rate, world.clone());
     let end = world.mono().plus(Duration::from_secs(args.seconds));
@@ -162,10 +167,16 @@ async fn play(
     screen.note("no more orders; those under way are finishing");
     settle(&load, screen, &**world).await;
     screen.show(&load.stats(), Duration::ZERO);
-    let dapr = web::Dapr::new(runtime.gateway_port(), world.clone());
     audit::run(&load, &dapr, runtime.folder(), &kills)
         .await
         .context("the audit could not be finished")
+}
+
+/// Gives the console something to find: an SLO that the bank is too slow for, and an event that shipping cannot use.
+async fn plant_trouble(dapr: &web::Dapr) -> Result<()> {
+    let slo = json!({ "calls": { "app": "payments" }, "target": "99%", "latency": "1s" });
+    dapr.set_slo("quick-payments", &slo).await?;
+    dapr.publish("order-paid", &json!({ "item": "anchor", "note": "this order has no id" })).await
 }
 
 /// Waits until every accepted order has reached its final status, or none has for [`SETTLE_MAX`].

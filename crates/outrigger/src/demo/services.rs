@@ -72,12 +72,15 @@ impl Service {
         let method = path.trim_start_matches('/');
         let step = STEPS.iter().find(|step| (step.service, step.method) == (self.name, method));
         let response = match (self.name, method, step) {
+            (_, EVENT, _) if id(&body["data"]).is_err() => {
+                Ok((StatusCode::OK, json!({ "status": "DROP" })))
+            }
             (.., Some(step)) => self.run_step(step, body).await,
             // The gateway is stateless, so killing it loses nothing.
             ("gateway", "order", _) => self.dapr.invoke("orders", "place", body).await,
             ("orders", "place", _) => self.place(body).await,
             (_, "dapr/subscribe", _) if !topic.is_empty() => {
-                let topic = json!({ "pubsubname": "events", "topic": topic, "route": "/event" });
+                let topic = json!({ "pubsubname": "events", "topic": topic, "route": "/event", "deadLetterTopic": "dead-letters" });
                 Ok((StatusCode::OK, json!([topic])))
             }
             _ => Ok((StatusCode::NOT_FOUND, json!({ "error": "no such method" }))),

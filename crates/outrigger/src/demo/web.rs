@@ -97,6 +97,16 @@ impl Dapr {
         Ok(())
     }
 
+    /// Stores the SLO `name`.
+    pub(super) async fn set_slo(&self, name: &str, spec: &Value) -> Result<()> {
+        let path = format!("/v1.0-alpha1/slos/{name}");
+        let status = self.send(Method::PUT, &path, spec.to_string()).await?.status;
+        if !status.is_success() {
+            bail!("setting the SLO {name} answered {status}");
+        }
+        Ok(())
+    }
+
     /// Starts the workflow `name` as instance `id`, unless it is under way.
     pub(super) async fn start_workflow(&self, name: &str, id: &str, input: &Value) -> Result<()> {
         let path = format!("/v1.0/workflows/dapr/{name}/start?instanceID={id}");
