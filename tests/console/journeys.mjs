@@ -166,7 +166,32 @@ const journeys = {
     await act("Automatic", "set to auto");
     await open("System");
     await see("SetPolicy");
+    await see("On disk");
     await inspect("system");
+  },
+  async "state is read and a lock is released with the keyboard alone"() {
+    const tabTo = async (target) => {
+      await target.waitFor();
+      for (let presses = 0; !(await target.evaluate((it) => it === document.activeElement)); presses++) {
+        assert.ok(presses < 100, `Tab does not reach ${target}`);
+        await page.keyboard.press("Tab");
+      }
+    };
+    const press = async (target) => {
+      await tabTo(target);
+      await page.keyboard.press("Enter");
+    };
+    await press(page.getByRole("navigation").getByRole("link", { name: "Data" }));
+    await tabTo(page.getByLabel("Key", { exact: true }));
+    await page.keyboard.type("a/b c\n");
+    await page.locator("pre").getByText(ACCOUNT).waitFor();
+    await press(page.getByRole("link", { name: "indexers" }));
+    await see("Group indexers");
+    await see(`${MARKUP} (exclusive)`);
+    await inspect("locks");
+    await press(page.getByRole("button", { name: "Release" }));
+    await press(page.getByRole("dialog").getByRole("button", { name: "Release" }));
+    await see("This app holds no lock");
   },
   async "the screens fit a phone, in the dark"() {
     await page.setViewportSize({ width: 390, height: 800 });

@@ -72,7 +72,7 @@ export async function openShop(binary) {
   return shop;
 }
 
-/** Leaves three dead letters, a burning SLO, two workflows that wait for an event, a flag and a value with two versions. */
+/** Leaves three dead letters, a burning SLO, two workflows that wait for an event, a flag, a value with two versions, state, a lock and a group. */
 export async function plantTrouble(shop) {
   await until("the apps", () => shop.log.includes("ready in"));
   await Promise.all([0, 1, 2].map(async (customer) => {
@@ -83,10 +83,13 @@ export async function plantTrouble(shop) {
   const posts = [
     ...["refund-1", "refund-2"].map((id) => [`v1.0/workflows/dapr/refund/start?instanceID=${id}`, order]),
     ["v1.0-alpha1/flags/express", `{"enabled":true,"description":"${MARKUP}","variants":{"on":${ACCOUNT},"off":0}}`],
+    ["v1.0/state/orders-db", `[{"key":"a/b c","value":${order}}]`],
+    ["v1.0-alpha1/lock/locks", JSON.stringify({ resourceId: "report/1", lockOwner: MARKUP, expiryInSeconds: 900 })],
+    ["v1.0-alpha1/groups/locks/indexers/join", `{"member":"first","slots":4}`],
     ...["10", "20"].map((value) => ["v1.0-alpha1/configuration/settings", `{"changes":[{"key":"limit","value":"${value}"}]}`]),
   ];
   for (const [path, body] of posts) {
-    const response = await shop.post( path, body);
+    const response = await shop.post(path, body);
     if (!response.ok) throw new Error(`${path}: ${await response.text()}`);
   }
 }

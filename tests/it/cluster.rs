@@ -272,3 +272,16 @@ fn calls_avoid_an_instance_that_dies_together_with_the_store() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_dead_node_is_in_the_list_of_problems() -> Result<()> {
+    let members = three()?;
+    let mut nodes = form(&members, |_| sidecar("shop"))?;
+    let leader = formed(&members);
+    nodes[(leader + 1) % 3].kill()?;
+    let other = &nodes[(leader + 2) % 3];
+    let has = |path, text| other.get(path).ok()?.text().contains(text).then_some(());
+    eventually("the problem", || has("/v1.0-alpha1/problems", "node-failing"));
+    eventually("the node's status", || has("/v1.0-alpha1/store", "it does not answer"));
+    Ok(())
+}

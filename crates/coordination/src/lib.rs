@@ -37,6 +37,7 @@ mod fence;
 mod group;
 mod limits;
 mod lock;
+mod names;
 pub mod nodes;
 mod registry;
 mod session;

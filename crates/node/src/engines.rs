@@ -27,12 +27,15 @@ use outrigger_connectors::postgres;
 use outrigger_coordination::SharedLimits;
 use outrigger_engine_local::{Local, OpenError, Options, replica};
 use outrigger_engine_postgres::{self as postgres_engine, Postgres};
-use outrigger_engine_raft::Cluster;
+use outrigger_engine_raft::{Cluster, Member, NodeStatus};
 use outrigger_engine_remote::{Changes, Opened as Engine, Refused, ShareError, Shared};
 use outrigger_events::{Broker, BrokerSettings};
 use outrigger_kernel::World;
 use outrigger_keyspace::{KeySpace, Space, memory::Memory};
-use outrigger_server::metrics::{ClusterReport, EngineReport, FolderReport};
+use outrigger_server::{
+    health::store::ClusterNode,
+    metrics::{ClusterReport, EngineReport, FolderReport},
+};
 use std::{
     collections::BTreeMap,
     fs,
@@ -272,6 +275,10 @@ impl Engines {
             holds: shared.holds(),
             failed: status.failed.is_some(),
             disk_bytes: status.disk_bytes,
+            free_bytes: match &self.location {
+                DataLocation::Folder(folder) => free_bytes(folder),
+                _ => None,
+            },
             engine: local.upgrade().map(|local| {
                 let stats = local.stats();
                 EngineReport {
@@ -462,9 +469,30 @@ fn block_on<T: Send + 'static>(
     runtime.block_on(runtime.spawn(work)).map_err(|error| Refused::Failed(error.into()))
 }
 
+fn free_bytes(folder: &Path) -> Option<u64> {
+    let system = nix::sys::statvfs::statvfs(folder).ok()?;
+    u64::try_from(u128::from(system.blocks_available()) * u128::from(system.fragment_size())).ok()
+}
+
 fn cluster_report(node: &Cluster) -> ClusterReport {
     let status = node.node_status();
+    let shown = |(member, own): (Member, Option<NodeStatus>)| {
+        let problem = match &own {
+            None => status.health.cannot_reach(member.node).then_some("it does not answer"),
+            Some(own) if own.health.stall_ms.is_some() => Some("its disk stalls"),
+            Some(own) => own.is_full.then_some("its disk is full"),
+        };
+        let role = if member.is_voter { "voter" } else { "learner" };
+        ClusterNode {
+            role: if status.leader == Some(member.node) { "leader" } else { role }.to_owned(),
+            address: member.address,
+            revision: own.as_ref().map(|own| own.revision),
+            free_bytes: own.map(|own| own.free_bytes),
+            problem: problem.map(str::to_owned),
+        }
+    };
     ClusterReport {
+        nodes: node.member_statuses().into_iter().map(shown).collect(),
         is_leader: status.leader == Some(status.node),
         has_leader: status.leader.is_some(),
         term: status.term,

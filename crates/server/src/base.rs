@@ -20,6 +20,7 @@ pub(crate) struct Base;
 static ROUTES: &[&[Route]] = &[
     calls::ROUTES,
     health::ROUTES,
+    health::store::ROUTES,
     metadata::ROUTES,
     registry::ROUTES,
     policies::ROUTES,

@@ -34,3 +34,8 @@ spec:
   targets:
     apps:
       payments: {circuitBreaker: usual}
+---
+apiVersion: dapr.io/v1alpha1
+kind: Component
+metadata: {name: locks}
+spec: {type: lock.outrigger, version: v1, metadata: []}

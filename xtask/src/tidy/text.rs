@@ -41,10 +41,12 @@ const FOREIGN_WORD: &str = concat!("da", "pr");
 const UNFINISHED: &str = concat!("TO", "DO");
 const STATEMENT_FORM: &str = concat!("matches", "!(");
 
-/// Finds files too large to review. `Cargo.lock` is exempt.
+/// Finds files too large to review. `Cargo.lock` and the generated OpenAPI document are exempt.
 pub(super) fn blobs(paths: &[PathBuf]) -> Vec<String> {
     let too_large = |path: &&PathBuf| {
-        path.as_os_str() != "Cargo.lock"
+        !["Cargo.lock", "docs/reference/openapi.json"]
+            .iter()
+            .any(|exempt| path.as_os_str() == *exempt)
             && path.metadata().is_ok_and(|metadata| metadata.len() > BLOB_BYTES_MAX)
     };
     let finding = |path: &PathBuf| {

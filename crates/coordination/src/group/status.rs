@@ -3,6 +3,7 @@
 use super::{
     COMMIT_TIMEOUT, GroupError, Groups, Owned, check_name, ranges, state::GroupState, tables::SLOTS,
 };
+use crate::names::names;
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{TransactError, Tx};
 
@@ -72,6 +73,17 @@ impl GroupStatus {
 }
 
 impl Groups {
+    /// The first `max` groups with this prefix.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn names(&self, prefix: &str, max: usize) -> Result<Vec<String>, GroupError> {
+        let range_of = |name: &str| SLOTS.range(&(self.store(), name.to_owned()));
+        let name_of = |key: &[u8]| Ok(SLOTS.decode_key(key)?.1);
+        Ok(names(&self.space, (SLOTS.range(&(self.store(),)), prefix, max), range_of, name_of)
+            .await?)
+    }
+
     /// The current status of the group.
     ///
     /// # Errors

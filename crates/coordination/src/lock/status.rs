@@ -3,8 +3,9 @@
 use super::{
     COMMIT_TIMEOUT, LockError, Locks, Mode, WAIT_MAX, WAITING_MAX, check_names,
     state::{HolderEntry, LockState},
-    tables::HolderRow,
+    tables::{HOLDERS, HolderRow, WAITERS},
 };
+use crate::names::names;
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::Tx;
 use std::time::Duration;
@@ -39,6 +40,19 @@ pub struct LockStatus {
 }
 
 impl Locks {
+    /// The first `max` resources with this prefix that have a holder or a queue, or had one under a session that has just ended.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn resources(&self, prefix: &str, max: usize) -> Result<Vec<String>, LockError> {
+        let range_of = |name: &str| HOLDERS.range(&(self.store(), name.to_owned()));
+        let name_of = |key: &[u8]| {
+            HOLDERS.decode_key(key).map(|key| key.1).or_else(|_| Ok(WAITERS.decode_key(key)?.1))
+        };
+        Ok(names(&self.space, (HOLDERS.range(&(self.store(),)), prefix, max), range_of, name_of)
+            .await?)
+    }
+
     /// The current status of a lock, with at most `waiting` entries of its queue.
     ///
     /// # Errors

@@ -156,3 +156,24 @@ fn trouble_in_one_process_shows_in_the_console_and_commands_of_another() {
         assert!(problems.contains(what) && doctor.contains(what), "{problems}\n{doctor}");
     }
 }
+
+#[test]
+fn the_backlog_of_a_stopped_app_is_found_under_its_consumer_id() {
+    let (sandbox, metrics) = (Sandbox::new(), free_port());
+    let bus = "{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {name: bus}, spec: {type: pubsub.outrigger, version: v1, metadata: [{name: consumerID, value: '{appID}-readers'}]}}";
+    let resources = sandbox.file("resources/bus.yaml", bus);
+    let resources = ["--resources-path", resources.parent().unwrap().to_str().unwrap()];
+    let subscription = "{apiVersion: dapr.io/v2alpha1, kind: Subscription, metadata: {name: s}, spec: {pubsubname: bus, topic: t, routes: {default: /t}}}";
+    sandbox.file("resources/subscription.yaml", subscription);
+    let (_watcher, api) =
+        sandbox.sidecar(&[&resources[..], &["--metrics-port", &metrics.to_string()]].concat());
+    let (mail, _) = sandbox
+        .sidecar(&[&resources[..], &["--app-id", "mail", "--app-port", &plain_app()]].concat());
+    eventually("the group", || {
+        stdout(&sandbox.output(&["topic", "show", "bus", "t", "-a", "app"]))
+            .contains("mail-readers")
+    });
+    mail.stop();
+    assert_eq!(http(api, "POST", "/v1.0/publish/bus/t", "1").status, 204);
+    assert!(http(metrics, "GET", "/scale/mail", "").body.contains(r#""backlog":1"#));
+}

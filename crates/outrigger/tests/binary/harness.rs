@@ -66,7 +66,10 @@ impl Sandbox {
         if !more.contains(&"--app-id") {
             arguments.extend(["--app-id", "app"]);
         }
-        arguments.extend(["--dapr-grpc-port", "0", "--metrics-port", "0"]);
+        if !more.contains(&"--metrics-port") {
+            arguments.extend(["--metrics-port", "0"]);
+        }
+        arguments.extend(["--dapr-grpc-port", "0"]);
         arguments.extend(more);
         let mut running = self.start(&arguments);
         running.until("dapr initialized. Status: Running.");

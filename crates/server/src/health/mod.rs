@@ -9,6 +9,7 @@ pub mod http;
 mod outages;
 mod probes;
 mod problems;
+pub mod store;
 #[cfg(test)]
 mod tests;
 mod traffic;

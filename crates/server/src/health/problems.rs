@@ -6,7 +6,7 @@ use crate::{
     problems::{ListedProblem, Severity},
 };
 
-/// The outages of the app and of its process.
+/// The outages of the app and of its process, and the nodes that fail.
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
     let (app, id) = (host.storage_name(), &host.app_id);
     let away = host.outages().troubles(id).into_iter().filter(|one| one.state == State::Away);
@@ -25,6 +25,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
         let problem = ListedProblem::new(Severity::Error, kind, app, what);
         problem.since(one.since.0).cause(one.cause).next(next).about("target", one.name)
     })
+    .chain(super::store::problems(host))
     .collect()
 }
 

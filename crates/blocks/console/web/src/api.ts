@@ -72,16 +72,18 @@ async function request(method: string, path: string, body?: string): Promise<str
 export const getExactly = async <T>(path: string) => parseExactly(await request("GET", path)) as T;
 
 /** Does an action, and then has every view read its data again. */
-export async function post<T>(path: string, body?: unknown): Promise<T> {
+export async function post<T>(path: string, body?: unknown, method = "POST"): Promise<T> {
   try {
-    return JSON.parse((await request("POST", path, JSON.stringify(body))) || "{}");
+    return JSON.parse((await request(method, path, JSON.stringify(body))) || "{}");
   } finally {
     dispatchEvent(new Event("refresh"));
   }
 }
 
+const asJson = (text: string) => JSON.parse(text || "{}");
+
 /** Reads `path` now and then at intervals, while the page is visible. A null path reads nothing. */
-export function usePoll<T>(path: string | null, everyMs = 2_000): Polled<T> {
+export function usePoll<T>(path: string | null, everyMs = 2_000, parse: (text: string) => T = asJson): Polled<T> {
   const [state, setState] = useState<Polled<T> & { path?: string }>({});
   useEffect(() => {
     if (!path) return;
@@ -95,7 +97,7 @@ export function usePoll<T>(path: string | null, everyMs = 2_000): Polled<T> {
         if (mine === 1 || !document.hidden) {
           const text = await request("GET", path);
           if (mine !== turn) return;
-          if (text !== last) setState({ path, data: JSON.parse(text || "{}") });
+          if (text !== last) setState({ path, data: parse(text) });
           last = text;
         }
       } catch (cause) {
@@ -113,6 +115,6 @@ export function usePoll<T>(path: string | null, everyMs = 2_000): Polled<T> {
       clearTimeout(timer);
       removeEventListener("refresh", read);
     };
-  }, [path, everyMs]);
+  }, [path, everyMs, parse]);
   return state.path === path ? state : {};
 }

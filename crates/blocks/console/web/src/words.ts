@@ -27,6 +27,12 @@ export function duration(ms: number | null | undefined): string {
   return `${Number((ms / size).toFixed(ms / size < 10 ? 1 : 0)) || Number(ms.toFixed(2))} ${unit}`;
 }
 
+export function bytes(value: number | null): string {
+  if (value == null) return NONE;
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(value, 1)) / 10));
+  return `${count(Number((value / 1024 ** power).toPrecision(3)))} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
 export function ago(time: string): string {
   const ms = Date.now() - Date.parse(time);
   if (Math.abs(ms) < 1_500) return "now";

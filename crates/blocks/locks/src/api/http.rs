@@ -4,10 +4,13 @@
 //! session. Further routes: renew, status and forced release.
 
 use super::{
-    messages::{ForcedUnlock, LockBody, LockHolder, LockResponse, LockStatus, UnlockResponse},
+    messages::{
+        ForcedUnlock, LockBody, LockHolder, LockList, LockResponse, LockStatus, UnlockResponse,
+    },
     operation::{self, run},
 };
 use crate::api::{LockStore, codes};
+use futures_util::future::try_join_all;
 use outrigger_coordination::{Held, Holder, LockRequest, Mode, Released};
 use outrigger_kernel::Deadline;
 use outrigger_server::{
@@ -19,6 +22,8 @@ use outrigger_server::{
 
 /// Most waiters that a status lists.
 const WAITING_SHOWN_MAX: usize = 1_000;
+/// Most locks or groups in a list.
+pub(super) const LISTED_MAX: usize = 100;
 
 routes! {
     /// Acquires a lock. It needs `resourceId`, `lockOwner`, and either `expiryInSeconds` or `session`.
@@ -38,6 +43,12 @@ routes! {
         json: LockBody,
         answer: Json<LockResponse>,
         handler: renew,
+    }
+    /// Lists the app's locks that are held or waited for.
+    ListLocks: Read GET ALPHA1 "lock/{store}" {
+        console: Read,
+        answer: Json<LockList>,
+        handler: list,
     }
     /// Returns the holders and waiters of a lock. With a fencing token as `after`, it waits until the holder changes.
     GetLock: Read GET ALPHA1 "lock/{store}/{resource}" {
@@ -138,8 +149,34 @@ async fn status(
         }
     };
     let status = run(&store, "status", &codes::LOCK_TAKE, Box::pin(reading)).await?;
-    let holders = status.holders.into_iter().map(shown).collect();
-    Ok(Json(LockStatus { resource_id: resource.to_string(), holders, waiting: status.waiting }))
+    Ok(Json(status_of(resource.to_string(), status)))
+}
+
+async fn list(x: &Exchange<'_>, request: Request<'_, ListLocks>) -> Result<Json<LockList>, Fault> {
+    let [store] = request.path()?;
+    let store = LockStore::find(x.host, &store)?;
+    let locks = store.embedded("list of locks")?;
+    let reading = async {
+        let names = locks.resources(&store.prefix(), LISTED_MAX).await?;
+        let statuses =
+            try_join_all(names.iter().map(|name| locks.status(name, WAITING_SHOWN_MAX))).await?;
+        let held = names
+            .iter()
+            .zip(statuses)
+            .filter(|(_, it)| !it.holders.is_empty() || !it.waiting.is_empty());
+        let locks =
+            held.filter_map(|(name, status)| Some(status_of(store.own_name(name)?, status)));
+        Ok(LockList { locks: locks.collect(), more: names.len() == LISTED_MAX })
+    };
+    run(&store, "list", &codes::LOCK_TAKE, Box::pin(reading)).await.map(Json)
+}
+
+fn status_of(resource_id: String, status: outrigger_coordination::LockStatus) -> LockStatus {
+    LockStatus {
+        resource_id,
+        holders: status.holders.into_iter().map(shown).collect(),
+        waiting: status.waiting,
+    }
 }
 
 fn shown(holder: Holder) -> LockHolder {

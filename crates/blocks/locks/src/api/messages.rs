@@ -151,6 +151,16 @@ pub struct LockStatus {
     pub waiting: Vec<String>,
 }
 
+/// The locks that are held or waited for.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LockList {
+    /// The first 100, by name.
+    pub locks: Vec<LockStatus>,
+    /// Whether there may be more.
+    pub more: bool,
+}
+
 /// A holder of a lock.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]

@@ -55,6 +55,21 @@ impl<'a> LockStore<'a> {
         })
     }
 
+    /// What the names of this app's locks and groups begin with.
+    pub(crate) fn prefix(&self) -> String {
+        let Self { host, component } = self;
+        component.prefix.start(&host.app_id, &host.namespace, &component.name)
+    }
+
+    /// The name that this app has for a stored one; `None` if it is another app's.
+    pub(crate) fn own_name(&self, physical: &str) -> Option<String> {
+        let Self { host, component } = self;
+        component
+            .prefix
+            .strip(&host.app_id, &host.namespace, &component.name, physical)
+            .map(str::to_owned)
+    }
+
     /// The embedded locks, for a `feature` that external lock stores lack.
     pub(crate) fn embedded(&self, feature: &'static str) -> Result<&Locks, Fault> {
         let locks = self.component.locks.embedded(feature);

@@ -29,6 +29,7 @@ routes! {
     /// and `metadata.ttlExpireTime` if the value expires. With `outrigger-revision` a request accepts any state that is at
     /// least as new.
     GetState: Read GET V1 "state/{store}/{key+}" {
+        console: Read,
         headers: ["outrigger-revision"],
         query: ReadQuery,
         answer: AtRevision<Option<StoredValue>>,

@@ -93,6 +93,11 @@ impl Metrics {
         self.store.follow(Box::new(source));
     }
 
+    /// The current figures of the data folder; `None` where there is none.
+    pub(crate) fn folder(&self) -> Option<FolderReport> {
+        self.store.report()?.folder
+    }
+
     /// Sets the source of the metrics of other processes, which is called at every scrape. Only the first call has an
     /// effect.
     pub fn follow_nodes(&self, source: impl Fn() -> Option<NodesReport> + Send + Sync + 'static) {

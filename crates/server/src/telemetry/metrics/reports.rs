@@ -1,6 +1,7 @@
 //! Metrics that are collected at every scrape: of the store, of the other processes and hosts, and of this process.
 
 use crate::HostStatus;
+use crate::health::store::ClusterNode;
 use outrigger_coordination::nodes::Skew;
 use prometheus_client::{
     collector::Collector,
@@ -32,6 +33,8 @@ pub struct FolderReport {
     pub failed: bool,
     /// Bytes on disk, as far as this process knows.
     pub disk_bytes: u64,
+    /// Free bytes of the file system, if the data is in the folder.
+    pub free_bytes: Option<u64>,
     /// The engine's metrics; only if this process holds the folder.
     pub engine: Option<EngineReport>,
     /// Instead of `engine`, if the folder is a node of a cluster.
@@ -39,8 +42,10 @@ pub struct FolderReport {
 }
 
 /// The metrics of a cluster node.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterReport {
+    /// The members, as this node has last seen them.
+    pub nodes: Vec<ClusterNode>,
     /// Whether the node is the leader.
     pub is_leader: bool,
     /// Whether the node is in contact with a leader, or is a leader with a majority.
@@ -115,7 +120,7 @@ impl<T> Source<T> {
         drop(self.0.set(source));
     }
 
-    fn report(&self) -> Option<T> {
+    pub(super) fn report(&self) -> Option<T> {
         self.0.get().and_then(|source| source())
     }
 }
@@ -194,6 +199,13 @@ impl FolderReport {
             ("disk_bytes", "Bytes of the store on disk.", number(self.disk_bytes)),
         ];
         gauges(encoder, PREFIX, &rows)?;
+        if let Some(free) = self.free_bytes {
+            gauges(
+                encoder,
+                PREFIX,
+                &[("free_bytes", "Free bytes of the file system of the store.", number(free))],
+            )?;
+        }
         if let Some(node) = &self.cluster {
             let rows = [
                 ("is_leader", "Whether this node leads.", f64::from(node.is_leader)),

@@ -1,10 +1,12 @@
-// Feature flags and configuration. A change names the version that the user saw, and fails if there is a newer one.
+// State, locks, feature flags and configuration. A change names the version that the user saw, and fails if there is a newer one.
+import { Fragment } from "preact";
 import { Action } from "../action";
 import { getExactly, metadataOf, post, route, usePoll } from "../api";
 import type { Metadata } from "../messages";
-import { appsIn, Badge, Card, Choice, Loaded, Page, Table, Time, useRegistry } from "../parts";
+import { appsIn, Badge, Card, Choice, Empty, Find, Loaded, Page, Payload, Table, Time, useRegistry } from "../parts";
 import { here, type Parameters, useSession } from "../place";
 import { appOption, command, counted, NONE } from "../words";
+import { Groups, Locks } from "./locks";
 
 type Flag = {
   name: string;
@@ -169,12 +171,32 @@ function Configuration({ app, store }: { app: string; store: string }) {
   );
 }
 
+const asText = (text: string) => text;
+
+function State({ app, store, at }: { app: string; store: string; at: Parameters }) {
+  const key = at.state === store ? at.item : undefined;
+  const value = usePoll(key ? route(app, ["state", store, key], {}, "v1.0") : null, 5_000, asText);
+  return (
+    <Card
+      title={`State in ${store}`}
+      tools={<Find label="Key" value={key} to={(item) => here({ state: store, item })} />}
+    >
+      {key ? (
+        <Loaded from={value}>
+          {(text) => (text ? <Payload text={text} /> : <Empty>This key has no value.</Empty>)}
+        </Loaded>
+      ) : (
+        <Empty>Enter a key to see its value.</Empty>
+      )}
+    </Card>
+  );
+}
+
 export function Data({ at }: { at: Parameters }) {
   const apps = appsIn(useRegistry().data);
   const app = at.app ?? apps[0] ?? "-";
-  const stores =
-    usePoll<Metadata>(metadataOf(app), 10_000).data?.components?.filter((it) => it.type.startsWith("configuration.")) ??
-    [];
+  const components = usePoll<Metadata>(metadataOf(app), 10_000).data?.components ?? [];
+  const stores = (kind: string) => components.filter((it) => it.type.startsWith(`${kind}.`));
   return (
     <Page
       title="Data"
@@ -183,8 +205,17 @@ export function Data({ at }: { at: Parameters }) {
     >
       <Flags app={app} />
       {at.store && at.key && <History app={app} store={at.store} name={at.key} />}
-      {stores.map(({ name }) => (
+      {stores("configuration").map(({ name }) => (
         <Configuration key={name} app={app} store={name} />
+      ))}
+      {stores("state").map(({ name }) => (
+        <State key={name} app={app} store={name} at={at} />
+      ))}
+      {stores("lock").map(({ name }) => (
+        <Fragment key={name}>
+          <Locks app={app} store={name} at={at} />
+          <Groups app={app} store={name} at={at} />
+        </Fragment>
       ))}
     </Page>
   );

@@ -1,9 +1,23 @@
-// The review of the architecture, the processes, and the audit trail.
+// The review of the architecture, the store, the processes, and the audit trail.
 import { insight, route, usePoll } from "../api";
 import { appOf, type Instance } from "../messages";
-import { AppLink, Badge, Card, Loaded, Missing, Page, Pages, Table, Time, type Tone, useRegistry } from "../parts";
+import {
+  AppLink,
+  Badge,
+  Card,
+  Empty,
+  Facts,
+  Loaded,
+  Missing,
+  Page,
+  Pages,
+  Table,
+  Time,
+  type Tone,
+  useRegistry,
+} from "../parts";
 import { link, type Parameters, since, useRole, useSession } from "../place";
-import { command, counted, duration, NONE } from "../words";
+import { bytes, command, count, counted, duration, NONE } from "../words";
 
 type Review = {
   findings: { rule: string; app: string; evidence: string; traceId: string | null; remedy: string }[];
@@ -14,6 +28,11 @@ type Review = {
 type AuditPage = {
   actions: { time: string; name: string; app: string; operation: string; request: string; status: number | null }[];
   next: number | null;
+};
+type StoreStatus = {
+  diskBytes: number | null;
+  freeBytes: number | null;
+  nodes: { address: string; role: string; revision: number | null; freeBytes: number | null; problem: string | null }[];
 };
 const HEALTH: Record<string, Tone> = { ready: "good", "partly-ready": "warn", "not-callable": "plain" };
 
@@ -88,6 +107,46 @@ function Findings() {
   );
 }
 
+function Store() {
+  const store = usePoll<StoreStatus>(route("-", ["store"]));
+  return (
+    <Card title="Store">
+      <Loaded from={store}>
+        {({ diskBytes, freeBytes, nodes }) => (
+          <>
+            {diskBytes != null && (
+              <Facts
+                facts={[
+                  ["On disk", bytes(diskBytes)],
+                  ["Free", bytes(freeBytes)],
+                ]}
+              />
+            )}
+            {freeBytes == null && <Empty>The store is in memory, in a database or on another host.</Empty>}
+            {nodes.length > 0 && (
+              <Table
+                rows={nodes}
+                empty=""
+                columns={[
+                  [
+                    "Health",
+                    (it) => <Badge tone={it.problem ? "bad" : "good"}>{it.problem ?? "works"}</Badge>,
+                    "narrow",
+                  ],
+                  ["Node", (it) => it.address],
+                  ["Role", (it) => it.role],
+                  ["Revision", (it) => (it.revision == null ? NONE : count(it.revision)), "number wide-only"],
+                  ["Free", (it) => bytes(it.freeBytes), "number"],
+                ]}
+              />
+            )}
+          </>
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
 function Audit({ after }: { after?: string }) {
   const page = usePoll<AuditPage>(route("-", ["console", "audit"], { before: after }));
   return (
@@ -136,6 +195,7 @@ export function System({ at }: { at: Parameters }) {
       tools={<span class="muted">Outrigger {useSession().version}</span>}
     >
       <Findings />
+      <Store />
       <Card title="Processes">
         <Loaded from={registry}>{(it) => <Instances instances={it.instances} />}</Loaded>
       </Card>

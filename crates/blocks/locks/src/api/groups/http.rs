@@ -5,12 +5,12 @@
 
 use super::{
     messages::{
-        GroupAssignment, GroupBody, GroupLeft, GroupMember, GroupQuery, GroupSize, GroupSlot,
-        GroupStatus, LostSlot, SlotReleased,
+        GroupAssignment, GroupBody, GroupLeft, GroupList, GroupMember, GroupQuery, GroupSize,
+        GroupSlot, GroupStatus, LostSlot, SlotReleased,
     },
     operation::run,
 };
-use crate::api::{LockStore, slot_fence};
+use crate::api::{LockStore, http::LISTED_MAX, slot_fence};
 use outrigger_coordination::{Joining, MemberStatus, Owned, Running};
 use outrigger_kernel::Deadline;
 use outrigger_server::{
@@ -46,6 +46,12 @@ routes! {
         json: GroupBody,
         answer: Json<GroupSize>,
         handler: resize,
+    }
+    /// Lists the app's groups.
+    ListGroups: Read GET ALPHA1 "groups/{store}" {
+        console: Read,
+        answer: Json<GroupList>,
+        handler: list,
     }
     /// Returns the members of a group and the owners of its slots.
     GetGroup: Read GET ALPHA1 "groups/{store}/{group}" {
@@ -181,6 +187,18 @@ async fn resize(
     let resized = groups.resize(&group, slots, x.deadline);
     run(&store, "resize_group", Box::pin(resized)).await?;
     Ok(Json(GroupSize { slots }))
+}
+
+async fn list(
+    x: &Exchange<'_>,
+    request: Request<'_, ListGroups>,
+) -> Result<Json<GroupList>, Fault> {
+    let [store] = request.path()?;
+    let store = LockStore::find(x.host, &store)?;
+    let (groups, prefix) = (store.groups()?, store.prefix());
+    let names = run(&store, "group_list", Box::pin(groups.names(&prefix, LISTED_MAX))).await?;
+    let groups = names.iter().filter_map(|name| store.own_name(name)).collect();
+    Ok(Json(GroupList { groups, more: names.len() == LISTED_MAX }))
 }
 
 async fn status(

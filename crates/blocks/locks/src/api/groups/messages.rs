@@ -146,6 +146,16 @@ pub struct GroupStatus {
     pub slots: Vec<GroupSlot>,
 }
 
+/// The groups of an app.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct GroupList {
+    /// The first 100 names.
+    pub groups: Vec<String>,
+    /// Whether there may be more.
+    pub more: bool,
+}
+
 /// A member of a group.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]

@@ -1,0 +1,73 @@
+//! The store as this process sees it: its disk, and the nodes of its cluster.
+
+use crate::{
+    Host,
+    errors::Fault,
+    http::{Exchange, Request, answer::Json},
+    problems::{ListedProblem, Severity},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+crate::routes! {
+    /// Returns the size of the store, and the nodes of its cluster if this process runs one.
+    GetStore: Read GET ALPHA1 "store" {
+        console: Metrics,
+        answer: Json<StoreStatus>,
+        handler: get,
+    }
+}
+
+/// The store of a runtime.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StoreStatus {
+    /// Its bytes on disk; null for a store in memory or in a database.
+    pub disk_bytes: Option<u64>,
+    /// The free bytes of that disk; null unless it is on this host.
+    pub free_bytes: Option<u64>,
+    /// The nodes of its cluster.
+    pub nodes: Vec<ClusterNode>,
+}
+
+/// A node of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClusterNode {
+    /// Where the others reach it.
+    pub address: String,
+    /// `leader`, `voter` or `learner`.
+    pub role: String,
+    /// The last revision that it has applied; null if it does not answer.
+    pub revision: Option<u64>,
+    /// The free bytes of its disk.
+    pub free_bytes: Option<u64>,
+    /// What is wrong with it.
+    pub problem: Option<String>,
+}
+
+async fn get(x: &Exchange<'_>, _: Request<'_, GetStore>) -> Result<Json<StoreStatus>, Fault> {
+    let folder = x.host.metrics.node().folder().unwrap_or_default();
+    Ok(Json(StoreStatus {
+        disk_bytes: Some(folder.disk_bytes).filter(|bytes| *bytes > 0),
+        free_bytes: folder.free_bytes,
+        nodes: folder.cluster.unwrap_or_default().nodes,
+    }))
+}
+
+/// On the leader: the nodes that do not work.
+pub(super) fn problems(host: &Host) -> Vec<ListedProblem> {
+    let cluster = host.metrics.node().folder().and_then(|folder| folder.cluster);
+    let nodes = cluster.filter(|it| it.is_leader).unwrap_or_default().nodes;
+    let problem = |node: ClusterNode| {
+        let what = format!("the cluster node {} does not work", node.address);
+        let problem = ListedProblem::new(Severity::Error, "node-failing", "", what);
+        Some(
+            problem
+                .cause(node.problem?)
+                .next("outrigger cluster status")
+                .about("node", node.address),
+        )
+    };
+    nodes.into_iter().filter_map(problem).collect()
+}
