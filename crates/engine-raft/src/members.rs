@@ -234,11 +234,12 @@ impl Cluster {
 
     /// Registers this node as a member and, on the leader, promotes and replaces other members.
     pub(crate) async fn maintain_members(self: Arc<Self>) -> io::Result<()> {
-        // A node that was removed does not request to join again, nor after a restart.
+        // A node that was removed does not request to join again, nor after a restart. One that is still joining has the data
+        // before the entry that adds it is committed, and that entry may be lost.
+        let is_removed = self.has_data() && self.members().iter().all(|it| it.node != self.id);
         let mut was_listed = false;
         loop {
             was_listed = was_listed || self.listed_at().as_ref() == Some(&self.options.address);
-            let is_removed = self.has_data() && self.listed_at().is_none();
             let mut outcome = if was_listed || is_removed { Ok(()) } else { self.announce().await };
             if let Route::Here { .. } = self.route() {
                 outcome = self.change(|membership| Ok(membership.next_change())).await;

@@ -4,7 +4,7 @@ use crate::{
     api::{
         self, Pullers, Subscriptions,
         problems::{self, Findings},
-        readers::{Readers, Store, record_groups},
+        readers::{Readers, Store},
     },
     command::Command,
 };
@@ -43,7 +43,6 @@ impl Block for EventsBlock {
 
     fn reload<'a>(&self, host: &'a Arc<Host>, is_attached: bool) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            record_groups(host);
             let components = host.components.load_full();
             if let Some(subscriptions) = host.part::<Subscriptions>().get() {
                 subscriptions.update_streams(&components);
@@ -65,10 +64,6 @@ impl Block for EventsBlock {
         })
     }
 
-    fn start(&self, host: &Arc<Host>, _: HealthWatch) {
-        record_groups(host);
-    }
-
     fn detach(&self, host: &Arc<Host>) -> BoxFuture<'static, ()> {
         let host = Arc::clone(host);
         Box::pin(async move { Subscriptions::of(&host).detach().await })
@@ -86,21 +81,21 @@ impl Block for EventsBlock {
         apps: &'a Apps,
     ) -> FromStore<'a, ListedProblem> {
         Box::pin(async move {
-            let readers = Readers::of(host).await?;
+            let readers = Readers::of(host);
             Ok(Findings::read(&readers, apps).await?.problems(&readers, host.world.wall()))
         })
     }
 
     fn gauges<'a>(&self, host: &'a Arc<Host>, apps: &'a Apps) -> FromStore<'a, Sample> {
         Box::pin(async move {
-            Ok(Findings::read(&Readers::of(host).await?, apps).await?.gauges(host.world.wall()))
+            Ok(Findings::read(&Readers::of(host), apps).await?.gauges(host.world.wall()))
         })
     }
 
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
-        Box::pin(async move {
-            Ok(vec![("events", problems::backlog(&Readers::of(host).await?, app).await?)])
-        })
+        Box::pin(
+            async move { Ok(vec![("events", problems::backlog(&Readers::of(host), app).await?)]) },
+        )
     }
 
     fn add_metadata(&self, host: &Host, metadata: &mut GetMetadataResponse) {

@@ -62,7 +62,9 @@ impl Run {
 
     fn crash(&mut self, at: usize) {
         let Some(node) = self.hosts.host(at).node else { return };
-        (self.voted[at], self.has_disk_fault[at]) = (node.metrics().vote.leader_id.term, false);
+        // A node without data has never been a voter, and joins anew.
+        let voted = if node.has_data() { node.metrics().vote.leader_id.term } else { 0 };
+        (self.voted[at], self.has_disk_fault[at]) = (voted, false);
         let seed = self.random.draw();
         self.hosts.crash(
             at,
@@ -304,6 +306,11 @@ fn nothing_is_lost_doubled_or_stale() {
     let failed: Vec<u64> =
         seeds.filter(|seed| catch_unwind(|| run(*seed)).is_err()).take(10).collect();
     assert_eq!(failed, [0; 0], "play one again with: cargo xtask sim --only cluster --seed N");
+}
+
+#[test]
+fn a_node_joins_again_if_the_leader_loses_the_entry_that_added_it() {
+    run(140);
 }
 
 #[test]

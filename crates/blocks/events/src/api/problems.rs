@@ -53,7 +53,7 @@ pub(crate) static GAUGES: [Declared; 3] = [
 /// # Errors
 /// When the store cannot be read.
 pub async fn overdue(host: &Arc<Host>, app: &str) -> Result<Vec<(String, Duration)>, StoreFault> {
-    let (lags, now) = (lags_of(&Readers::of(host).await?, app).await?, host.world.wall());
+    let (lags, now) = (lags_of(&Readers::of(host), app).await?, host.world.wall());
     let waited = |(one, lag): (Registered, Lag)| {
         Some((
             format!("{}/{}", one.broker, one.topic),

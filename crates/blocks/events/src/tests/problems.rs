@@ -17,8 +17,7 @@ async fn trouble_is_named_until_its_cause_is_gone() {
     let setup = Setup::new();
     let broker = setup.broker();
     let local = vec![(Arc::clone(&broker), "shop".to_owned(), "g".to_owned())];
-    let groups = [(("shop".to_owned(), broker.name().to_owned()), "g".to_owned())].into();
-    let readers = Readers { store: Some(setup.space()), local, groups, ..Readers::default() };
+    let readers = Readers { store: Some(setup.space()), local, ..Readers::default() };
     let read = async || Findings::read(&readers, &Apps::default()).await.unwrap();
     let problems = async || read().await.problems(&readers, setup.world.wall());
     let kinds = async || problems().await.into_iter().map(|one| one.kind).collect::<Vec<_>>();
