@@ -38,11 +38,12 @@ impl Store {
     pub async fn follow(&self, keys: &[String]) -> Result<Follower, GetError> {
         let mut follower = self.follow_from_nothing(keys);
         let mut seen = BTreeMap::new();
+        follower.read = Some(self.position().await?);
         let read = self.visit(keys, |key, current| {
             seen.insert(key, current.revision);
             true
         });
-        follower.read = read.await?;
+        read.await?;
         (follower.seen, follower.has_unread) = (seen, false);
         Ok(follower)
     }
@@ -90,7 +91,7 @@ impl Follower {
 
     /// Reads the changes that were not reported yet, and marks them as reported.
     pub(crate) async fn read_changes(&mut self) -> Result<BTreeMap<String, Version>, GetError> {
-        let recent = match self.read {
+        let recent = match &self.read {
             Some(read) => self.store.changed_after(read).await?,
             None => None,
         };
@@ -101,8 +102,12 @@ impl Follower {
             }
             None => self.keys.clone(),
         };
-        if let Some((_, read)) = recent.as_ref().filter(|_| keys.is_empty()) {
-            (self.read, self.has_unread) = (Some(*read), false);
+        let position = match &recent {
+            Some((_, position)) => position.clone(),
+            None => self.store.position().await?,
+        };
+        if recent.is_some() && keys.is_empty() {
+            (self.read, self.has_unread) = (Some(position), false);
             return Ok(BTreeMap::new());
         }
         let (seen, mut changed) = (&self.seen, BTreeMap::new());
@@ -120,7 +125,7 @@ impl Follower {
         });
         // Changes beyond the size limit come with the next call.
         let complete = complete.await?;
-        if complete.is_some() {
+        if complete {
             present.sort_unstable();
             let read: Box<dyn Iterator<Item = &String> + Send> =
                 if recent.is_some() { Box::new(keys.iter()) } else { Box::new(seen.keys()) };
@@ -131,10 +136,10 @@ impl Follower {
                 reported.push((key.clone(), 0));
                 changed.insert(key.clone(), Version::default());
             }
-            self.read = recent.map_or(complete, |(_, read)| Some(read));
+            self.read = Some(position);
         }
         self.seen.extend(reported);
-        self.has_unread = complete.is_none();
+        self.has_unread = !complete;
         Ok(changed)
     }
 }

@@ -7,7 +7,7 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_kernel::{Wall, logical};
-use outrigger_keyspace::{Corrupt, Direction, Level, Stamp};
+use outrigger_keyspace::{Corrupt, Direction, Level};
 use outrigger_work::{Limit, Scan};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,9 +22,10 @@ pub(crate) struct CurrentVersion {
 }
 
 /// The position up to which a store was read.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ReadPosition {
-    revision: u64,
+    /// The key of the last row of [`CHANGED`], if there was one.
+    last: Option<Bytes>,
     /// A time before that read.
     at: Wall,
 }
@@ -44,7 +45,7 @@ impl Store {
             }
             bytes <= ANSWER_BYTES_MAX
         });
-        if complete.await?.is_some() { Ok(found) } else { Err(GetError::AnswerTooLarge) }
+        if complete.await? { Ok(found) } else { Err(GetError::AnswerTooLarge) }
     }
 
     /// The history of `key`, newest first, at most `limit` versions. The first is the current version.
@@ -61,24 +62,23 @@ impl Store {
     }
 
     /// Calls `each` with the current version of each of `keys` (all keys if empty), deletions included, until it
-    /// returns false. Returns the position of the read; `None` if it was stopped early.
+    /// returns false. Returns whether it has got to the end.
     pub(crate) async fn visit(
         &self,
         keys: &[String],
         mut each: impl FnMut(String, CurrentVersion) -> bool,
-    ) -> Result<Option<ReadPosition>, GetError> {
+    ) -> Result<bool, GetError> {
         if keys.len() > KEYS_MAX {
             return Err(GetError::TooManyKeys { count: keys.len() });
         }
         let stored = keys.iter().map(|key| Ok(CURRENT.key(&self.current_key(key)?)));
         let stored = stored.collect::<Result<Vec<Bytes>, GetError>>()?;
-        let at = self.space().now();
         let snapshot = self.space().snapshot(Level::Linearizable).await?;
         for (key, stored) in keys.iter().zip(&stored) {
             let Some(value) = snapshot.get(stored).await? else { continue };
             let (revision, bytes) = (value.revision, value.bytes.len());
             if !each(key.clone(), self.observed(CURRENT.decode(value.bytes)?, revision, bytes)) {
-                return Ok(None);
+                return Ok(false);
             }
         }
         let mut scan = Scan::new(&*snapshot, &CURRENT, self.range());
@@ -87,35 +87,47 @@ impl Store {
         {
             let bytes = row.bytes - row.stored_key.len();
             if !each(row.key.2, self.observed(row.value, row.revision, bytes)) {
-                return Ok(None);
+                return Ok(false);
             }
         }
-        Ok(Some(ReadPosition { revision: snapshot.revision(), at }))
+        Ok(true)
     }
 
-    /// The keys that have changed after `read`, and the new position; `None` if they are too many, or `read` is too
-    /// old.
+    /// The position after the latest change.
+    pub(crate) async fn position(&self) -> Result<ReadPosition, GetError> {
+        let at = self.space().now();
+        let snapshot = self.space().snapshot(Level::Linearizable).await?;
+        let mut page =
+            snapshot.scan(&CHANGED.range(&self.section()), 1, Direction::Backward).await?;
+        Ok(ReadPosition { last: page.entries.pop().map(|row| row.key), at })
+    }
+
+    /// The keys that have changed after `read`, and the new position. `None` if they are too many, or `read` is too old, or its
+    /// change is gone, as after a failover that has lost commits.
     pub(crate) async fn changed_after(
         &self,
-        read: ReadPosition,
+        read: &ReadPosition,
     ) -> Result<Option<(BTreeSet<String>, ReadPosition)>, GetError> {
         let at = self.space().now();
         if at.since(read.at) >= CHANGES_KEPT / 2 {
             return Ok(None);
         }
         let snapshot = self.space().snapshot(Level::Linearizable).await?;
-        let last = Stamp { revision: read.revision, index: u16::MAX };
-        let range = CHANGED.range_after(&self.section(), last);
+        let mut range = CHANGED.range(&self.section());
+        range.start = read.last.clone().unwrap_or(range.start);
         let page = snapshot.scan(&range, KEYS_MAX, Direction::Forward).await?;
-        if page.more {
+        let last = page.entries.last().map(|row| row.key.clone());
+        let mut rows = page.entries.into_iter();
+        if page.more
+            || read.last.as_ref().is_some_and(|key| rows.next().is_none_or(|row| row.key != key))
+        {
             return Ok(None);
         }
         let key = |entry: outrigger_keyspace::Entry| {
             String::from_utf8(entry.value.bytes.into())
                 .map_err(|_| Corrupt("a key that is not UTF-8"))
         };
-        let keys = page.entries.into_iter().map(key).collect::<Result<_, _>>()?;
-        Ok(Some((keys, ReadPosition { revision: snapshot.revision(), at })))
+        Ok(Some((rows.map(key).collect::<Result<_, _>>()?, ReadPosition { last, at })))
     }
 
     fn observed(&self, row: VersionRow, revision: u64, bytes: usize) -> CurrentVersion {

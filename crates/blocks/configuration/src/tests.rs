@@ -4,7 +4,7 @@ use crate::{
     Action, ApplyError, Change, GetError, Signature, Store, Version, limits, tables::VersionRow,
 };
 use outrigger_kernel::{Deadline, World, logical::HybridStamp};
-use outrigger_keyspace::{Record, Space, memory::Memory};
+use outrigger_keyspace::{Direction, Entry, KeyRange, Level, Record, Space, Write, memory::Memory};
 use outrigger_sim::SimWorld;
 use proptest::prelude::*;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -176,18 +176,39 @@ async fn follower_reads_only_the_changed_keys() {
     let store = fresh();
     let keys: Vec<Change> = (0..90).map(|key| Change::set(format!("k{key:02}"), "1")).collect();
     apply(&store, &keys).await.unwrap();
-    let read = store.visit(&[], |_, _| true).await.unwrap().unwrap();
+    let read = store.position().await.unwrap();
     apply(&store, &[Change::set("k07", "2")]).await.unwrap();
     apply(&store, &[Change::new("k08", Action::Forget), Change::set("k07", "3")]).await.unwrap();
-    let (changed, next) = store.changed_after(read).await.unwrap().unwrap();
+    let (changed, next) = store.changed_after(&read).await.unwrap().unwrap();
     assert_eq!(Vec::from_iter(changed), ["k07", "k08"]);
-    assert!(store.changed_after(next).await.unwrap().unwrap().0.is_empty());
+    assert!(store.changed_after(&next).await.unwrap().unwrap().0.is_empty());
     // After too many changes, or too long a time, all keys have to be read again.
     for round in 0..12 {
         let keys = (0..90).map(|key| Change::set(format!("k{key:02}"), format!("r{round}")));
         apply(&store, &keys.collect::<Vec<_>>()).await.unwrap();
     }
-    assert!(store.changed_after(next).await.unwrap().is_none());
+    assert!(store.changed_after(&next).await.unwrap().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn followers_go_back_with_a_store_that_has_lost_commits() {
+    let store = fresh();
+    apply(&store, &[Change::set("kept", "1")]).await.unwrap();
+    let snapshot = store.space().snapshot(Level::Linearizable).await.unwrap();
+    let before = snapshot.scan(&KeyRange::all(), 100, Direction::Forward).await.unwrap().entries;
+    let mut follower = store.follow(&[]).await.unwrap();
+    apply(&store, &[Change::set("kept", "2"), Change::set("new", "1")]).await.unwrap();
+    assert_eq!(follower.changed().await.len(), 2);
+
+    let put = |row: Entry| Write::Put { key: row.key, value: row.value.bytes, expires_at: None };
+    let clear = Write::DeleteRange { range: KeyRange::all() };
+    store
+        .space()
+        .write([clear].into_iter().chain(before.into_iter().map(put)).collect())
+        .await
+        .unwrap();
+    let changed = follower.read_changes().await.unwrap();
+    assert_eq!((changed["kept"].value.as_deref(), &changed["new"].value), (Some("1"), &None));
 }
 
 #[tokio::test(start_paused = true)]

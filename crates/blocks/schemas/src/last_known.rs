@@ -17,6 +17,8 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::SeqCst},
 };
 
+/// A store that skips this many revisions may have lost commits, so it is copied anew.
+const REVISIONS_SKIPPED: u64 = 1 << 40;
 /// The size limit of the copy.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The rows that are copied at once.
@@ -69,7 +71,11 @@ async fn follow(store: Space, copy: Space, is_complete: Arc<AtomicBool>) {
         is_complete.store(updated.is_some(), SeqCst);
         let Some(position) = updated else { return };
         (new_schemas, revision) = position;
-        changes.changed().await;
+        if changes.changed().await.saturating_sub(revision) >= REVISIONS_SKIPPED {
+            is_complete.store(false, SeqCst);
+            (new_schemas, revision) = (SCHEMAS.range(&()), 0);
+            drop(copy.write_making_room(vec![Write::DeleteRange { range: KeyRange::all() }]).await);
+        }
     }
 }
 
