@@ -15,7 +15,7 @@ use apache_avro::{
     writer::datum::GenericDatumWriter,
 };
 use serde_json::{Value as Json, json};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, io::Read};
 
 /// Memory limit of one decoded datum.
 const DECODED_BYTES_MAX: usize = 64 << 20;
@@ -36,6 +36,9 @@ pub(super) struct Codec {
     schema: Schema,
     names: Names,
     is_avro_json: bool,
+    /// Whether `schema` is a record around the real one, with a first field that defines the referenced types. That field is an
+    /// empty array, which is one zero byte.
+    has_references: bool,
 }
 
 fn text(error: impl ToString) -> String {
@@ -43,28 +46,46 @@ fn text(error: impl ToString) -> String {
 }
 
 impl Codec {
-    pub(super) fn new(schema: &str, is_avro_json: bool) -> Result<Self, String> {
+    /// `references` are the schemas that `schema` refers to, each after those that it refers to itself.
+    pub(super) fn new(
+        schema: &str,
+        references: &[String],
+        is_avro_json: bool,
+    ) -> Result<Self, String> {
         apache_avro::util::max_allocation_bytes(DECODED_BYTES_MAX);
-        let mut schema = serde_json::from_str(schema).map_err(text)?;
+        let (mut schema, has_references) =
+            (serde_json::from_str(schema).map_err(text)?, !references.is_empty());
+        if has_references {
+            let types = references.iter().map(|one| serde_json::from_str(one));
+            let types = json!({ "type": "array", "items": types.collect::<Result<Vec<Json>, _>>().map_err(text)? });
+            let fields = json!([{ "name": "references", "type": types }, { "name": "value", "type": schema }]);
+            schema = json!({ "type": "record", "name": "outrigger_references", "fields": fields });
+        }
         remove_logical_types(&mut schema);
         let schema = Schema::parse(schema).map_err(text)?;
         let resolved = ResolvedSchema::new(&schema).map_err(text)?;
         let names = resolved.get_names().iter();
         let names = names.map(|(name, schema)| (name.clone(), (*schema).clone())).collect();
-        Ok(Self { schema, names, is_avro_json })
+        Ok(Self { schema, names, is_avro_json, has_references })
     }
 
     pub(super) fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
-        let json = serde_json::from_slice(json).map_err(text)?;
+        let mut json = serde_json::from_slice(json).map_err(text)?;
+        if self.has_references {
+            json = Json::from_iter([("references", json!([])), ("value", json)]);
+        }
         let value = self.avro(&self.schema, &json, self.is_avro_json, 1, &mut 0)?;
         let writer = GenericDatumWriter::builder(&self.schema).build().map_err(text)?;
-        writer.write_value_to_vec(value).map_err(text)
+        let mut datum = writer.write_value_to_vec(value).map_err(text)?;
+        datum.drain(..usize::from(self.has_references));
+        Ok(datum)
     }
 
-    pub(super) fn decode(&self, mut datum: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn decode(&self, datum: &[u8]) -> Result<Vec<u8>, String> {
         let reader = GenericDatumReader::builder(&self.schema).build().map_err(text)?;
-        let value = reader.read_value(&mut datum).map_err(text)?;
-        Ok(self.json(&self.schema, value).to_string().into_bytes())
+        let mut datum = Read::chain(&[0][..usize::from(self.has_references)], datum);
+        let json = self.json(&self.schema, reader.read_value(&mut datum).map_err(text)?);
+        Ok(if self.has_references { &json["value"] } else { &json }.to_string().into_bytes())
     }
 
     fn resolved<'a>(&'a self, schema: &'a Schema) -> &'a Schema {
@@ -285,6 +306,18 @@ mod tests {
         {"name": "next", "type": ["null", "string", "Order"], "default": null}]}"#;
 
     #[test]
+    fn referenced_types_are_encoded_as_if_they_were_inline() {
+        let references = [
+            r#"{"type": "enum", "name": "Country", "namespace": "geo", "symbols": ["DE", "FR"]}"#,
+            r#"{"type": "record", "name": "geo.Address", "fields": [{"name": "country", "type": "Country"}]}"#,
+        ];
+        let codec = Codec::new(r#"["null", "geo.Address"]"#, &references.map(str::to_owned), false)
+            .unwrap();
+        assert_eq!(codec.encode(br#"{"country":"FR"}"#).unwrap(), [2, 2]);
+        assert_eq!(codec.decode(&[2, 2]).unwrap(), br#"{"country":"FR"}"#);
+    }
+
+    #[test]
     fn both_forms_of_json_have_the_same_binary_encoding() {
         let inner = |next| json!({"at": -1, "raw": "", "size": "L", "rates": {}, "next": next});
         let outer = |next| json!({"at": 27, "raw": "\u{ff}", "size": "S", "rates": {"k": [0.1]}, "next": next});
@@ -293,7 +326,7 @@ mod tests {
             (false, outer(inner(json!("x")))),
             (true, outer(json!({"shop.Order": inner(json!({"string": "x"}))}))),
         ] {
-            let codec = Codec::new(SCHEMA, is_avro_json).unwrap();
+            let codec = Codec::new(SCHEMA, &[], is_avro_json).unwrap();
             assert_eq!(codec.encode(json.to_string().as_bytes()).unwrap(), binary);
             assert_eq!(
                 serde_json::from_slice::<Value>(&codec.decode(binary).unwrap()).unwrap(),
@@ -305,7 +338,7 @@ mod tests {
 
     #[test]
     fn values_that_do_not_match_the_schema_are_rejected() {
-        let codec = Codec::new(SCHEMA, false).unwrap();
+        let codec = Codec::new(SCHEMA, &[], false).unwrap();
         for (json, why) in [
             ("{}", "at: missing"),
             (r#"{"at": "1"}"#, "at: expected long"),
@@ -332,7 +365,7 @@ mod tests {
         let codec = |kind: Value| {
             let record =
                 json!({"type": "record", "name": "R", "fields": [{"name": "a", "type": kind}]});
-            Codec::new(&record.to_string(), false).unwrap()
+            Codec::new(&record.to_string(), &[], false).unwrap()
         };
         for (kind, value) in [
             (decimal.clone(), json!("12.34")),
@@ -353,7 +386,7 @@ mod tests {
     #[test]
     fn numbers_that_json_lacks_are_named() {
         for kind in [r#""float""#, r#"["null", "double"]"#] {
-            let codec = Codec::new(kind, false).unwrap();
+            let codec = Codec::new(kind, &[], false).unwrap();
             for json in [r#""NaN""#, r#""Infinity""#, r#""-Infinity""#] {
                 let datum = codec.encode(json.as_bytes()).unwrap();
                 assert_eq!(codec.decode(&datum).unwrap(), json.as_bytes());
@@ -363,11 +396,11 @@ mod tests {
 
     #[test]
     fn a_number_in_a_union_keeps_its_digits() {
-        let codec = Codec::new(r#"["float", "double", "long"]"#, false).unwrap();
+        let codec = Codec::new(r#"["float", "double", "long"]"#, &[], false).unwrap();
         for number in ["9007199254740993", "0.123456789012"] {
             let datum = codec.encode(number.as_bytes()).unwrap();
             assert_eq!(codec.decode(&datum).unwrap(), number.as_bytes());
         }
-        assert!(Codec::new(r#""float""#, false).unwrap().encode(b"1e300").is_err());
+        assert!(Codec::new(r#""float""#, &[], false).unwrap().encode(b"1e300").is_err());
     }
 }

@@ -16,11 +16,11 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use http::{StatusCode, header::AUTHORIZATION};
 use outrigger_events::{PublishError, Received};
-use outrigger_kernel::Mono;
+use outrigger_kernel::{BoxFuture, Mono};
 use outrigger_resources::{Issue, Settings};
 use quick_cache::sync::Cache;
 use serde::Deserialize;
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Metadata of a publish or a subscription: how values are encoded.
 pub(super) const SCHEMA_TYPE: &str = "valueSchemaType";
@@ -28,6 +28,8 @@ pub(super) const SCHEMA_TYPE: &str = "valueSchemaType";
 const CACHED_MAX: usize = 1_000;
 /// How long an id may be unknown to a registry that lags behind its leader, or is starting.
 const LAG_MAX: Duration = Duration::from_secs(30);
+/// The most schemas that one may refer to, directly or not.
+const REFERENCES_MAX: usize = 200;
 /// The registry's error codes for an unknown subject, version and schema.
 const NOT_FOUND: [u32; 3] = [40_401, 40_402, 40_403];
 
@@ -83,7 +85,14 @@ struct Cached {
 struct SchemaResponse {
     id: u32,
     schema: String,
+    references: Option<Vec<Reference>>,
     error_code: u32,
+}
+
+#[derive(Deserialize)]
+struct Reference {
+    subject: String,
+    version: i32,
 }
 
 impl Registry {
@@ -135,7 +144,7 @@ impl Registry {
                 Err(error) => return Err(error.into()),
             }
         }
-        let subject = path(&format!("{topic}-value")).unwrap_or_default().replace('/', "%2F");
+        let subject = in_path(&format!("{topic}-value"));
         let schema =
             self.schema(format!("/subjects/{subject}/versions/latest"), self.latest_ttl).await?;
         let datum = schema.codec.encode(json).map_err(|why| {
@@ -192,32 +201,74 @@ impl Registry {
         if let Some(cached) = self.cache.get(&target).filter(|one| now.since(one.fetched) < ttl) {
             return Ok(cached);
         }
-        let url = self.service.url();
-        let message =
-            |why: String| format!("the schema registry at {url} {why} {}", self.context.origin());
-        let unavailable = |why| NoSchema::Unavailable(message(why));
-        let response = self.service.get(&target, (AUTHORIZATION, &self.authorization)).await;
-        let (status, body) =
-            response.map_err(|why| unavailable(format!("cannot be reached: {why}")))?;
-        let SchemaResponse { id, schema, error_code } =
-            serde_json::from_slice(&body).unwrap_or_default();
-        if NOT_FOUND.contains(&error_code) {
-            let why = format!("has nothing at {target}: register the schema");
-            return Err(NoSchema::Missing(message(why)));
-        }
-        if status != StatusCode::OK || schema.is_empty() {
-            return Err(unavailable(format!(
-                "answered {status} without a schema: check schemaRegistryURL, schemaRegistryAPIKey and schemaRegistryAPISecret"
-            )));
-        }
-        let codec = Codec::new(&schema, self.is_avro_json);
+        let SchemaResponse { id, schema, references, .. } = self.fetch(&target).await?;
+        let mut referenced = Vec::new();
+        self.follow(references, &mut BTreeSet::new(), &mut referenced).await?;
+        let codec = Codec::new(&schema, &referenced, self.is_avro_json);
         let codec = codec.map_err(|why| {
-            NoSchema::Unusable(message(format!("has no Avro schema at {target}: {why}")))
+            NoSchema::Unusable(self.message(&format!("has no Avro schema at {target}: {why}")))
         })?;
         let cached = Arc::new(Cached { id, codec, fetched: now });
         self.cache.insert(target, Arc::clone(&cached));
         Ok(cached)
     }
+
+    /// Adds the schemas that `references` lead to, each once and after those that it refers to itself.
+    fn follow<'a>(
+        &'a self,
+        references: Option<Vec<Reference>>,
+        seen: &'a mut BTreeSet<String>,
+        schemas: &'a mut Vec<String>,
+    ) -> BoxFuture<'a, Result<(), NoSchema>> {
+        Box::pin(async move {
+            for Reference { subject, version } in references.into_iter().flatten() {
+                // A version that was deleted softly still describes stored values.
+                let target =
+                    format!("/subjects/{}/versions/{version}?deleted=true", in_path(&subject));
+                if seen.len() >= REFERENCES_MAX {
+                    return Err(NoSchema::Unusable(
+                        self.message(&format!(
+                            "has a schema with over {REFERENCES_MAX} references"
+                        )),
+                    ));
+                }
+                if seen.insert(target.clone()) {
+                    let found = self.fetch(&target).await?;
+                    self.follow(found.references, seen, schemas).await?;
+                    schemas.push(found.schema);
+                }
+            }
+            Ok(())
+        })
+    }
+
+    async fn fetch(&self, target: &str) -> Result<SchemaResponse, NoSchema> {
+        let unavailable = |why: String| NoSchema::Unavailable(self.message(&why));
+        let response = self.service.get(target, (AUTHORIZATION, &self.authorization)).await;
+        let (status, body) =
+            response.map_err(|why| unavailable(format!("cannot be reached: {why}")))?;
+        let found: SchemaResponse = serde_json::from_slice(&body).unwrap_or_default();
+        if NOT_FOUND.contains(&found.error_code) {
+            return Err(NoSchema::Missing(
+                self.message(&format!("has nothing at {target}: register the schema")),
+            ));
+        }
+        if status != StatusCode::OK || found.schema.is_empty() {
+            return Err(unavailable(format!(
+                "answered {status} without a schema: check schemaRegistryURL, schemaRegistryAPIKey and schemaRegistryAPISecret"
+            )));
+        }
+        Ok(found)
+    }
+
+    fn message(&self, what: &str) -> String {
+        format!("the schema registry at {} {what} {}", self.service.url(), self.context.origin())
+    }
+}
+
+/// A subject as one segment of a path.
+fn in_path(subject: &str) -> String {
+    path(subject).unwrap_or_default().replace('/', "%2F")
 }
 
 /// The value for a datum of the schema `id`.

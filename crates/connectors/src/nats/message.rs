@@ -29,14 +29,15 @@ pub(super) fn repeated(headers: &HeaderMap) -> Option<String> {
     if several.is_empty() { None } else { serde_json::to_string(&several).ok() }
 }
 
-/// The headers of a message. Its deduplication id is the event's id plus the topic's
+/// The headers of a message. The deduplication id of a CloudEvent is its id and source plus the topic's
 /// name, since an event may be passed on to another topic of the same stream. A dead letter and its redrive repeat an event on
 /// purpose, and get no id.
 pub(super) fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
     let repeats = message.metadata.keys().any(|name| name.starts_with("dead-letter."));
     let may_have_id = !repeats && message.data.trim_ascii_start().starts_with(b"{");
     let envelope = may_have_id.then(|| Envelope::parse(&message.data).ok()).flatten();
-    let id = envelope.map(|envelope| envelope.id()).unwrap_or_default();
+    // The field `id` of other JSON names a thing, about which there may be many events.
+    let event = envelope.filter(|it| it.has("specversion") && !it.id().is_empty());
     let mut headers = HeaderMap::new();
     let expires = message.expires_at.map(|at| (EXPIRES.to_owned(), at.0.to_string()));
     let mut metadata = message.metadata.clone();
@@ -53,8 +54,8 @@ pub(super) fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
             }
         }
     }
-    if !id.is_empty()
-        && let Ok(id) = format!("{id} {topic}").parse::<HeaderValue>()
+    if let Some(event) = event
+        && let Ok(id) = format!("{} {topic} {}", event.id(), event.source()).parse::<HeaderValue>()
     {
         headers.insert(async_nats::header::NATS_MESSAGE_ID, id);
     }
@@ -71,4 +72,18 @@ fn a_dead_letter_repeats_the_headers_that_its_message_repeats() {
     let metadata = [("via", "a".to_owned()), (ORIGINAL, repeated(&read).unwrap())];
     let metadata = metadata.map(|(name, value)| (name.to_owned(), value)).into();
     assert_eq!(headers("t", &NewMessage { metadata, ..NewMessage::default() }), read);
+}
+
+#[cfg(test)]
+#[test]
+fn only_cloud_events_of_one_source_are_duplicates_by_their_id() {
+    let id_of = |json: &'static str| {
+        let message = NewMessage { data: json.into(), ..NewMessage::default() };
+        headers("t", &message).get(async_nats::header::NATS_MESSAGE_ID).map(ToString::to_string)
+    };
+    assert_eq!(id_of(r#"{"id": "order-7", "status": "paid"}"#), None);
+    assert_eq!(
+        id_of(r#"{"specversion": "1.0", "id": "7", "source": "shop"}"#).as_deref(),
+        Some("7 t shop")
+    );
 }

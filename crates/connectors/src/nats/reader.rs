@@ -27,8 +27,8 @@ use tokio::sync::watch;
 
 /// How long one request waits for messages.
 const PULL_EXPIRY: Duration = Duration::from_secs(5);
-/// The server's default `ack_wait`.
-const ACK_WAIT: Duration = Duration::from_secs(30);
+/// The server hears this often of a message that is being handled, since an operator may lower `ack_wait` meanwhile.
+const LEASE_MAX: Duration = Duration::from_secs(2);
 /// The least time between two looks at the group's progress, and the timeout of each.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of acknowledgements in flight.
@@ -129,7 +129,7 @@ impl Terms {
             backoff => backoff.into(),
         };
         Self {
-            lease: if wait.is_zero() { ACK_WAIT } else { wait } / 3,
+            lease: if wait.is_zero() { LEASE_MAX } else { LEASE_MAX.min(wait / 3) },
             attempts_max,
             deliveries_max: deliveries_max(config),
             pauses,

@@ -97,7 +97,8 @@ impl Streams {
         };
         let every = time("redeliverInterval", Duration::from_secs(15))?;
         let after = time("processingTimeout", Duration::from_secs(60))?;
-        let depth = settings.integer("queueDepth", 1..=100_000)?.unwrap_or(100);
+        let depth =
+            settings.integer("queueDepth", 0..=100_000)?.filter(|depth| *depth > 0).unwrap_or(100);
         let concurrency = settings.integer("concurrency", 1..=10_000)?;
         let options = StreamOptions {
             redelivery: (after, every),

@@ -85,6 +85,12 @@ pub(super) fn wanted<'a>(
     wanted.into_inner()
 }
 
+/// The first of the secret `stores` whose settings refer to none of them; in a cycle, the first.
+fn first_independent(stores: &[&Component]) -> usize {
+    let is_among = |(name, _): &Place| stores.iter().any(|store| store.head.name == *name);
+    stores.iter().position(|store| !wanted([*store], []).iter().any(is_among)).unwrap_or(0)
+}
+
 /// The HTTP endpoints among `bodies`.
 fn endpoints<'a>(bodies: &'a [&Body]) -> impl Iterator<Item = &'a HttpEndpoint> {
     bodies.iter().filter_map(|body| match body {
@@ -105,10 +111,12 @@ impl Builder<'_> {
         let offers = self.node.sockets.find(types).await.into_iter();
         self.offers = offers.map(|(kind, offer)| (kind.to_owned(), offer)).collect();
         let is_store = |one: &&Component| Block::of(&one.type_name) == Some(Block::SecretStores);
-        let (stores, mut others): (Vec<_>, Vec<_>) = components.iter().copied().partition(is_store);
+        let (mut stores, mut others): (Vec<_>, Vec<_>) =
+            components.iter().copied().partition(is_store);
         // State stores come last, since their outboxes may publish to brokers.
         others.sort_by_key(|one| Block::of(&one.type_name) == Some(Block::State));
-        for store in stores {
+        while !stores.is_empty() {
+            let store = stores.remove(first_independent(&stores));
             self.fetch(wanted([store], [])).await;
             self.add_or_skip(store).await?;
         }

@@ -286,3 +286,24 @@ fn an_endpoint_whose_certificates_cannot_be_read() {
     assert_eq!(code, 2, "{printed}");
     assert!(printed.contains("OUTR-0015") && printed.contains("bank"), "{printed}");
 }
+
+#[test]
+fn a_secret_store_may_refer_to_one_in_a_later_file() {
+    let sandbox = Sandbox::new();
+    let store = |name: &str, entry: &str, auth: &str| {
+        format!(
+            "{{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {{name: {name}}}, spec: {{type: secretstores.local.file, version: v1, metadata: [{{name: secretsFile, {entry}}}]}}{auth}}}"
+        )
+    };
+    sandbox.file("inner.json", r#"{"colour": "blue"}"#);
+    sandbox.file("outer.json", r#"{"file": "inner.json"}"#);
+    sandbox.file(
+        "r/a.yaml",
+        &store("inner", "secretKeyRef: {name: file, key: file}", ", auth: {secretStore: outer}"),
+    );
+    sandbox.file("r/z.yaml", &store("outer", "value: outer.json", ""));
+    let (_running, port) = sandbox.sidecar(&["--ephemeral", "--resources-path", "r"]);
+    assert!(
+        crate::harness::http(port, "GET", "/v1.0/secrets/inner/colour", "").body.contains("blue")
+    );
+}
