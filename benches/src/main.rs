@@ -46,11 +46,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 33] = [
+const MEASURES: [(&str, Measure); 34] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("idle", measure::idle::run),
     ("reads", measure::reads::run),
+    ("recording", measure::recording::run),
     ("writes", measure::writes::run),
     ("invoke", measure::invoke::run),
     ("hosts", measure::invoke::between_runtimes),

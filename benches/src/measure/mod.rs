@@ -24,6 +24,7 @@ pub(crate) mod neighbour;
 pub(crate) mod overload;
 pub(crate) mod queue;
 pub(crate) mod reads;
+pub(crate) mod recording;
 pub(crate) mod redrive;
 pub(crate) mod replicas;
 pub(crate) mod share;
