@@ -411,6 +411,10 @@ fn join(
         return Some(running.commands.clone());
     }
     let ((commands, inbox), counters) = (commands(), Arc::<Counters>::default());
+    let app = match &command {
+        Command::Join { subscriber, .. } => subscriber.options.app.clone(),
+        _ => String::new(),
+    };
     drop(commands.send(command));
     let (topic, group) = name.clone();
     let start = Start {
@@ -420,6 +424,7 @@ fn join(
         commands: commands.clone(),
         counters: Arc::clone(&counters),
         over,
+        app,
     };
     let dispatcher = Box::pin(dispatch::run(start, inbox));
     let task = shared.space.world().spawn("events dispatcher", dispatcher);

@@ -31,6 +31,8 @@ pub struct SubscribeOptions {
     pub delivery_timeout: Option<Duration>,
     /// Settings for the connector of another system's broker.
     pub metadata: BTreeMap<String, String>,
+    /// The storage name of the app, under which the group's backlog and problems are shown.
+    pub app: String,
 }
 
 impl SubscribeOptions {
@@ -47,6 +49,7 @@ impl SubscribeOptions {
             dead_letter_topic: None,
             delivery_timeout: None,
             metadata: BTreeMap::new(),
+            app: String::new(),
         }
     }
 

@@ -3,8 +3,8 @@
 use crate::{
     dead_letter::{NAMESPACE, Notes},
     tables::{
-        ATTEMPTS, Attempts, CURSORS, GROUPS, Group, Message, PARTITION, STORED_MESSAGES, TALLIES,
-        TOPICS, TRIMS, TopicKeys, id,
+        ATTEMPTS, Attempts, CLAIMS, CURSORS, Claim, GROUPS, Group, LATER, Message, PARTITION,
+        STORED_MESSAGES, TALLIES, TOPICS, TRIMS, TopicKeys, id,
     },
 };
 use outrigger_kernel::Wall;
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 /// How many groups, and how many topics, are read.
 const NAMES_MAX: Limit = Limit { rows: 10_000, bytes: 4 << 20 };
-/// How many failed events of one group are read.
+/// How many failed events of one group are read, and how many delayed ones that are due.
 const FAILED_MAX: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
 /// How much of one topic is read to count its dead letters.
 const LETTERS_MAX: Limit = Limit { rows: 1_000, bytes: 2 << 20 };
@@ -29,6 +29,8 @@ pub(crate) struct Registered {
     pub(crate) topic: String,
     pub(crate) group: String,
     pub(crate) record: Group,
+    /// Who has dispatched to it last.
+    pub(crate) claim: Claim,
 }
 
 /// How far a group is behind.
@@ -66,9 +68,13 @@ pub(crate) async fn groups(
 ) -> Result<Vec<Registered>, StoreFault> {
     let rows =
         Scan::new(snapshot, &GROUPS, of_broker(&GROUPS, broker)).limit(NAMES_MAX).rows().await?;
+    let claims =
+        Scan::new(snapshot, &CLAIMS, of_broker(&CLAIMS, broker)).limit(NAMES_MAX).rows().await?;
+    let mut claims: BTreeMap<_, _> = claims.into_iter().map(|row| (row.key, row.value)).collect();
     let registered = |row: Row<(String, String, String), Group>| {
         let (broker, topic, group) = row.key;
-        Registered { broker, topic, group, record: row.value }
+        let claim = claims.remove(&(broker.clone(), topic.clone(), PARTITION, group.clone()));
+        Registered { broker, topic, group, record: row.value, claim: claim.unwrap_or_default() }
     };
     Ok(rows.into_iter().map(registered).collect())
 }
@@ -89,6 +95,18 @@ impl Registered {
             let first = end_of(snapshot, &range, Direction::Forward).await?;
             let published_ms = first.map(|first| first.published_at_ms).filter(|ms| *ms > 0);
             lag.waiting_since = published_ms.map(|ms| Wall(ms.max(self.record.registered_at_ms)));
+        }
+        // Delayed events are moved to their topic only while a runtime has their broker open.
+        let delayed = KeyRange::new(
+            LATER.range(&(self.broker.clone(),)).start,
+            LATER.start_with(&(self.broker.clone(), now.0)),
+        );
+        let mut delayed = Scan::new(snapshot, &LATER, delayed).limit(FAILED_MAX);
+        while let Some(Row { key: (_, due_ms, _), value, .. }) = delayed.next().await? {
+            if value.topic == self.topic {
+                (lag.events, lag.due) = (lag.events + 1, lag.due + 1);
+                lag.waiting_since = lag.waiting_since.into_iter().chain([Wall(due_ms)]).min();
+            }
         }
         lag.oldest = lag.waiting_since;
         let mut failed = Scan::new(snapshot, &ATTEMPTS, ATTEMPTS.range(&name)).limit(FAILED_MAX);

@@ -483,6 +483,9 @@ pub(crate) struct Claim {
     /// The process that dispatches; empty where processes have no names.
     #[prost(string, tag = "2")]
     pub(crate) owner: String,
+    /// The storage name of the app that it does so for; empty if that is not known.
+    #[prost(string, tag = "3")]
+    pub(crate) app: String,
 }
 
 /// A message that failed and waits to be tried again.

@@ -512,6 +512,7 @@ impl Builder<'_> {
             }
         };
         let pubsub = PubsubComponent {
+            app: outrigger_server::storage_name(&self.app.namespace, &self.app.id),
             name: name.as_str().into(),
             scopes: settings.topic_scopes()?,
             broker,

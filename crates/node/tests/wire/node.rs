@@ -177,6 +177,7 @@ fn components(app_id: &str, world: &Arc<dyn World>) -> Components {
     };
     let pubsub = |name: &str, scopes: TopicScopes| {
         let component = PubsubComponent {
+            app: String::new(),
             name: name.into(),
             broker: Broker::open(space.clone(), name, BrokerSettings::default()).into(),
             scopes,

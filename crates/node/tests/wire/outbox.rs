@@ -90,6 +90,7 @@ async fn node(
         None
     };
     let pubsub = outrigger_events::api::PubsubComponent {
+        app: String::new(),
         name: "pubsub".into(),
         broker: Arc::clone(&broker).into(),
         scopes: components.of::<PubsubComponent>()["pubsub"].scopes.clone(),

@@ -173,7 +173,19 @@ fn the_backlog_of_a_stopped_app_is_found_under_its_consumer_id() {
         stdout(&sandbox.output(&["topic", "show", "bus", "t", "-a", "app"]))
             .contains("mail-readers")
     });
+    let delete = ["topic", "delete-group", "bus", "t", "mail-readers", "-a", "app"];
+    eventually("the other process", || {
+        http(api, "GET", "/v1.0-alpha1/registry/mail", "").body.contains("mail")
+    });
+    assert!(stderr(&sandbox.output(&delete)).contains("ERR_CONSUMER_GROUP_IN_USE"));
     mail.stop();
     assert_eq!(http(api, "POST", "/v1.0/publish/bus/t", "1").status, 204);
-    assert!(http(metrics, "GET", "/scale/mail", "").body.contains(r#""backlog":1"#));
+    let backlog = |app: &str| {
+        serde_json::from_str::<Value>(&http(metrics, "GET", &format!("/scale/{app}"), "").body)
+            .unwrap()["backlog"]
+            .take()
+    };
+    assert_eq!([backlog("mail"), backlog("other/mail"), backlog("mail-readers")], [1, 0, 0]);
+    eventually("the group is deleted", || sandbox.output(&delete).status.success());
+    assert_eq!(backlog("mail"), 0);
 }

@@ -55,10 +55,10 @@ async fn get(x: &Exchange<'_>, _: Request<'_, GetStore>) -> Result<Json<StoreSta
     }))
 }
 
-/// On the leader: the nodes that do not work.
+/// On the leader, and on every node while there is none: the nodes that do not work.
 pub(super) fn problems(host: &Host) -> Vec<ListedProblem> {
     let cluster = host.metrics.node().folder().and_then(|folder| folder.cluster);
-    let nodes = cluster.filter(|it| it.is_leader).unwrap_or_default().nodes;
+    let nodes = cluster.filter(|it| it.is_leader || !it.has_leader).unwrap_or_default().nodes;
     let problem = |node: ClusterNode| {
         let what = format!("the cluster node {} does not work", node.address);
         let problem = ListedProblem::new(Severity::Error, "node-failing", "", what);

@@ -75,9 +75,10 @@ async fn metrics(host: &Arc<Host>) -> String {
     text
 }
 
-/// The backlog of `app`, which is `id` or `namespace/id`.
+/// The backlog of `app`, which is `id`, `namespace/id` or `id.namespace`.
 async fn scale(host: &Arc<Host>, app: &str) -> (StatusCode, &'static str, String) {
-    let (namespace, id) = app.split_once('/').unwrap_or(("", app));
+    let dotted = app.split_once('.').map(|(id, namespace)| (namespace, id));
+    let (namespace, id) = app.split_once('/').or(dotted).unwrap_or(("", app));
     match backlog::of(host, &storage_name(namespace, id)).await {
         Ok(mut kinds) => {
             kinds.insert("backlog", kinds.values().sum());

@@ -47,7 +47,8 @@ pub struct ListedProblem {
     pub cause: String,
     /// The command that tells more, or mends it.
     pub next: String,
-    /// What it is about: `pubsub`, `topic`, `group`, `workflow`, `job`, `target`, `slo`, `trace`, `process`.
+    /// What it is about: `pubsub`, `topic`, `group`, `workflow`, `job`, `target`, `slo`, `trace`, `process`,
+    /// `node`; and as `runtime`, an app that runs and can be asked about it.
     pub about: BTreeMap<String, String>,
 }
 

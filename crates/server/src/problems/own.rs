@@ -17,9 +17,19 @@ pub(crate) fn own_problems(host: &Host) -> Vec<ListedProblem> {
         let silent_ms = node.status.map_or(0, |status| status.silence.as_millis());
         let since =
             host.world.wall().0.saturating_sub(u64::try_from(silent_ms).unwrap_or(u64::MAX));
-        let problem = ListedProblem::new(Severity::Error, "silent-process", "", what)
+        let (severity, cause) = match host.is_store_away() {
+            true => (
+                Severity::Warning,
+                "it may well be running: the heartbeats of other hosts pass through the store, which is away",
+            ),
+            false => (
+                Severity::Error,
+                "it sends no heartbeats: it is stopped, its host is away, or the machine is too busy",
+            ),
+        };
+        let problem = ListedProblem::new(severity, "silent-process", "", what)
             .since(Wall(since))
-            .cause("it sends no heartbeats: it is stopped, its host is away, or the machine is too busy")
+            .cause(cause)
             .next("outrigger list");
         problems.push(problem.about("process", node.instance.id));
     }

@@ -52,6 +52,8 @@ pub struct PubsubComponent {
     pub scopes: TopicScopes,
     /// The consumer group: `consumerID`, or the app's id.
     pub consumer_group: String,
+    /// The storage name of the app.
+    pub app: String,
     /// `components.<name>.outbound`.
     pub outbound: ComponentPolicy,
     /// `components.<name>.inbound`. If it has no retry policy, a failed event gets a few quick retries before it is

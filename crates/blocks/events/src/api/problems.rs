@@ -14,7 +14,7 @@ use outrigger_server::{
     storage_name,
 };
 use outrigger_work::{Limit, Scan};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// A group lags when an event has waited for this long.
 const LATE_AFTER_MS: u64 = 60_000;
@@ -73,7 +73,7 @@ async fn lags_of(readers: &Readers, app: &str) -> Result<Vec<(Registered, Lag)>,
     for (space, broker) in readers.spaces() {
         let snapshot = space.snapshot(Level::Linearizable).await?;
         for one in survey::groups(&*snapshot, broker).await? {
-            if !one.broker.starts_with(OUTBOX) && readers.reads(app, &one.broker, &one.group) {
+            if !one.broker.starts_with(OUTBOX) && readers.reads(app, &one) {
                 let lag = one.lag(&*snapshot, space.world().wall()).await?;
                 lags.push((one, lag));
             }
@@ -98,12 +98,15 @@ impl Findings {
         for (space, broker) in readers.spaces() {
             let (snapshot, now) =
                 (space.snapshot(Level::Linearizable).await?, space.world().wall());
+            let mut owners = BTreeMap::new();
             for one in survey::groups(&*snapshot, broker).await? {
                 if one.broker.starts_with(OUTBOX) {
                     found.add_outbox(&*snapshot, one, apps, now).await?;
                     continue;
                 }
-                let app = readers.app_of(&one.broker, &one.group);
+                let app = readers.owner_of(&one);
+                owners
+                    .insert([&one.broker, &one.topic, &one.group].map(String::clone), app.clone());
                 if apps.contains(&app) && !one.group.starts_with(TAIL_GROUP) {
                     let lag = one.lag(&*snapshot, now).await?;
                     found.groups.push((app, one, lag));
@@ -117,7 +120,13 @@ impl Findings {
                         (storage_name(letters.namespace.as_deref().unwrap_or(""), id), name)
                     }
                     None => {
-                        (readers.app_of(&letters.broker, &letters.newest.group), &*letters.broker)
+                        let (broker, newest) = (&letters.broker, &letters.newest);
+                        let owner =
+                            owners.get(&[broker, &newest.topic, &newest.group].map(String::clone));
+                        (
+                            owner.cloned().unwrap_or_else(|| readers.app_of(broker, &newest.group)),
+                            &**broker,
+                        )
                     }
                 };
                 letters.broker = broker.to_owned();
@@ -181,7 +190,7 @@ impl Findings {
     pub(crate) fn problems(&self, readers: &Readers, now: Wall) -> Vec<ListedProblem> {
         let mut problems = Vec::new();
         for (app, one, lag) in &self.groups {
-            let Registered { broker, topic, group, record } = one;
+            let Registered { broker, topic, group, record, .. } = one;
             let asked = readers.asked(app, broker);
             let show = command_line("topic show", &[broker, topic], asked);
             let mut found = Vec::new();
@@ -202,7 +211,9 @@ impl Findings {
                 );
                 found.extend(late(readers, app, one, lag, now).map(|problem| problem.next(&show)));
             }
-            problems.extend(found.into_iter().map(|problem| about(problem, broker, topic, group)));
+            problems.extend(
+                found.into_iter().map(|problem| about(problem, asked, [broker, topic, group])),
+            );
         }
         for (app, Registered { broker, topic, .. }, lag) in &self.outboxes {
             let what = format!(
@@ -243,20 +254,20 @@ fn late(
     now: Wall,
 ) -> Option<ListedProblem> {
     let Registered { broker, topic, group, .. } = one;
-    let has_consumer = readers.may_have_consumer(broker, topic, group);
+    let has_consumer = readers.may_have_consumer(one);
     let since = if has_consumer { lag.waiting_since } else { lag.oldest };
     let since = since.filter(|since| age_ms(*since, now) >= LATE_AFTER_MS)?;
     let what =
         format!("the group {group} of {broker}/{topic} is {} behind", counted(lag.events, "event"));
     let (kind, cause) = match lag.failing.iter().find(|(_, failed)| !failed.key.is_empty()) {
         _ if !has_consumer => {
-            ("no-consumer", "no running app is known to read as this group".to_owned())
+            ("no-consumer", "no running app reads as this group; if none is meant to, delete it with `outrigger topic delete-group`".to_owned())
         }
         Some((id, _)) => (
             "group-lags",
             format!("the event {id} keeps failing, and later events of its key wait for it"),
         ),
-        None => ("group-lags", "its consumers are too slow, hang, or are not ready".to_owned()),
+        None => ("group-lags", "its consumers are too slow, hang, are not ready, or no longer subscribe".to_owned()),
     };
     Some(ListedProblem::new(Severity::Error, kind, app, what).since(since).cause(cause))
 }
@@ -275,11 +286,17 @@ fn dead(readers: &Readers, app: &str, letters: &DeadLetters) -> ListedProblem {
             newest.topic, newest.cause, newest.reason
         ))
         .next(command_line("dead-letter list", &[broker, topic], asked));
-    about(problem, broker, topic, group)
+    about(problem, asked, [broker, topic, group])
 }
 
-fn about(problem: ListedProblem, broker: &str, topic: &str, group: &str) -> ListedProblem {
-    problem.about("pubsub", broker).about("topic", topic).about("group", group)
+/// `asked` is the app whose runtime can tell more.
+fn about(
+    problem: ListedProblem,
+    asked: Option<&str>,
+    [broker, topic, group]: [&str; 3],
+) -> ListedProblem {
+    let problem = problem.about("pubsub", broker).about("topic", topic).about("group", group);
+    asked.into_iter().fold(problem, |problem, app| problem.about("runtime", app))
 }
 
 fn counted(count: u64, noun: &str) -> String {

@@ -171,6 +171,7 @@ async fn receive(
         let options = SubscribeOptions {
             retry: retry(&component, dead_letter_topic.is_some()),
             dead_letter_topic,
+            app: component.app.clone(),
             ..SubscribeOptions::new(&source.topic, &source.group)
         };
         Puller::new(source.broker.clone(), options, Arc::clone(&x.host.world))

@@ -1,10 +1,10 @@
-//! Which app reads as which consumer group, as far as this process can tell, and where the topics are stored.
+//! Which app reads as which consumer group, and where the topics are stored.
 //!
-//! The store does not record the app of a group. A group is taken to belong to the app of its name, unless an app of this process
-//! has it as its `consumerID`.
+//! The claim of a group names the app that has dispatched to it last. Where it does not, the group is taken to belong to the app of
+//! its name, unless an app of this process has it as its `consumerID`.
 
 use super::PubsubComponent;
-use crate::{AnyBroker, Broker};
+use crate::{AnyBroker, Broker, survey::Registered};
 use outrigger_keyspace::Space;
 use outrigger_server::{
     Host,
@@ -22,7 +22,7 @@ pub(crate) struct Readers {
     pub(crate) store: Option<Space>,
     /// The storage names of the apps that run in any process.
     pub(crate) running: BTreeSet<String>,
-    /// Those that run in another process.
+    /// The ids of the other processes that send heartbeats.
     pub(crate) elsewhere: BTreeSet<String>,
     /// The embedded brokers of the apps of this process, each with the app and its group.
     pub(crate) local: Vec<(Arc<Broker>, String, String)>,
@@ -44,7 +44,7 @@ impl Readers {
         }
         let others = other_processes(host);
         let elsewhere =
-            others.iter().filter(|node| !node.is_silent()).flat_map(|node| node.app_names());
+            others.iter().filter(|node| !node.is_silent()).map(|node| node.instance.id.clone());
         let store = host.part::<Store>().get().map(|store| store.0.clone());
         Self { store, running: running_apps(host), elsewhere: elsewhere.collect(), local }
     }
@@ -63,7 +63,16 @@ impl Readers {
         spaces
     }
 
-    /// The storage name of the app that `group` is shown under.
+    /// The storage name of the app that a group is shown under.
+    pub(crate) fn owner_of(&self, one: &Registered) -> String {
+        if one.claim.app.is_empty() {
+            self.app_of(&one.broker, &one.group)
+        } else {
+            one.claim.app.clone()
+        }
+    }
+
+    /// The same by the group's name alone.
     pub(crate) fn app_of(&self, broker: &str, group: &str) -> String {
         let mut local =
             self.local.iter().filter(|(own, _, name)| own.name() == broker && name == group);
@@ -76,18 +85,22 @@ impl Readers {
             .to_owned()
     }
 
-    /// Whether `app` reads from `broker` as `group`.
-    pub(crate) fn reads(&self, app: &str, broker: &str, group: &str) -> bool {
-        let own = self.local.iter().find(|(own, name, _)| own.name() == broker && name == app);
-        own.map_or(id_of(app), |(.., group)| group) == group
+    /// Whether the group is one of `app`.
+    pub(crate) fn reads(&self, app: &str, one: &Registered) -> bool {
+        if !one.claim.app.is_empty() {
+            return one.claim.app == app;
+        }
+        let own = self.local.iter().find(|(own, name, _)| own.name() == one.broker && name == app);
+        own.map_or(id_of(app), |(.., group)| group) == one.group
     }
 
-    /// Whether the group has a consumer here, or its app runs in another process, where it may have one.
-    pub(crate) fn may_have_consumer(&self, broker: &str, topic: &str, group: &str) -> bool {
+    /// Whether the group has a consumer here, or was claimed by another process that still runs.
+    pub(crate) fn may_have_consumer(&self, one: &Registered) -> bool {
+        let Registered { broker, topic, group, claim, .. } = one;
         let brokers = self.local.iter().filter(|(own, ..)| own.name() == broker);
         let mut counters = brokers.filter_map(|(own, ..)| own.shared.counters(topic, group));
         counters.any(|counters| counters.read().consumers > 0)
-            || self.elsewhere.contains(&self.app_of(broker, group))
+            || self.elsewhere.contains(&claim.owner)
     }
 
     /// The app whose runtime a command about `broker` should ask: `app` if it runs, or else one that has this broker.

@@ -1,5 +1,5 @@
-//! HTTP routes for topic administration: list topics, show the statistics of consumer groups, and replay, pause or resume a
-//! group.
+//! HTTP routes for topic administration: list topics, show the statistics of consumer groups, and replay, pause, resume or
+//! delete a group.
 
 use super::{
     messages::topics::{
@@ -7,14 +7,20 @@ use super::{
         TopicSummary,
     },
     operation::{PubsubComponent, find},
+    readers::Readers,
 };
-use crate::{AnyBroker, Broker, GroupError, Place, StoreError, api::codes};
+use crate::{AnyBroker, Broker, GroupError, Place, StoreError, api::codes, survey};
 use outrigger_kernel::World;
+use outrigger_keyspace::Level;
 use outrigger_server::{
     Host,
     clock::past,
     errors::{Fault, malformed},
-    http::{Exchange, Request, answer::Json, json::parse_object},
+    http::{
+        Exchange, Request,
+        answer::{Empty, Json},
+        json::parse_object,
+    },
     routes,
 };
 use std::{borrow::Cow, sync::Arc};
@@ -52,6 +58,11 @@ routes! {
         json: PauseBody,
         answer: Json<ConsumerGroupPause>,
         handler: resume,
+    }
+    /// Deletes a consumer group that has no consumer, so that no events are kept for it.
+    DeleteConsumerGroup: Admin DELETE ALPHA1 "topics/{pubsub}/{topic}/groups/{group}" {
+        answer: Empty,
+        handler: delete_group,
     }
 }
 
@@ -190,6 +201,32 @@ async fn resume(
     request: Request<'_, ResumeGroup>,
 ) -> Result<Json<ConsumerGroupPause>, Fault> {
     set_paused(x, request.path()?, request.json_with(parse_group), false).await
+}
+
+async fn delete_group(
+    x: &Exchange<'_>,
+    request: Request<'_, DeleteConsumerGroup>,
+) -> Result<Empty, Fault> {
+    let [pubsub, topic, group] = request.path()?;
+    let embedded = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
+    let (broker, readers) = (&embedded.broker, Readers::of(x.host));
+    let reading = async {
+        let snapshot = broker.shared.space.snapshot(Level::Linearizable).await?;
+        survey::groups(&*snapshot, Some(broker.name())).await
+    };
+    let groups = reading.await.map_err(|fault| unreadable(&fault.into()))?;
+    let found = groups.iter().find(|one| one.topic == topic && one.group == group);
+    let missing =
+        || Fault::new(&codes::TOPIC_NOT_FOUND, format!("the topic {topic} has no group {group}"));
+    if readers.may_have_consumer(found.ok_or_else(missing)?) {
+        let why = format!(
+            "the group {group} may have a consumer; stop or restart the runtimes that have read as it"
+        );
+        return Err(Fault::new(&codes::GROUP_IN_USE, why));
+    }
+    broker.forget(&topic, &group).await.map_err(|error| unreadable(&error))?;
+    tracing::info!(%pubsub, %topic, %group, "a group was deleted by an operator");
+    Ok(Empty)
 }
 
 fn parse_group(body: &[u8]) -> Result<PauseBody, Fault> {

@@ -2,7 +2,7 @@
 
 use crate::api::{
     messages::topics::{PauseBody, ReplayBody},
-    topics::{GetTopic, ListTopics, PauseGroup, ReplayTopic, ResumeGroup},
+    topics::{DeleteConsumerGroup, GetTopic, ListTopics, PauseGroup, ReplayTopic, ResumeGroup},
 };
 use outrigger_command::{
     Context, Outcome,
@@ -58,6 +58,8 @@ pub enum AdminCommand {
     Pause(ConsumerGroupArgs),
     /// Resume a paused group.
     Resume(ConsumerGroupArgs),
+    /// Delete a group that no app reads as any more, with its backlog.
+    DeleteGroup(ConsumerGroupArgs),
 }
 
 /// A group of a topic.
@@ -134,9 +136,23 @@ impl AdminCommand {
             }
             Self::Pause(args) => set_paused(args, true, &context).await?,
             Self::Resume(args) => set_paused(args, false, &context).await?,
+            Self::DeleteGroup(args) => delete_group(args, &context).await?,
         }
         Ok(ExitCode::SUCCESS)
     }
+}
+
+async fn delete_group(args: ConsumerGroupArgs, context: &Context) -> Result<(), Failure> {
+    let ConsumerGroupArgs { pubsub, topic, group, target, output } = args;
+    let (client, what) = (target.client(context)?, format!("group {group}"));
+    DeleteConsumerGroup::call(&client, [&pubsub, &topic, &group]).send(&what).await?;
+    output::done(
+        output.format(),
+        &format!("{group} is deleted"),
+        "group",
+        &serde_json::json!({ "group": group }),
+    );
+    Ok(())
 }
 
 async fn set_paused(

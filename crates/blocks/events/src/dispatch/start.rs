@@ -36,6 +36,8 @@ pub(crate) struct Start {
     pub(crate) counters: Arc<Counters>,
     /// The claim of another process that may be taken over.
     pub(crate) over: Option<Held>,
+    /// The app of the first consumer.
+    pub(crate) app: String,
 }
 
 /// Runs the dispatcher until it has no consumers. However it ends, even by a panic, its queue closes, which wakes all
@@ -45,7 +47,7 @@ pub(crate) async fn run(start: Start, mut inbox: mpsc::UnboundedReceiver<Command
     let group_keys = GroupKeys::new(&start.shared.name, &start.topic, &start.group);
     // Before the first read, so that nothing published after it goes unnoticed.
     let watch = start.shared.space.watch(topic_keys.all());
-    let (own, over) = (start.shared.own(), start.over.as_ref());
+    let (own, over) = ((start.shared.own(), &*start.app), start.over.as_ref());
     // Boxed: this future is larger than the dispatcher, and the task would keep that memory for its lifetime.
     match Box::pin(open(&start.shared.space, &topic_keys, &group_keys, own, over)).await {
         Ok(opened) => {
@@ -156,7 +158,7 @@ async fn open(
     space: &Space,
     topic: &TopicKeys,
     group: &GroupKeys,
-    own: Option<&str>,
+    own: (Option<&str>, &str),
     over: Option<&Held>,
 ) -> Result<Opened, StoreError> {
     let now = space.world().wall();
@@ -175,7 +177,7 @@ async fn claim(
     topic: TopicKeys,
     group: GroupKeys,
     now: Wall,
-    own: Option<&str>,
+    (own, app): (Option<&str>, &str),
     over: Option<&Held>,
 ) -> Result<(Cursor, bool), TransactError<StoreError>> {
     // Allowed in a full store, which only consumers can drain.
@@ -188,7 +190,7 @@ async fn claim(
     }
     let epoch = claim.map_or(0, |claim| claim.epoch);
     let owner = own.unwrap_or_default().to_owned();
-    put(&tx, &group.claim, &Claim { epoch: epoch + 1, owner });
+    put(&tx, &group.claim, &Claim { epoch: epoch + 1, owner, app: app.to_owned() });
     if let Some(registered) = read::<Group>(&tx, &group.group).await?
         && let Some(cursor) = read::<Cursor>(&tx, &group.cursor).await?
     {

@@ -1,6 +1,7 @@
 //! SLOs over HTTP.
 
 use super::{codes, messages::LastFailure, with_store};
+use crate::slo::alerts;
 use crate::{
     block::Insight,
     slo::{objective::Objective, status::SLOS_MAX},
@@ -17,6 +18,7 @@ use outrigger_server::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::sync::Arc;
 
 /// The most bytes of an SLO's definition.
 const SPEC_BYTES_MAX: usize = 8 * 1024;
@@ -211,6 +213,16 @@ async fn set(x: &Exchange<'_>, request: Request<'_, SetSlo>) -> Result<Empty, Fa
 
 async fn delete(x: &Exchange<'_>, request: Request<'_, DeleteSlo>) -> Result<Empty, Fault> {
     let [name] = request.path()?;
-    let existed = with_store(x, Insight::of(x.host)?.slos.delete(&name, x.deadline)).await?;
+    let slos = &Insight::of(x.host)?.slos;
+    let last = with_store(x, slos.evaluate(None))
+        .await?
+        .into_iter()
+        .find(|slo| slo.objective.name == name);
+    let existed = with_store(x, slos.delete(&name, x.deadline)).await?;
+    if let Some(last) = last.filter(|_| existed) {
+        let post: alerts::Post<'_> =
+            &|url, json| Box::pin(alerts::post(Arc::clone(x.host), url, json));
+        alerts::resolve_deleted(last, slos.space.now(), post).await;
+    }
     existed.then_some(Empty).ok_or_else(|| not_found(&name))
 }

@@ -124,6 +124,21 @@ async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), 
     Ok(())
 }
 
+/// Tells the webhook of an SLO that was deleted while it alerted. There is one attempt, since nothing is left to keep the message.
+pub(crate) async fn resolve_deleted(mut slo: Evaluated, now: Wall, post: Post<'_>) {
+    let is_open = !slo.stored.severity.is_empty() || !slo.stored.unsent.is_empty();
+    slo.status.alert = None;
+    if let Some(url) = slo.objective.webhook.clone().filter(|_| is_open)
+        && let Err(cause) = post(url, message(&slo, now).1).await
+    {
+        tracing::warn!(
+            scope = "slo",
+            slo = slo.objective.name,
+            "the webhook was not told that the alert has ended: {cause}"
+        );
+    }
+}
+
 /// Replaces the stored `state` of an SLO. Fails if it has changed meanwhile, or if the SLO is gone.
 async fn replace(
     slos: &Slos,
@@ -170,7 +185,7 @@ fn message(Evaluated { status, .. }: &Evaluated, now: Wall) -> (String, String) 
     (text, json.to_string())
 }
 
-async fn post(host: Arc<Host>, url: ServiceUrl, json: String) -> Result<(), String> {
+pub(crate) async fn post(host: Arc<Host>, url: ServiceUrl, json: String) -> Result<(), String> {
     let mut request = Request::new(body::full(json));
     *request.method_mut() = Method::POST;
     request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(names::JSON));

@@ -149,3 +149,19 @@ fn mistakes_name_their_field_and_the_remedy() {
         assert!(error.contains(message), "{error}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn deleting_an_slo_resolves_the_alert_that_was_posted() {
+    let space = space();
+    let (slos, posted) = (slos(&space).await, Mutex::new(Vec::new()));
+    let post: alerts::Post<'_> = &|_, json| {
+        posted.lock().unwrap().push(serde_json::from_str::<Value>(&json).unwrap()["status"].take());
+        Box::pin(async { Ok(()) })
+    };
+    let only = async || slos.evaluate(None).await.unwrap().remove(0);
+    alerts::resolve_deleted(only().await, space.now(), post).await;
+    minutes(&space, 1, 0, 10).await;
+    alerts::notify(&slos, vec![only().await], post).await;
+    alerts::resolve_deleted(only().await, space.now(), post).await;
+    assert_eq!(*posted.lock().unwrap(), ["firing", "resolved"]);
+}

@@ -8,7 +8,7 @@ function causeOf({ app, kind, about }: Problem): string {
   if (slo) return link("slos", { name: slo });
   if (workflow) return link("workflow", { app, id: workflow });
   if (app && /^(workflow|activity|workers)-/.test(kind)) return link("workflows", { app });
-  if (pubsub && topic) return link("topic", { app, pubsub, topic });
+  if (pubsub && topic) return link("topic", { app: about.runtime ?? app, pubsub, topic });
   if (trace) return link("trace", { id: trace });
   if (pubsub) return link("events", { app });
   return app && (job || target || !about.process) ? link("app", { app, target }) : link("system");

@@ -166,6 +166,7 @@ impl Subscription {
             dead_letter_topic: self.dead_letter_topic.clone(),
             delivery_timeout: component.inbound.timeout,
             metadata: self.metadata.clone(),
+            app: component.app.clone(),
             ..SubscribeOptions::new(self.topic.to_string(), group)
         }
     }

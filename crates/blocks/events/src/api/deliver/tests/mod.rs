@@ -71,6 +71,7 @@ impl Fixture {
         let broker =
             Broker::open(Space::new(engine, world.clone()), "broker", BrokerSettings::default());
         let mut component = PubsubComponent {
+            app: String::new(),
             name: "broker".into(),
             broker: broker.into(),
             scopes: resources::TopicScopes::default(),
@@ -97,6 +98,7 @@ impl Fixture {
     fn changed(&self, change: impl FnOnce(&mut PubsubComponent)) -> Arc<PubsubComponent> {
         let old = &self.component;
         let mut new = PubsubComponent {
+            app: String::new(),
             name: Arc::clone(&old.name),
             broker: old.broker.clone(),
             scopes: old.scopes.clone(),
