@@ -42,5 +42,6 @@ pub use block::SchemasBlock;
 pub use checker::{Checker, Mismatch, Subject};
 pub use compatibility::Compatibility;
 pub use error::SchemaError;
+pub use formats::flatten_avro;
 pub use registry::{NewSchema, Registered, Registry};
 pub use tables::{Kind, Reference, Schema};

@@ -3,6 +3,7 @@
 use crate::{
     compatibility::Compatibility,
     error::SchemaError,
+    flatten_avro,
     formats::{Parsed, comparable, is_descriptor},
     tables::{DIGESTS, Id, Kind, Reference, SCHEMAS, Schema, VERSIONS, Version},
     upcast::{STEPS_MAX, Step},
@@ -148,8 +149,8 @@ impl Registry {
         }
     }
 
-    /// The one of `all` that has the schema `new`: the one with its id, which is `known`, or for Protobuf one that differs
-    /// only in comments and layout. A serializer has a descriptor of the file that was registered as source.
+    /// The one of `all` that has the schema `new`: the one with its id, which is `known`, or one that is only spelled
+    /// otherwise. A serializer sends its own print of the Avro or Protobuf file that was registered.
     async fn same<'a>(
         &self,
         all: &'a [(u32, Version)],
@@ -158,17 +159,25 @@ impl Registry {
         parsed: &Parsed,
     ) -> Result<Option<&'a (u32, Version)>, SchemaError> {
         let found = current(all).find(|(_, version)| Some(version.id) == known);
-        let Some(source) = found.is_none().then(|| parsed.source()).flatten() else {
+        if found.is_some() || new.kind == Kind::Json {
             return Ok(found);
-        };
+        }
+        let source = parsed.source();
+        let flat = (new.kind == Kind::Avro).then(|| flatten_avro(&new.text, &[]).ok()).flatten();
         let references: BTreeSet<_> = new.references.iter().collect();
         for one in all.iter().rev().filter(|(_, version)| !version.is_deleted) {
             let other = self.schema(one.1.id).await?;
             if other.kind() != new.kind || references != other.references.iter().collect() {
                 continue;
             }
+            if new.kind == Kind::Avro {
+                if flat.is_some() && flatten_avro(&other.text, &[]).ok() == flat {
+                    return Ok(Some(one));
+                }
+                continue;
+            }
             match self.parse(&other).await {
-                Ok(other) if other.source().as_ref() == Some(&source) => return Ok(Some(one)),
+                Ok(other) if source.is_some() && other.source() == source => return Ok(Some(one)),
                 Ok(_) | Err(SchemaError::Invalid(_)) => {}
                 Err(error) => return Err(error),
             }

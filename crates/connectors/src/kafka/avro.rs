@@ -7,6 +7,7 @@
 //! So a decimal is its bytes, and the text `"12.34"` would be five of them: another number. Such text is refused. The few
 //! decimals whose bytes do look like that are written with a leading zero byte, which does not change their value.
 
+use super::avro_schema::{DEFAULT, HOLDS_DECIMALS, library_schema, real_name};
 use apache_avro::{
     Schema,
     reader::datum::GenericDatumReader,
@@ -15,7 +16,7 @@ use apache_avro::{
     writer::datum::GenericDatumWriter,
 };
 use serde_json::{Value as Json, json};
-use std::{collections::BTreeMap, io::Read};
+use std::collections::BTreeMap;
 
 /// Memory limit of one decoded datum.
 const DECODED_BYTES_MAX: usize = 64 << 20;
@@ -23,8 +24,6 @@ const DECODED_BYTES_MAX: usize = 64 << 20;
 const DEPTH_MAX: usize = apache_avro::util::DEFAULT_MAX_DECODE_RECURSION_DEPTH;
 /// Maximum number of values tried for one datum: finding the branches of nested unions can take exponential time.
 const STEPS_MAX: usize = 2_000_000;
-/// The attribute that marks a field, array or map whose values may be decimals.
-const HOLDS_DECIMALS: &str = "outrigger.holds-decimals";
 /// How JSON spells the floating-point values that it has no number for.
 const NOT_FINITE: [(&str, f64); 3] =
     [("NaN", f64::NAN), ("Infinity", f64::INFINITY), ("-Infinity", f64::NEG_INFINITY)];
@@ -36,9 +35,6 @@ pub(super) struct Codec {
     schema: Schema,
     names: Names,
     is_avro_json: bool,
-    /// Whether `schema` is a record around the real one, with a first field that defines the referenced types. That field is an
-    /// empty array, which is one zero byte.
-    has_references: bool,
 }
 
 fn text(error: impl ToString) -> String {
@@ -46,46 +42,31 @@ fn text(error: impl ToString) -> String {
 }
 
 impl Codec {
-    /// `references` are the schemas that `schema` refers to, each after those that it refers to itself.
+    /// `references` are the schemas that `schema` refers to, directly or not.
     pub(super) fn new(
         schema: &str,
         references: &[String],
         is_avro_json: bool,
     ) -> Result<Self, String> {
         apache_avro::util::max_allocation_bytes(DECODED_BYTES_MAX);
-        let (mut schema, has_references) =
-            (serde_json::from_str(schema).map_err(text)?, !references.is_empty());
-        if has_references {
-            let types = references.iter().map(|one| serde_json::from_str(one));
-            let types = json!({ "type": "array", "items": types.collect::<Result<Vec<Json>, _>>().map_err(text)? });
-            let fields = json!([{ "name": "references", "type": types }, { "name": "value", "type": schema }]);
-            schema = json!({ "type": "record", "name": "outrigger_references", "fields": fields });
-        }
-        remove_logical_types(&mut schema);
-        let schema = Schema::parse(schema).map_err(text)?;
+        let schema = Schema::parse(library_schema(schema, references)?).map_err(text)?;
         let resolved = ResolvedSchema::new(&schema).map_err(text)?;
         let names = resolved.get_names().iter();
         let names = names.map(|(name, schema)| (name.clone(), (*schema).clone())).collect();
-        Ok(Self { schema, names, is_avro_json, has_references })
+        Ok(Self { schema, names, is_avro_json })
     }
 
     pub(super) fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
-        let mut json = serde_json::from_slice(json).map_err(text)?;
-        if self.has_references {
-            json = Json::from_iter([("references", json!([])), ("value", json)]);
-        }
+        let json = serde_json::from_slice(json).map_err(text)?;
         let value = self.avro(&self.schema, &json, self.is_avro_json, 1, &mut 0)?;
         let writer = GenericDatumWriter::builder(&self.schema).build().map_err(text)?;
-        let mut datum = writer.write_value_to_vec(value).map_err(text)?;
-        datum.drain(..usize::from(self.has_references));
-        Ok(datum)
+        writer.write_value_to_vec(value).map_err(text)
     }
 
-    pub(super) fn decode(&self, datum: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn decode(&self, mut datum: &[u8]) -> Result<Vec<u8>, String> {
         let reader = GenericDatumReader::builder(&self.schema).build().map_err(text)?;
-        let mut datum = Read::chain(&[0][..usize::from(self.has_references)], datum);
-        let json = self.json(&self.schema, reader.read_value(&mut datum).map_err(text)?);
-        Ok(if self.has_references { &json["value"] } else { &json }.to_string().into_bytes())
+        let value = reader.read_value(&mut datum).map_err(text)?;
+        Ok(self.json(&self.schema, value).to_string().into_bytes())
     }
 
     fn resolved<'a>(&'a self, schema: &'a Schema) -> &'a Schema {
@@ -151,11 +132,12 @@ impl Codec {
                     return Err(format!("{key:.100}: no such field"));
                 }
                 let fields = record.fields.iter().map(|field| {
-                    let value = match (members.get(&field.name), &field.default) {
-                        (Some(given), _) => inner(&field.schema, given, wrapped),
-                        (None, Some(default)) => inner(&field.schema, default, false),
-                        (None, None) => Err("missing".to_owned()),
-                    };
+                    let value =
+                        match (members.get(&field.name), field.custom_attributes.get(DEFAULT)) {
+                            (Some(given), _) => inner(&field.schema, given, wrapped),
+                            (None, Some(default)) => inner(&field.schema, default, false),
+                            (None, None) => Err("missing".to_owned()),
+                        };
                     let value = value.and_then(|it| unmistakable(&field.custom_attributes, it));
                     Ok((field.name.clone(), value.map_err(|why| format!("{}: {why}", field.name))?))
                 });
@@ -261,35 +243,11 @@ fn branches(union: &UnionSchema) -> impl Iterator<Item = (u32, &Schema)> {
 
 fn type_name(schema: &Schema) -> String {
     match (schema, schema.name()) {
-        (_, Some(name)) => name.fullname(None),
+        (_, Some(name)) => real_name(&name.fullname(None)),
         (Schema::Union(union), _) => {
             union.variants().iter().map(type_name).collect::<Vec<_>>().join(" or ")
         }
         _ => format!("{:?}", SchemaKind::from(schema)).to_lowercase(),
-    }
-}
-
-fn has_decimal(kind: &Json) -> bool {
-    match kind {
-        Json::Array(branches) => branches.iter().any(has_decimal),
-        _ => kind["logicalType"] == "decimal" && kind["type"] == "bytes",
-    }
-}
-
-/// Removes the logical types, and marks what holds decimals.
-fn remove_logical_types(schema: &mut Json) {
-    match schema {
-        Json::Array(items) => items.iter_mut().for_each(remove_logical_types),
-        Json::Object(members) => {
-            let mut held = ["type", "items", "values"].iter().filter_map(|it| members.get(*it));
-            if held.any(has_decimal) {
-                members.insert(HOLDS_DECIMALS.to_owned(), true.into());
-            }
-            members.remove("logicalType");
-            let types = members.iter_mut().filter(|(name, _)| *name != "default");
-            types.for_each(|(_, inner)| remove_logical_types(inner));
-        }
-        _ => {}
     }
 }
 
@@ -315,6 +273,25 @@ mod tests {
             .unwrap();
         assert_eq!(codec.encode(br#"{"country":"FR"}"#).unwrap(), [2, 2]);
         assert_eq!(codec.decode(&[2, 2]).unwrap(), br#"{"country":"FR"}"#);
+    }
+
+    #[test]
+    fn whatever_a_registry_accepts_can_be_decoded() {
+        let address = r#"{"type": "error", "name": "Gr\u00f6e", "doc": null, "aliases": ["old-name"], "fields": [
+            {"name": "h\u00f6he", "type": ["null", "int"], "default": "null"}]}"#;
+        let inner = format!(
+            r#"{{"type": "record", "name": "c.Inner", "fields": [{{"name": "size", "type": {}}}]}}"#,
+            address.replacen('{', r#"{"namespace": "", "#, 1)
+        );
+        let schema = r#"{"type": "record", "name": "c.Root", "fields": [{"name": "a", "type": ["null", "Gr\u00f6e"]}, {"name": "b", "type": "Inner"}]}"#;
+        let codec =
+            Codec::new(schema, &[address.to_owned(), address.to_owned(), inner], true).unwrap();
+        let json = json!({ "a": { "Gr\u{f6}e": { "h\u{f6}he": { "int": 3 } } }, "b": { "size": { "h\u{f6}he": null } } });
+        assert_eq!(
+            serde_json::from_slice::<Value>(&codec.decode(&[2, 2, 6, 0]).unwrap()).unwrap(),
+            json
+        );
+        assert_eq!(codec.encode(json.to_string().as_bytes()).unwrap(), [2, 2, 6, 0]);
     }
 
     #[test]

@@ -14,6 +14,7 @@
 
 mod assignment;
 mod avro;
+mod avro_schema;
 mod backlog;
 mod binding;
 mod broker;

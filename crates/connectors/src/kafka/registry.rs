@@ -213,7 +213,7 @@ impl Registry {
         Ok(cached)
     }
 
-    /// Adds the schemas that `references` lead to, each once and after those that it refers to itself.
+    /// Adds the schemas that `references` lead to, each once.
     fn follow<'a>(
         &'a self,
         references: Option<Vec<Reference>>,

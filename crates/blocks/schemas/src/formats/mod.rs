@@ -4,6 +4,8 @@ mod avro;
 mod json;
 mod protobuf;
 
+pub use avro::flatten_avro;
+
 use crate::tables::Kind;
 use serde_json::Value;
 

@@ -3,9 +3,12 @@
 //! A named type is kept once, in a list, wherever it is defined: in place, elsewhere in the schema, or in a referenced
 //! one. So neither comparisons nor validation depend on where a definition stands or how its name is spelled.
 
+mod flatten;
 mod parse;
 mod resolve;
 mod validate;
+
+pub use flatten::flatten_avro;
 
 use super::Referenced;
 use serde_json::Value;

@@ -194,7 +194,7 @@ fn defined_name(schema: &Value, namespace: &str) -> Result<String, String> {
     Ok(name)
 }
 
-fn full_name(name: &str, namespace: &str) -> String {
+pub(super) fn full_name(name: &str, namespace: &str) -> String {
     if name.contains('.') || namespace.is_empty() {
         name.strip_prefix('.').unwrap_or(name).to_owned()
     } else {

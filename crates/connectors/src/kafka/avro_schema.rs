@@ -1,0 +1,93 @@
+//! Reduces an Avro schema to what the encoding of its values depends on.
+//!
+//! The library refuses much that registries and Java's parser accept, and records with such a schema would count as damaged. So it is
+//! shown no names of types, defaults, aliases or documentation.
+
+use apache_avro::{
+    AvroResult,
+    validator::{
+        EnumSymbolNameValidator, RecordFieldNameValidator, set_enum_symbol_name_validator,
+        set_record_field_name_validator,
+    },
+};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use outrigger_schemas::flatten_avro;
+use serde_json::Value as Json;
+
+/// The attribute that marks a field, array or map whose values may be decimals.
+pub(super) const HOLDS_DECIMALS: &str = "outrigger.holds-decimals";
+/// The attribute that has the default of a field.
+pub(super) const DEFAULT: &str = "outrigger.default";
+const PRIMITIVES: [&str; 8] =
+    ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
+
+struct AnyName;
+
+impl EnumSymbolNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+impl RecordFieldNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+/// `schema` with the types of its `references`, for the library.
+pub(super) fn library_schema(schema: &str, references: &[String]) -> Result<Json, String> {
+    // Only the first call sets them.
+    drop(set_enum_symbol_name_validator(Box::new(AnyName)));
+    drop(set_record_field_name_validator(Box::new(AnyName)));
+    Ok(reduced(&flatten_avro(schema, references)?))
+}
+
+/// A name that the library accepts, from which [`real_name`] follows.
+fn library_name(name: &str) -> String {
+    format!("_{}", URL_SAFE_NO_PAD.encode(name).replace('_', "_u").replace('-', "_h"))
+}
+
+pub(super) fn real_name(name: &str) -> String {
+    let encoded = name.get(1..).unwrap_or_default().replace("_h", "-").replace("_u", "_");
+    String::from_utf8_lossy(&URL_SAFE_NO_PAD.decode(encoded).unwrap_or_default()).into_owned()
+}
+
+fn reduced(schema: &Json) -> Json {
+    let name = || ("name", library_name(schema["name"].as_str().unwrap_or_default()).into());
+    let kept = |member| (member, schema[member].clone());
+    match (schema, schema["type"].as_str()) {
+        (Json::Array(branches), _) => branches.iter().map(reduced).collect(),
+        (Json::String(name), _) if !PRIMITIVES.contains(&&**name) => library_name(name).into(),
+        (_, Some("record" | "error")) => {
+            let fields = schema["fields"].as_array().into_iter().flatten().map(|field| {
+                let default = field.get("default").map(|default| (DEFAULT, default.clone()));
+                holder(field, "type", [("name", field["name"].clone())].into_iter().chain(default))
+            });
+            Json::from_iter([("type", "record".into()), name(), ("fields", fields.collect())])
+        }
+        (_, Some("enum")) => Json::from_iter([kept("type"), name(), kept("symbols")]),
+        (_, Some("fixed")) => Json::from_iter([kept("type"), name(), kept("size")]),
+        (_, Some("array")) => holder(schema, "items", [kept("type")].into_iter()),
+        (_, Some("map")) => holder(schema, "values", [kept("type")].into_iter()),
+        (_, Some(primitive)) => primitive.into(),
+        (other, None) => other.clone(),
+    }
+}
+
+/// A field, array or map with these `members`, and the type that it has under `held`.
+fn holder(
+    schema: &Json,
+    held: &'static str,
+    members: impl Iterator<Item = (&'static str, Json)>,
+) -> Json {
+    let mark = has_decimal(&schema[held]).then_some((HOLDS_DECIMALS, true.into()));
+    members.chain(mark).chain([(held, reduced(&schema[held]))]).collect()
+}
+
+fn has_decimal(kind: &Json) -> bool {
+    match kind {
+        Json::Array(branches) => branches.iter().any(has_decimal),
+        _ => kind["logicalType"] == "decimal" && kind["type"] == "bytes",
+    }
+}
