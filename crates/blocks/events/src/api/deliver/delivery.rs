@@ -55,6 +55,8 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
+/// The events of one bulk request, unless a single one is larger. Apps refuse requests over 4 MiB by default.
+const BULK_BYTES_MAX: usize = 3 << 20;
 /// The most by which our timeout precedes the dispatcher's.
 const MARGIN_MAX: Duration = Duration::from_millis(100);
 /// A deadline further away than this counts as none.
@@ -264,10 +266,21 @@ impl Context {
             }
         }
         for (indexes, events) in requests.into_values() {
-            for (index, verdict) in indexes.into_iter().zip(self.request(transport, &events).await)
-            {
-                verdicts[index] = verdict;
+            let (mut indexes, mut rest) = (indexes.into_iter(), &events[..]);
+            while !rest.is_empty() {
+                let (part, later) =
+                    rest.split_at(fitting(rest.iter().map(|event| event.delivery.data.len())));
+                let answered = self.request(transport, part).await;
+                // Later events must not overtake one that comes again.
+                let goes_on =
+                    answered.iter().all(|it| matches!(it, Verdict::Ack | Verdict::Drop { .. }));
+                rest = if goes_on { later } else { &[] };
+                answered
+                    .into_iter()
+                    .zip(&mut indexes)
+                    .for_each(|(verdict, index)| verdicts[index] = verdict);
             }
+            indexes.for_each(|index| verdicts[index] = Verdict::Release);
         }
         verdicts
     }
@@ -507,4 +520,20 @@ fn outcome(verdict: &Verdict) -> Outcome {
         Verdict::Retry { .. } | Verdict::Crash { .. } | Verdict::Release => Outcome::Retry,
         Verdict::Drop { .. } => Outcome::Drop,
     }
+}
+
+/// How many events of these sizes go into one request.
+fn fitting(sizes: impl Iterator<Item = usize>) -> usize {
+    let mut bytes = 0;
+    let fits = |size: &usize| {
+        bytes += size;
+        bytes <= BULK_BYTES_MAX
+    };
+    sizes.take_while(fits).count().max(1)
+}
+
+#[cfg(test)]
+#[test]
+fn a_bulk_ends_below_the_size_that_apps_refuse() {
+    assert_eq!([fitting([50_000; 100].into_iter()), fitting([5 << 20, 1].into_iter())], [62, 1]);
 }
