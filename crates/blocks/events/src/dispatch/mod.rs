@@ -169,6 +169,11 @@ struct Dispatcher {
 impl Dispatcher {
     async fn run(mut self) {
         loop {
+            if self.claimed.is_void_at(self.seen) {
+                let (topic, group) = (&self.start.topic, &self.start.group);
+                tracing::warn!(%topic, %group, "the store may have lost commits, so this group is read again");
+                return;
+            }
             while let Ok(command) = self.inbox.try_recv() {
                 self.handle_command(command);
             }
@@ -508,7 +513,9 @@ async fn write_as_holder(
     plan: &Plan,
 ) -> Result<(), TransactError<NotHolder>> {
     let claim = tx.get_raw(&claimed.key).await?;
-    if claim.is_none_or(|claim| claim.revision != claimed.revision) {
+    if claim.is_none_or(|claim| claim.revision != claimed.revision)
+        || claimed.is_void_at(tx.read_revision())
+    {
         return Err(TransactError::Refused(NotHolder));
     }
     if plan.makes_room {

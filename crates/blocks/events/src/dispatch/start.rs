@@ -26,6 +26,8 @@ use outrigger_work::{Row, Scan};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::mpsc;
 
+const REVISIONS_SKIPPED: u64 = 1 << 40;
+
 /// The inputs of a dispatcher.
 pub(crate) struct Start {
     pub(crate) shared: Arc<Shared>,
@@ -71,6 +73,13 @@ pub(crate) struct Claimed {
     pub(crate) key: Bytes,
     /// The revision of our claim.
     pub(crate) revision: u64,
+}
+
+impl Claimed {
+    /// Whether the store at `revision` may have lost commits since the claim, and with them what its dispatcher remembers.
+    pub(crate) fn is_void_at(&self, revision: u64) -> bool {
+        revision.saturating_sub(self.revision) >= REVISIONS_SKIPPED
+    }
 }
 
 /// The stored state of a group when its dispatcher starts.
