@@ -50,6 +50,9 @@ impl Running {
 pub struct RunningApp {
     /// Its id.
     pub app_id: String,
+    /// Its namespace; `None` if its runtime does not tell.
+    #[serde(default)]
+    pub namespace: Option<String>,
     /// Port of its HTTP API.
     pub http_port: u16,
     /// Port of its gRPC API.

@@ -154,10 +154,27 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
     spellings::duration(text).map_err(|error| error.to_string())
 }
 
-/// The running app called `id`.
+/// The running app called `id`, which may be `namespace/id`. Without a namespace, one of the default namespace is preferred.
 pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
     let apps: Vec<RunningApp> = context.running_apps().collect();
-    apps.iter().find(|app| app.app_id == id).cloned().ok_or_else(|| {
+    let (namespace, bare) =
+        id.split_once('/').map_or((None, id), |(namespace, id)| (Some(namespace), id));
+    let is_in = |app: &RunningApp, wanted: &str| {
+        app.namespace
+            .as_deref()
+            .is_none_or(|own| own == wanted || (own.is_empty() && wanted == "default"))
+    };
+    let named = || apps.iter().filter(|app| app.app_id == bare);
+    let found = named().find(|app| is_in(app, namespace.unwrap_or("default")));
+    let other = || {
+        let first = named().next().filter(|_| namespace.is_none())?;
+        if named().any(|app| app.namespace != first.namespace) {
+            let namespace = first.namespace.as_deref().unwrap_or_default();
+            output::note(&format!("{id} runs in several namespaces: using {namespace}/{id}"));
+        }
+        Some(first)
+    };
+    found.or_else(other).cloned().ok_or_else(|| {
         let known: Vec<&str> = apps.iter().map(|app| app.app_id.as_str()).collect();
         let what = format!("no app called {id:?} is running here");
         Failure::new("OUTR-0022", Exit::NotFound, what).help(if known.is_empty() {

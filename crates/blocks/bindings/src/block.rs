@@ -2,7 +2,7 @@
 
 use crate::api::{self, InputBindings};
 use outrigger_kernel::BoxFuture;
-use outrigger_server::{Block, Description, HealthWatch, Host};
+use outrigger_server::{Block, Description, HealthWatch, Host, problems::ListedProblem};
 use std::{sync::Arc, time::Duration};
 
 /// The block of bindings.
@@ -32,6 +32,10 @@ impl Block for BindingsBlock {
     fn detach(&self, host: &Arc<Host>) -> BoxFuture<'static, ()> {
         let host = Arc::clone(host);
         Box::pin(async move { InputBindings::of(&host).detach(&*host.world).await })
+    }
+
+    fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
+        crate::api::problems::problems(host)
     }
 
     fn withdraw(&self, host: &Host) {

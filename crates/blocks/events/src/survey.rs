@@ -3,14 +3,15 @@
 use crate::{
     dead_letter::{NAMESPACE, Notes},
     tables::{
-        ATTEMPTS, Attempts, CLAIMS, CURSORS, Claim, GROUPS, Group, LATER, Message, PARTITION,
-        STORED_MESSAGES, TALLIES, TOPICS, TRIMS, TopicKeys, id,
+        ATTEMPTS, Attempts, CLAIMS, CURSORS, Claim, GROUPS, Group, LATER, Message, OUTGOING,
+        PARTITION, STORED_MESSAGES, TALLIES, TOPICS, TRIMS, TopicKeys, id,
     },
 };
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{
     Direction, KeyRange, KeyTuple, Record, Snapshot, Stamp, StoreFault, Table,
 };
+use outrigger_server::problems::stored_apps;
 use outrigger_work::{Limit, Row, Scan};
 use std::collections::BTreeMap;
 
@@ -97,10 +98,7 @@ impl Registered {
             lag.waiting_since = published_ms.map(|ms| Wall(ms.max(self.record.registered_at_ms)));
         }
         // Delayed events are moved to their topic only while a runtime has their broker open.
-        let delayed = KeyRange::new(
-            LATER.range(&(self.broker.clone(),)).start,
-            LATER.start_with(&(self.broker.clone(), now.0)),
-        );
+        let delayed = due_range(&self.broker, now);
         let mut delayed = Scan::new(snapshot, &LATER, delayed).limit(FAILED_MAX);
         while let Some(Row { key: (_, due_ms, _), value, .. }) = delayed.next().await? {
             if value.topic == self.topic {
@@ -129,6 +127,39 @@ impl Registered {
         }
         Ok(lag)
     }
+}
+
+fn due_range(broker: &str, now: Wall) -> KeyRange {
+    let at = |time_ms: u64| LATER.start_with(&(broker.to_owned(), time_ms));
+    KeyRange::new(at(0), at(now.0))
+}
+
+/// By `app/component`: the delayed events for a broker of another system that are due, but not published.
+pub(crate) async fn unsent(
+    snapshot: &dyn Snapshot,
+    now: Wall,
+) -> Result<BTreeMap<String, Lag>, StoreFault> {
+    let mut names = stored_apps(snapshot, &LATER, |key| key.0).await?;
+    names.extend(stored_apps(snapshot, &OUTGOING, |key| key.0).await?);
+    let mut all = BTreeMap::new();
+    for name in names.into_iter().filter(|name| name.contains('/')) {
+        let due =
+            Scan::new(snapshot, &LATER, due_range(&name, now)).limit(FAILED_MAX).rows().await?;
+        let queued = Scan::new(snapshot, &OUTGOING, OUTGOING.range(&(name.clone(),)))
+            .limit(FAILED_MAX)
+            .rows()
+            .await?;
+        let times = due
+            .iter()
+            .map(|row| row.key.1)
+            .chain(queued.iter().map(|row| row.value.published_at_ms));
+        let count = (due.len() + queued.len()) as u64;
+        all.insert(
+            name,
+            Lag { events: count, due: count, oldest: times.min().map(Wall), ..Lag::default() },
+        );
+    }
+    Ok(all)
 }
 
 /// The dead letters of `broker`, or of all brokers.

@@ -20,7 +20,7 @@ pub(crate) const RULES: [(&str, &str); 7] = [
     ),
     (
         "shared-store",
-        "Let one app own the data, and let the others call it or follow its events. The default keyPrefix, appid, keeps the keys of apps apart.",
+        "Let one app own the data, and let the others call it or follow its events. The default keyPrefix, appid, keeps the keys of apps apart, and keyPrefix namespace also those of namespaces.",
     ),
     (
         "stacked-retries",

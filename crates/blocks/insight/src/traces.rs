@@ -144,6 +144,12 @@ pub(crate) fn nested(id: String, mut spans: Vec<Span>) -> Trace {
 fn distance(parent: &Span, span: &Span) -> Option<(bool, u64, u64)> {
     let is_cause = match (span.kind, parent.kind) {
         (EdgeKind::Delivery, EdgeKind::Publish) => parent.target == span.target,
+        // An app that subscribes to its own topic: this may be the publish of that very event.
+        (EdgeKind::Publish, EdgeKind::Delivery)
+            if parent.target == span.target && span.start_us <= parent.start_us =>
+        {
+            false
+        }
         (EdgeKind::Activity, EdgeKind::Workflow) => parent.subject == span.subject,
         (EdgeKind::Delivery | EdgeKind::Activity | EdgeKind::Job | EdgeKind::Trigger, _) => false,
         (EdgeKind::Workflow, EdgeKind::Workflow) => parent.duration_us > span.duration_us,

@@ -328,6 +328,7 @@ fn announce(
     let pid = i32::try_from(std::process::id()).ok()?;
     let apps = launch.apps.iter().zip(sidecars).map(|(app, sidecar)| RunningApp {
         app_id: app.settings.id.clone(),
+        namespace: Some(app.settings.namespace.clone()),
         http_port: sidecar.ports().http,
         grpc_port: sidecar.ports().grpc,
         http_socket: app.settings.ports.sockets.as_ref().and_then(|folder| {

@@ -189,3 +189,29 @@ fn the_backlog_of_a_stopped_app_is_found_under_its_consumer_id() {
     eventually("the group is deleted", || sandbox.output(&delete).status.success());
     assert_eq!(backlog("mail"), 0);
 }
+
+#[test]
+fn a_failing_cron_binding_is_a_problem_whose_app_is_found_in_its_namespace() {
+    let sandbox = Sandbox::new();
+    let cron = "{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {name: tick}, spec: {type: bindings.cron, version: v1, metadata: [{name: schedule, value: '@every 100ms'}, {name: direction, value: input}]}}";
+    sandbox.file("r/cron.yaml", cron);
+    let app = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = app.local_addr().unwrap().port().to_string();
+    crate::harness::spawn(move || {
+        for mut stream in app.incoming().flatten() {
+            drop(std::io::Read::read(&mut stream, &mut [0; 4096]));
+            drop(std::io::Write::write_all(
+                &mut stream,
+                b"HTTP/1.1 500 No\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
+            ));
+        }
+    });
+    let (_prod, _) = sandbox.sidecar(&["--namespace", "prod"]);
+    let (_stage, stage) =
+        sandbox.sidecar(&["--namespace", "stage", "--resources-path", "r", "--app-port", &port]);
+    eventually("the problem", || {
+        http(stage, "GET", "/v1.0-alpha1/problems", "").body.contains("binding-failing")
+    });
+    let has_binding = |app| command(&sandbox, &["metadata", "-a", app]).contains("bindings.cron");
+    assert_eq!(["prod/app", "stage/app"].map(has_binding), [false, true]);
+}

@@ -16,10 +16,10 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
         let (kind, app, next) = match one.kind {
             Kind::Store => ("store-away", "", "outrigger doctor".to_owned()),
             Kind::Disk => ("store-full", "", "outrigger doctor".to_owned()),
-            Kind::Component => ("component-away", &*app, format!("outrigger metadata -a {id}")),
+            Kind::Component => ("component-away", &*app, format!("outrigger metadata -a {app}")),
             Kind::Callee => ("callee-away", &*app, "outrigger list".to_owned()),
             Kind::Breaker => {
-                ("breaker-open", &*app, format!("outrigger policy status {name} -a {id}"))
+                ("breaker-open", &*app, format!("outrigger policy status {name} -a {app}"))
             }
         };
         let problem = ListedProblem::new(Severity::Error, kind, app, what);

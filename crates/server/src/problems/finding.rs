@@ -51,8 +51,7 @@ pub async fn stored_apps<K: KeyTuple, V: Record>(
 /// The command line `outrigger {command} {names}`, for the app with this storage name if one is given.
 #[must_use]
 pub fn command_line(command: &str, names: &[&str], app: Option<&str>) -> String {
-    let id = app.and_then(|app| app.rsplit('/').next());
-    let app = id.map(|id| format!(" -a {}", shell_value(id))).unwrap_or_default();
+    let app = app.map(|id| format!(" -a {}", shell_value(id))).unwrap_or_default();
     let words: String = names.iter().map(|name| format!(" {}", shell_value(name))).collect();
     if names.iter().any(|name| name.starts_with('-')) {
         format!("outrigger {command}{app} --{words}")

@@ -125,6 +125,7 @@ pub(super) async fn deliver(
     let response = response.and_then(|response| response.map_err(|failure| failure.1));
     let (took, outcome) = (started.elapsed(world), Outcome::of(response.as_ref().err()));
     metrics::input_binding_called(&host.metrics, name, response.is_ok(), took);
+    super::problems::note(host, name, response.as_ref().err());
     let observation = Observation::new(EdgeKind::Trigger, ("", name), took, outcome);
     host.metrics.observe(&Observation { trace: Some(trace.context), ..observation });
     if trace.context.sampled {

@@ -11,6 +11,7 @@ mod grpc;
 pub mod http;
 mod inputs;
 mod operation;
+pub(crate) mod problems;
 
 pub(crate) use inputs::InputBindings;
 pub use operation::{BindingComponent, InputBinding};

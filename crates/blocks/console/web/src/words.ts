@@ -62,4 +62,4 @@ export function command(...words: (string | false | undefined)[]): string {
 }
 
 /** The option that names an app in a command. */
-export const appOption = (app: string) => `--app-id=${app.split("/").pop()}`;
+export const appOption = (app: string) => `--app-id=${app}`;

@@ -63,9 +63,40 @@ pub async fn overdue(host: &Arc<Host>, app: &str) -> Result<Vec<(String, Duratio
     Ok(lags.into_iter().filter_map(waited).collect())
 }
 
-/// The events that are due for `app`, with those that it is handling.
+/// The events that are due for `app`, with those that it is handling, and those that only its runtimes can pass on to other brokers.
 pub(crate) async fn backlog(readers: &Readers, app: &str) -> Result<u64, StoreFault> {
-    Ok(lags_of(readers, app).await?.iter().map(|(_, lag)| lag.due).sum())
+    let mut due = lags_of(readers, app).await?.iter().map(|(_, lag)| lag.due).sum();
+    let Some(store) = &readers.store else { return Ok(due) };
+    let (snapshot, now) = (store.snapshot(Level::Linearizable).await?, store.world().wall());
+    for queue in survey::groups(&*snapshot, None)
+        .await?
+        .into_iter()
+        .filter(|one| one.broker.starts_with(OUTBOX))
+    {
+        if outbox_of(&*snapshot, &queue).await?.0 == app {
+            due += queue.lag(&*snapshot, now).await?.events;
+        }
+    }
+    for (name, lag) in survey::unsent(&*snapshot, now).await? {
+        due +=
+            if name.rsplit_once('/').is_some_and(|(owner, _)| owner == app) { lag.due } else { 0 };
+    }
+    Ok(due)
+}
+
+/// The app, the state store and the topic of the queue of an outbox.
+async fn outbox_of(
+    snapshot: &dyn Snapshot,
+    queue: &Registered,
+) -> Result<(String, String, String), StoreFault> {
+    let all = RELAY_QUEUES.range(&(queue.broker.clone(),));
+    let rows = Scan::new(snapshot, &RELAY_QUEUES, all).limit(QUEUES_MAX).rows().await?;
+    let owner = rows.into_iter().find(|row| row.value.topic == queue.topic);
+    let (_, topic, id) =
+        owner.map_or_else(|| (String::new(), queue.topic.clone(), String::new()), |row| row.key);
+    let name = queue.broker.trim_start_matches(OUTBOX);
+    let (namespace, store) = name.split_once('/').unwrap_or(("", name));
+    Ok((storage_name(namespace, &id), store.to_owned(), topic))
 }
 
 async fn lags_of(readers: &Readers, app: &str) -> Result<Vec<(Registered, Lag)>, StoreFault> {
@@ -90,6 +121,8 @@ pub(crate) struct Findings {
     outboxes: Vec<(String, Registered, Lag)>,
     /// Their `broker` is the name of the component.
     letters: Vec<(String, DeadLetters)>,
+    /// The delayed events for other systems' brokers that are late, with the name of the component.
+    unsent: Vec<(String, String, Lag)>,
 }
 
 impl Findings {
@@ -110,6 +143,14 @@ impl Findings {
                 if apps.contains(&app) && !one.group.starts_with(TAIL_GROUP) {
                     let lag = one.lag(&*snapshot, now).await?;
                     found.groups.push((app, one, lag));
+                }
+            }
+            for (name, lag) in survey::unsent(&*snapshot, now).await? {
+                let (app, component) = name.rsplit_once('/').unwrap_or_default();
+                if apps.contains(app)
+                    && lag.oldest.is_some_and(|since| age_ms(since, now) >= LATE_AFTER_MS)
+                {
+                    found.unsent.push((app.to_owned(), component.to_owned(), lag));
                 }
             }
             for mut letters in survey::dead_letters(&*snapshot, broker).await? {
@@ -147,14 +188,7 @@ impl Findings {
         if lag.oldest.is_none_or(|since| age_ms(since, now) < LATE_AFTER_MS) {
             return Ok(());
         }
-        let all = RELAY_QUEUES.range(&(queue.broker.clone(),));
-        let rows = Scan::new(snapshot, &RELAY_QUEUES, all).limit(QUEUES_MAX).rows().await?;
-        let owner = rows.into_iter().find(|row| row.value.topic == queue.topic);
-        let (_, topic, id) = owner
-            .map_or_else(|| (String::new(), queue.topic.clone(), String::new()), |row| row.key);
-        let name = queue.broker.trim_start_matches(OUTBOX);
-        let (namespace, store) = name.split_once('/').unwrap_or(("", name));
-        let (app, broker) = (storage_name(namespace, &id), store.to_owned());
+        let (app, broker, topic) = outbox_of(snapshot, &queue).await?;
         if apps.contains(&app) {
             self.outboxes.push((app, Registered { broker, topic, ..queue }, lag));
         }
@@ -225,6 +259,14 @@ impl Findings {
                 .cause(reason.unwrap_or("its broker does not take them, or the app does not run"))
                 .next("outrigger list")
                 .about("topic", topic);
+            problems.push(lag.oldest.into_iter().fold(problem, ListedProblem::since));
+        }
+        for (app, component, lag) in &self.unsent {
+            let what =
+                format!("{component} has not been given {}", counted(lag.events, "delayed event"));
+            let problem = ListedProblem::new(Severity::Error, "delayed-events-lag", app, what)
+                .cause("its broker does not take them, or the app does not run")
+                .next("outrigger list");
             problems.push(lag.oldest.into_iter().fold(problem, ListedProblem::since));
         }
         problems.extend(self.letters.iter().map(|(app, letters)| dead(readers, app, letters)));

@@ -103,6 +103,10 @@ fn read(file: &Path) -> Result<Vec<(String, SloSpec)>, Failure> {
             .as_str()
             .ok_or_else(|| wrong("metadata.name is missing, or is not text".to_owned()))?
             .to_owned();
+        if json["metadata"]["namespace"].as_str().is_some_and(|it| !matches!(it, "" | "default")) {
+            let why = "all namespaces share the names of SLOs: leave out metadata.namespace, give each SLO a name of its own, and name its app as NAMESPACE/ID";
+            return Err(wrong(why.to_owned()));
+        }
         let spec = serde_json::from_value(json["spec"].take())
             .map_err(|error| wrong(format!("spec: {error}")))?;
         Objective::new(&name, &spec).map_err(wrong)?;

@@ -15,6 +15,8 @@ const INSPECTED_MAX: Limit = Limit { rows: 1_000, bytes: 2 << 20 };
 const COUNTED_MAX: Limit = Limit { rows: 10_000, bytes: 2 << 20 };
 /// A job is overdue when its call has not begun this long after its time.
 const OVERDUE_AFTER_MS: u64 = 60_000;
+/// A call that lasts longer is reported.
+const HANGS_AFTER_MS: u64 = 5 * 60_000;
 /// Fewer failures are no error, since a retry may well succeed.
 const FAILURES_MIN: u32 = 3;
 
@@ -27,7 +29,8 @@ pub(crate) async fn problems(
     let (snapshot, now) = (space.snapshot(Level::Linearizable).await?, space.world().wall());
     let (snapshot, mut problems) = (&*snapshot, Vec::new());
     for app in stored_apps(snapshot, &JOBS, |key| key.0).await? {
-        if !apps.contains(&app) {
+        // A cron binding has a job store of its own, and skips the times that it misses.
+        if !apps.contains(&app) || app.contains("/bindings/") {
             continue;
         }
         let (runs, late_ms) = (running.contains(&app), now.0.saturating_sub(OVERDUE_AFTER_MS));
@@ -37,9 +40,14 @@ pub(crate) async fn problems(
             found.extend(failing(&app, &name, &value).map(|problem| (name, problem)));
         }
         let mut late = due_by(snapshot, &app, late_ms).limit(INSPECTED_MAX).rows().await?;
-        if !runs {
+        let called = being_called(snapshot, &app).limit(INSPECTED_MAX).rows().await?;
+        if runs {
+            found.extend(
+                called.into_iter().filter_map(|row| hanging(&app, row.key.2, &row.value, now)),
+            );
+        } else {
             // Their calls were interrupted, and only a runtime of the app repeats them.
-            late.extend(being_called(snapshot, &app).limit(INSPECTED_MAX).rows().await?);
+            late.extend(called);
         }
         let cause = if runs {
             "the app is not ready, or is busy with other jobs"
@@ -68,6 +76,15 @@ pub(crate) async fn problems(
         }
     }
     Ok(most_urgent(problems))
+}
+
+/// The problem of the job `name`, if its call has lasted too long.
+fn hanging(app: &str, name: String, due: &Due, now: Wall) -> Option<(String, ListedProblem)> {
+    let since = due.claim.as_ref()?.since_ms;
+    let what = format!("the call for the job {name} has lasted over five minutes");
+    let problem = ListedProblem::new(Severity::Warning, "job-hangs", app, what).since(Wall(since));
+    (now.0.saturating_sub(since) > HANGS_AFTER_MS)
+        .then(|| (name, problem.cause("the app has not answered, and later runs wait for that")))
 }
 
 /// The problem of a job whose last call has failed. One failure counts, since the record forgets those of earlier runs.

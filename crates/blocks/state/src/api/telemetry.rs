@@ -26,7 +26,9 @@ pub(super) fn record(
         trace: Some(trace.context),
         continues_trace: trace.parent.is_some(),
         shared_prefix: match &store.prefix {
-            KeyPrefix::AppId | KeyPrefix::Namespace => None,
+            KeyPrefix::Namespace => None,
+            // An app of another namespace may have the same id.
+            KeyPrefix::AppId => Some(&host.app_id),
             KeyPrefix::Name => Some(name),
             KeyPrefix::None => Some(""),
             KeyPrefix::Literal(prefix) => Some(prefix),
