@@ -1,19 +1,24 @@
 //! The key space in PostgreSQL: the conformance tests, and the failure of the server or the holder.
 
+use super::pubsub::Recorder;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use futures_util::{FutureExt, future::try_join_all};
 use outrigger_connectors::postgres::Server;
 use outrigger_engine_postgres::{Connect, OpenError, Postgres as Engine, Replication, Standby};
 use outrigger_engine_remote::{Opened, Shared};
-use outrigger_kernel::{TokioWorld, Wall, World};
+use outrigger_events::{Broker, BrokerSettings, NewMessage, SubscribeOptions, Verdict};
+use outrigger_kernel::{Deadline, TokioWorld, Wall, World, within};
 use outrigger_keyspace::{
-    CommitError, CommitId, KeyRange, KeySpace, Level, Transaction, Write, conformance::Suite,
+    CommitError, CommitId, KeyRange, KeySpace, Level, Space, Transaction, Write, conformance::Suite,
 };
 use outrigger_tests::{Start, eventually, servers::Postgres};
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering},
+    },
+    time::Duration,
 };
 
 /// Connections to a new schema.
@@ -313,6 +318,34 @@ async fn commits_lost_by_an_asynchronous_standby_are_counted() -> Result<()> {
         standby.port
     ))?;
     ensure!(found.contains("\"7 acknowledged commits were lost"), "{found}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_whose_pause_was_lost_goes_on() -> Result<()> {
+    let (mut primary, world) = (Postgres::start()?, TokioWorld::new());
+    let mut standby = primary.standby()?;
+    let space = Space::new(
+        open(&at(&[primary.port, standby.port])?, "one").await?,
+        Arc::clone(&world) as _,
+    );
+    let (broker, recorder) =
+        (Broker::open(space, "b", BrokerSettings::default()), Recorder::new(0, |_| Verdict::Ack));
+    let subscribe =
+        || broker.subscribe(SubscribeOptions::new("t", "g"), Arc::clone(&recorder) as _);
+    let first = subscribe().await?;
+    until(&primary, "select bool_or(flush_lsn = pg_current_wal_lsn()) from pg_stat_replication");
+    standby.kill();
+    broker.set_paused("t", "g", true).await?;
+    primary.kill();
+    standby.restart()?;
+    standby.sql("postgres", "select pg_promote()")?;
+
+    let soon = || Deadline::after(&*world, Duration::from_secs(60));
+    broker.publish("t", vec![NewMessage::default()], soon()).await?;
+    within(&*world, soon(), first.ended()).await?;
+    let _second = subscribe().await?;
+    assert_eq!(recorder.received(1).await?.len(), 1);
     Ok(())
 }
 

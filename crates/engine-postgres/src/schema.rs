@@ -27,7 +27,7 @@ pub(crate) const INDEXED_BYTES_MAX: usize = 2_000;
 /// How long a claim lasts without renewal; the statements below repeat this value in milliseconds.
 pub(crate) const CLAIM_TTL: Duration = Duration::from_secs(5);
 /// Revisions that are skipped where commits may have been lost, so that none is given out twice.
-pub(crate) const REVISION_GAP: u64 = 1 << 40;
+pub(crate) const REVISION_GAP: u64 = outrigger_keyspace::limits::REVISIONS_SKIPPED;
 
 /// Creates the tables. An advisory lock serializes concurrent runs.
 pub(crate) const CREATE_TABLES: &str = "

@@ -17,7 +17,7 @@ use outrigger_keyspace::{
 use std::{io, mem};
 
 /// How many revisions a recovered cluster skips: the lost nodes may have issued them as etags and fencing tokens.
-const REVISIONS_AHEAD: u64 = 1 << 40;
+const REVISIONS_AHEAD: u64 = outrigger_keyspace::limits::REVISIONS_SKIPPED;
 
 /// Whether the storage has never had a cluster's data. Such a node has never been a voter, so it owes nothing to a cluster
 /// that it has asked to join.

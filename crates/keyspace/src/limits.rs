@@ -13,6 +13,8 @@ pub const TRANSACTION_BYTES_MAX: usize = VALUE_BYTES_MAX + 4 * 1024 * 1024;
 pub const OVERHEAD_BYTES: usize = 32;
 /// Maximum age of the snapshot that a commit has read.
 pub const TRANSACTION_AGE_MAX: Duration = Duration::from_secs(5);
+/// How many revisions a store skips where commits may have been lost, as in a restore or a failover, so that none is given out twice.
+pub const REVISIONS_SKIPPED: u64 = 1 << 40;
 /// How long a commit's id ([`crate::Transaction::id`]) is remembered after the commit was accepted, unless
 /// [`COMMIT_IDS_MAX`] others were accepted since. Measured by the engine's monotonic clock.
 pub const COMMIT_ID_AGE_MAX: Duration = Duration::from_secs(60);

@@ -9,7 +9,8 @@ use crate::{
 };
 use outrigger_kernel::TaskHandle;
 use outrigger_keyspace::{
-    Direction, Entry, KeyRange, Level, Snapshot, Space, StoreFault, Write, memory::Memory,
+    Direction, Entry, KeyRange, Level, Snapshot, Space, StoreFault, Write,
+    limits::REVISIONS_SKIPPED, memory::Memory,
 };
 use outrigger_work::until_done;
 use std::sync::{
@@ -17,8 +18,6 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::SeqCst},
 };
 
-/// A store that skips this many revisions may have lost commits, so it is copied anew.
-const REVISIONS_SKIPPED: u64 = 1 << 40;
 /// The size limit of the copy.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The rows that are copied at once.
@@ -72,6 +71,7 @@ async fn follow(store: Space, copy: Space, is_complete: Arc<AtomicBool>) {
         let Some(position) = updated else { return };
         (new_schemas, revision) = position;
         if changes.changed().await.saturating_sub(revision) >= REVISIONS_SKIPPED {
+            // The store may have lost commits.
             is_complete.store(false, SeqCst);
             (new_schemas, revision) = (SCHEMAS.range(&()), 0);
             drop(copy.write_making_room(vec![Write::DeleteRange { range: KeyRange::all() }]).await);

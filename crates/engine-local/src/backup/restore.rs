@@ -47,7 +47,7 @@ pub struct Restored {
 /// How many revisions a restored store skips: more than were committed after the backup (50,000 a second for eight
 /// months). Clients have seen those revisions as fencing tokens and etags, and would reject a smaller new token, or
 /// mistake a new etag for an old one. A chain of a thousand restores still stays within JavaScript's safe integers.
-const REVISIONS_AHEAD: u64 = 1 << 40;
+const REVISIONS_AHEAD: u64 = outrigger_keyspace::limits::REVISIONS_SKIPPED;
 
 /// The bytes that are written to the index at once.
 const FLUSH_BYTES: usize = 24 * 1024 * 1024;

@@ -21,12 +21,13 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall};
-use outrigger_keyspace::{KeyRange, Level, Record, Space, Stamp, TransactError, Tx, Watch, Write};
+use outrigger_keyspace::{
+    KeyRange, Level, Record, Space, Stamp, TransactError, Tx, Watch, Write,
+    limits::REVISIONS_SKIPPED,
+};
 use outrigger_work::{Row, Scan};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::mpsc;
-
-const REVISIONS_SKIPPED: u64 = 1 << 40;
 
 /// The inputs of a dispatcher.
 pub(crate) struct Start {
