@@ -7,6 +7,7 @@ export type HistoryEvent = {
   event: string;
   number?: number | null;
   name?: string | null;
+  appId?: string | null;
   data?: string | null;
   error?: string | null;
 };
@@ -14,6 +15,7 @@ export type Step = {
   kind: string;
   name: string;
   number?: number;
+  appId?: string | null;
   input?: string | null;
   output?: string | null;
   error?: string | null;
@@ -60,7 +62,7 @@ export function fold(events: HistoryEvent[], end: number): Step[] {
     const waiting =
       event.event === "event" ? awaited.get(name.toLowerCase())?.find((it) => it.state === "open") : undefined;
     if (kind) {
-      const fresh: Step = { kind, name, number, input: event.data, state: "open", bars: [] };
+      const fresh: Step = { kind, name, number, appId: event.appId, input: event.data, state: "open", bars: [] };
       const earlier = failed.get(keyOf(fresh));
       const hasWaited = (firedTimers.at(-1)?.bars[0]?.start ?? -1) >= (earlier?.[0]?.bars.at(-1)?.end ?? Infinity);
       const step = (hasWaited && earlier?.shift()) || fresh;

@@ -155,6 +155,9 @@ pub struct WorkflowEvent {
     /// The name of what it concerns, or the state in which the instance ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
+    /// The app that runs the activity or child workflow, if it is another one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub app_id: Option<String>,
     /// The milliseconds since the step began.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub took_ms: Option<u64>,

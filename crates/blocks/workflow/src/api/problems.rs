@@ -195,7 +195,8 @@ impl Search<'_> {
             return Ok((None, Vec::new()));
         }
         let mut events = last_events(self.snapshot, keys, RECENT_TURNS).await?;
-        if failing(&events).is_some() || !instance.interruptions.is_empty() {
+        // In a fan-out, or in a loop with other steps, the last turns hold only some of the failures.
+        if events.iter().any(is_failure) || !instance.interruptions.is_empty() {
             events = last_events(self.snapshot, keys, TURNS_MAX).await?;
         }
         let often = |why: &Obstacle| matches!(why, Obstacle::Failing { times, .. } if *times >= FAILURES_MIN);
@@ -232,11 +233,12 @@ impl Search<'_> {
 
 /// The time of the first of the last `times` failures.
 fn failing_since(events: &[HistoryEvent], times: u32) -> Option<u64> {
-    let failures = events
-        .iter()
-        .rev()
-        .filter(|event| matches!(event.event_type, Some(EventType::TaskFailed(_))));
+    let failures = events.iter().rev().filter(|event| is_failure(event));
     failures.take(times as usize).last()?.timestamp.as_ref().map(micros)
+}
+
+fn is_failure(event: &HistoryEvent) -> bool {
+    matches!(event.event_type, Some(EventType::TaskFailed(_)))
 }
 
 /// The instances of `app` that have work for a worker, or work in flight. Suspended ones are left out.

@@ -30,8 +30,10 @@ pub(super) fn timeline(events: &[Bytes]) -> Vec<WorkflowEvent> {
         if let (Some(number), None) = (number, took_ms) {
             scheduled.insert(number, (at_us, name.clone().unwrap_or_default()));
         }
+        let router = event.router.filter(|_| number.is_some() && took_ms.is_none());
+        let app_id = router.and_then(|router| router.target_app_id);
         let (at, event) = (rfc3339(Wall(at_us / 1_000)), kind.to_owned());
-        out.push(WorkflowEvent { at, event, number, name, took_ms, data, error });
+        out.push(WorkflowEvent { at, event, number, name, app_id, took_ms, data, error });
     }
     out
 }
@@ -110,8 +112,8 @@ mod tests {
     use super::{NEVER_US, timeline};
     use crate::timestamp;
     use outrigger_proto::workflows::{
-        HistoryEvent, TimerCreatedEvent, TimerOriginExternalEvent, history_event::EventType,
-        timer_created_event::Origin,
+        HistoryEvent, TaskRouter, TimerCreatedEvent, TimerOriginExternalEvent,
+        history_event::EventType, timer_created_event::Origin,
     };
     use prost::Message;
     use serde_json::{Value, json};
@@ -124,6 +126,23 @@ mod tests {
             HistoryEvent { event_type: Some(EventType::TimerCreated(set)), ..Default::default() };
         let summary = timeline(&[event.encode_to_vec().into()]).remove(0);
         json!([summary.event, summary.name, summary.data])
+    }
+
+    #[test]
+    fn a_child_in_another_app_names_that_app() {
+        let child = |app: Option<&str>| {
+            let event = HistoryEvent {
+                event_type: Some(EventType::ChildWorkflowInstanceCreated(Default::default())),
+                router: Some(TaskRouter {
+                    target_app_id: app.map(str::to_owned),
+                    ..Default::default()
+                }),
+                ..Default::default()
+            };
+            timeline(&[event.encode_to_vec().into()]).remove(0).app_id
+        };
+        assert_eq!(child(Some("prod/pay")).as_deref(), Some("prod/pay"));
+        assert_eq!(child(None), None);
     }
 
     #[test]

@@ -123,7 +123,7 @@ function StepDetails({ app, it, step, act }: { app: string; it: Instance; step: 
       label="Rerun from here"
       question={`Start a copy of ${it.instanceID} from ${step.kind} ${step.name}?`}
       run={rerun}
-      detail="This step and all later ones run again, with their effects."
+      detail="This step and all later ones run again, with their effects. So do the steps of other branches that had no result when this one began."
       fields={
         step.kind === "activity"
           ? [{ name: "input", label: "Another input, as JSON; leave it empty to keep the input", isLong: true }]
@@ -141,7 +141,7 @@ function StepDetails({ app, it, step, act }: { app: string; it: Instance; step: 
       title={`${step.kind} ${step.name}`}
       tools={
         <>
-          {step.kind === "child" && <a href={link("workflow", { app, id: step.input })}>Open it</a>}
+          {step.kind === "child" && <a href={link("workflow", { app: step.appId ?? app, id: step.input })}>Open it</a>}
           {tools}
         </>
       }
