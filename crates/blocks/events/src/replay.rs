@@ -127,6 +127,8 @@ impl Broker {
             let value = Group { paused, ..Group::decode_record(registered.bytes)? }.encode_record();
             tx.write(Write::Put { key: keys.group.clone(), value, expires_at: None });
             tx.write(notice::wake_up(&keys));
+            // A backlog that has filled the store leaves it only if its group can go on.
+            tx.making_room();
             Ok::<_, TransactError<StoreError>>(true)
         };
         let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
@@ -204,6 +206,7 @@ async fn set(
         put(&of_group.group, registered.bytes);
         tx.write(Write::Delete { key: of_group.claim.clone() });
         tx.write(notice::wake_up(of_group));
+        tx.making_room();
         Ok::<_, TransactError<StoreError>>(CursorMove::At(settled))
     };
     let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);

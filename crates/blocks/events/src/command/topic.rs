@@ -58,7 +58,9 @@ pub enum AdminCommand {
     Pause(ConsumerGroupArgs),
     /// Resume a paused group.
     Resume(ConsumerGroupArgs),
-    /// Delete a group that no app reads as any more, with its backlog.
+    /// Delete a group that no app reads as any more, with its backlog unless it is the topic's last group.
+    ///
+    /// A topic without a group keeps its events for seven days. To free their space now, run `topic replay --end` first.
     DeleteGroup(ConsumerGroupArgs),
 }
 

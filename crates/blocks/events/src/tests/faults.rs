@@ -232,3 +232,21 @@ async fn a_parked_message_survives_a_full_store() {
     assert!(handle.stop(LONG).await.settled);
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_group_can_be_moved_and_resumed_in_a_full_store() {
+    let setup = Setup::new();
+    let (faulty, broker) = under(&setup);
+    let recorder = flaky(&setup, &Arc::new(AtomicBool::new(false)));
+    subscribe(&broker, options("t", "g"), &recorder).await.stop(LONG).await;
+    broker.set_paused("t", "g", true).await.unwrap();
+    setup.pass(Duration::from_secs(5)).await;
+    setup.publish(&broker, "t", &["1", "2", "3"]).await;
+    faulty.set(Fault::NoRoom);
+    broker.replay("t", "g", &crate::Place::Offset(1)).await.unwrap();
+    let _handle = subscribe(&broker, options("t", "g"), &recorder).await;
+    broker.set_paused("t", "g", false).await.unwrap();
+    setup.pass(Duration::from_secs(60)).await;
+    assert_eq!(recorder.count(2).await.len(), 2);
+    assert_eq!(setup.lag(&broker, "t", "g").await, (0, 0));
+}
