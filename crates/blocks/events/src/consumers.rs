@@ -232,11 +232,16 @@ struct Leaving {
     last_verdict: Option<u64>,
 }
 
+/// The events of one bulk request, unless a single one is larger. Apps refuse requests over 4 MiB by default.
+pub(crate) const BULK_BYTES_MAX: usize = 3 << 20;
+
 /// The messages that are ready for delivery.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadyMessages {
     /// How many there are.
     pub(crate) messages: usize,
+    /// About how many bytes they take.
+    pub(crate) bytes: usize,
     /// Since when the oldest waits.
     pub(crate) since: Option<Mono>,
 }
@@ -410,7 +415,8 @@ impl Entry {
         }
         let Some(batch) = self.subscriber.options.batch else { return Some(1) };
         let full = as_count(batch.max_messages).min(credit);
-        let due = ready.messages >= full || since.plus(batch.max_wait) <= now;
+        let is_full = ready.messages >= full || ready.bytes >= BULK_BYTES_MAX;
+        let due = is_full || since.plus(batch.max_wait) <= now;
         due.then_some(full.min(ready.messages))
     }
 }
@@ -441,7 +447,7 @@ mod tests {
     }
 
     fn ready(messages: usize, since_ms: u64) -> ReadyMessages {
-        ReadyMessages { messages, since: Some(Mono(since_ms * 1_000_000)) }
+        ReadyMessages { messages, bytes: 0, since: Some(Mono(since_ms * 1_000_000)) }
     }
 
     #[test]
@@ -461,7 +467,9 @@ mod tests {
         assert!(consumers.pick(ready(9, 0), Mono(0)).is_none());
         consumers.pause(&one, false);
         assert!(consumers.pick(ready(9, 0), Mono(0)).is_some());
-        assert!(consumers.pick(ReadyMessages { messages: 0, since: None }, Mono(0)).is_none());
+        assert!(
+            consumers.pick(ReadyMessages { messages: 0, bytes: 0, since: None }, Mono(0)).is_none()
+        );
     }
 
     #[test]
@@ -471,6 +479,8 @@ mod tests {
         consumers.join(subscriber(1, Some(batch)));
         let at = |ms: u64| Mono(ms * 1_000_000);
         assert!(consumers.pick(ready(9, 100), at(149)).is_none());
+        let large = ReadyMessages { bytes: 4 << 20, ..ready(9, 100) };
+        assert_eq!(consumers.pick(large, at(100)).unwrap().1, 9, "full by its bytes");
         assert_eq!(consumers.batch_due(ready(9, 100)), Some(at(150)));
         assert_eq!(consumers.pick(ready(9, 100), at(150)).unwrap().1, 9);
         let (picked, messages) = consumers.pick(ready(25, 100), at(100)).unwrap();

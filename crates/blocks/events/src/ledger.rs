@@ -251,6 +251,11 @@ impl Ledger {
         self.urgent.len() + self.waiting.len() + self.due.len() + followers
     }
 
+    /// The bytes of the messages that wait for a consumer, without those that follow another of their key.
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.urgent.bytes() + self.waiting.bytes() + self.due.bytes()
+    }
+
     /// How many messages wait for others of their key.
     pub(crate) fn held(&self) -> usize {
         self.lanes.as_ref().map_or(0, Lanes::held)

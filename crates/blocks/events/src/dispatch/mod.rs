@@ -265,7 +265,8 @@ impl Dispatcher {
     }
 
     fn ready(&self) -> ReadyMessages {
-        ReadyMessages { messages: self.ledger.waiting(), since: self.ledger.waiting_since() }
+        let (messages, bytes) = (self.ledger.waiting(), self.ledger.waiting_bytes());
+        ReadyMessages { messages, bytes, since: self.ledger.waiting_since() }
     }
 
     /// Whether new deliveries must wait: the group is paused, the claim is unconfirmed, commits fail or lag, or an in-flight

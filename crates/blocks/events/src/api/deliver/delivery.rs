@@ -28,6 +28,7 @@ use crate::{
         PubsubComponent, event_types,
         upcast::{has_version, upcast},
     },
+    consumers::BULK_BYTES_MAX,
     deliver_until,
     metrics::{self, Outcome},
 };
@@ -55,8 +56,8 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// The events of one bulk request, unless a single one is larger. Apps refuse requests over 4 MiB by default.
-const BULK_BYTES_MAX: usize = 3 << 20;
+/// What an entry of a bulk takes besides its event and metadata, at most.
+const ENTRY_BYTES: usize = 256;
 /// The most by which our timeout precedes the dispatcher's.
 const MARGIN_MAX: Duration = Duration::from_millis(100);
 /// A deadline further away than this counts as none.
@@ -154,6 +155,11 @@ pub(super) trait Transport: Send + Sync + 'static {
     /// The channel under whose concurrency limit it sends, if there is one.
     fn channel(&self) -> Option<&AppChannel> {
         None
+    }
+
+    /// How many bytes `event` may take in a request beyond its JSON.
+    fn extra_bytes(&self, _event: &Event) -> usize {
+        0
     }
 
     /// Sends `events`, which all have one path; there is one event, unless the subscription is in bulk. Returns a
@@ -265,11 +271,15 @@ impl Context {
                 }
             }
         }
+        let bytes = |event: &Event| entry_bytes(event) + transport.extra_bytes(event);
         for (indexes, events) in requests.into_values() {
             let (mut indexes, mut rest) = (indexes.into_iter(), &events[..]);
             while !rest.is_empty() {
-                let (part, later) =
-                    rest.split_at(fitting(rest.iter().map(|event| event.delivery.data.len())));
+                let (part, later) = rest.split_at(if rest.len() == 1 {
+                    1
+                } else {
+                    fitting(rest.iter().map(bytes))
+                });
                 let answered = self.request(transport, part).await;
                 // Later events must not overtake one that comes again.
                 let goes_on =
@@ -520,6 +530,12 @@ fn outcome(verdict: &Verdict) -> Outcome {
         Verdict::Retry { .. } | Verdict::Crash { .. } | Verdict::Release => Outcome::Retry,
         Verdict::Drop { .. } => Outcome::Drop,
     }
+}
+
+/// About how many bytes `event` takes in a bulk request.
+fn entry_bytes(event: &Event) -> usize {
+    let metadata = event.delivery.metadata.iter().map(|(name, value)| name.len() + value.len() + 8);
+    event.json.len() + metadata.sum::<usize>() + ENTRY_BYTES
 }
 
 /// How many events of these sizes go into one request.

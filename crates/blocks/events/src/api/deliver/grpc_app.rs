@@ -50,6 +50,10 @@ impl Transport for GrpcApp {
         Some(&self.channel)
     }
 
+    fn extra_bytes(&self, event: &Event) -> usize {
+        extensions(event).as_ref().map_or(0, prost::Message::encoded_len)
+    }
+
     async fn send(
         &self,
         context: &Context,

@@ -24,7 +24,9 @@ const SUSPECT_PAUSE: Duration = Duration::from_millis(100);
 
 impl Driver {
     pub(super) fn ready(&self) -> ReadyMessages {
-        ReadyMessages { messages: self.messages.available(), since: self.messages.since() }
+        let (messages, (held, held_bytes)) = (self.messages.available(), self.messages.held());
+        let bytes = held_bytes / held.max(1) * messages;
+        ReadyMessages { messages, bytes, since: self.messages.since() }
     }
 
     pub(super) fn start_deliveries(&mut self) {
