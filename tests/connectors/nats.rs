@@ -1,16 +1,17 @@
 //! Tests specific to NATS. The conformance tests of brokers are in `pubsub.rs`.
 
 use crate::{
-    component::{component, due, unknown_host},
+    component::{component, due, unknown_host, world},
     pubsub::open,
 };
 use outrigger_events::{ExternalBroker, NewMessage, PublishError};
+use outrigger_kernel::World;
 use outrigger_tests::{
     Folder, Start,
     servers::{Nats, make_certificate},
 };
 use serde_json::json;
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 /// The error for a topic without a stream, which shows that the login succeeded.
 const LOGGED_IN: &str = "nats stream add";
@@ -182,6 +183,31 @@ async fn messages_that_are_given_back_go_to_another_member_at_once() {
     leaving.give_back(vec![receipt]).await;
     let staying = broker.read("left.a", "g", "two").await.unwrap();
     assert_eq!(staying.next(10).await.unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_that_arrive_between_two_reads_are_kept_too() {
+    let server = configured("jetstream {}");
+    server.make_stream("ahead").unwrap();
+    let broker = connector_with(&[("natsURL", &server.address()), ("ackWait", "2s")]);
+    let publish = || broker.publish("ahead.a", vec![NewMessage::default()], due());
+    let busy = broker.read("ahead.a", "g", "one").await.unwrap();
+    publish().await.unwrap();
+    // Its request has room for one more, which comes while nobody reads.
+    let held = busy.next(2).await.unwrap()[0].receipt;
+    publish().await.unwrap();
+    let idle = broker.read("ahead.a", "g", "two").await.unwrap();
+    let keeping = async {
+        for _ in 0..20 {
+            busy.keep(vec![held]).await.unwrap();
+            world().sleep(Duration::from_millis(200)).await;
+        }
+    };
+    tokio::select! {
+        () = keeping => {}
+        again = idle.next(1) => assert!(again.unwrap().is_empty(), "it was delivered twice"),
+    }
+    assert_eq!(busy.next(2).await.unwrap()[0].receipt.number, held.number + 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,7 +18,7 @@ use futures_util::{FutureExt, StreamExt, future::join_all};
 use outrigger_events::{Reader, Receipt, Received, Redelivery, dead_letter::ORIGINAL};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, within};
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, VecDeque},
     num::NonZeroU64,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -154,6 +154,8 @@ pub(super) struct JetStreamReader {
     source: tokio::sync::Mutex<(Source, watch::Receiver<u64>, Mono)>,
     /// Acknowledgement handles of delivered messages, and whether that was their last delivery.
     ackers: Mutex<HashMap<Receipt, (Arc<Acker>, bool)>>,
+    /// Messages of a pull request that arrived when the subscription had no room for them.
+    ahead: Mutex<VecDeque<Received>>,
     terms: Terms,
     /// The consumer's name.
     name: String,
@@ -178,8 +180,19 @@ impl JetStreamReader {
         _membership: Arc<Membership>,
     ) -> Self {
         let source = tokio::sync::Mutex::new((source, disconnects, Mono(0)));
-        let (ackers, followed, noted) = Default::default();
-        Self { source, ackers, terms, name, permissions, server, followed, noted, _membership }
+        let (ackers, ahead, followed, noted) = Default::default();
+        Self {
+            source,
+            ackers,
+            ahead,
+            terms,
+            name,
+            permissions,
+            server,
+            followed,
+            noted,
+            _membership,
+        }
     }
 
     /// Keeps the progress of `consumer` up to date.
@@ -211,6 +224,24 @@ impl JetStreamReader {
 
     fn ackers(&self) -> MutexGuard<'_, HashMap<Receipt, (Arc<Acker>, bool)>> {
         self.ackers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn ahead(&self) -> MutexGuard<'_, VecDeque<Received>> {
+        self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes in what a pull request has brought since the last read, and returns the receipts of all messages read ahead.
+    /// The server counts them as delivered, and would deliver them again if it heard nothing of them.
+    fn read_ahead(&self) -> Vec<Receipt> {
+        if let Ok(mut source) = self.source.try_lock()
+            && matches!(source.0, Source::Pull { .. })
+        {
+            while let Some(message) = source.0.try_next_buffered() {
+                let received = self.track(message);
+                self.ahead().extend(received);
+            }
+        }
+        self.ahead().iter().map(|message| message.receipt).collect()
     }
 
     fn track(&self, message: jetstream::Message) -> Result<Received, String> {
@@ -273,6 +304,10 @@ impl Reader for JetStreamReader {
     fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
         Box::pin(async move {
             let (source, disconnects, allowed_at) = &mut *self.source.lock().await;
+            let ahead: Vec<_> = std::iter::from_fn(|| self.ahead().pop_front()).take(max).collect();
+            if !ahead.is_empty() {
+                return Ok(ahead);
+            }
             // The server's limit applies to a push consumer.
             let rate = self.terms.rate.filter(|_| matches!(source, Source::Pull { .. }));
             let (world, max) = (&self.server.world, if rate.is_some() { 1 } else { max });
@@ -316,7 +351,8 @@ impl Reader for JetStreamReader {
         Box::pin(async move { self.acknowledge(&receipts, AckKind::Ack, true).await })
     }
 
-    fn keep(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
+    fn keep(&self, mut receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
+        receipts.extend(self.read_ahead());
         Box::pin(async move { self.acknowledge(&receipts, AckKind::Progress, false).await })
     }
 
@@ -327,6 +363,7 @@ impl Reader for JetStreamReader {
     fn give_back(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let (mut receipts, source) = (receipts, &mut self.source.lock().await.0);
+            receipts.extend(self.ahead().drain(..).map(|message| message.receipt));
             while let Some(message) = source.try_next_buffered() {
                 receipts.extend(self.track(message).map(|message| message.receipt));
             }
