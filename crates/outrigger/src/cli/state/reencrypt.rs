@@ -54,6 +54,7 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
             }
             after = next;
             if after.is_none() {
+                check_outbox(name, &store).await?;
                 return Ok((all, store.prefix));
             }
         }
@@ -114,4 +115,26 @@ async fn page(
     }
     Err(failed(name, "written", &"apps keep writing its entries with another key")
         .help("give all runtimes the same primaryEncryptionKey first"))
+}
+
+/// Fails while events of an outbox need the secondary key. Only their publisher may write them.
+async fn check_outbox(name: &str, store: &OpenStateStore) -> Result<(), Failure> {
+    let needs_old_key = |Listed { item, .. }: &Listed| {
+        let plain = store.encryption.decrypt(item.clone());
+        !store.encryption.is_current(item) && plain.is_ok_and(|plain| plain.data != item.data)
+    };
+    let mut after = None;
+    loop {
+        let page = store.store.list("outbox||", after.as_deref(), PAGE).await;
+        let page = page.map_err(|error| failed(name, "read", &error))?;
+        if page.entries.iter().filter(|it| OutboxPublisher::owns(&it.key)).any(needs_old_key) {
+            let why = "events that wait in its outbox still need the secondary key";
+            return Err(failed(name, "encrypted anew", &why)
+                .help("keep that key until the broker has taken the events"));
+        }
+        after = page.next;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
 }
