@@ -137,7 +137,7 @@ fn locks() {
         POST /v1.0-alpha1/lock/l/renew RenewLock l -
         POST /v1.0-alpha1/lock/l/r     Unmatched - -
         GET /v1.0-alpha1/lock/l/r      GetLock l r
-        GET /v1.0-alpha1/lock/l        Unmatched - -
+        GET /v1.0-alpha1/lock/l        ListLocks l -
         DELETE /v1.0-alpha1/lock/l/r   ForceUnlock l r
         POST /v1.0-alpha1/unlock/l     UnlockAlpha1 l -
         POST /v1.0/lock/l              Unmatched - -
@@ -154,7 +154,7 @@ fn locks() {
         POST /v1.0-alpha1/groups/l/g/leave LeaveGroup l g
         POST /v1.0-alpha1/groups/l/g/resize ResizeGroup l g
         GET /v1.0-alpha1/groups/l/g    GetGroup l g
-        GET /v1.0-alpha1/groups/l      Unmatched - -
+        GET /v1.0-alpha1/groups/l      ListGroups l -
         POST /v1.0-alpha1/groups/l/g   Unmatched - -
         POST /v1.0-alpha1/groups/l/g/x Unmatched - -",
     );
