@@ -10,7 +10,7 @@
 //! to the file with the most dead bytes are rewritten with that file's live values (*gathered*: garbage collection of
 //! values), and the file is removed.
 //!
-//! While the store is idle, less dead data is tolerated.
+//! While the store is idle, or its disk has little space left, less dead data is tolerated.
 //!
 //! A drain goes through the keys in order and stops after each step, however large the base is; its progress is the key
 //! at which the drained runs then begin ([`Run::from`]). Base files that the drained runs do not overlap stay as they
@@ -83,7 +83,7 @@ impl Index {
             return Ok(true);
         }
         let step_bytes_max = self.sizes.step_bytes.min(free / 8).max(1);
-        match self.next_compaction(state) {
+        match self.next_compaction(state, free) {
             None => Ok(false),
             Some(Compaction::Gather) => self.gather(state, step_bytes_max, free / 2, pace),
             Some(Compaction::Drain) => {
@@ -101,7 +101,7 @@ impl Index {
     }
 
     /// The compaction that is due, to free space or to reduce the number of runs.
-    fn next_compaction(&self, state: &State) -> Option<Compaction> {
+    fn next_compaction(&self, state: &State, free: u64) -> Option<Compaction> {
         let above = state.runs.len() - 1;
         if state.draining > 0 || above > self.sizes.runs_max {
             return Some(Compaction::Drain);
@@ -115,6 +115,8 @@ impl Index {
                     + slack / IDLE_SLACK_DIVISOR
             }
         };
+        // Otherwise dead data fills a small disk, and then no write comes that would take it over the threshold.
+        let allowed = allowed.min((free / 2).max(live / 4 + slack / IDLE_SLACK_DIVISOR));
         if hidden + unused <= allowed {
             return None;
         }

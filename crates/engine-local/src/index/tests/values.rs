@@ -93,6 +93,23 @@ fn deleting_most_values_frees_space_once_the_store_is_idle() {
 }
 
 #[test]
+fn less_dead_data_stays_on_a_disk_with_little_space() {
+    let live = 100 * LARGE as u64;
+    let [roomy, tight] = [100 * live, live / 2].map(|free| {
+        let disk = SimDisk::new(1);
+        let index = create_with_large_files(&disk);
+        for (round, step) in [(1, 1), (2, 2)] {
+            let rows = (0..100).step_by(step).map(|n| put(n, round, LARGE)).collect();
+            apply(&index, &[plan(round, Vec::new(), rows)], round).unwrap();
+        }
+        disk.set_capacity(disk.used_bytes() + free);
+        maintain(&index);
+        values_bytes(&index)
+    });
+    assert!(roomy > live * 14 / 10 && tight < live * 14 / 10, "{roomy} and {tight} for {live}");
+}
+
+#[test]
 fn a_few_large_values_stay_with_their_rows() {
     let disk = SimDisk::new(1);
     let mut index = create_with_large_files(&disk);
