@@ -10,6 +10,7 @@
 //! | `scan.rs` | [`Scan`]: reads a range of a table, within a limit of rows and bytes |
 //! | `caller.rs` | [`Caller`]: calls the app under a policy, and tells an app that is away from one that fails |
 //! | `drain.rs` | [`Drain`]: gives tasks a grace period at a stop |
+//! | `tracker.rs` | [`Tracker`]: lists what is under way in this process, so that it can be reported |
 //! | `once.rs` | [`once`]: reserves an id, and keeps the result of its work for a while |
 //! | `planted.rs` | bugs that tests switch on, to show that they find them |
 //!
@@ -30,12 +31,14 @@ mod slots;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod tracker;
 
 pub use caller::{Away, Caller, NoAnswer};
 pub use drain::Drain;
 pub use scan::{Limit, Row, Scan};
 pub use slots::{LEASE, Slot, Slots};
 pub use timers::{TimeUnit, Timers};
+pub use tracker::{Tracked, Tracker};
 
 use outrigger_kernel::World;
 use std::{fmt::Display, time::Duration};

@@ -75,6 +75,10 @@ impl Block for EventsBlock {
         })
     }
 
+    fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
+        api::external_problems::problems(host)
+    }
+
     fn stored_problems<'a>(
         &self,
         host: &'a Arc<Host>,

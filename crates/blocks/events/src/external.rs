@@ -13,6 +13,7 @@ mod any;
 mod dead_letters;
 mod deduplication;
 mod driver;
+pub(crate) mod held;
 mod messages;
 mod outgoing;
 

@@ -22,7 +22,7 @@ const FAILED_MAX: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
 /// How much of one topic is read to count its dead letters.
 const LETTERS_MAX: Limit = Limit { rows: 1_000, bytes: 2 << 20 };
 /// Fewer failures of an event are not reported, since a retry may well succeed.
-const FAILURES_MIN: u32 = 3;
+pub(crate) const FAILURES_MIN: u32 = 3;
 
 /// A registered group.
 pub(crate) struct Registered {

@@ -10,8 +10,11 @@ use outrigger_keyspace::{Direction, KeyTuple, Record, Snapshot, StoreFault, Tabl
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
+/// How long an app may work on an activity or a call before that is reported.
+pub const HANGS_AFTER: Duration = Duration::from_secs(5 * 60);
 /// The most problems of one app and kind that are listed one by one.
 const OF_KIND_MAX: usize = 10;
 /// The most apps that are looked for in a table.

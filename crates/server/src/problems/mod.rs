@@ -10,7 +10,7 @@ mod operation;
 mod own;
 
 pub(crate) use self::http::ROUTES;
-pub use finding::{command_line, most_urgent, running_apps, stored_apps};
+pub use finding::{HANGS_AFTER, command_line, most_urgent, running_apps, stored_apps};
 pub use messages::{ListedProblem, ProblemList, Severity};
 pub use operation::Apps;
 pub(crate) use operation::{GAUGE, gauges};

@@ -187,6 +187,7 @@ impl BindingCall<'_> {
         if !is_wanted() {
             return Err(Away("the event was withdrawn".to_owned()));
         }
+        let _call = super::problems::track(self.host, self.name);
         if self.channel.protocol().is_grpc() { self.grpc(due).await } else { self.http(due).await }
     }
 

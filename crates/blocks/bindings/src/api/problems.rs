@@ -1,11 +1,12 @@
-//! The input bindings whose events the app keeps failing.
+//! The input bindings whose events the app keeps failing, or does not answer.
 
 use super::BindingComponent;
 use outrigger_kernel::Wall;
 use outrigger_server::{
     Host,
-    problems::{ListedProblem, Severity},
+    problems::{HANGS_AFTER, ListedProblem, Severity},
 };
+use outrigger_work::{Tracked, Tracker};
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},
@@ -38,7 +39,39 @@ pub(super) fn note(host: &Host, name: &str, failure: Option<&String>) {
     }
 }
 
+/// A call of the app that has not ended.
+pub(super) struct Call {
+    binding: String,
+    since: Wall,
+}
+
+/// Records a call of the app for the binding `name`, until the result is dropped.
+pub(super) fn track(host: &Host, name: &str) -> Tracked<Call> {
+    calls(host).add(Call { binding: name.to_owned(), since: host.world.wall() })
+}
+
+fn calls(host: &Host) -> &Tracker<Call> {
+    host.part().get_or_init(Tracker::default)
+}
+
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
+    [failing(host), hanging(calls(host), &host.storage_name(), host.world.wall())].concat()
+}
+
+fn hanging(calls: &Tracker<Call>, app: &str, now: Wall) -> Vec<ListedProblem> {
+    calls.select(|Call { binding, since }| {
+        (since.plus(HANGS_AFTER) <= now).then(|| {
+            let what = format!("a call for the binding {binding} has lasted over five minutes");
+            ListedProblem::new(Severity::Warning, "binding-hangs", app, what)
+                .since(*since)
+                .cause("the app has not answered")
+                .next("outrigger list")
+                .about("target", binding)
+        })
+    })
+}
+
+fn failing(host: &Host) -> Vec<ListedProblem> {
     let (mut all, components) = (failures(host), host.components.load());
     all.retain(|name, _| components.of::<BindingComponent>().contains_key(name));
     let problem = |(name, failing): (&String, &Failing)| {
@@ -54,4 +87,15 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
         .about("target", name)
     };
     all.iter().filter(|(_, failing)| failing.count >= FAILURES_MIN).map(problem).collect()
+}
+
+#[cfg(test)]
+#[test]
+fn a_call_is_a_problem_from_its_fifth_minute_until_it_ends() {
+    let calls = Tracker::default();
+    let call = calls.add(Call { binding: "tick".to_owned(), since: Wall(1_000) });
+    let found = |now_ms| hanging(&calls, "shop", Wall(now_ms)).len();
+    assert_eq!([found(300_999), found(301_000)], [0, 1]);
+    drop(call);
+    assert_eq!(found(301_000), 0);
 }

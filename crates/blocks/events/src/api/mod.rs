@@ -5,6 +5,7 @@ pub(crate) mod codes;
 pub mod dead_letters;
 mod deliver;
 mod event_types;
+pub(crate) mod external_problems;
 mod grpc;
 pub mod http;
 pub mod messages;

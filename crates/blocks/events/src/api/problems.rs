@@ -17,7 +17,7 @@ use outrigger_work::{Limit, Scan};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// A group lags when an event has waited for this long.
-const LATE_AFTER_MS: u64 = 60_000;
+pub(super) const LATE_AFTER: Duration = Duration::from_secs(60);
 /// How the names of the groups of `outrigger topic tail` begin.
 const TAIL_GROUP: &str = "outrigger-tail-";
 /// How the name of a broker begins that holds an outbox, and how that of one with copies of dead letters ends.
@@ -148,7 +148,7 @@ impl Findings {
             for (name, lag) in survey::unsent(&*snapshot, now).await? {
                 let (app, component) = name.rsplit_once('/').unwrap_or_default();
                 if apps.contains(app)
-                    && lag.oldest.is_some_and(|since| age_ms(since, now) >= LATE_AFTER_MS)
+                    && lag.oldest.is_some_and(|since| since.plus(LATE_AFTER) <= now)
                 {
                     found.unsent.push((app.to_owned(), component.to_owned(), lag));
                 }
@@ -185,7 +185,7 @@ impl Findings {
         now: Wall,
     ) -> Result<(), StoreFault> {
         let lag = queue.lag(snapshot, now).await?;
-        if lag.oldest.is_none_or(|since| age_ms(since, now) < LATE_AFTER_MS) {
+        if lag.oldest.is_none_or(|since| since.plus(LATE_AFTER) > now) {
             return Ok(());
         }
         let (app, broker, topic) = outbox_of(snapshot, &queue).await?;
@@ -298,7 +298,7 @@ fn late(
     let Registered { broker, topic, group, .. } = one;
     let has_consumer = readers.may_have_consumer(one);
     let since = if has_consumer { lag.waiting_since } else { lag.oldest };
-    let since = since.filter(|since| age_ms(*since, now) >= LATE_AFTER_MS)?;
+    let since = since.filter(|since| since.plus(LATE_AFTER) <= now)?;
     let what =
         format!("the group {group} of {broker}/{topic} is {} behind", counted(lag.events, "event"));
     let (kind, cause) = match lag.failing.iter().find(|(_, failed)| !failed.key.is_empty()) {

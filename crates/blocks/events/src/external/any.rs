@@ -5,6 +5,7 @@ use super::{
     dead_letters::{Copies, ServedGroups},
     deduplication::send_new,
     driver::{Driver, DriverStart},
+    held::Held,
     outgoing::Outgoing,
 };
 use crate::{
@@ -19,6 +20,7 @@ use crate::{
 };
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::{ReadError, Space};
+use outrigger_work::Tracker;
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -44,6 +46,7 @@ pub struct External {
     settings: Arc<str>,
     pub(super) stored: Option<Arc<Stored>>,
     pub(super) groups: ServedGroups,
+    pub(crate) held: Tracker<Held>,
 }
 
 /// The features that our store adds to the external broker.
@@ -209,6 +212,7 @@ impl External {
             settings: settings.into(),
             stored: None,
             groups: ServedGroups::default(),
+            held: Tracker::default(),
         }
     }
 
@@ -401,6 +405,7 @@ impl External {
             world: Arc::clone(world),
             subscriber: Arc::clone(&subscriber),
             copies: self.stored.as_ref().map(|stored| stored.dead_letters.clone()),
+            held: self.held.clone(),
             member,
             reader,
             commands: commands.clone(),

@@ -14,9 +14,10 @@
 //! again. Deliveries in flight continue; their messages are recognised by id when they are read again, and not
 //! delivered twice.
 
-use super::{Receipt, Received};
+use super::{Receipt, Received, held::Held};
 use crate::dead_letter::Cause;
 use outrigger_kernel::{Mono, Wall};
+use outrigger_work::Tracked;
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
     sync::Arc,
@@ -34,6 +35,8 @@ pub(super) struct Item {
     pub(super) failed: u32,
     /// During how many of them the consumer crashed, since the current reader has read it.
     pub(super) crashes: u32,
+    /// When it first failed since the current reader has read it, and its entry among the held messages.
+    pub(super) failure: Option<(Wall, Tracked<Held>)>,
     since: Mono,
     lane: LaneId,
 }
@@ -140,7 +143,8 @@ impl Messages {
         self.held.0 += 1;
         self.held.1 += message.data.len();
         let entry = self.lanes.entry(lane).or_default();
-        entry.waiting.push_back(Item { id, message, failed, crashes: 0, since: now, lane });
+        let item = Item { id, message, failed, crashes: 0, failure: None, since: now, lane };
+        entry.waiting.push_back(item);
         if entry.ready {
             self.available += 1;
         } else {

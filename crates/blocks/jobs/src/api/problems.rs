@@ -4,7 +4,7 @@ use crate::tables::{DUE, Due, JOBS, Job, RUNNING};
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{KeyRange, Level, Snapshot, Space, StoreFault};
 use outrigger_server::problems::{
-    Apps, ListedProblem, Severity, command_line, most_urgent, stored_apps,
+    Apps, HANGS_AFTER, ListedProblem, Severity, command_line, most_urgent, stored_apps,
 };
 use outrigger_work::{Limit, Row, Scan};
 use std::collections::BTreeSet;
@@ -15,8 +15,6 @@ const INSPECTED_MAX: Limit = Limit { rows: 1_000, bytes: 2 << 20 };
 const COUNTED_MAX: Limit = Limit { rows: 10_000, bytes: 2 << 20 };
 /// A job is overdue when its call has not begun this long after its time.
 const OVERDUE_AFTER_MS: u64 = 60_000;
-/// A call that lasts longer is reported.
-const HANGS_AFTER_MS: u64 = 5 * 60_000;
 /// Fewer failures are no error, since a retry may well succeed.
 const FAILURES_MIN: u32 = 3;
 
@@ -83,7 +81,7 @@ fn hanging(app: &str, name: String, due: &Due, now: Wall) -> Option<(String, Lis
     let since = due.claim.as_ref()?.since_ms;
     let what = format!("the call for the job {name} has lasted over five minutes");
     let problem = ListedProblem::new(Severity::Warning, "job-hangs", app, what).since(Wall(since));
-    (now.0.saturating_sub(since) > HANGS_AFTER_MS)
+    (Wall(since).plus(HANGS_AFTER) < now)
         .then(|| (name, problem.cause("the app has not answered, and later runs wait for that")))
 }
 

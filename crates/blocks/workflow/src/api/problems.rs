@@ -8,7 +8,7 @@ use crate::{
     history::decoded,
     read::current_record,
     stuck::{TURNS_MAX, failing, interrupted, last_events},
-    tables::{BY_STATUS, INBOX, Instance, Keys, MARKS, PURGE_TIMER, SLOTS, TIMERS, listed},
+    tables::{BY_STATUS, Caller, INBOX, Instance, Keys, MARKS, PURGE_TIMER, SLOTS, TIMERS, listed},
     time::micros,
 };
 use futures_util::future::try_join_all;
@@ -17,10 +17,15 @@ use outrigger_keyspace::{KeyRange, Level, Snapshot, StoreFault};
 use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus, history_event::EventType};
 use outrigger_server::{
     metrics::{Declared, Sample},
-    problems::{Apps, ListedProblem, Severity, command_line, most_urgent, stored_apps},
+    problems::{
+        Apps, HANGS_AFTER, ListedProblem, Severity, command_line, most_urgent, stored_apps,
+    },
 };
 use outrigger_work::{Limit, Scan};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// For each slot, how many instances with work are inspected, and how many with timers.
 const INSPECTED_MAX: usize = 32;
@@ -33,8 +38,6 @@ const RECENT_TURNS: usize = 12;
 const FAILURES_MIN: u32 = 3;
 /// How long work may wait for a worker before that is a warning, and before it is an error.
 const UNSERVED_AFTER_US: (u64, u64) = (5_000_000, 60_000_000);
-/// How long an activity may run before it is taken to hang.
-const HANGS_AFTER_US: u64 = 300_000_000;
 
 pub(crate) static GAUGES: [Declared; 1] = [Declared {
     name: "outrigger_workflows_running",
@@ -110,15 +113,20 @@ impl Search<'_> {
         has_work: bool,
     ) -> Result<Option<ListedProblem>, StoreFault> {
         let keys = Keys::new(self.app, id);
-        let record = current_record(self.snapshot, &keys).await?;
-        // An activity that another app requested has no record.
-        let (is_request, instance) = (record.is_none(), record.unwrap_or_default());
+        let (instance, request) = match current_record(self.snapshot, &keys).await? {
+            Some(instance) => (instance, None),
+            None => {
+                let Some((instance, request)) = self.request(&keys).await? else { return Ok(None) };
+                (instance, Some(request))
+            }
+        };
         if instance.has_ended() || instance.is_suspended {
             return Ok(None);
         }
-        let subject = match is_request {
-            true => format!("the activity {id} of another app"),
-            false => format!("the workflow {id} ({})", instance.name),
+        let is_request = request.is_some();
+        let subject = match &request {
+            Some((caller, _)) => format!("the workflow {} of {}", caller.instance, caller.app),
+            None => format!("the workflow {id} ({})", instance.name),
         };
         let problem = |severity, kind, what: &str, since_us: u64| {
             let problem = ListedProblem::new(severity, kind, self.app, format!("{subject} {what}"));
@@ -146,7 +154,10 @@ impl Search<'_> {
             let problem = problem(severity, "workflow-stuck", "is stuck", since_us).cause(cause);
             return Ok((waited_us >= UNSERVED_AFTER_US.0).then_some(problem));
         }
-        let (obstacle, events) = self.obstacle(&keys, &instance).await?;
+        let (obstacle, events) = match request {
+            Some((_, event)) => (None, vec![event]),
+            None => self.obstacle(&keys, &instance).await?,
+        };
         Ok(match obstacle {
             Some(Obstacle::Failing { activity, times, error }) => {
                 let what =
@@ -159,25 +170,35 @@ impl Search<'_> {
                     .cause(why.to_string()),
             ),
             None => self.hanging(&instance).map(|(number, since_us)| {
-                let name = events.iter().find_map(|event| match &event.event_type {
-                    Some(EventType::TaskScheduled(task)) if event.event_id == number => {
-                        Some(task.name.clone())
-                    }
-                    _ => None,
-                });
-                let (name, minutes) = (
-                    name.unwrap_or_else(|| format!("number {number}")),
-                    (self.now_us - since_us) / 60_000_000,
+                let what = format!(
+                    "has an activity, {}, that does not end",
+                    activity_name(&events, number)
                 );
-                problem(
-                    Severity::Warning,
-                    "activity-hangs",
-                    &format!("has an activity, {name}, that does not end"),
-                    since_us,
-                )
-                .cause(format!("a worker took it {minutes} minutes ago, and has not answered"))
+                let minutes = (self.now_us - since_us) / 60_000_000;
+                problem(Severity::Warning, "activity-hangs", &what, since_us)
+                    .cause(format!("a worker took it {minutes} minutes ago, and has not answered"))
             }),
         })
+    }
+
+    /// An activity that another app has requested has no record. Returns one with its claim, and the caller and its event; `None`
+    /// if the caller no longer waits.
+    async fn request(
+        &self,
+        keys: &Keys,
+    ) -> Result<Option<(Instance, (Caller, HistoryEvent))>, StoreFault> {
+        let first = Scan::new(self.snapshot, &INBOX, keys.inbox()).limit(rows(1)).next().await?;
+        let Some(message) = first.map(|row| row.value) else { return Ok(None) };
+        let (Some(caller), Ok(event)) = (message.requested_by, decoded(&message.event)) else {
+            return Ok(None);
+        };
+        let waiting =
+            current_record(self.snapshot, &Keys::new(&caller.app, &caller.instance)).await?;
+        let instance =
+            Instance { claims: message.claim.into_iter().collect(), ..Instance::default() };
+        Ok(waiting
+            .is_some_and(|it| caller.waits(&it, event.event_id))
+            .then_some((instance, (caller, event))))
     }
 
     /// What holds the instance up although its app has workers, and the events that were read to tell.
@@ -210,7 +231,9 @@ impl Search<'_> {
             .iter()
             .filter_map(|claim| Some((*claim.activities.first()?, claim.since_us)));
         let longest = running.min_by_key(|(_, since_us)| *since_us);
-        longest.filter(|(_, since_us)| self.now_us.saturating_sub(*since_us) >= HANGS_AFTER_US)
+        longest.filter(|(_, since_us)| {
+            Duration::from_micros(self.now_us.saturating_sub(*since_us)) >= HANGS_AFTER
+        })
     }
 
     /// Since when the instance has had work; `None` if it has none.
@@ -229,6 +252,14 @@ impl Search<'_> {
             .map(|timer| timer.due_us);
         Ok(due.chain(sent_us).chain(instance.needs_owner().then_some(instance.updated_us)).min())
     }
+}
+
+fn activity_name(events: &[HistoryEvent], number: i32) -> String {
+    let name = events.iter().find_map(|event| match &event.event_type {
+        Some(EventType::TaskScheduled(task)) if event.event_id == number => Some(task.name.clone()),
+        _ => None,
+    });
+    name.unwrap_or_else(|| format!("number {number}"))
 }
 
 /// The time of the first of the last `times` failures.

@@ -144,9 +144,7 @@ impl Runner {
     /// Whether the caller still waits for its activity `number`.
     async fn is_wanted(&self, caller: &Caller, number: i32) -> Result<bool, StoreFault> {
         let waiting = read::record(&self.hub.space, &caller.app, &caller.instance).await?;
-        let waits = waiting.is_some_and(|it| {
-            it.run == caller.run && !it.has_ended() && it.activities.contains(&number)
-        });
+        let waits = waiting.is_some_and(|it| caller.waits(&it, number));
         Ok(waits || Bug::StartActivitiesAfterEnd.is_planted())
     }
 

@@ -181,6 +181,11 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    /// Whether the caller, whose record is `instance`, still waits for its activity `number`.
+    pub(crate) fn waits(&self, instance: &Instance, number: i32) -> bool {
+        instance.run == self.run && !instance.has_ended() && instance.activities.contains(&number)
+    }
+
     /// The id under which the other app keeps the request for the activity `number`: an inbox without a record.
     pub(crate) fn request_id(&self, number: i32) -> String {
         format!("{}/{}/{}/{number}", self.app, self.instance, self.run)

@@ -1,12 +1,16 @@
 //! The problems, the gauge and the backlog that the store shows.
 
-use super::{Setup, end, start};
+use super::{Setup, end, scripted::decoded, start};
 use crate::{
-    Workflows,
+    Work, Workflows,
     api::problems::{backlog, gauges, problems},
 };
 use futures_util::StreamExt;
-use outrigger_proto::workflows::{self as pb, workflow_action::WorkflowActionType as Action};
+use outrigger_kernel::World;
+use outrigger_proto::workflows::{
+    self as pb, create_timer_action::Origin, history_event::EventType,
+    workflow_action::WorkflowActionType as Action,
+};
 use outrigger_server::problems::{Apps, Severity};
 
 #[tokio::test(start_paused = true)]
@@ -55,4 +59,117 @@ async fn another_app_sees_a_missing_worker_and_an_activity_that_hangs() {
     workflows.start(start("b", "event", "1")).await.unwrap();
     setup.pass(100).await;
     assert_eq!((found().await, backlog(&other, "shop").await), (Vec::new(), Ok(0)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_to_another_app_is_a_problem_only_while_its_workflow_waits() {
+    let setup = Setup::new();
+    let (shop, pay) = (setup.app("shop"), setup.app("pay"));
+    setup.scripted(&shop);
+    let running = ["shop", "pay"].map(str::to_owned).into();
+    let after = async |seconds| {
+        setup.pass(seconds).await;
+        let found = problems(&shop, &Apps::default(), &running).await.unwrap();
+        found.into_iter().map(|one| format!("{}: {}", one.app, one.what)).collect::<Vec<_>>()
+    };
+    shop.start(start("a", "order", "activity:pay:charge")).await.unwrap();
+    assert_eq!(after(10).await, ["pay: the workflow a of shop is stuck"]);
+    shop.terminate("a", None, true).await.unwrap();
+    assert_eq!(after(1).await, [""; 0]);
+
+    shop.start(start("b", "order", "activity:pay:charge")).await.unwrap();
+    let mut items = pay.connect(&[], crate::WORKER_CONCURRENCY);
+    let _activity = items.next().await.unwrap();
+    assert_eq!(after(290).await, [""; 0]);
+    assert_eq!(
+        after(20).await,
+        ["pay: the workflow b of shop has an activity, charge, that does not end"]
+    );
+}
+
+const BRANCHES: i32 = 12;
+
+/// The actions of a fan-out with retries for one new event. The steps of a branch have the ids `branch`, `branch + BRANCHES` and so on.
+/// Each branch has its own pause, so each failure has its own turn.
+fn fan_out(event: pb::HistoryEvent) -> Vec<(i32, Action)> {
+    let pay = |id: i32| {
+        let input = Some((id % BRANCHES).to_string());
+        (
+            id,
+            Action::ScheduleTask(pb::ScheduleTaskAction {
+                name: "pay".to_owned(),
+                input,
+                ..Default::default()
+            }),
+        )
+    };
+    match event.event_type.unwrap() {
+        EventType::ExecutionStarted(_) => (0..BRANCHES).map(pay).collect(),
+        EventType::TimerFired(timer) => vec![pay(timer.timer_id + BRANCHES)],
+        EventType::TaskFailed(failed) => {
+            let (id, mut fire_at) = (failed.task_scheduled_id + BRANCHES, event.timestamp.unwrap());
+            fire_at.seconds += 20 + i64::from(id % BRANCHES);
+            let origin = Some(Origin::ActivityRetry(Default::default()));
+            vec![(
+                id,
+                Action::CreateTimer(pb::CreateTimerAction {
+                    fire_at: Some(fire_at),
+                    origin,
+                    ..Default::default()
+                }),
+            )]
+        }
+        _ => Vec::new(),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fan_out_whose_branches_all_fail_stays_a_problem() {
+    let setup = Setup::new();
+    let workflows = setup.without_worker(i64::MAX);
+    let (mut items, worker) =
+        (workflows.connect(&[], crate::WORKER_CONCURRENCY), workflows.clone());
+    let working = async move {
+        while let Some(item) = items.next().await {
+            let completion_token = item.completion_token;
+            match item.work {
+                Some(Work::Turn(turn)) => {
+                    let action = |(id, action)| pb::WorkflowAction {
+                        id,
+                        router: None,
+                        workflow_action_type: Some(action),
+                    };
+                    let actions = decoded(turn.new_events)
+                        .into_iter()
+                        .flat_map(fan_out)
+                        .map(action)
+                        .collect();
+                    let instance_id = turn.instance_id;
+                    worker.turn_done(pb::WorkflowResponse {
+                        instance_id,
+                        actions,
+                        completion_token,
+                        ..Default::default()
+                    })
+                }
+                Some(Work::Activity(request)) => worker.activity_done(pb::ActivityResponse {
+                    instance_id: "a".to_owned(),
+                    task_id: request.task_id,
+                    result: None,
+                    failure_details: Some(pb::TaskFailureDetails::default()),
+                    completion_token,
+                }),
+                _ => true,
+            };
+        }
+    };
+    drop(setup.world.spawn("worker", Box::pin(working)));
+    workflows.start(start("a", "fan-out", "1")).await.unwrap();
+    setup.pass(70).await;
+    for _ in 0..10 {
+        setup.pass(3).await;
+        let found =
+            problems(&workflows, &Apps::default(), &["shop".to_owned()].into()).await.unwrap();
+        assert_eq!(found.iter().map(|one| &*one.kind).collect::<Vec<_>>(), ["activity-failing"]);
+    }
 }

@@ -9,11 +9,17 @@ use crate::{
         suspects::CRASHES_MAX,
     },
     envelope::Envelope,
-    external::{Received, dead_letters::publish_fitting, messages::Item},
+    external::{
+        Received,
+        dead_letters::publish_fitting,
+        held::{Held, HeldState},
+        messages::Item,
+    },
     message::NewMessage,
 };
-use outrigger_kernel::{Deadline, Mono, within};
+use outrigger_kernel::{Deadline, Mono, Wall, within};
 use outrigger_keyspace::Stamp;
+use outrigger_work::Tracked;
 use std::{sync::Arc, time::Duration};
 
 /// The timeout for publishing a dead letter, and the delay before that is tried again.
@@ -70,8 +76,23 @@ impl Driver {
             let (consumer, timeout) =
                 (Arc::clone(&subscriber.consumer), subscriber.delivery_timeout);
             let task = deliver(&self.world, commands, consumer, timeout, number, deadline, batch);
-            self.in_flight.insert(number, InFlightItems { items, task: Some(task) });
+            let _listed = items.iter().find(|item| item.failed == 0).map(|item| {
+                // A message is not late for a subscription that did not exist yet.
+                let published_at = item.message.published_at.unwrap_or_else(|| self.world.wall());
+                self.list(item, published_at.max(self.started_at), HeldState::InFlight)
+            });
+            self.in_flight.insert(number, InFlightItems { items, task: Some(task), _listed });
         }
+    }
+
+    fn list(&self, item: &Item, since: Wall, state: HeldState) -> Tracked<Held> {
+        let (subscriber, id) = (Arc::clone(&self.subscriber), Arc::clone(&item.id));
+        self.held.add(Held { subscriber, id, since, state })
+    }
+
+    fn list_failure(&self, item: &mut Item, state: HeldState) {
+        let since = item.failure.take().map_or_else(|| self.world.wall(), |(since, _)| since);
+        item.failure = Some((since, self.list(item, since, state)));
     }
 
     /// Lets `suspect`, which may have crashed the consumer, be the only message of a delivery while no other suspect is in
@@ -157,6 +178,7 @@ impl Driver {
             return None;
         };
         item.failed = failed;
+        self.list_failure(&mut item, HeldState::Failed(failed, reason.to_owned()));
         let pause = retry.backoff.delay(failed, self.world.random()).max(least);
         Some((item, Some(self.world.mono().plus(pause))))
     }
@@ -201,7 +223,7 @@ impl Driver {
     }
 
     /// Settles a message whose dead letter was published, and otherwise lets it wait for another publish.
-    pub(super) fn on_dead_lettered(&mut self, (item, result): DeadLettered) {
+    pub(super) fn on_dead_lettered(&mut self, (mut item, result): DeadLettered) {
         match result {
             Ok(()) => self.messages.done(&item),
             Err(error) => {
@@ -214,6 +236,7 @@ impl Driver {
                     error,
                     "a dead letter could not be published; its event waits for that, and so do later events of its partition"
                 );
+                self.list_failure(&mut item, HeldState::DeadLetterFailed(error));
                 let due = self.world.mono().plus(DEAD_LETTER_PAUSE);
                 self.put_back(vec![(item, Some(due))]);
             }

@@ -10,6 +10,7 @@ mod deliveries;
 use super::{
     ExternalBroker, Reader, Receipt, Received,
     dead_letters::Copies,
+    held::Held,
     messages::{Item, Messages},
 };
 use crate::{
@@ -22,8 +23,9 @@ use crate::{
     error::SubscribeError,
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle, Wall, World, within};
 use outrigger_resilience::Backoff;
+use outrigger_work::{Tracked, Tracker};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
@@ -49,6 +51,7 @@ struct InFlightItems {
     items: Vec<Item>,
     /// `None` once it was aborted.
     task: Option<TaskHandle>,
+    _listed: Option<Tracked<Held>>,
 }
 
 /// The inputs of a driver.
@@ -58,6 +61,7 @@ pub(super) struct DriverStart {
     pub(super) subscriber: Arc<Subscriber>,
     /// Where copies of dead letters are kept.
     pub(super) copies: Option<Copies>,
+    pub(super) held: Tracker<Held>,
     pub(super) member: String,
     pub(super) reader: Arc<dyn Reader>,
     /// For delivery tasks to report their end.
@@ -69,6 +73,8 @@ pub(super) struct Driver {
     world: Arc<dyn World>,
     subscriber: Arc<Subscriber>,
     copies: Option<Copies>,
+    held: Tracker<Held>,
+    started_at: Wall,
     member: String,
     topic: Arc<str>,
     commands: CommandSender,
@@ -97,17 +103,20 @@ pub(super) struct Driver {
 
 impl Driver {
     pub(super) fn new(start: DriverStart, inbox: mpsc::UnboundedReceiver<Command>) -> Self {
-        let DriverStart { broker, world, subscriber, copies, member, reader, commands } = start;
+        let DriverStart { broker, world, subscriber, copies, held, member, reader, commands } =
+            start;
         let mut consumers = Consumers::default();
         consumers.join(Arc::clone(&subscriber));
         let heartbeat_at = reader.lease().map(|lease| world.mono().plus(lease));
         Self {
             topic: subscriber.options.topic.as_str().into(),
             connect_at: world.mono(),
+            started_at: world.wall(),
             broker,
             world,
             subscriber,
             copies,
+            held,
             member,
             commands,
             inbox,

@@ -247,6 +247,29 @@ async fn bulks_use_the_current_or_the_older_method() {
 }
 
 #[tokio::test]
+async fn metadata_and_extensions_count_in_the_size_of_a_bulk() {
+    let fixture = Fixture::new();
+    let mut server = serve(&fixture, 0, Ok(Vec::new()), true).await;
+    let bulk = Some(batch(0, std::time::Duration::ZERO));
+    let app = fixture.grpc_app(&Subscription { bulk, ..subscription("/bulk") }, server.port);
+    // An extension counts twice: as JSON, and as the member that gRPC has for it.
+    for (extension, header) in [(0, 1_200_000), (600_000, 0)] {
+        let delivery = |number| {
+            let long = format!(r#""long":"{}","priority""#, "x".repeat(extension));
+            let mut one = fixture
+                .delivery(number, event("status-0", "order").replace(r#""priority""#, &long));
+            one.metadata.insert("note".to_owned(), "x".repeat(header));
+            one
+        };
+        let verdicts = fixture.soon(app.deliver((0..3).map(delivery).collect())).await;
+        assert_eq!(verdicts, vec![Verdict::Ack; 3]);
+        for entries in [2, 1] {
+            assert_eq!(server.bulks.recv().await.unwrap().entries.len(), entries);
+        }
+    }
+}
+
+#[tokio::test]
 async fn an_unreachable_app_costs_no_attempt() {
     let fixture = Fixture::new();
     let port = free_port().await;

@@ -1,0 +1,57 @@
+//! The problems of the subscriptions of this process to other systems' brokers.
+
+use super::{PubsubComponent, problems::LATE_AFTER};
+use crate::{
+    AnyBroker,
+    external::held::{Held, HeldState},
+    survey::FAILURES_MIN,
+};
+use outrigger_kernel::Wall;
+use outrigger_server::{
+    Host,
+    problems::{ListedProblem, Severity, most_urgent},
+};
+use std::collections::BTreeSet;
+
+pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
+    let (components, now) = (host.components.load(), host.world.wall());
+    let components = components.of::<PubsubComponent>().values();
+    most_urgent(
+        components.flat_map(|one| of_broker(&one.broker, &one.name, &one.app, now)).collect(),
+    )
+}
+
+pub(crate) fn of_broker(
+    broker: &AnyBroker,
+    name: &str,
+    app: &str,
+    now: Wall,
+) -> Vec<ListedProblem> {
+    let AnyBroker::External(external) = broker else { return Vec::new() };
+    let mut lagging = BTreeSet::new();
+    external.held.select(|Held { subscriber, id, since, state }| {
+        let (topic, group) = (&subscriber.options.topic, &subscriber.options.group);
+        let event = || format!("the event {id} of {name}/{topic}");
+        let (kind, what, cause) = match state {
+            HeldState::InFlight
+                if since.plus(LATE_AFTER) <= now
+                    && lagging.insert([topic, group].map(String::clone)) =>
+            {
+                let what = format!("the group {group} of {name}/{topic} is over a minute behind");
+                ("group-lags", what, "its consumers are too slow, hang or are away")
+            }
+            HeldState::Failed(times, reason) if *times >= FAILURES_MIN => {
+                let what = format!("{} has failed {times} times in the group {group}", event());
+                ("event-failing", what, &**reason)
+            }
+            HeldState::DeadLetterFailed(reason) => {
+                let what = format!("{} waits for its dead letter to be published", event());
+                ("event-failing", what, &**reason)
+            }
+            _ => return None,
+        };
+        let problem =
+            ListedProblem::new(Severity::Error, kind, app, what).since(*since).cause(cause);
+        Some(problem.next("outrigger trace --failed").about("target", name))
+    })
+}

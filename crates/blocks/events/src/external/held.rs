@@ -1,0 +1,30 @@
+//! What the subscriptions to an external broker have read and not settled. Only their process knows that, so it is listed for the
+//! report of problems.
+
+use crate::consumers::Subscriber;
+use outrigger_kernel::Wall;
+use std::{fmt, sync::Arc};
+
+/// A message that a subscription holds.
+pub(crate) struct Held {
+    pub(crate) subscriber: Arc<Subscriber>,
+    pub(crate) id: Arc<str>,
+    /// Since when it has been due, or when it first failed.
+    pub(crate) since: Wall,
+    pub(crate) state: HeldState,
+}
+
+pub(crate) enum HeldState {
+    /// It stands for a delivery in flight, and has not failed.
+    InFlight,
+    /// It has failed this often, the last time for this reason.
+    Failed(u32, String),
+    /// Its dead letter could not be published, for this reason.
+    DeadLetterFailed(String),
+}
+
+impl fmt::Debug for Held {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Held({})", self.id)
+    }
+}
