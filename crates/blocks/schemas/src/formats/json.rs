@@ -4,6 +4,7 @@ use super::{Referenced, json_of};
 use jsonschema::{
     Retrieve, Uri, Validator,
     canonical::{self, CanonicalSchema, Containment},
+    draft7, draft202012,
 };
 use serde_json::Value;
 use std::error::Error;
@@ -16,7 +17,7 @@ pub(crate) struct Json {
 
 impl Json {
     pub(super) fn parse(text: &str, referenced: &Referenced) -> Result<Self, String> {
-        let schema = json_of(text)?;
+        let schema = with_draft(json_of(text)?);
         let others = referenced.iter().map(|(name, text)| {
             let schema = serde_json::from_str(text).map_err(|error| error.to_string())?;
             Ok((name.clone(), schema))
@@ -56,6 +57,15 @@ impl Json {
             format!("{}{place}", error.masked())
         })
     }
+}
+
+/// A schema that names no draft is read as 2020-12. One that is valid only in draft 7, as Confluent's registry reads it, gets that.
+fn with_draft(mut schema: Value) -> Value {
+    let is_older = !draft202012::meta::is_valid(&schema) && draft7::meta::is_valid(&schema);
+    if let Some(members) = schema.as_object_mut().filter(|_| is_older) {
+        members.entry("$schema").or_insert("http://json-schema.org/draft-07/schema#".into());
+    }
+    schema
 }
 
 /// Describes the values that `written` allows and `reader` refuses.

@@ -109,3 +109,13 @@ async fn a_reference_moves_beside_a_recursive_one_that_stays() {
     let moved = [1, 2].map(|version| referring(&text, &[("tree.json", 1), ("sum.json", version)]));
     assert_eq!(verdicts(&registry, "s", moved).await, [true, false]);
 }
+
+#[test]
+fn a_tuple_of_draft_7_needs_no_name_of_the_draft() {
+    let text = json!({ "type": "array", "items": [{ "type": "string" }] }).to_string();
+    let tuple = crate::formats::Parsed::parse(Kind::Json, &text, &[]).unwrap();
+    assert_eq!(
+        [json!(["a", 1]), json!([1])].map(|value| tuple.check(&value).is_ok()),
+        [true, false]
+    );
+}

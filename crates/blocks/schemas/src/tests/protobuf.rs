@@ -105,6 +105,44 @@ fn a_change_in_an_imported_message_counts() {
 }
 
 #[test]
+fn fields_that_could_be_set_together_cannot_join_one_oneof() {
+    let parsed = |fields: &str| {
+        let fields = fields.replace('A', "int32 a = 1;").replace('B', "int32 b = 2;");
+        Parsed::parse(Kind::Protobuf, &format!("syntax = 'proto3'; message M {{ {fields} }}"), &[])
+            .unwrap()
+    };
+    let reads = |old| parsed("oneof k { A B }").reads(&parsed(old)).is_ok();
+    assert_eq!(["A", "oneof k { A }", "oneof renamed { A B }"].map(reads), [true; 3]);
+    let together = [
+        "A B",
+        "A oneof k { B }",
+        "oneof k { A } B",
+        "oneof k { A } oneof l { B }",
+        "optional A optional B",
+    ];
+    assert_eq!(together.map(reads), [false; 5]);
+}
+
+#[test]
+fn a_default_is_the_same_however_a_compiler_writes_it() {
+    for (kind, typed, compiled) in
+        [("float", "0.1", "0.100000001"), ("double", "1e30", "1e+30"), ("float", "nan", "nan")]
+    {
+        let source = format!(
+            "syntax = 'proto2'; message M {{ optional {kind} a = 1 [default = {typed}]; }}"
+        );
+        let bytes = BASE64_STANDARD.decode(serialized(&source)).unwrap();
+        let mut file = FileDescriptorProto::decode(&*bytes).unwrap();
+        file.message_type[0].field[0].default_value = Some(compiled.to_owned());
+        let forms = [source, BASE64_STANDARD.encode(file.encode_to_vec())];
+        let [one, other] =
+            forms.map(|text| Parsed::parse(Kind::Protobuf, &text, &[]).unwrap().source().unwrap());
+        assert_eq!(one, other);
+        assert!(one.contains(&format!("[default = {typed}]")), "{one}");
+    }
+}
+
+#[test]
 fn a_damaged_descriptor_causes_no_panic() {
     let source = "syntax = 'proto3'; message A { map<int32, E> m = 1; oneof o { A a = 2; } optional int32 n = 3;
         enum E { X = 0; } } service S { rpc R(A) returns (A); }";

@@ -152,7 +152,8 @@ fn compare(new: &MessageDescriptor, old: &MessageDescriptor) -> Result<(), Strin
             return Err(format!("the field {} of {name} has become required", field.name()));
         }
     }
-    let mut moved: HashMap<String, u32> = HashMap::new();
+    // For each new oneof: the last of its fields that existed, and the oneof that this was in.
+    let mut origins = HashMap::new();
     for was in old.fields() {
         let field_name = format!("the field {} of {name}", was.name());
         let real_oneof = |field: &FieldDescriptor| {
@@ -171,12 +172,17 @@ fn compare(new: &MessageDescriptor, old: &MessageDescriptor) -> Result<(), Strin
         if was.is_list() != is.is_list() && is_number || was.is_map() != is.is_map() {
             return Err(format!("{field_name} is repeated in one of them only"));
         }
-        if let (None, Some(oneof)) = (real_oneof(&was), real_oneof(&is)) {
-            let count = moved.entry(oneof.name().to_owned()).or_default();
-            *count += 1;
-            if *count > 1 {
-                return Err(format!("several fields of {name} were moved into {}", oneof.name()));
-            }
+        let Some(oneof) = real_oneof(&is) else { continue };
+        let origin = real_oneof(&was);
+        // Old data may hold both fields, of which a reader would keep one.
+        if let Some((other, its_origin)) =
+            origins.insert(oneof.name().to_owned(), (is.clone(), origin.clone()))
+            && (origin.is_none() || origin != its_origin)
+        {
+            let (both, oneof) = (format!("{} and {}", other.name(), is.name()), oneof.name());
+            return Err(format!(
+                "the fields {both} of {name} could be set together, and now share the oneof {oneof}"
+            ));
         }
     }
     Ok(())

@@ -148,6 +148,8 @@ impl Printer {
             Type::String => format!("default = {}", quoted(default.as_bytes())),
             // A descriptor has these escaped already.
             Type::Bytes => format!("default = \"{default}\""),
+            Type::Float => format!("default = {}", shortest::<f32>(default)),
+            Type::Double => format!("default = {}", shortest::<f64>(default)),
             _ => format!("default = {default}"),
         }));
         self.line(&format!("{kind} {} = {}{};", field.name(), field.number(), bracketed(&all)));
@@ -262,4 +264,10 @@ fn bracketed(options: &[String]) -> String {
 
 fn quoted(bytes: &[u8]) -> String {
     format!("\"{}\"", bytes.escape_ascii())
+}
+
+/// The number in `text` with the fewest digits, since compilers write the same default differently.
+fn shortest<T: std::str::FromStr + std::fmt::Debug>(text: &str) -> String {
+    text.parse::<T>()
+        .map_or_else(|_| text.to_owned(), |number| format!("{number:?}").to_lowercase())
 }
