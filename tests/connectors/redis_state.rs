@@ -15,6 +15,7 @@ use outrigger_tests::{
     servers::{Redis, redis::Sentinel},
 };
 use serde_json::{Value, json};
+use std::time::Duration;
 
 #[tokio::test]
 async fn behind_a_sharded_endpoint_a_save_is_split_and_a_transaction_is_not() {
@@ -33,6 +34,25 @@ async fn behind_a_sharded_endpoint_a_save_is_split_and_a_transaction_is_not() {
     store.apply_bulk(sets(["a", "b"]), due()).await.unwrap();
     store.apply(sets(["{c}1", "{c}2"]), due()).await.unwrap();
     assert_eq!(server.cli(&["DBSIZE"]).unwrap(), "4");
+}
+
+#[tokio::test]
+async fn a_request_with_a_command_that_the_user_may_not_run_changes_nothing() {
+    let server = Redis::start(&[]).unwrap();
+    let AnyStore::External(store) = open("state.redis", &[("redisHost", &server.address())]) else {
+        panic!("the store is embedded")
+    };
+    for command in ["pexpire", "del", "hmget"] {
+        server.cli(&["ACL", "SETUSER", "default", "+@all", &format!("-{command}")]).unwrap();
+        let expiring = Set { ttl: Ttl::After(Duration::from_secs(5)), ..Set::new("b", "1") };
+        let changes = vec![
+            Change::Set(Set::new("a", "1")),
+            Change::Set(expiring),
+            Change::Delete(Delete::new("c")),
+        ];
+        store.apply(changes, due()).await.unwrap_err();
+        assert_eq!(server.cli(&["DBSIZE"]).unwrap(), "0", "{command}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

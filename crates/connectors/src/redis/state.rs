@@ -32,6 +32,8 @@ const SCAN_MAX: usize = 10_000;
 /// Checks every condition, then applies every change. Each key has five arguments: the operation (`set`, `del`), the
 /// condition (`any`, `absent`, or an etag), the value, the TTL in milliseconds (0 for none), and whether the key is
 /// marked as first-write. Returns 0, or the 1-based index of the first key whose condition fails.
+///
+/// Redis does not undo a script that fails, so the permissions are checked with the conditions, where it can (from 7.0).
 static APPLY: LazyLock<Script> = LazyLock::new(|| {
     Script::new(
         r#"
@@ -40,12 +42,17 @@ local function member(key, path)
   local found = redis.pcall("JSON.GET", key, path)
   return type(found) == "string" and found
 end
+local denied
+local function needs(command, ...)
+  if redis.acl_check_cmd and not redis.acl_check_cmd(command, ...) then denied = command end
+end
 for i, key in ipairs(KEYS) do
   local at = (i - 1) * 5
   local set, wanted = ARGV[at + 1] == "set", ARGV[at + 2]
   if set or wanted ~= "any" then
     local found = redis.pcall("HMGET", key, "version", "first-write")
     other[i] = found.err ~= nil
+    if other[i] and not string.find(found.err, "WRONGTYPE") then return found end
     if other[i] and redis.call("TYPE", key).ok == "ReJSON-RL" then
       found = {member(key, ".version"), member(key, ".first-write")}
       document[i] = tonumber(found[1]) ~= nil
@@ -59,6 +66,20 @@ for i, key in ipairs(KEYS) do
       return i
     end
   end
+  if other[i] or not set then needs("DEL", key) end
+  if set then needs("HSET", key, "data", "") end
+  if set and document[i] then
+    needs("JSON.SET", key, ".", "0")
+    needs("JSON.DEL", key, ".")
+  end
+  if set and ARGV[at + 4] ~= "0" then
+    needs("PEXPIRE", key, "1")
+  elseif set and known[i] then
+    needs("PERSIST", key)
+  end
+end
+if denied then
+  return redis.error_reply("NOPERM this user has no permissions to run the '" .. denied .. "' command")
 end
 for i, key in ipairs(KEYS) do
   local at = (i - 1) * 5
