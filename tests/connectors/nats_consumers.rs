@@ -169,6 +169,20 @@ async fn a_consumer_keeps_what_the_component_does_not_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_with_priority_groups_is_refused() {
+    let (url, server) = (address("ranked"), Nats::shared().unwrap());
+    let config = json!({
+        "durable_name": "own", "filter_subject": "ranked.a", "ack_policy": "explicit",
+        "priority_groups": ["first"], "priority_policy": "overflow",
+    });
+    let request = json!({ "stream_name": "ranked", "config": config }).to_string();
+    server.ask("CONSUMER.DURABLE.CREATE.ranked.own", &request).unwrap();
+    let broker = connector_with(&[("natsURL", &url), ("durableName", "own")]);
+    let refused = broker.read("ranked.a", "app", "m").await.err().unwrap().to_string();
+    assert!(refused.contains("priority groups"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_subscription_follows_its_subject_to_another_stream() {
     let (url, server) = (address("left"), Nats::shared().unwrap());
     let broker = open("pubsub.jetstream", &[("natsURL", &url), ("deliverPolicy", "new")]);

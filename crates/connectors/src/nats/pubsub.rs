@@ -181,6 +181,11 @@ impl JetStream {
                     "{which} delivers headers without payloads: change it, or choose another durableName"
                 ));
             }
+            Some(found) if !found.config.priority_groups.is_empty() => {
+                return Err(format!(
+                    "{which} has priority groups, which are not supported: change it, or choose another durableName"
+                ));
+            }
             Some(found) => update(&handle, &found, &self.consumer, &self.server.origin).await?,
         }
         let consumer: Consumer<pull::Config> =
