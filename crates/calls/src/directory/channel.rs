@@ -591,6 +591,12 @@ impl AppChannel {
         }
     }
 
+    /// Whether the app may have become ready without this process knowing, and its runtime can be asked.
+    pub(crate) fn may_be_ready(&self) -> bool {
+        let answers = !self.is_gone() && (!self.is_away() || self.is_reached_directly());
+        answers && self.peer.as_ref().is_some_and(PeerApp::is_outdated)
+    }
+
     /// Whether the app's runtime answers on a direct route. Without the store all runtimes are suspected, and this
     /// tells those apart that are there.
     pub(crate) fn is_reached_directly(&self) -> bool {

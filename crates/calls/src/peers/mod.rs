@@ -74,6 +74,7 @@ pub struct PeerApp {
     callee: HeaderValue,
     on_gone: Box<dyn Fn() + Send + Sync>,
     suspected: Arc<AtomicBool>,
+    is_registry_away: Box<dyn Fn() -> bool + Send + Sync>,
     pub(crate) direct: Option<Arc<DirectRoute>>,
 }
 
@@ -82,7 +83,15 @@ impl PeerApp {
     #[must_use]
     pub fn new(app_id: &str, namespace: &str, on_gone: impl Fn() + Send + Sync + 'static) -> Self {
         let (callee, on_gone) = (joined(&[namespace, app_id]), Box::new(on_gone));
-        Self { app_id: app_id.to_owned(), callee, on_gone, suspected: Arc::default(), direct: None }
+        let (suspected, is_registry_away) = (Arc::default(), Box::new(|| false));
+        Self {
+            app_id: app_id.to_owned(),
+            callee,
+            on_gone,
+            suspected,
+            is_registry_away,
+            direct: None,
+        }
     }
 
     /// Sets the flag that marks the app's process as suspected to be down. While it is set, new calls prefer other
@@ -90,6 +99,20 @@ impl PeerApp {
     #[must_use]
     pub fn suspected_by(self, suspected: Arc<AtomicBool>) -> Self {
         Self { suspected, ..self }
+    }
+
+    /// Sets the function that tells whether the registry, which reports the app's readiness, is away.
+    #[must_use]
+    pub fn outdated_while(
+        self,
+        is_registry_away: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Self { is_registry_away: Box::new(is_registry_away), ..self }
+    }
+
+    /// Whether news of the app's readiness would not get here: this process or the app's is cut off from the registry.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.is_suspected() || (self.is_registry_away)()
     }
 
     /// Sets the route that calls take in place of the socket, while it works.

@@ -24,6 +24,7 @@ struct Others {
     directory: Arc<Directory>,
     names: Vec<(String, Arc<AppChannel>)>,
     silent: Vec<Arc<AtomicBool>>,
+    is_registry_away: Arc<AtomicBool>,
 }
 
 impl Others {
@@ -31,9 +32,12 @@ impl Others {
         let (world, directory) = (SimWorld::new(1), Directory::new());
         directory.set_zone(own_zone.map(Into::into));
         let (mut names, mut silent, mut apps) = (Vec::new(), Vec::new(), Vec::new());
+        let is_registry_away = Arc::<AtomicBool>::default();
         for (number, (zone, weight)) in all.iter().enumerate() {
             let suspected = Arc::<AtomicBool>::default();
             let peer = PeerApp::new("a", "default", || ()).suspected_by(suspected.clone());
+            let away = is_registry_away.clone();
+            let peer = peer.outdated_while(move || away.load(Ordering::Relaxed));
             let channel = AppChannel::to_local_peer(Http, "nowhere".into(), peer, world.clone());
             names.push((format!("{zone}{number}"), channel.clone()));
             silent.push(suspected);
@@ -46,7 +50,7 @@ impl Others {
             });
         }
         directory.set_peer_instances(apps);
-        Self { directory, names, silent }
+        Self { directory, names, silent, is_registry_away }
     }
 
     /// How many of 60 calls each instance gets.
@@ -77,6 +81,24 @@ async fn a_suspected_instance_gets_no_calls_while_there_is_another() {
     assert_eq!(others.turns(), BTreeMap::from([("0", 30), ("1", 30)]));
     others.silent.iter().for_each(|silent| silent.store(false, Ordering::Relaxed));
     assert_eq!(others.turns(), BTreeMap::from([("0", 30), ("1", 30)]));
+}
+
+#[tokio::test]
+async fn without_the_registry_an_unready_instance_is_tried_if_there_is_no_other() {
+    let others = Others::new(None, &[("", 1), ("", 1)]);
+    others.is_registry_away.store(true, Ordering::Relaxed);
+    others.names[0].1.set_ready(false);
+    assert_eq!(others.turns(), BTreeMap::from([("1", 60)]));
+    others.names[1].1.set_ready(false);
+    assert_eq!(others.turns(), BTreeMap::from([("0", 30), ("1", 30)]));
+    // A silent one would only let the call hang.
+    others.silent[1].store(true, Ordering::Relaxed);
+    assert_eq!(others.turns(), BTreeMap::from([("0", 60)]));
+
+    others.is_registry_away.store(false, Ordering::Relaxed);
+    let Ok(Target::App(instances)) = others.directory.resolve("a", "default") else { panic!() };
+    let refused = instances.pick(&[], &Requirements::default());
+    assert!(matches!(refused, Err(CallError::Unhealthy { .. })));
 }
 
 #[tokio::test]

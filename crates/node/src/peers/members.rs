@@ -13,7 +13,7 @@ use outrigger_calls::{AppChannel, Directory, PeerApp, PeerInstance};
 use outrigger_coordination::{RegisteredProcess, RegistryError};
 use outrigger_engine_remote::{Change, Changes};
 use outrigger_kernel::{BoxFuture, World};
-use outrigger_keyspace::StoreFault;
+use outrigger_keyspace::{Space, StoreFault};
 use std::{
     collections::{BTreeSet, HashMap},
     future::{pending, ready},
@@ -62,6 +62,7 @@ struct ChannelKey {
 pub(super) struct Members {
     sockets: Arc<PeerSockets>,
     registry: Registry,
+    space: Space,
     node: Weak<Node>,
     directory: Arc<Directory>,
     world: Arc<dyn World>,
@@ -86,13 +87,15 @@ impl Members {
     pub(super) fn new(
         peers: &PeerProcesses,
         registry: Registry,
-        direct: DirectCalls,
+        space: Space,
         node: Weak<Node>,
     ) -> Self {
         let directory = node.upgrade().map(|node| Arc::clone(&node.directory)).unwrap_or_default();
         Self {
             sockets: Arc::clone(&peers.sockets),
             registry,
+            direct: DirectCalls::new(peers, space.clone()),
+            space,
             node,
             directory,
             world: Arc::clone(&peers.world),
@@ -102,7 +105,6 @@ impl Members {
             own: peers.heartbeats.own().clone(),
             published: Vec::new(),
             channels: HashMap::new(),
-            direct,
             probe_all: true,
             is_unannounced: false,
         }
@@ -307,8 +309,10 @@ impl Members {
             true => self.heartbeats.suspicion_of(process),
             false => Arc::new(AtomicBool::new(true)),
         };
+        let space = self.space.clone();
         let peer = PeerApp::new(app, namespace, move || refused_sockets.add(&name))
             .suspected_by(suspicion)
+            .outdated_while(move || space.is_away())
             .reached_by(self.direct.route(process).cloned());
         Some(AppChannel::to_local_peer(protocol, socket, peer, Arc::clone(&self.world)))
     }

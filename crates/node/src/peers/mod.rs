@@ -229,10 +229,9 @@ impl PeerProcesses {
         }
         let first = self.serve(node, open);
         self.spawn("peer sockets", Arc::clone(self).keep_open(Arc::downgrade(node), first));
-        let direct = direct::DirectCalls::new(self, space.clone());
-        let registry = Registry::new(space);
+        let registry = Registry::new(space.clone());
         *self.registry.lock().unwrap_or_else(PoisonError::into_inner) = Some(registry.clone());
-        let mut members = Members::new(self, registry, direct, Arc::downgrade(node));
+        let mut members = Members::new(self, registry, space, Arc::downgrade(node));
         let deadline = Deadline::after(&*self.world, ANNOUNCE_TIMEOUT);
         if within(&*self.world, deadline, members.reconcile()).await.is_err() {
             tracing::warn!("the registry of this machine's apps does not answer yet");
