@@ -151,7 +151,7 @@ impl Refused {
                 "give the calling runtime an identity: `outrigger ca token`"
             }
             Self::Expired(_) => {
-                "let the host renew (its runtime does that by itself while it runs), or join anew with a token"
+                "a certificate is renewed only before it expires, and while the authority can be reached: join anew with a token"
             }
             Self::NotYetValid(_) => "set the clocks of both hosts",
             Self::Untrusted(_) | Self::OtherRoot => {
