@@ -5,8 +5,10 @@ use anyhow::{Result, anyhow, ensure};
 use outrigger_tests::{
     Start,
     servers::{Postgres, Redis},
+    tools,
 };
 use serde_json::json;
+use std::process::Command;
 
 const KEY: &str = "000102030405060708090a0b0c0d0e0f";
 /// `{"paid":true}`, encrypted with [`KEY`] by Go's `crypto/cipher`.
@@ -41,5 +43,35 @@ fn encrypted_values_are_shared_with_dapr() -> Result<()> {
         theirs(&["set", "sealed||theirs", THEIRS])?;
         assert_eq!(node.get("/v1.0/state/a/theirs")?.json(), json!({ "paid": true }), "{kind}");
     }
+    Ok(())
+}
+
+#[test]
+fn reencrypt_fails_while_an_event_of_the_outbox_needs_the_old_key() -> Result<()> {
+    let server = Redis::start(&[])?;
+    let component = format!(
+        "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: a}}\n\
+         spec: {{type: state.redis, version: v1, metadata: [{{name: redisHost, value: '{}'}},\
+         {{name: primaryEncryptionKey, envRef: NEW}}, {{name: secondaryEncryptionKey, envRef: OLD}}]}}\n",
+        server.address()
+    );
+    let keys = [("OLD", KEY), ("NEW", &KEY.replace('0', "f"))];
+    let start =
+        keys.iter().fold(Start::sidecar("sealed"), |it, (name, key)| it.environment(name, key));
+    let node = start.resource("a.yaml", &component).ready()?;
+    let reencrypt = || {
+        let mut command = Command::new(tools::binary()?);
+        command.args(["state", "reencrypt", "a", "--app-id", "sealed", "--resources-path"]);
+        command.arg(node.home.join("resources")).arg("--data-dir").arg(&node.data);
+        anyhow::Ok(command.envs(keys).output()?)
+    };
+    for key in ["sealed||order", "outbox||sealed||1"] {
+        server.cli(&["HSET", key, "data", THEIRS, "version", "1"])?;
+    }
+    let refused = reencrypt()?;
+    let said = String::from_utf8_lossy(&refused.stderr);
+    ensure!(!refused.status.success() && said.contains("outbox"), "{said}");
+    server.cli(&["DEL", "outbox||sealed||1"])?;
+    ensure!(reencrypt()?.status.success());
     Ok(())
 }
