@@ -207,6 +207,7 @@ fn refused(error: &SubscribeError) -> Fault {
     let message = error.to_string();
     match error {
         SubscribeError::Name(_) | SubscribeError::DeadLetterLoop(_) => malformed(&message),
+        SubscribeError::Store(error) => super::topics::of_store(message, error),
         _ => Fault::new(&codes::TOPIC, message),
     }
 }

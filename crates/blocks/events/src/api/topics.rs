@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{AnyBroker, Broker, GroupError, Place, StoreError, api::codes, survey};
 use outrigger_kernel::World;
-use outrigger_keyspace::Level;
+use outrigger_keyspace::{Level, StoreFault};
 use outrigger_server::{
     Host,
     clock::past,
@@ -124,7 +124,19 @@ fn forbidden(host: &Host, pubsub: &str, topic: &str) -> Fault {
 }
 
 pub(crate) fn unreadable(error: &StoreError) -> Fault {
-    Fault::new(&codes::TOPIC, format!("the topic could not be read or written: {error}"))
+    of_store(format!("the topic could not be read or written: {error}"), error)
+}
+
+/// A failure of a topic's route, with the status that `error` has in every block.
+pub(super) fn of_store(message: String, error: &StoreError) -> Fault {
+    let fault = Fault::new(&codes::TOPIC, message);
+    match error.clone() {
+        StoreError::Read(error) => fault.of_store(&error.into()),
+        StoreError::Commit(error) => fault.of_store(&error.into()),
+        StoreError::Scan(error) => fault.of_store(&error),
+        StoreError::Elapsed => fault.of_store(&StoreFault::Elapsed),
+        StoreError::Corrupt(_) | StoreError::Held(_) => fault,
+    }
 }
 
 async fn list(
@@ -254,4 +266,15 @@ fn fault(error: &GroupError) -> Fault {
         GroupError::NoGroup { .. } => Fault::new(&codes::TOPIC_NOT_FOUND, message),
         GroupError::Store(error) => unreadable(error),
     }
+}
+
+#[cfg(test)]
+#[test]
+fn a_failure_of_the_store_has_the_status_that_it_has_in_other_blocks() {
+    use outrigger_keyspace::{CommitError, ReadError};
+    let full = CommitError::Full("no room".to_owned()).into();
+    let alone = ReadError::Unavailable(StoreFault::NO_MAJORITY.to_owned()).into();
+    let statuses =
+        [full, alone, StoreError::Elapsed].map(|error| unreadable(&error).http().as_u16());
+    assert_eq!(statuses, [507, 503, 504]);
 }
