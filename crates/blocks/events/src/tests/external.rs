@@ -1,5 +1,7 @@
 //! The guarantees of a subscription to an external broker, tested with a broker in memory that fails on purpose.
 
+mod problems;
+
 use super::{LONG, Recorder, Setup, message, numbers, options};
 use crate::{
     AnyBroker, Batch, External, ExternalBroker, Left, NewMessage, Once, PublishError, Reader,
@@ -363,41 +365,6 @@ async fn a_failing_message_is_retried_then_dead_lettered() {
     let notes = &topics["dead"].log[2].metadata;
     assert_eq!((&*notes[dead_letter::ID], &*notes[dead_letter::ATTEMPTS]), ("0", "4"));
     assert_eq!((&*notes[dead_letter::TOPIC], &*notes[dead_letter::REASON]), ("t", "no"));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_failing_and_a_hanging_message_are_problems_until_they_are_handled() {
-    let setup = Setup::new();
-    let broker = external(&Log::new(&setup, 0));
-    let world = Arc::clone(&setup.world);
-    let recorder = Recorder::slow(&setup, move |seen| {
-        let takes = world.sleep(Duration::from_secs(if seen.text == "slow" { 90 } else { 0 }));
-        let fails = seen.text == "bad" && seen.attempt < 70;
-        async move {
-            takes.await;
-            if fails { Verdict::retry("status 500") } else { Verdict::Ack }
-        }
-    });
-    let mut asked = options("t", "g");
-    (asked.retry.max_retries, asked.max_in_flight) = (None, 10);
-    let _handle = subscribe(&broker, asked, &recorder).await;
-    publish(&setup, &broker, &["bad", "slow", "slow"].map(str::to_owned)).await;
-    let after = async |millis| {
-        setup.pass(Duration::from_millis(millis)).await;
-        let found =
-            crate::api::external_problems::of_broker(&broker, "b", "shop", setup.world.wall());
-        found.into_iter().map(|one| one.what).collect::<Vec<_>>()
-    };
-    assert_eq!(after(1_500).await, [""; 0]);
-    assert_eq!(after(1_000).await, ["the event 0 of b/t has failed 3 times in the group g"]);
-    assert_eq!(
-        after(60_000).await,
-        [
-            "the group g of b/t is over a minute behind",
-            "the event 0 of b/t has failed 63 times in the group g"
-        ]
-    );
-    assert_eq!(after(30_000).await, [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
