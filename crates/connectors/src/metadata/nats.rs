@@ -19,11 +19,11 @@ const KEYS: &[MetadataKey] = &[
         "ackWait backOff",
         "after which time an event that failed or was not acknowledged is delivered again",
     ),
-    used("maxDeliver", "how often an event is delivered at most"),
+    used("maxDeliver", "the most failed attempts at an event"),
     used("maxAckPending", "how many events of a consumer may be unacknowledged"),
     used("replicas memoryStorage", "how the server keeps the consumer"),
     used("rateLimit", "the bits a second that each instance reads at most"),
-    used("concurrency", "`single` (the default) or `parallel`"),
+    used("concurrency", "`single`, which keeps the order during retries, or `parallel`"),
     no_effect("ackPolicy", "each event is acknowledged by itself, after it was handled")
         .unless("explicit"),
     no_effect(

@@ -20,7 +20,7 @@ use outrigger_resources::Severity;
 use serde_json::json;
 use std::{fs, path::Path, process::ExitCode, sync::Arc};
 
-/// Check this machine, with a hint for each problem.
+/// List the problems of this machine and of all apps.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct DoctorArgs {
     #[command(flatten)]
