@@ -230,7 +230,10 @@ impl Run {
             Err(CommitError::TooOld { .. }) if aged => Ok(()),
             Err(error) if reasons.contains(&error) => Ok(()),
             Err(error) => Err(format!("refused with {error:?}, reasons would be {reasons:?}")),
-            Ok(_) if !reasons.is_empty() => Err(format!("accepted in spite of {reasons:?}")),
+            // Whether a value has expired before an addition depends on the commit's time, so `apply` below decides that.
+            Ok(_) if reasons.iter().any(|reason| *reason != CommitError::NotACounter) => {
+                Err(format!("accepted in spite of {reasons:?}"))
+            }
             Ok(committed) if !writes.iter().any(changes_something) => {
                 let known = committed.revision >= self.last_revision;
                 known.then_some(()).ok_or_else(|| "an old revision was answered".to_owned())
