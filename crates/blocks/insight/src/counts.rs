@@ -1,6 +1,10 @@
 //! The counts of an edge: latency histograms, merging, and the names of operations.
 
-use crate::tables::{Counts, Edge, Example};
+use crate::{
+    slo::objective::Objective,
+    tables::{Counts, Edge, Example},
+};
+use outrigger_server::observation::EdgeKind;
 use std::{collections::BTreeMap, time::Duration};
 
 /// The upper bounds of the buckets in microseconds: 1, 2, 3 and 5 times each power of ten, from 0.1 ms to 5,000 s. One more
@@ -15,6 +19,8 @@ pub(crate) const BOUNDS_US: [u64; 32] = {
 };
 /// The most edges of an app that keep their operations, and the most that keep their targets.
 pub(crate) const EDGES_MAX: (usize, usize) = (200, 300);
+/// The most edges of an app, with those that keep their names for an SLO.
+const WATCHED_EDGES_MAX: usize = 1_000;
 /// The name of the operations and targets beyond those limits.
 pub(crate) const OTHER: &str = "other";
 /// The longest name of an operation or target.
@@ -94,17 +100,40 @@ impl Counts {
     }
 }
 
+/// Decides which edges of one app keep their names: the first up to a limit, and beyond it those that an SLO needs.
+#[derive(Clone, Copy)]
+pub(crate) struct Naming<'a> {
+    pub(crate) app: &'a str,
+    pub(crate) objectives: &'a [Objective],
+}
+
+impl Naming<'_> {
+    /// Whether an SLO needs an edge of this name, and an app with so many `edges` has room for it.
+    pub(crate) fn keeps(self, edges: usize, kind: EdgeKind, target: &str, operation: &str) -> bool {
+        let needs = |it: &Objective| {
+            let named = if operation == OTHER { &it.target } else { &it.operation };
+            named.is_some() && it.watches(self.app, kind, target, operation)
+        };
+        edges < WATCHED_EDGES_MAX && self.objectives.iter().any(needs)
+    }
+}
+
 /// Adds `more` to the edges of one app, within [`EDGES_MAX`].
-pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge]) {
+pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge], naming: Naming<'_>) {
     let key = |edge: &Edge| (edge.kind, edge.target.clone(), edge.operation.clone());
     let mut places: BTreeMap<_, _> = edges.iter().map(key).zip(0..).collect();
     for edge in more {
         let mut name = key(edge);
-        if !places.contains_key(&name) && edges.len() >= EDGES_MAX.0 {
+        let fits = |name: &(i32, String, String), limit| {
+            places.contains_key(name)
+                || edges.len() < limit
+                || naming.keeps(edges.len(), edge.kind(), &name.1, &name.2)
+        };
+        if !fits(&name, EDGES_MAX.0) {
             name.2 = OTHER.to_owned();
-        }
-        if !places.contains_key(&name) && edges.len() >= EDGES_MAX.1 {
-            name.1 = OTHER.to_owned();
+            if !fits(&name, EDGES_MAX.1) {
+                name.1 = OTHER.to_owned();
+            }
         }
         let place = *places.entry(name).or_insert_with_key(|(kind, target, operation)| {
             edges.push(Edge {

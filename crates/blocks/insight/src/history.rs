@@ -1,7 +1,8 @@
 //! The counts in the store, at three resolutions: adding to them, reading them, and removing the oldest.
 
 use crate::{
-    counts::merge_edges,
+    counts::{Naming, merge_edges},
+    slo::objective::Objective,
     tables::{COUNTS, Edge, Edges, SIZES},
 };
 use outrigger_kernel::{Deadline, within};
@@ -61,7 +62,11 @@ impl Resolution {
 }
 
 /// Adds `increments` to every resolution, in one commit.
-pub(crate) async fn add(space: &Space, increments: &Increments) -> Result<(), StoreFault> {
+pub(crate) async fn add(
+    space: &Space,
+    increments: &Increments,
+    objectives: &[Objective],
+) -> Result<(), StoreFault> {
     let mut rows = BTreeMap::<_, Vec<Edge>>::new();
     for (((time_ms, app), edges), step) in
         increments.iter().flat_map(|row| RESOLUTIONS.map(|step| (row, step)))
@@ -69,6 +74,7 @@ pub(crate) async fn add(space: &Space, increments: &Increments) -> Result<(), St
         merge_edges(
             rows.entry((step.seconds, step.start_of(*time_ms), app.clone())).or_default(),
             edges,
+            Naming { app, objectives },
         );
     }
     if rows.is_empty() {
@@ -82,7 +88,7 @@ pub(crate) async fn add(space: &Space, increments: &Increments) -> Result<(), St
             let key_bytes = if stored.is_none() { COUNTS.key(key).len() } else { 0 };
             let mut row: Edges = stored.map(|(row, _)| row).unwrap_or_default();
             let before = row.encoded_len();
-            merge_edges(&mut row.edges, more);
+            merge_edges(&mut row.edges, more, Naming { app: &key.2, objectives });
             // The sum is written even if it stays the same, since its revision tells readers that the interval has changed.
             let delta = (row.encoded_len() + key_bytes).cast_signed() - before.cast_signed();
             tx.write(Write::Add { key: SIZES.key(&(key.0, key.1)), delta: delta as i64 });

@@ -4,13 +4,16 @@
 
 use crate::{
     api::messages::{Span, SpanOutcome},
-    counts::{EDGES_MAX, OTHER, add_latency, merge_edges, micros, push_name, push_without_ids},
+    counts::{
+        EDGES_MAX, Naming, OTHER, add_latency, merge_edges, micros, push_name, push_without_ids,
+    },
     history::{self, FINEST, Increments},
+    slo::{objective::Objective, status},
     spans::Spans,
     tables::{Edge, Example},
 };
-use outrigger_kernel::{Mono, Wall, World};
-use outrigger_keyspace::Space;
+use outrigger_kernel::{Deadline, Mono, Wall, World, within};
+use outrigger_keyspace::{Level, Space};
 use outrigger_server::observation::{EdgeKind, Observation, Observer, Outcome};
 use std::{
     collections::HashMap,
@@ -29,6 +32,9 @@ const TICK_MS: u64 = 2_000;
 const PAUSE_PER_PROCESS: Duration = Duration::from_millis(200);
 /// How often old counts are removed while new ones are written.
 const TRIM_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the SLOs are read while counts are written, and how long that may take.
+const OBJECTIVES_INTERVAL: Duration = Duration::from_secs(10);
+const OBJECTIVES_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most edges that wait in memory for a store that is away. Beyond that, the oldest are dropped.
 const UNWRITTEN_EDGES_MAX: usize = 20_000;
 /// The duration from which a span counts as slow.
@@ -48,6 +54,8 @@ pub(crate) struct Recorder {
     /// Notified by the first observation of an interval.
     observed: Notify,
     unwritten: Mutex<Increments>,
+    /// The SLOs as last read. The edges that they need keep their names.
+    objectives: Mutex<Arc<[Objective]>>,
     /// Held during a commit, so that the last flush waits for it.
     writing: tokio::sync::Mutex<()>,
     /// One instant on both clocks, from which spans get their microseconds.
@@ -80,6 +88,7 @@ impl Recorder {
             apps: Mutex::default(),
             observed: Notify::new(),
             unwritten: Mutex::default(),
+            objectives: Mutex::default(),
             writing: tokio::sync::Mutex::default(),
             anchor,
         })
@@ -99,8 +108,13 @@ impl Recorder {
     /// Collects and writes counts for ever. `processes` tells how many share the store.
     pub(crate) async fn run(&self, processes: impl Fn() -> u32) {
         let (world, mut next_write, mut next_trim) = (self.world(), Mono(0), Mono(0));
+        let mut next_read = Mono(0);
         self.observed.notified().await;
         loop {
+            if world.mono() >= next_read {
+                next_read = world.mono().plus(OBJECTIVES_INTERVAL);
+                self.read_objectives().await;
+            }
             // Counts are collected just after an even second, so that they belong to one interval of the history.
             world.sleep(Duration::from_millis(TICK_MS - self.space.now().0 % TICK_MS + 1)).await;
             let is_idle = !self.collect(self.space.now().0.saturating_sub(TICK_MS / 2));
@@ -122,6 +136,22 @@ impl Recorder {
         }
     }
 
+    /// Without the store, the SLOs that were last read remain.
+    async fn read_objectives(&self) {
+        let reading = async {
+            let snapshot = self.space.snapshot(Level::Local).await.ok()?;
+            status::objectives(&*snapshot).await.ok()
+        };
+        let deadline = Deadline::after(self.world(), OBJECTIVES_TIMEOUT);
+        if let Ok(Some(objectives)) = within(self.world(), deadline, Box::pin(reading)).await {
+            *lock(&self.objectives) = objectives.into();
+        }
+    }
+
+    fn objectives(&self) -> Arc<[Objective]> {
+        Arc::clone(&lock(&self.objectives))
+    }
+
     /// Writes what has been counted so far.
     pub(crate) async fn flush(&self) {
         self.collect(self.space.now().0);
@@ -141,6 +171,7 @@ impl Recorder {
                 merge_edges(
                     unwritten.entry((FINEST.start_of(time_ms), counter.app.clone())).or_default(),
                     &edges,
+                    Naming { app: &counter.app, objectives: &self.objectives() },
                 );
                 any = true;
             }
@@ -155,14 +186,18 @@ impl Recorder {
     async fn write(&self) -> bool {
         let _writing = self.writing.lock().await;
         let increments = std::mem::take(&mut *lock(&self.unwritten));
-        let Err(error) = history::add(&self.space, &increments).await else { return true };
+        let objectives = &self.objectives();
+        let Err(error) = history::add(&self.space, &increments, objectives).await else {
+            return true;
+        };
         tracing::debug!(%error, "counts were not written");
         if error.is_uncertain() {
             self.count_dropped(increments.values());
         } else {
             let mut unwritten = lock(&self.unwritten);
             for (key, edges) in increments {
-                merge_edges(unwritten.entry(key).or_default(), &edges);
+                let naming = Naming { app: &key.1, objectives };
+                merge_edges(unwritten.entry(key.clone()).or_default(), &edges, naming);
             }
         }
         false
@@ -210,8 +245,13 @@ impl Observer for AppObserver {
             if let Some(edge) = edges.get_mut(key.as_str()) {
                 return count(edge, seen, ring.is_some(), &recorder.space);
             }
-            if edges.len() < limit {
-                let (target, operation) = (key[1..split].to_owned(), key[split + 1..].to_owned());
+            let (target, operation) = (&key[1..split], &key[split + 1..]);
+            let is_watched = || {
+                let naming = Naming { app: &counter.app, objectives: &recorder.objectives() };
+                naming.keeps(edges.len(), seen.kind, target, operation)
+            };
+            if edges.len() < limit || is_watched() {
+                let (target, operation) = (target.to_owned(), operation.to_owned());
                 let shared_prefix = seen.shared_prefix.map(ToOwned::to_owned);
                 let mut edge = Edge {
                     kind: seen.kind.into(),

@@ -86,12 +86,17 @@ impl Objective {
         self.target.as_deref().is_none_or(|own| own == target || Some(own) == topic)
     }
 
+    /// Whether the SLO is about this edge of `app`.
+    pub(crate) fn watches(&self, app: &str, kind: EdgeKind, target: &str, operation: &str) -> bool {
+        kind == self.kind
+            && self.app.as_deref().is_none_or(|own| own == app)
+            && self.has_target(target)
+            && self.operation.as_deref().is_none_or(|own| is_operation(own, operation))
+    }
+
     /// The good and bad operations of an edge of `app`; `None` if the SLO is not about it.
     pub(crate) fn tally(&self, app: &str, edge: &Edge) -> Option<Tally> {
-        let is_watched = edge.kind() == self.kind
-            && self.app.as_deref().is_none_or(|own| own == app)
-            && self.has_target(&edge.target)
-            && self.operation.as_deref().is_none_or(|own| is_operation(own, &edge.operation));
+        let is_watched = self.watches(app, edge.kind(), &edge.target, &edge.operation);
         let buckets = self.latency_bucket.map_or(usize::MAX, |last| last + 1);
         let in_time = |histogram: &[u64]| histogram.iter().take(buckets).sum::<u64>();
         is_watched.then(|| {

@@ -5,11 +5,13 @@ use crate::{
     counts::{EDGES_MAX, add_latency, push_without_ids},
     history::{self, FINEST, HOURS, MINUTES, Resolution},
     recorder::Recorder,
+    slo::status::Slos,
     tables::{Counts, Edge},
 };
-use outrigger_kernel::{TaskHandle, TraceContext};
+use outrigger_kernel::{Deadline, TaskHandle, TraceContext};
 use outrigger_keyspace::{Level, Space};
 use outrigger_server::observation::{EdgeKind, Observation, Observer, Outcome};
+use serde_json::json;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 fn process(space: &Space) -> (Arc<Recorder>, Arc<dyn Observer>, TaskHandle) {
@@ -75,6 +77,32 @@ async fn names_beyond_the_limits_count_as_other() {
     let edges = stored(&space, HOURS).await;
     assert_eq!((edges.len(), total(&space, HOURS).await), (EDGES_MAX.1 + 1, 2_000));
     assert!(edges.iter().all(|edge| edge.operation.len() < 210));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_edges_of_an_slo_keep_their_names_beyond_the_limits() {
+    let space = space();
+    let slos = Slos::new(space.clone());
+    for (name, calls) in [
+        ("charge", json!({"app": "pay", "operation": "/charge"})),
+        ("mail", json!({"app": "mail"})),
+    ] {
+        let spec = serde_json::from_value(json!({"calls": calls, "target": "99%"})).unwrap();
+        slos.put(name, &spec, Deadline::after(&**space.world(), Duration::from_secs(1)))
+            .await
+            .unwrap();
+    }
+    let (recorder, observer, _task) = process(&space);
+    observer.observe(&call("till", "/"));
+    space.world().sleep(Duration::from_secs(5)).await;
+    (0..1_000).for_each(|number| observer.observe(&call(&format!("app{number}"), "/")));
+    for (target, path) in [("pay", "/refund"), ("pay", "/charge"), ("mail", "/a"), ("mail", "/b")] {
+        observer.observe(&call(target, path));
+    }
+    recorder.flush().await;
+    let evaluated = slos.evaluate(None).await.unwrap();
+    assert_eq!(evaluated.iter().map(|it| it.status.total).collect::<Vec<_>>(), [1, 2]);
+    assert!(stored(&space, HOURS).await.len() <= EDGES_MAX.1 + 3);
 }
 
 #[tokio::test(start_paused = true)]

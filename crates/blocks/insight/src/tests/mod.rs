@@ -36,5 +36,5 @@ fn edge(kind: EdgeKind, target: &str, operation: &str, ok: u64, failed: u64) -> 
 async fn store(space: &Space, edges: Vec<Edge>) {
     let increments =
         Increments::from([((FINEST.start_of(space.now().0), "shop".to_owned()), edges)]);
-    history::add(space, &increments).await.unwrap();
+    history::add(space, &increments, &[]).await.unwrap();
 }
