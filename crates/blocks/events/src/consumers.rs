@@ -44,6 +44,8 @@ pub struct Delivery {
     pub metadata: BTreeMap<String, String>,
     /// When it was published, by the publisher's wall clock.
     pub published_at: Wall,
+    /// Since when it waits for the group: its publishing, or the group's registration or replay if that is later.
+    pub due_at: Wall,
     /// When its time to live ends. A consumer that has not begun by then releases it.
     pub expires_at: Option<Wall>,
     /// 1 for the first attempt. An attempt interrupted by a stop or a crash is not counted.
@@ -53,12 +55,13 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// An attempt at the message `stored` of `topic`.
+    /// An attempt at the message `stored` of `topic`, for a group that was registered or last replayed at `reads_since`.
     pub(crate) fn of(
         stored: Message,
         topic: &Arc<str>,
         stamp: Stamp,
         attempt: u32,
+        reads_since: Wall,
         deadline: Deadline,
     ) -> Self {
         Self {
@@ -70,6 +73,7 @@ impl Delivery {
             content_type: stored.content_type,
             metadata: stored.metadata,
             published_at: Wall(stored.published_at_ms),
+            due_at: Wall(stored.published_at_ms).max(reads_since),
             attempt,
             deadline,
         }
@@ -141,6 +145,11 @@ pub trait Consumer: Send + Sync + 'static {
     /// deliveries start in any order.
     fn start_order(&self) -> Option<&crate::StartOrder> {
         None
+    }
+
+    /// Is offered a message of its group that has expired undelivered. Returns whether it has recorded that.
+    fn record_expired(&self, _data: &Bytes) -> bool {
+        false
     }
 }
 
@@ -277,6 +286,11 @@ impl Consumers {
     pub(crate) fn is_leaving(&self, subscriber: &Arc<Subscriber>) -> bool {
         let entry = self.entries.iter().find(|entry| Arc::ptr_eq(&entry.subscriber, subscriber));
         entry.is_none_or(|entry| entry.leaving.is_some())
+    }
+
+    /// Lets one consumer record a message that has expired undelivered.
+    pub(crate) fn record_expired(&self, data: &Bytes) {
+        self.entries.iter().any(|entry| entry.subscriber.consumer.record_expired(data));
     }
 
     /// Whether any consumer is leaving.

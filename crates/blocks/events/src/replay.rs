@@ -203,7 +203,9 @@ async fn set(
         put(&of_group.cursor, cursor.encode_record());
         // The sweeper assumes that cursors only advance. Rewriting the group's record makes its running commit
         // conflict.
-        put(&of_group.group, registered.bytes);
+        let replayed_at_ms = space.world().wall().0;
+        let group = Group { replayed_at_ms, ..Group::decode_record(registered.bytes)? };
+        put(&of_group.group, group.encode_record());
         tx.write(Write::Delete { key: of_group.claim.clone() });
         tx.write(notice::wake_up(of_group));
         tx.making_room();

@@ -92,10 +92,9 @@ impl Registered {
             let after =
                 Stamp::from(cursor.floor).max(read(snapshot, &TRIMS, &partition).await?.start().0);
             let range = TopicKeys::new(&self.broker, &self.topic).between(after, None);
-            // An event is not late for a group that did not exist yet.
             let first = end_of(snapshot, &range, Direction::Forward).await?;
             let published_ms = first.map(|first| first.published_at_ms).filter(|ms| *ms > 0);
-            lag.waiting_since = published_ms.map(|ms| Wall(ms.max(self.record.registered_at_ms)));
+            lag.waiting_since = published_ms.map(|ms| Wall(ms).max(self.record.reads_since()));
         }
         // Delayed events are moved to their topic only while a runtime has their broker open.
         let delayed = due_range(&self.broker, now);

@@ -402,6 +402,16 @@ pub(crate) struct Group {
     /// Whether deliveries to the group are paused.
     #[prost(bool, tag = "2")]
     pub(crate) paused: bool,
+    /// When its cursor was last moved by a replay.
+    #[prost(uint64, tag = "3")]
+    pub(crate) replayed_at_ms: u64,
+}
+
+impl Group {
+    /// The earliest time at which a message was due for the group: none is late before the group has asked for it.
+    pub(crate) fn reads_since(self) -> Wall {
+        Wall(self.registered_at_ms.max(self.replayed_at_ms))
+    }
 }
 
 /// The messages of one partition that a group has settled: all up to the floor, and the runs above it.

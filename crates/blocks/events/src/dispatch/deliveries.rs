@@ -187,6 +187,7 @@ impl Dispatcher {
         let is_over = |at| at <= world.wall().0 && at <= self.start.shared.space.now().0;
         if stored.expires_at_ms.is_some_and(is_over) {
             add(&self.start.counters.expired, 1);
+            self.consumers.record_expired(&stored.data);
             return Err((Cause::Expired, "its time to live ran out"));
         }
         // Advance the logical clock, so that the consumer's actions are ordered after the publish.
@@ -200,7 +201,8 @@ impl Dispatcher {
             stored.data = dead_letter::without_expiration(stored.data);
         }
         let blob = stored.blob.take().map(|blob| Download { blob, was_given_up });
-        Ok((Delivery::of(stored, &self.start.topic, message.stamp, attempt, deadline), blob))
+        let (topic, stamp) = (&self.start.topic, message.stamp);
+        Ok((Delivery::of(stored, topic, stamp, attempt, self.reads_since, deadline), blob))
     }
 
     fn apply_verdicts(&mut self, delivery: u64, outcome: Outcome) {

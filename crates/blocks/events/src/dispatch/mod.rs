@@ -51,7 +51,7 @@ use crate::{
 };
 use bytes::Bytes;
 use deliveries::Command;
-use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle, Wall};
 use outrigger_keyspace::{
     CommitError, Direction, KeyRange, Level, Space, Stamp, TransactError, Tx, Watch,
 };
@@ -152,6 +152,8 @@ struct Dispatcher {
     failing: Arc<AtomicBool>,
     /// Whether the group is paused.
     paused: bool,
+    /// When the group was registered or last replayed.
+    reads_since: Wall,
     /// Whether reading is suspended because too many messages failed or wait for their key.
     overfull: bool,
     /// While the store is full: when to retry writes that need space.

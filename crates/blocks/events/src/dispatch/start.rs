@@ -87,8 +87,7 @@ impl Claimed {
 struct Opened {
     claimed: Claimed,
     cursor: Cursor,
-    /// Whether the group is paused.
-    paused: bool,
+    registered: Group,
     spans: Vec<Span>,
     parked: Vec<(Stamp, Attempts)>,
 }
@@ -148,7 +147,8 @@ impl Dispatcher {
             saved: 0,
             swept: Stamp::default(),
             failing: Arc::default(),
-            paused: opened.paused,
+            paused: opened.registered.paused,
+            reads_since: opened.registered.reads_since(),
             overfull: false,
             full_until: None,
             changes_max: CHANGES_MAX,
@@ -173,13 +173,13 @@ async fn open(
 ) -> Result<Opened, StoreError> {
     let now = space.world().wall();
     let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
-    let ((cursor, paused), committed) = space
+    let ((cursor, registered), committed) = space
         .transact(deadline, |tx| claim(tx, topic.clone(), group.clone(), now, own, over))
         .await?;
     let spans = unpack(Stamp::from(cursor.floor), &cursor.runs)?;
     let parked = parked(space, group, committed.revision).await?;
     let claimed = Claimed { key: group.claim.clone(), revision: committed.revision };
-    Ok(Opened { claimed, cursor, paused, spans, parked })
+    Ok(Opened { claimed, cursor, registered, spans, parked })
 }
 
 async fn claim(
@@ -189,7 +189,7 @@ async fn claim(
     now: Wall,
     (own, app): (Option<&str>, &str),
     over: Option<&Held>,
-) -> Result<(Cursor, bool), TransactError<StoreError>> {
+) -> Result<(Cursor, Group), TransactError<StoreError>> {
     // Allowed in a full store, which only consumers can drain.
     tx.making_room();
     let claim = read::<Claim>(&tx, &group.claim).await?;
@@ -204,16 +204,17 @@ async fn claim(
     if let Some(registered) = read::<Group>(&tx, &group.group).await?
         && let Some(cursor) = read::<Cursor>(&tx, &group.cursor).await?
     {
-        return Ok((cursor, registered.paused));
+        return Ok((cursor, registered));
     }
     // A new group starts at the earliest stored message. Deleted messages count as settled, so that its lag is exact.
     let trim = read::<Trim>(&tx, &topic.trim).await?.unwrap_or_default();
     let (floor, settled) = trim.start();
     let cursor = Cursor { floor: floor.into(), runs: Vec::new(), settled };
-    put(&tx, &group.group, &Group { registered_at_ms: now.0, paused: false });
+    let registered = Group { registered_at_ms: now.0, ..Group::default() };
+    put(&tx, &group.group, &registered);
     put(&tx, &group.cursor, &cursor);
     tx.write(publish::exists(&topic));
-    Ok((cursor, false))
+    Ok((cursor, registered))
 }
 
 async fn read<R: Record>(tx: &Tx, key: &Bytes) -> Result<Option<R>, TransactError<StoreError>> {

@@ -7,7 +7,7 @@ use crate::{
     tables::{Message, StoredStamp},
 };
 use bytes::{Bytes, BytesMut};
-use outrigger_kernel::{Deadline, World};
+use outrigger_kernel::{Deadline, Wall, World};
 use outrigger_resilience::{Backoff, Matching, Retry};
 use prost::Message as _;
 use std::{io, sync::Arc, time::Duration};
@@ -103,6 +103,8 @@ struct Attempt {
     attempt: u32,
     #[prost(message, required, tag = "3")]
     message: Message,
+    #[prost(uint64, tag = "4")]
+    due_at_ms: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -193,6 +195,7 @@ impl Deliver {
         let attempt = |delivery: Delivery| Attempt {
             stamp: delivery.stamp.into(),
             attempt: delivery.attempt,
+            due_at_ms: delivery.due_at.0,
             message: Message {
                 data: delivery.data,
                 content_type: delivery.content_type,
@@ -210,7 +213,8 @@ impl Deliver {
     pub(super) fn open(self, topic: &Arc<str>, world: &dyn World) -> (Vec<Delivery>, Deadline) {
         let deadline = Deadline::after(world, Duration::from_nanos(self.timeout_ns));
         let delivery = |one: Attempt| {
-            Delivery::of(one.message, topic, one.stamp.into(), one.attempt, deadline)
+            let (stamp, due_at) = (one.stamp.into(), Wall(one.due_at_ms));
+            Delivery::of(one.message, topic, stamp, one.attempt, due_at, deadline)
         };
         (self.messages.into_iter().map(delivery).collect(), deadline)
     }

@@ -30,8 +30,10 @@ use crate::{
     },
     consumers::BULK_BYTES_MAX,
     deliver_until,
+    envelope::Envelope,
     metrics::{self, Outcome},
 };
+use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
 use outrigger_calls::{AppChannel, CallError};
 use outrigger_kernel::{BoxFuture, Deadline, Kind, Mono, TraceContext, World};
@@ -86,6 +88,20 @@ pub struct DeliveryTarget {
     pub schemas: Option<Arc<outrigger_schemas::Checker>>,
 }
 
+impl DeliveryTarget {
+    /// Reports a message that is given up without reaching the app as a failed delivery.
+    fn observe_undelivered(&self, topic: (&str, &str), data: &Bytes, reason: &str) {
+        let envelope = Envelope::parse(data).ok();
+        let (envelope, outcome) = (envelope.as_ref(), observation::Outcome::Failed(&reason));
+        self.metrics.observe(&Observation {
+            operation: &envelope.map(event_types::of_envelope).unwrap_or_default(),
+            trace: envelope.and_then(|it| TraceContext::parse(&it.trace_parent()?)),
+            subject: &envelope.map(Envelope::id).unwrap_or_default(),
+            ..Observation::new(EdgeKind::Delivery, topic, Duration::ZERO, outcome)
+        });
+    }
+}
+
 impl fmt::Debug for DeliveryTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "DeliveryTarget({})", self.app_id)
@@ -127,6 +143,12 @@ impl Consumer for TopicConsumer {
 
     fn start_order(&self) -> Option<&StartOrder> {
         self.listeners.as_ref().map(|listeners| &listeners.start_order)
+    }
+
+    fn record_expired(&self, data: &Bytes) -> bool {
+        let topic = (&*self.key.0, &*self.key.1);
+        self.target.observe_undelivered(topic, data, "its time to live ran out");
+        true
     }
 }
 
@@ -256,6 +278,7 @@ impl Context {
         let mut verdicts = vec![Verdict::retry("the app returned no status for it"); batch.len()];
         let mut requests = BTreeMap::<_, (Vec<usize>, Vec<Event>)>::new();
         for (index, delivery) in batch.into_iter().enumerate() {
+            let data = delivery.data.clone();
             match self.reader.open(delivery, self.world().wall()) {
                 Ok(event) => {
                     let request_index = if self.bulk { 0 } else { index };
@@ -265,6 +288,10 @@ impl Context {
                 }
                 Err(verdict) => {
                     // The app never sees an invalid or unrouted event.
+                    if let Some(reason) = verdict.reason() {
+                        let topic = (&*self.pubsub, &*self.topic);
+                        self.target.observe_undelivered(topic, &data, reason);
+                    }
                     let (metrics, none) = (&self.target.metrics, Duration::ZERO);
                     metrics::delivered(metrics, &self.pubsub, &self.topic, Outcome::Drop, none);
                     verdicts[index] = verdict;
@@ -455,7 +482,7 @@ impl Context {
             let outcome = observation::Outcome::of(reason.as_ref());
             let own_trace =
                 self.bulk.then(|| TraceContext::parse(&envelope.trace_parent()?)).flatten();
-            let waited_ms = span.started.wall().0.saturating_sub(delivery.published_at.0);
+            let waited_ms = span.started.wall().0.saturating_sub(delivery.due_at.0);
             self.target.metrics.observe(&Observation {
                 operation: &event_types::of_envelope(envelope),
                 trace: own_trace.or(Some(span.trace.context)),

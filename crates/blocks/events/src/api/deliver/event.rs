@@ -247,6 +247,7 @@ mod tests {
             content_type: String::new(),
             metadata: BTreeMap::new(),
             published_at: Wall(0),
+            due_at: Wall(0),
             expires_at: None,
             attempt: 1,
             deadline: Deadline(Mono(1)),

@@ -4,6 +4,7 @@
 //! subscriptions that are still opening. So they share a limit, which doubles for a few seconds and then ends.
 
 use crate::{Consumer, Delivery, Verdict};
+use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, World};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
@@ -49,6 +50,10 @@ impl Consumer for SlowStart {
                 _permit = self.limit.acquire() => self.consumer.deliver(batch).await,
             }
         })
+    }
+
+    fn record_expired(&self, data: &Bytes) -> bool {
+        self.consumer.record_expired(data)
     }
 }
 

@@ -57,6 +57,7 @@ impl Driver {
                 } else if let Some(damage) = item.message.damage.clone() {
                     self.give_up(item, Cause::Damaged, &damage);
                 } else if item.message.expires_at.is_some_and(|at| at <= self.world.wall()) {
+                    self.consumers.record_expired(&item.message.data);
                     self.give_up(item, Cause::Expired, "its time to live ran out");
                 } else if item.crashes == 0 {
                     items.push(item);
@@ -108,6 +109,7 @@ impl Driver {
 
     fn delivery(&self, item: &Item, deadline: Deadline) -> Delivery {
         let message = &item.message;
+        let published_at = message.published_at.unwrap_or_else(|| self.world.wall());
         Delivery {
             id: item.id.to_string(),
             topic: Arc::clone(&self.topic),
@@ -115,7 +117,8 @@ impl Driver {
             data: message.data.clone(),
             content_type: message.content_type.clone(),
             metadata: message.metadata.clone(),
-            published_at: message.published_at.unwrap_or_else(|| self.world.wall()),
+            published_at,
+            due_at: published_at,
             expires_at: message.expires_at,
             attempt: item.failed.saturating_add(1),
             deadline,

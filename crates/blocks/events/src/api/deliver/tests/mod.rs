@@ -3,6 +3,7 @@
 //! Nothing here sleeps to let something happen: servers hand every call to the test, which waits for it.
 
 mod absence;
+mod counts;
 mod grpc;
 mod http;
 mod http_server;
@@ -169,6 +170,7 @@ impl Fixture {
             content_type: String::new(),
             metadata: BTreeMap::new(),
             published_at: Wall(0),
+            due_at: Wall(0),
             expires_at: None,
             attempt: 1,
             deadline: Deadline::after(&*self.world, TIMEOUT),
