@@ -2,6 +2,7 @@
 
 pub mod app_grpc;
 mod grpc;
+pub(crate) mod hanging;
 pub mod http;
 mod observed;
 mod operation;

@@ -1,6 +1,6 @@
 //! [`ObservedCall`]: records the end of a call in metrics, counts and traces, also if its caller has stopped waiting.
 
-use super::operation::Callee;
+use super::{hanging, operation::Callee};
 use crate::{
     host::Host,
     observation::{CallFacts, EdgeKind, Observation, Outcome},
@@ -9,6 +9,7 @@ use crate::{
 use http::{Method, StatusCode};
 use outrigger_calls::{CallError, Target};
 use outrigger_kernel::TraceContext;
+use outrigger_work::Tracked;
 use std::time::Duration;
 
 /// What is known about the end of a call, besides its status.
@@ -29,6 +30,7 @@ pub(super) struct ObservedCall<'a> {
     operation: (&'a str, &'a str),
     started: Started,
     has_ended: bool,
+    _listed: Tracked<hanging::Call>,
 }
 
 impl<'a> ObservedCall<'a> {
@@ -39,7 +41,8 @@ impl<'a> ObservedCall<'a> {
         operation: (&'a str, &'a str),
     ) -> Self {
         let started = Started::now(&*host.world);
-        Self { host, trace, address, operation, started, has_ended: false }
+        let _listed = hanging::track(host, address, started.wall());
+        Self { host, trace, address, operation, started, has_ended: false, _listed }
     }
 
     /// Records that the callee was not found.

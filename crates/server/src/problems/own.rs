@@ -1,11 +1,12 @@
-//! The problems that belong to no block: outages, components that were left out, and processes that are silent.
+//! The problems that belong to no block: outages, calls that hang, components that were left out, and processes that are silent.
 
 use super::{ListedProblem, Severity};
-use crate::{health, host::Host, registry::forward::other_processes};
+use crate::{calls::hanging, health, host::Host, registry::forward::other_processes};
 use outrigger_kernel::Wall;
 
 pub(crate) fn own_problems(host: &Host) -> Vec<ListedProblem> {
     let (mut problems, app) = (health::problems(host), host.storage_name());
+    problems.extend(hanging::problems(host));
     for ((type_name, name), why) in &host.components.load().left_out {
         let what = format!("the component {name} ({type_name}) is left out");
         let problem = ListedProblem::new(Severity::Warning, "component-left-out", &app, what);

@@ -1,0 +1,61 @@
+//! The calls of an app that have had no response for a long time. They are in no count until they end.
+
+use crate::{
+    host::Host,
+    problems::{HANGS_AFTER, ListedProblem, Severity},
+};
+use outrigger_kernel::Wall;
+use outrigger_work::{Tracked, Tracker};
+use std::collections::BTreeMap;
+
+/// A call that waits for its response.
+pub(super) struct Call {
+    callee: String,
+    since: Wall,
+}
+
+/// Lists a call of `address` until the result is dropped.
+pub(super) fn track(host: &Host, address: &str, since: Wall) -> Tracked<Call> {
+    // A URL may hold a secret.
+    let callee = if address.contains([':', '%']) { "a URL" } else { address };
+    calls(host).add(Call { callee: callee.to_owned(), since })
+}
+
+fn calls(host: &Host) -> &Tracker<Call> {
+    host.part().get_or_init(Tracker::default)
+}
+
+pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
+    by_callee(calls(host), &host.storage_name(), host.world.wall())
+}
+
+fn by_callee(calls: &Tracker<Call>, app: &str, now: Wall) -> Vec<ListedProblem> {
+    let hanging = calls.select(|Call { callee, since }| {
+        (since.plus(HANGS_AFTER) <= now).then(|| (callee.clone(), *since))
+    });
+    let mut callees = BTreeMap::new();
+    for (callee, since) in hanging {
+        callees.entry(callee).or_insert((since, 0_u64)).1 += 1;
+    }
+    let problem = |(callee, (since, count)): (String, (Wall, u64))| {
+        let what = format!("a call of {callee} has had no response for over five minutes");
+        ListedProblem::new(Severity::Warning, "call-hangs", app, what)
+            .since(since)
+            .cause(format!("{count} waiting, and no timeout has ended the wait"))
+            .next("outrigger list")
+            .about("target", callee)
+    };
+    callees.into_iter().map(problem).collect()
+}
+
+#[cfg(test)]
+#[test]
+fn the_calls_of_one_callee_are_one_problem_from_their_fifth_minute_until_they_end() {
+    let calls = Tracker::default();
+    let waiting = [("pay", 1_000), ("pay", 2_000), ("mail", 2_000)]
+        .map(|(callee, ms)| calls.add(Call { callee: callee.to_owned(), since: Wall(ms) }));
+    let found = |now_ms| by_callee(&calls, "shop", Wall(now_ms)).len();
+    assert_eq!([found(300_999), found(301_000), found(302_000)], [0, 1, 2]);
+    drop(waiting);
+    assert_eq!(found(302_000), 0);
+}
