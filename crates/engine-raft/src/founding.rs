@@ -16,9 +16,6 @@ use outrigger_keyspace::{
 };
 use std::{io, mem};
 
-/// How many revisions a recovered cluster skips: the lost nodes may have issued them as etags and fencing tokens.
-const REVISIONS_AHEAD: u64 = outrigger_keyspace::limits::REVISIONS_SKIPPED;
-
 /// Whether the storage has never had a cluster's data. Such a node has never been a voter, so it owes nothing to a cluster
 /// that it has asked to join.
 ///
@@ -62,7 +59,7 @@ pub fn recover(mut replica: Replica, address: &str, world: &dyn World) -> io::Re
         replica.map.apply(&batch.decode()?);
     }
     let last = replica.map.view().last();
-    let committed = Committed { revision: last.revision + REVISIONS_AHEAD, ..last };
+    let committed = last.after_loss(world.wall());
     replica.map.apply(&[Plan { committed, id: None, clears: Vec::new(), changes: Vec::new() }]);
     replica.map.seal();
     let from = found(&mut replica, address, world)?;

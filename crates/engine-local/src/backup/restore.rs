@@ -44,11 +44,6 @@ pub struct Restored {
     pub commits: u64,
 }
 
-/// How many revisions a restored store skips: more than were committed after the backup (50,000 a second for eight
-/// months). Clients have seen those revisions as fencing tokens and etags, and would reject a smaller new token, or
-/// mistake a new etag for an old one. A chain of a thousand restores still stays within JavaScript's safe integers.
-const REVISIONS_AHEAD: u64 = outrigger_keyspace::limits::REVISIONS_SKIPPED;
-
 /// The bytes that are written to the index at once.
 const FLUSH_BYTES: usize = 24 * 1024 * 1024;
 
@@ -106,7 +101,14 @@ pub(super) fn restore_on(
     let mut restored = Restored { last: nothing, commits: 0 };
     let mut backup_error = None;
     let fill = |index: &mut Index, log: Position| {
-        let mut builder = StoreBuilder { index, log, path, layer: Layer::default(), last: nothing };
+        let mut builder = StoreBuilder {
+            index,
+            log,
+            path,
+            layer: Layer::default(),
+            last: nothing,
+            now: world.wall(),
+        };
         let filled = builder.fill(backup, chain, goal, &mut restored.commits);
         restored.last = builder.last;
         match filled {
@@ -209,6 +211,7 @@ struct StoreBuilder<'a> {
     path: &'a Path,
     layer: Layer,
     last: Committed,
+    now: Wall,
 }
 
 impl StoreBuilder<'_> {
@@ -237,8 +240,7 @@ impl StoreBuilder<'_> {
                 }
             }
         }
-        let revision = self.last.revision + REVISIONS_AHEAD;
-        self.write(Committed { revision, ..self.last })
+        self.write(self.last.after_loss(self.now))
     }
 
     fn put(&mut self, plan: &Plan) -> Result<(), BackupError> {

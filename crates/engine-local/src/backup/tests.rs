@@ -188,6 +188,18 @@ async fn a_full_backup_is_taken_when_the_log_is_gone() {
 }
 
 #[tokio::test]
+async fn a_second_restore_of_one_backup_continues_above_the_first() {
+    let mut fixture = Fixture::new();
+    write(&fixture.engine, vec![put("a", "1")]).await.unwrap();
+    fixture.take().await.unwrap();
+    let first = fixture.restored(Goal::Latest).await;
+    let issued = write(&first, vec![put("a", "2")]).await.unwrap();
+    fixture.clock.advance_ms(1);
+    let second = fixture.restored(Goal::Latest).await;
+    assert!(write(&second, vec![put("a", "3")]).await.unwrap().revision > issued.revision);
+}
+
+#[tokio::test]
 async fn every_flipped_byte_of_a_backup_is_found() {
     let mut fixture = Fixture::new();
     write(&fixture.engine, vec![put("a", "1"), put("b", "two")]).await.unwrap();
