@@ -229,6 +229,8 @@ impl Node {
                 seal.display()
             );
         }
+        // Other hosts know this port, and a standby connects to the database again and again.
+        let _held = ports::hold(self.settings.identity.address, self.settings.identity.port.number);
         self.engines.stand_by().await;
     }
 

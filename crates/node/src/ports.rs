@@ -90,6 +90,12 @@ pub fn bind(
     Ok(bound)
 }
 
+/// Keeps the system from giving `port` to an outgoing connection, which would block it for a minute after its end. Connections
+/// to it are still refused.
+pub(crate) fn hold(address: IpAddr, port: u16) -> std::io::Result<Socket> {
+    bound_socket(SocketAddr::new(address, port), false)
+}
+
 /// Binds the first port from `port` on that is free and not one of `ours`.
 fn bind_next(addresses: &[IpAddr], port: &Port, ours: &BTreeSet<u16>) -> Result<Bound, Failure> {
     let mut held = None;
@@ -142,9 +148,16 @@ fn is_address_missing(error: &std::io::Error) -> bool {
         || error.raw_os_error() == Some(nix::errno::Errno::EAFNOSUPPORT as i32)
 }
 
-/// A listening socket with the largest backlog that the system allows. If it is one of several, an IPv6 socket is
-/// IPv6-only.
+/// A listening socket with the largest backlog that the system allows.
 fn listen(at: SocketAddr, is_one_of_several: bool) -> std::io::Result<TcpListener> {
+    let socket = bound_socket(at, is_one_of_several)?;
+    socket.listen(i32::MAX)?;
+    socket.set_nonblocking(true)?;
+    Ok(socket.into())
+}
+
+/// If it is one of several, an IPv6 socket is IPv6-only.
+fn bound_socket(at: SocketAddr, is_one_of_several: bool) -> std::io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
     if at.is_ipv6() {
         socket.set_only_v6(is_one_of_several)?;
@@ -152,9 +165,7 @@ fn listen(at: SocketAddr, is_one_of_several: bool) -> std::io::Result<TcpListene
     // Connections in TIME_WAIT must not block a restart.
     socket.set_reuse_address(true)?;
     socket.bind(&at.into())?;
-    socket.listen(i32::MAX)?;
-    socket.set_nonblocking(true)?;
-    Ok(socket.into())
+    Ok(socket)
 }
 
 fn taken(port: &Port) -> Failure {
@@ -234,6 +245,15 @@ mod tests {
                 .code(),
             "OUTR-0004"
         );
+    }
+
+    #[test]
+    fn a_held_port_refuses_connections_and_can_be_served_later() {
+        let held = super::hold(LOCAL[0], 0).unwrap();
+        let at = held.local_addr().unwrap().as_socket().unwrap();
+        assert!(std::net::TcpStream::connect(at).is_err());
+        let port = Port { number: at.port(), explicit: true, flag: "dapr-internal-grpc-port" };
+        bind(&LOCAL, &port, WhenTaken::Fail, &ReservedPorts::default()).unwrap();
     }
 
     #[test]

@@ -22,6 +22,8 @@ use serde_json::json;
 use std::{fmt::Display, path::Path, process::ExitCode, time::Duration};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the table of nodes waits for a leader after a command.
+const ELECTION_WAIT: Duration = Duration::from_secs(5);
 
 /// See and change the cluster that a data folder belongs to.
 #[derive(Clone, Debug, clap::Args)]
@@ -121,7 +123,14 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
         .map_err(failed)?
         .map_err(failed)?;
     // If the leader has removed itself, an election may still be running.
-    let survey = Survey::take(&file, &context).await.map_err(failed)?;
+    let election = Deadline::after(world, ELECTION_WAIT);
+    let survey = loop {
+        let survey = Survey::take(&file, &context).await.map_err(failed)?;
+        if survey.leader().is_some() || election.expired(world.mono()) {
+            break survey;
+        }
+        world.sleep(ELECTION_WAIT / 50).await;
+    };
     output::rows(format, &COLUMNS, &survey.rows());
     let voters = survey.0.iter().filter(|node| node.member.is_voter).count();
     if voters < 3 && matches!(subcommand, ClusterCommand::Remove { .. }) {

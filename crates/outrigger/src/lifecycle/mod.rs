@@ -312,6 +312,9 @@ fn store_failed(node: &Node, reason: &str) -> Failure {
     if matches!(node.settings().data, DataLocation::Host(_)) {
         return failure.help("start this runtime again: it then goes on from what the store has");
     }
+    if matches!(node.settings().data, DataLocation::Database(_)) {
+        return failure.help("start this runtime again: it holds the database, or waits as a standby if another does");
+    }
     failure
         .help("everything that was acknowledged is on the disk; writes in flight may or may not be there")
         .help("check the disk and its free space, then start again")
