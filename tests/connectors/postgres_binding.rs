@@ -83,6 +83,7 @@ async fn lists_and_columns_are_those_of_daprs_driver() {
     let binding = open(&url, "");
     for (sql, params) in [
         ("SELECT n FROM generate_series(1, 5) n WHERE n = ANY($1)", "[[2, 4]]"),
+        ("SELECT $1::int + 1, $2::bigint[], $3::float8", "[10.0, [2.00, 3], 1.50]"),
         (
             "SELECT 1 = ANY($1), $2::text[], $3::jsonb",
             r#"[[], ["a,b", "\"\\", null, "NULL", ""], [1, "x"]]"#,

@@ -159,3 +159,24 @@ async fn documents_of_dapr_keep_their_etags_and_stay_documents() {
         .unwrap();
     assert_eq!(store.get("b").await.unwrap(), None);
 }
+
+#[tokio::test]
+async fn a_new_node_serves_keys_while_its_first_slot_migrates() {
+    let buses = [ports::free(), ports::free()].map(|port| port.to_string());
+    let [old, new] = buses
+        .each_ref()
+        .map(|bus| Redis::start(&["--cluster-enabled", "yes", "--cluster-port", bus]).unwrap());
+    old.cli(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]).unwrap();
+    old.cli(&["CLUSTER", "MEET", "127.0.0.1", &new.port.to_string(), &buses[1]]).unwrap();
+    let slot = old.cli(&["CLUSTER", "KEYSLOT", "order"]).unwrap();
+    for (server, state, other) in [(&new, "IMPORTING", &old), (&old, "MIGRATING", &new)] {
+        let id = other.cli(&["CLUSTER", "MYID"]).unwrap();
+        eventually("it serves, and knows the other", || {
+            server.cli(&["CLUSTER", "INFO"]).ok()?.find("cluster_state:ok")?;
+            server.cli(&["CLUSTER", "SETSLOT", &slot, state, &id]).ok().filter(|it| it == "OK")
+        });
+    }
+    let store = open("state.redis", &[("redisHost", &old.address()), ("redisType", "cluster")]);
+    set(&store, Set::new("order", "1")).await.unwrap();
+    assert_eq!(new.cli(&["KEYS", "*"]).unwrap(), "order");
+}

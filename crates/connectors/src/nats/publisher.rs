@@ -159,7 +159,7 @@ impl Publisher {
         let cause = error.source().and_then(|cause| cause.downcast_ref::<jetstream::Error>());
         match (error.kind(), cause.map(jetstream::Error::error_code)) {
             (PublishErrorKind::TimedOut, _) => PublishError::Unknown(with(
-                "the server or the network is slow, or the server's disk is full: check its log, free space, and restart it",
+                "the server or the network is slow, the stream has lost its quorum, or the server's disk is full: check the server's log",
             )),
             (PublishErrorKind::BrokenPipe, _) => {
                 PublishError::Unknown(self.server.with_origin(&text))

@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use outrigger_bindings::{BindingError, Metadata, Output, Request, Response};
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_resources::{Issue, Settings, json::Json};
+use serde_json::Value;
 use std::error::Error;
 use tokio_postgres::{
     SimpleQueryMessage,
@@ -71,8 +72,7 @@ impl SqlBinding {
         values: Vec<Json>,
     ) -> Result<(u64, Option<Json>), BindingError> {
         // The driver looks up the types of unusual columns. In the middle of a long answer it would wait for ever.
-        let describes = values.iter().any(|value| matches!(value, Json::Array(_)))
-            || (is_query && self.0.prepares());
+        let describes = values.iter().any(needs_type) || (is_query && self.0.prepares());
         let types =
             if describes { lease.describe(sql).await.map_err(binding_error)? } else { Vec::new() };
         let values =
@@ -230,8 +230,33 @@ impl Text {
     fn of(value: Json, kind: Option<&Type>) -> Self {
         Self(match (value, kind.and_then(element_of)) {
             (Json::Array(elements), Some(element)) => Some(array_literal(elements, element)),
-            (value, _) => (!value.is_null()).then(|| value.into_text()),
+            (value, _) => (!value.is_null()).then(|| scalar(value, kind)),
         })
+    }
+}
+
+/// The text of one value. Some languages write every number with a fraction, which the server refuses for an integer.
+fn scalar(value: Json, kind: Option<&Type>) -> String {
+    let text = value.into_text();
+    let is_integer = kind.is_some_and(|kind| [Type::INT2, Type::INT4, Type::INT8].contains(kind));
+    match without_zero_fraction(&text) {
+        Some(whole) if is_integer => whole.to_owned(),
+        _ => text,
+    }
+}
+
+fn without_zero_fraction(number: &str) -> Option<&str> {
+    number.trim_end_matches('0').strip_suffix('.')
+}
+
+/// Whether the text of `value` depends on the type of its parameter.
+fn needs_type(value: &Json) -> bool {
+    match value {
+        Json::Array(_) => true,
+        Json::Plain(Value::Number(_)) | Json::Digits(_) => {
+            without_zero_fraction(&value.to_string()).is_some()
+        }
+        _ => false,
     }
 }
 
@@ -250,7 +275,9 @@ fn array_literal(elements: Vec<Json>, kind: &Type) -> String {
     let literal = |element| match element {
         Json::Array(inner) if !is_json => array_literal(inner, kind),
         element if element.is_null() => "NULL".to_owned(),
-        element => format!("\"{}\"", element.into_text().replace('\\', r"\\").replace('"', "\\\"")),
+        element => {
+            format!("\"{}\"", scalar(element, Some(kind)).replace('\\', r"\\").replace('"', "\\\""))
+        }
     };
     format!("{{{}}}", elements.into_iter().map(literal).collect::<Vec<_>>().join(","))
 }

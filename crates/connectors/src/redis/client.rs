@@ -11,7 +11,7 @@
 //! connection also ends when they name another primary. That to a [cluster](super::cluster) is replaced in the background.
 
 use super::{
-    cluster::KnownNodes,
+    cluster::{KnownNodes, with_source},
     connection::Connection,
     fault::RedisFault,
     replication::is_read_only,
@@ -25,7 +25,7 @@ use outrigger_kernel::{BoxFuture, Deadline, Mono, within};
 use outrigger_resources::{Issue, Settings};
 use redis::{
     AsyncConnectionConfig, Cmd, ErrorKind, FromRedisValue, Pipeline, PushInfo, PushKind,
-    RedisError, RedisResult, ScriptInvocation, Value,
+    RedisError, RedisResult, Script, ScriptInvocation, Value,
     aio::PubSub,
     cluster_routing::{Route, RoutingInfo, SingleNodeRoutingInfo, SlotAddr},
 };
@@ -248,16 +248,21 @@ impl RedisClient {
         reply.map_err(|error| self.failed(&shared, &error))
     }
 
-    /// Runs a script. In a cluster, all keys must be in one slot.
+    /// Runs `script`, an invocation of `source`. In a cluster, all keys must be in one slot.
     ///
     /// # Errors
     /// If the connection fails or the server returns an error.
     pub async fn run<T: FromRedisValue>(
         &self,
+        source: &Script,
         script: &ScriptInvocation<'_>,
     ) -> Result<T, RedisFault> {
         let shared = self.shared().await?;
-        let reply = script.invoke_async(&mut shared.connection.clone()).await;
+        let mut reply = script.invoke_async(&mut shared.connection.clone()).await;
+        // The driver loads scripts into the nodes that have slots, but a new node gets commands while its first slot migrates.
+        if reply.as_ref().is_err_and(|error| error.code() == Some("NOSCRIPT")) {
+            reply = with_source(source, script).query_async(&mut shared.connection.clone()).await;
+        }
         reply.map_err(|error| self.failed(&shared, &error))
     }
 

@@ -8,7 +8,10 @@ use super::{
     target::{RedisTarget, with_resp2},
 };
 use futures_util::future::select_ok;
-use redis::{AsyncConnectionConfig, FromRedisValue, RedisResult, Value, cmd};
+use redis::{
+    Arg, AsyncConnectionConfig, Cmd, FromRedisValue, RedisResult, Script, ScriptInvocation, Value,
+    cmd,
+};
 use std::{
     collections::BTreeSet,
     sync::{Mutex, PoisonError},
@@ -48,4 +51,17 @@ fn nodes_of(slots: Vec<Vec<Value>>) -> Vec<Address> {
         (!matches!(&*host, "" | "?")).then_some((host, port))
     };
     slots.into_iter().flat_map(|range| range.into_iter().skip(2)).filter_map(address).collect()
+}
+
+/// An `EVAL` with the text of `source` and the keys and arguments of `script`, for a node that does not know it yet.
+pub(super) fn with_source(source: &Script, script: &ScriptInvocation<'_>) -> Cmd {
+    // `SCRIPT LOAD text` and `EVALSHA hash rest...` are the driver's only ways to give them out.
+    let (load, call, mut eval) =
+        (Cmd::load_script(source), Cmd::invoke_script(script), cmd("EVAL"));
+    for argument in load.args_iter().skip(2).chain(call.args_iter().skip(2)) {
+        if let Arg::Simple(bytes) = argument {
+            eval.arg(bytes);
+        }
+    }
+    eval
 }

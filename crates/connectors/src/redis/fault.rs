@@ -95,6 +95,7 @@ impl RedisFault {
         let place = target.place();
         let describe = describe(target, error, code.as_deref(), &text);
         let transient = match code.as_deref() {
+            Some("MOVED" | "ASK") => target.kind == Kind::Cluster,
             Some(code) => matches!(code, "LOADING" | "CLUSTERDOWN" | "MASTERDOWN" | "TRYAGAIN"),
             // An unknown host and a bad certificate are permanent.
             None => {
@@ -145,6 +146,7 @@ fn describe(target: &RedisTarget, error: &RedisError, code: Option<&str>, text: 
         Some("MOVED" | "ASK") if target.kind != Kind::Cluster => {
             "is part of a cluster: set redisType: cluster"
         }
+        Some("MOVED" | "ASK") => "has no node that answers for this key, as during a failover",
         // The two texts are the errors of scripts, before and since Redis 7.2.
         _ if code == Some("NOPERM") || has("can't run this command") || has("ACL failure") => {
             let user = target.user.as_deref().unwrap_or("default");

@@ -54,7 +54,7 @@ impl ExternalLocks for RedisLocks {
     ) -> BoxFuture<'a, Result<bool, LockError>> {
         Box::pin(async move {
             let mut renew = RENEW.key(key(resource));
-            Ok(self.0.run(renew.arg(owner).arg(milliseconds(ttl))).await?)
+            Ok(self.0.run(&RENEW, renew.arg(owner).arg(milliseconds(ttl))).await?)
         })
     }
 
@@ -64,7 +64,7 @@ impl ExternalLocks for RedisLocks {
         owner: &'a str,
     ) -> BoxFuture<'a, Result<Released, LockError>> {
         Box::pin(async move {
-            let released: u8 = self.0.run(RELEASE.key(key(resource)).arg(owner)).await?;
+            let released: u8 = self.0.run(&RELEASE, RELEASE.key(key(resource)).arg(owner)).await?;
             Ok(match released {
                 0 => Released::Free,
                 1 => Released::NotHeld,

@@ -450,10 +450,10 @@ impl Reader for StreamReader {
         Box::pin(async move {
             *self.state.lock().await = None;
             let (idle, _) = self.options.redelivery;
-            let remove = Script::new(REMOVE);
-            let mut remove = remove.key(&self.topic);
+            let source = Script::new(REMOVE);
+            let mut remove = source.key(&self.topic);
             remove.arg(&self.group).arg(&self.name).arg(idle.as_millis().to_string());
-            if let Err(error) = self.client.run::<Value>(&remove).await {
+            if let Err(error) = self.client.run::<Value>(&source, &remove).await {
                 tracing::debug!(topic = self.topic, %error, "a consumer could not be removed from its group");
             }
         })

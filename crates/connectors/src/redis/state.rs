@@ -321,10 +321,10 @@ async fn apply_together(
         && (change.etag(), change.concurrency()) == (None, Concurrency::LastWrite)
         && milliseconds(set.ttl) == 0
     {
-        failed = client.run(SET.key(change.key()).arg(&set.data[..])).await?;
+        failed = client.run(&SET, SET.key(change.key()).arg(&set.data[..])).await?;
     }
     if failed < 0 {
-        failed = client.run(&script(changes)).await?;
+        failed = client.run(&APPLY, &script(changes)).await?;
     }
     let failed = usize::try_from(failed - 1).ok().and_then(|index| changes.get(index));
     Ok(failed
