@@ -43,7 +43,7 @@ pub(crate) const RULES: [(&str, &str); 7] = [
 /// The most calls that may wait for each other.
 const CHAIN_MAX: usize = 2;
 /// The number of calls of one operation for one request from which they are too many.
-const CHATTY_FROM: usize = 10;
+pub(crate) const CHATTY_FROM: usize = 10;
 
 /// The findings, by rule and app, and what tells those of one app apart.
 #[derive(Default)]

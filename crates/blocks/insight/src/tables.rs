@@ -124,6 +124,9 @@ pub(crate) struct AlertState {
     /// Why the last post failed.
     #[prost(message, optional, tag = "4")]
     pub(crate) webhook_failure: Option<Example>,
+    /// Whether the webhook has changed during the alert, so that the new one is still to be told.
+    #[prost(bool, tag = "5")]
+    pub(crate) has_new_webhook: bool,
 }
 
 /// Which process sends alerts, and until when.

@@ -9,6 +9,7 @@ use crate::{
         messages::{OwnSpans, Span, SpanOutcome, SpanQuery, Trace},
     },
     recorder::Recorder,
+    review::CHATTY_FROM,
 };
 use outrigger_server::{
     Host,
@@ -57,9 +58,10 @@ pub(crate) fn own(recorder: &Recorder, query: &SpanQuery) -> Result<Vec<Span>, F
     Ok(found)
 }
 
-/// Keeps one span of each of the newest traces; for a sample, of the newest traces of each edge.
+/// Keeps one span of each of the newest traces; for a sample, of the newest traces of each edge, and the [`repeated`] ones.
 fn newest(spans: &mut Vec<Span>, is_sample: bool) {
     spans.sort_by_key(|span| std::cmp::Reverse(span.start_us + span.duration_us));
+    let repeated = if is_sample { repeated(spans) } else { Vec::new() };
     let (mut traces, mut of_edge) = (BTreeSet::new(), BTreeMap::<_, usize>::new());
     spans.retain(|span| {
         let taken = of_edge
@@ -70,6 +72,21 @@ fn newest(spans: &mut Vec<Span>, is_sample: bool) {
         is_kept
     });
     spans.truncate(if is_sample { SAMPLE.1 } else { LISTED_MAX });
+    spans.extend(repeated);
+}
+
+/// For each edge, enough spans of the first trace that may be chatty on it to show that. Later requests would hide a rare one.
+fn repeated(spans: &[Span]) -> Vec<Span> {
+    let (mut of_trace, mut found) = (HashMap::<_, Vec<&Span>>::new(), BTreeMap::new());
+    for span in spans.iter().filter(|span| span.kind == EdgeKind::Call) {
+        let edge = (&span.app, &span.target, &span.operation);
+        let same = of_trace.entry((edge, &span.trace_id)).or_default();
+        same.push(span);
+        if same.len() == CHATTY_FROM {
+            found.entry(edge).or_insert_with(|| same.clone());
+        }
+    }
+    found.into_values().take(SAMPLE.1).flatten().cloned().collect()
 }
 
 /// The traces that `query` selects, the newest first, and the processes that were not heard.

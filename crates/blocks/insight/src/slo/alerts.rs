@@ -93,11 +93,16 @@ async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), 
     let (severity, now) =
         (status.alert.as_ref().map_or("", |alert| &alert.severity), slos.space.now());
     let mut state = stored.clone();
-    if state.severity != severity {
+    if state.severity != severity || state.has_new_webhook {
         let (text, json) = message(slo, now);
         tracing::warn!(scope = "slo", slo = objective.name, "{text}");
-        let mut changed =
-            AlertState { severity: severity.to_owned(), since_ms: now.0, ..state.clone() };
+        let since_ms = if state.severity == severity { state.since_ms } else { now.0 };
+        let mut changed = AlertState {
+            severity: severity.to_owned(),
+            since_ms,
+            has_new_webhook: false,
+            ..state.clone()
+        };
         changed.unsent.push(json);
         changed.unsent.drain(..changed.unsent.len().saturating_sub(UNSENT_MAX));
         replace(slos, &objective.name, &mut state, changed).await?;

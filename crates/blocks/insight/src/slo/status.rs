@@ -61,8 +61,15 @@ impl Slos {
         let (key, record) =
             (&(name.to_owned(),), &StoredSlo { spec: serde_json::json!(spec).to_string() });
         let putting = self.space.transact(deadline, |tx| async move {
-            let is_new = tx.get(&SLOS, key).await?.is_none();
-            let has_room = !is_new
+            let old = tx.get(&SLOS, key).await?;
+            let webhook = |json: &str| serde_json::from_str::<SloSpec>(json).ok()?.webhook;
+            if old.as_ref().is_some_and(|(old, _)| webhook(&old.spec) != spec.webhook)
+                && let Some((alert, _)) = tx.get(&ALERTS, key).await?
+                && !alert.severity.is_empty()
+            {
+                tx.put(&ALERTS, key, &AlertState { has_new_webhook: true, ..alert }, None);
+            }
+            let has_room = old.is_some()
                 || tx.scan(&SLOS.range(&()), SLOS_MAX, Direction::Forward).await?.entries.len()
                     < SLOS_MAX;
             if has_room {

@@ -2,11 +2,13 @@
 
 use super::{edge, space, store};
 use crate::{
+    api::messages::SpanQuery,
     counts::{EDGES_MAX, add_latency, push_without_ids},
     history::{self, FINEST, HOURS, MINUTES, Resolution},
     recorder::Recorder,
     slo::status::Slos,
     tables::{Counts, Edge},
+    traces,
 };
 use outrigger_kernel::{Deadline, TaskHandle, TraceContext};
 use outrigger_keyspace::{Level, Space};
@@ -148,6 +150,21 @@ async fn under_load_processes_keep_the_same_traces_and_all_of_them_afterwards() 
     });
     assert!((400..3_000).contains(&first.len()) && first == second, "{}", first.len());
     assert!([100, 101].iter().all(|shift| first.contains(&format!("{:032x}", 1_u128 << shift))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sample_keeps_a_chatty_trace_behind_ordinary_ones() {
+    let space = space();
+    let (recorder, observer, _task) = process(&space);
+    for trace_id in [1; 12].into_iter().chain(2..20) {
+        let trace = Some(TraceContext { trace_id, span_id: 1, sampled: false });
+        observer.observe(&Observation { trace, ..call("till", "/") });
+        space.world().sleep(Duration::from_millis(10)).await;
+    }
+    let query = SpanQuery { sample: Some(true).into(), ..SpanQuery::default() };
+    let sample = traces::own(&recorder, &query).unwrap();
+    let ids = sample.iter().map(|span| u128::from_str_radix(&span.trace_id, 16).unwrap());
+    assert_eq!(ids.collect::<BTreeSet<_>>(), [1, 17, 18, 19].into());
 }
 
 #[test]

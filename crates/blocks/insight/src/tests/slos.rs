@@ -165,3 +165,23 @@ async fn deleting_an_slo_resolves_the_alert_that_was_posted() {
     alerts::resolve_deleted(only().await, space.now(), post).await;
     assert_eq!(*posted.lock().unwrap(), ["firing", "resolved"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_webhook_is_told_of_an_alert_that_has_begun() {
+    let space = space();
+    let (slos, posted) = (slos(&space).await, Mutex::new(Vec::new()));
+    let post: alerts::Post<'_> = &|url, _| {
+        posted.lock().unwrap().push(url.to_string().contains("second"));
+        Box::pin(async { Ok(()) })
+    };
+    minutes(&space, 1, 0, 10).await;
+    let name = status(&slos).await.name;
+    for hook in ["first", "first", "second", "second"] {
+        let spec = spec(json!({ "webhook": format!("http://{hook}.test/") }));
+        slos.put(&name, &spec, Deadline::after(&**space.world(), Duration::from_secs(1)))
+            .await
+            .unwrap();
+        alerts::notify(&slos, slos.evaluate(None).await.unwrap(), post).await;
+    }
+    assert_eq!(*posted.lock().unwrap(), [false, true]);
+}
