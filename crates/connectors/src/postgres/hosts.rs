@@ -4,7 +4,7 @@
 use super::target::driver;
 use crate::CONNECT_WITHIN;
 use deadpool_postgres::{ConfigConnectImpl, Connect};
-use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_kernel::{BoxFuture, World};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -22,6 +22,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// Lets the driver report a TCP connection that times out, before its host is given up.
 const MARGIN: Duration = Duration::from_millis(100);
+/// When a host that has not answered is no longer the first to be tried. No `connect_timeout` is shorter.
+const SILENT_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(super) struct Hosts {
@@ -67,15 +69,30 @@ impl Hosts {
             let mut failure = None;
             for at in (first..first + count).map(|at| at % count) {
                 let config = &self.configs[at];
-                match within(world, Deadline::after(world, timeout(config)), attempt(at)).await {
-                    Ok(Ok(connected)) => {
-                        if config.get_target_session_attrs() == TargetSessionAttrs::ReadWrite {
+                let needs_primary =
+                    config.get_target_session_attrs() == TargetSessionAttrs::ReadWrite;
+                // The caller may give up before this host's timeout. The next caller then begins behind it.
+                let pass_over = async {
+                    world.sleep(SILENT_AFTER).await;
+                    if needs_primary {
+                        self.first.store((at + 1) % count, Relaxed);
+                    }
+                    world.sleep(timeout(config).saturating_sub(SILENT_AFTER)).await;
+                };
+                let answered = tokio::select! {
+                    biased;
+                    answer = attempt(at) => Some(answer),
+                    () = pass_over => None,
+                };
+                match answered {
+                    Some(Ok(connected)) => {
+                        if needs_primary {
                             self.first.store(at, Relaxed);
                         }
                         return Ok(connected);
                     }
-                    Ok(Err(error)) => failure = Some(error),
-                    Err(_) => {}
+                    Some(Err(error)) => failure = Some(error),
+                    None => {}
                 }
             }
             failure.map_or(Ok(()), Err)?;
@@ -127,4 +144,27 @@ fn of_host(params: &BTreeMap<String, String>, at: usize) -> BTreeMap<String, Str
         }
     }
     params
+}
+
+#[cfg(test)]
+#[tokio::test(start_paused = true)]
+async fn callers_that_give_up_early_get_past_a_silent_host() {
+    use outrigger_kernel::{Deadline, within};
+    let world = outrigger_sim::SimWorld::new(1);
+    let configs = [1, 2]
+        .map(|port| {
+            Config::new().port(port).target_session_attrs(TargetSessionAttrs::ReadWrite).clone()
+        })
+        .into();
+    let hosts = Hosts { configs, first: Arc::default() };
+    let connect = |config: Config| async move {
+        if config.get_ports() == [1] { std::future::pending().await } else { Ok(()) }
+    };
+    for is_connected in [false, true] {
+        let due = Deadline::after(&*world, Duration::from_secs(2));
+        assert_eq!(
+            within(&*world, due, hosts.connect(&*world, connect)).await.is_ok(),
+            is_connected
+        );
+    }
 }
