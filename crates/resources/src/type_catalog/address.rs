@@ -77,8 +77,8 @@ fn read(text: &str, port: u16) -> Vec<HostPort> {
 }
 
 /// `host=a port=1` (PostgreSQL) and `Server=a,1;Database=b` (SQL Server).
-fn key_values(text: &str, mut port: u16) -> Vec<HostPort> {
-    let mut hosts = "";
+fn key_values(text: &str, default_port: u16) -> Vec<HostPort> {
+    let (mut hosts, mut ports) = ("", "");
     // SQL Server separates by semicolons and allows blanks in its keys; PostgreSQL separates by blanks.
     let separator: fn(char) -> bool =
         if text.contains(';') { |c| c == ';' } else { char::is_whitespace };
@@ -86,7 +86,7 @@ fn key_values(text: &str, mut port: u16) -> Vec<HostPort> {
         let value = value.trim().trim_matches(['\'', '"']);
         match key.trim().to_ascii_lowercase().as_str() {
             "host" | "hostaddr" | "server" | "data source" | "addr" | "address" => hosts = value,
-            "port" => port = value.parse().unwrap_or(port),
+            "port" => ports = value,
             _ => {}
         }
     }
@@ -97,7 +97,13 @@ fn key_values(text: &str, mut port: u16) -> Vec<HostPort> {
     {
         return parse_host_port(host.trim(), port).into_iter().collect();
     }
-    hosts.split(',').filter_map(|host| parse_host_port(host.trim(), port)).collect()
+    // A single port is that of all hosts.
+    let ports = ports.split(',').map(|port| port.trim().parse().unwrap_or(default_port)).cycle();
+    hosts
+        .split(',')
+        .zip(ports)
+        .filter_map(|(host, port)| parse_host_port(host.trim(), port))
+        .collect()
 }
 
 /// The part of a URL between the scheme with its credentials, and the path.
@@ -143,6 +149,8 @@ mod tests {
             ("https://vault.example.com/x", "vault.example.com:443"),
             ("postgres://u:p@h1:5,h2:6/db?sslmode=off", "h1:5 h2:6"),
             ("host=localhost user=postgres port=5432 dbname=x", "localhost:5432"),
+            ("host=a,b,c port=5,,7", "a:5 b:1 c:7"),
+            ("host=a,b port=5", "a:5 b:5"),
             ("host=/var/run/postgresql user=x", ""),
             ("Server=tcp:db.example,1433;Database=x", "db.example:1433"),
             ("Server=localhost;Initial Catalog=x;", "localhost:1"),
