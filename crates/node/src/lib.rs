@@ -216,8 +216,8 @@ impl Node {
         if is_node { self.engines.durable().map(drop) } else { Ok(()) }
     }
 
-    /// While another host holds the database, waits until this one does.
-    pub async fn stand_by(&self) {
+    /// While another host holds the database, waits until this one does. Keep the result until the port for other hosts is served.
+    pub async fn stand_by(&self) -> impl Send + use<> {
         if let DataLocation::Database(database) = &self.settings.data
             && self.settings.identity.enabled == Some(true)
             && self.engines.shared().is_some_and(|shared| shared.missing().is_some())
@@ -230,8 +230,9 @@ impl Node {
             );
         }
         // Other hosts know this port, and a standby connects to the database again and again.
-        let _held = ports::hold(self.settings.identity.address, self.settings.identity.port.number);
+        let held = ports::hold(self.settings.identity.address, self.settings.identity.port.number);
         self.engines.stand_by().await;
+        held
     }
 
     /// Logs which process holds the data folder, if that has changed.

@@ -134,9 +134,10 @@ pub(crate) async fn start(
     for app in &launch.apps {
         sidecars.push(node.add_app(app.settings.clone(), options.when_taken).await?);
     }
-    node.stand_by().await;
+    let held_port = node.stand_by().await;
     node.watch_store();
     node.start_identities(options.when_taken).await?;
+    drop(held_port);
     node.join_registry().await;
     let console = node.serve_console(options.banner)?;
     if options.banner {
