@@ -87,6 +87,32 @@ fn a_backup_is_taken_beside_a_running_service_and_restored_to_any_point() -> Res
 }
 
 #[test]
+fn a_restored_store_repeats_no_configuration_version_and_no_schema_id() -> Result<()> {
+    let folder = Folder::new("backup")?;
+    let [data, backup, restored] =
+        ["data", "backup", "restored"].map(|name| folder.join(name).to_string_lossy().into_owned());
+    let write = |node: &Node, value: &str| -> Result<(u64, u64)> {
+        let changes = json!({ "changes": [{ "key": "k", "value": value }] });
+        let set = node.post("/v1.0-alpha1/configuration/configstore", &changes)?.json();
+        let schema = json!({ "schema": format!("{value:?}") });
+        let added =
+            node.post(&format!("/v1.0-alpha1/schema-registry/subjects/{value}/versions"), &schema)?;
+        let version = set["k"]["version"].as_str().unwrap_or_default().parse()?;
+        Ok((version, serde_json::from_value(added.json()["id"].take())?))
+    };
+    let node = start(data.as_ref())?;
+    assert_eq!(write(&node, "int")?, (1, 1));
+    json_output(&["backup", &backup, "--data-dir", &data])?;
+    assert_eq!(write(&node, "long")?, (2, 2));
+    json_output(&["restore", &backup, "--data-dir", &restored])?;
+    let node = start(restored.as_ref())?;
+    let (version, id) = write(&node, "string")?;
+    ensure!(version > 2 && id > 2, "{version}, {id}");
+    assert_eq!(write(&node, "bytes")?, (version + 1, id + 1));
+    Ok(())
+}
+
+#[test]
 fn failures_are_reported_and_leave_no_files() -> Result<()> {
     let folder = Folder::new("backup-refused")?;
     let path = |name: &str| folder.join(name).to_string_lossy().into_owned();

@@ -257,6 +257,13 @@ impl Tx {
         self.snapshot.revision()
     }
 
+    /// How many times [`REVISIONS_SKIPPED`](crate::limits::REVISIONS_SKIPPED) lies between `revision` and this transaction; call it
+    /// after a read. Unless that is 0, commits may have been lost, and with them numbers that a block had already given out.
+    #[must_use]
+    pub fn gaps_since(&self, revision: u64) -> u64 {
+        self.read_revision().saturating_sub(revision) / crate::limits::REVISIONS_SKIPPED
+    }
+
     /// Reads `key`; the commit fails if it changes meanwhile.
     ///
     /// # Errors

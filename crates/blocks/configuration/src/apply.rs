@@ -81,7 +81,7 @@ impl Store {
         let Change { key, expected, action } = change;
         let refused = TransactError::Refused;
         let row_key = self.current_key(key).map_err(|error| refused(error.into()))?;
-        let current = tx.get(&CURRENT, &row_key).await?.map(|(row, _)| row);
+        let (current, stored) = tx.get(&CURRENT, &row_key).await?.unzip();
         let found = current.as_ref().filter(|row| row.value.is_some()).map_or(0, |row| row.number);
         if let Some(expected) = expected.filter(|expected| *expected != found) {
             return Err(refused(ApplyError::Version { key: key.clone(), expected, found }));
@@ -116,7 +116,9 @@ impl Store {
         let Signature { author, note } = signature.clone();
         let now = self.space().now();
         let stamp = logical::stamp(&**self.space().world(), now).to_bits();
-        let number = number + 1;
+        // No version is above the revision of its commit, so this passes all that may have been lost.
+        let may_have_lost = tx.gaps_since(stored.map_or(0, |stored| stored.revision)) > 0;
+        let number = if may_have_lost { tx.read_revision() } else { number } + 1;
         let row = VersionRow { number, value, metadata, at: now.0, author, note, stamp };
         let past = |number| (row_key.0.clone(), row_key.1, row_key.2.clone(), number);
         tx.put(&CURRENT, &row_key, &row, None);

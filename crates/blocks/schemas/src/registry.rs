@@ -17,6 +17,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// The longest name of a subject.
 pub(crate) const SUBJECT_BYTES_MAX: usize = 1024;
+/// How many ids are skipped for each gap in the store's revisions.
+const IDS_SKIPPED: u32 = 100_000;
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 
 /// The schemas of a store. Cheap to clone.
@@ -109,10 +111,7 @@ impl Registry {
                 let subject = subject.to_owned();
                 return Err(refused(SchemaError::Incompatible { subject, level, why }));
             }
-            let last = tx.scan(&SCHEMAS.range(&()), 1, Direction::Backward).await?;
-            let last = last.entries.first().map(|entry| SCHEMAS.decode_key(&entry.key));
-            let next = last.transpose()?.map_or(1, |(id,)| id + 1);
-            let id = known.unwrap_or(next);
+            let id = known.unwrap_or(next_id(&tx).await?);
             if known.is_none() {
                 tx.put(&SCHEMAS, &(id,), &new.stored(), None);
                 tx.put(&DIGESTS, &digest, &Id { id }, None);
@@ -382,6 +381,16 @@ impl NewSchema {
         }
         Bytes::copy_from_slice(&xxh3_128(text.as_bytes()).to_be_bytes())
     }
+}
+
+/// The id for a new schema. It passes those that the store may have lost, since they live on in messages and in the caches of
+/// clients.
+async fn next_id(tx: &Tx) -> Result<u32, TransactError<SchemaError>> {
+    let last = tx.scan(&SCHEMAS.range(&()), 1, Direction::Backward).await?;
+    let last = last.entries.first().map(|entry| SCHEMAS.decode_key(&entry.key));
+    let skipped = u32::try_from(tx.gaps_since(0)).unwrap_or(u32::MAX).saturating_mul(IDS_SKIPPED);
+    // Clients read an id as a signed number of 32 bits.
+    Ok(last.transpose()?.map_or(0, |(id,)| id).max(skipped.min(1 << 30)) + 1)
 }
 
 /// The number of the version that `text` names; `None` for the latest.
