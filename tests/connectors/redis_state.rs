@@ -93,6 +93,21 @@ async fn sentinels_that_are_gone_or_stale_are_passed_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_discovered_sentinel_is_asked_when_the_listed_one_is_gone() {
+    let primary = Redis::start(&[]).unwrap();
+    let (listed, other) = (Sentinel::start(&primary).unwrap(), Sentinel::start(&primary).unwrap());
+    let others = || listed.cli(&["SENTINEL", "SENTINELS", "main"]).ok();
+    eventually("they know each other", || others()?.find(&other.port.to_string()));
+    let entries = listed.entries();
+    let store = open("state.redis", &entries.each_ref().map(|(key, value)| (*key, &**value)));
+    set(&store, Set::new("a", "1")).await.unwrap();
+    let clients = |sentinel: &Sentinel| sentinel.cli(&["CLIENT", "LIST"]).ok();
+    eventually("the listed one is followed", || clients(&listed)?.find("cmd=subscribe"));
+    drop(listed);
+    eventually("the other is followed", || clients(&other)?.find("cmd=subscribe"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_silent_node_of_a_cluster_is_passed_over_and_its_successor_is_found() {
     let servers = Redis::cluster().unwrap();
     let hosts = Vec::from_iter(servers.iter().map(Redis::address)).join(",");

@@ -4,10 +4,11 @@
 //! client must not wait for its connection to break.
 
 use super::target::{RedisTarget, with_resp2};
-use futures_util::StreamExt;
+use futures_util::{StreamExt, future::join};
 use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World, within};
 use redis::{ErrorKind, RedisError, RedisResult, aio::MultiplexedConnection, cmd};
 use std::{
+    collections::HashMap,
     io,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -18,6 +19,10 @@ use tokio::sync::{Mutex, watch};
 const EVENTS: [&str; 2] = ["+promoted-slave", "+switch-master"];
 /// How often a sentinel is asked without an event, which may have been missed or not permitted.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a sentinel is asked for the others.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
+/// The most sentinels that are discovered.
+const DISCOVERED_MAX: usize = 16;
 /// The least time that one sentinel of several has for its answer.
 const ANSWER_WITHIN_MIN: Duration = Duration::from_secs(1);
 
@@ -34,8 +39,10 @@ struct SentinelsInner {
     target: RedisTarget,
     master: String,
     world: Arc<dyn World>,
+    /// The listed sentinels and the discovered ones.
+    known: watch::Sender<Vec<Address>>,
     /// The sentinel that answered last, and its connection. Locked while one is asked, so that answers stay in order.
-    asked: Mutex<(usize, Option<MultiplexedConnection>)>,
+    asked: Mutex<(Address, Option<MultiplexedConnection>)>,
     primary: watch::Sender<Option<Address>>,
 }
 
@@ -45,7 +52,8 @@ impl Sentinels {
             target: target.clone(),
             master: master.to_owned(),
             world: Arc::clone(world),
-            asked: Mutex::default(),
+            known: watch::Sender::new(target.addresses.clone()),
+            asked: Mutex::new((target.addresses.first().cloned().unwrap_or_default(), None)),
             primary: watch::Sender::new(None),
         };
         Self { inner: Arc::new(inner), following: OnceLock::new() }
@@ -55,7 +63,9 @@ impl Sentinels {
     pub(super) async fn primary(&self) -> RedisResult<Address> {
         let address = self.inner.ask().await?;
         self.following.get_or_init(|| {
-            self.inner.world.spawn("Redis Sentinel", Box::pin(Arc::clone(&self.inner).follow()))
+            let inner = Arc::clone(&self.inner);
+            let both = async move { join(inner.follow(), inner.discover()).await.0 };
+            self.inner.world.spawn("Redis Sentinel", Box::pin(both))
         });
         Ok(address)
     }
@@ -63,7 +73,7 @@ impl Sentinels {
     /// Turns to the next sentinel, since the primary that this one names does not work. It may be cut off from the others.
     pub(super) fn doubt(&self) {
         if let Ok(mut asked) = self.inner.asked.try_lock() {
-            *asked = ((asked.0 + 1) % self.inner.target.addresses.len(), None);
+            *asked = (self.inner.after(&asked.0), None);
         }
     }
 
@@ -89,13 +99,15 @@ impl SentinelsInner {
     /// Asks one sentinel after the other, beginning with the one that answered last.
     async fn ask(&self) -> RedisResult<Address> {
         let (at, connection) = &mut *self.asked.lock().await;
-        let count = self.target.addresses.len();
+        let count = self.known.borrow().len();
         let mut failure = RedisError::from((ErrorKind::EmptySentinelList, "no sentinel"));
         // A kept connection may be broken although its sentinel is well.
         for _ in 0..count + usize::from(connection.is_some()) {
-            let (kept, from) = (connection.take(), *at);
-            *at = (from + usize::from(kept.is_none())) % count;
-            match self.in_time(self.ask_one(from, kept)).await {
+            let (kept, from) = (connection.take(), at.clone());
+            if kept.is_none() {
+                *at = self.after(&from);
+            }
+            match self.in_time(self.ask_one(&from, kept)).await {
                 Ok((address, used)) => {
                     (*at, *connection) = (from, Some(used));
                     self.note(&address);
@@ -107,9 +119,48 @@ impl SentinelsInner {
         Err(failure)
     }
 
+    /// The sentinel that is asked after the one at `address`.
+    fn after(&self, address: &Address) -> Address {
+        let known = self.known.borrow();
+        let next = known.iter().filter(|one| *one > address).min();
+        next.or(known.iter().min()).unwrap_or(address).clone()
+    }
+
+    /// Keeps the list of sentinels current. One is added only if it answers, since those behind a NAT announce addresses that do
+    /// not work here.
+    async fn discover(&self) {
+        loop {
+            let (at, connection) = self.asked.lock().await.clone();
+            let mut ask = cmd("SENTINEL");
+            ask.arg("SENTINELS").arg(&self.master);
+            if let Some(mut connection) = connection
+                && let Ok(mut others) = self
+                    .in_time(ask.query_async::<Vec<HashMap<String, String>>>(&mut connection))
+                    .await
+            {
+                // Those that are down come last: the one that is asked may be cut off from them.
+                others
+                    .sort_by_key(|entry| entry.get("flags").is_some_and(|it| it.contains("down")));
+                let others: Vec<Address> =
+                    others.iter().filter_map(announced_address).take(DISCOVERED_MAX).collect();
+                let mut known = self.target.addresses.clone();
+                for other in others.into_iter().chain([at]) {
+                    let was_known = self.known.borrow().contains(&other);
+                    if !known.contains(&other)
+                        && (was_known || self.in_time(self.ask_one(&other, None)).await.is_ok())
+                    {
+                        known.push(other);
+                    }
+                }
+                self.known.send_replace(known);
+            }
+            self.world.sleep(DISCOVERY_INTERVAL).await;
+        }
+    }
+
     async fn ask_one(
         &self,
-        at: usize,
+        at: &Address,
         kept: Option<MultiplexedConnection>,
     ) -> RedisResult<(Address, MultiplexedConnection)> {
         let mut connection = match kept {
@@ -140,11 +191,12 @@ impl SentinelsInner {
     }
 
     /// Asks at every event, and every [`POLL_INTERVAL`]. While no sentinel answers, the last known primary stays in use.
-    async fn follow(self: Arc<Self>) {
+    async fn follow(&self) {
         loop {
-            let at = self.asked.lock().await.0;
+            let at = self.asked.lock().await.0.clone();
             let subscribing = async {
-                let mut events = with_resp2(&self.target.sentinel(at)?)?.get_async_pubsub().await?;
+                let mut events =
+                    with_resp2(&self.target.sentinel(&at)?)?.get_async_pubsub().await?;
                 events.subscribe(&EVENTS[..]).await?;
                 Ok(events.into_on_message())
             };
@@ -164,9 +216,14 @@ impl SentinelsInner {
 
     /// Limits `work` to one sentinel's share of the connect timeout.
     async fn in_time<T>(&self, work: impl Future<Output = RedisResult<T>>) -> RedisResult<T> {
-        let count = u32::try_from(self.target.addresses.len()).unwrap_or(u32::MAX);
+        let count = u32::try_from(self.known.borrow().len()).unwrap_or(u32::MAX);
         let share = (self.target.connect_timeout / count).max(ANSWER_WITHIN_MIN);
         let outcome = within(&*self.world, Deadline::after(&*self.world, share), work).await;
         outcome.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
     }
+}
+
+/// The address in an entry of `SENTINEL SENTINELS`.
+fn announced_address(entry: &HashMap<String, String>) -> Option<Address> {
+    Some((entry.get("ip")?.clone(), entry.get("port")?.parse().ok()?))
 }

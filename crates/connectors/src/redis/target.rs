@@ -136,10 +136,10 @@ impl RedisTarget {
         self.client_with(address.or(self.addresses.first()), login)
     }
 
-    /// A client for the sentinel with this index.
-    pub(super) fn sentinel(&self, at: usize) -> RedisResult<Client> {
+    /// A client for the sentinel at `address`.
+    pub(super) fn sentinel(&self, address: &Address) -> RedisResult<Client> {
         let login = login(self.sentinel_user.as_deref(), self.sentinel_password.as_deref());
-        self.client_with(self.addresses.get(at), login)
+        self.client_with(Some(address), login)
     }
 
     fn client_with(
