@@ -16,6 +16,7 @@ use tokio::runtime::{Builder, Runtime};
 #[derive(Default)]
 struct Broker {
     attempts: Mutex<Vec<(String, String)>>,
+    stalls: Mutex<Vec<String>>,
     /// Blocks the runtime's thread at the data `pause`, until the sender is dropped.
     pause: Mutex<Option<mpsc::Receiver<()>>>,
 }
@@ -37,6 +38,10 @@ impl Handler for Broker {
             }
             Ok(())
         })
+    }
+
+    fn report_stall(&self, cause: &str) {
+        self.stalls.lock().unwrap().push(cause.to_owned());
     }
 
     fn key(&self, _: &Topic, event: &Event) -> String {
@@ -131,6 +136,8 @@ fn a_bad_row_holds_up_only_its_key() {
     let relay = table.relay();
     table.until("select count(*) from outbox", "152");
     assert_eq!(relay.data(), ["first", "refused", "other", "last"]);
+    let refusal = "the row with id 2 in outbox is refused: too large".to_owned();
+    assert!(relay.broker.stalls.lock().unwrap().contains(&refusal));
     assert!(relay.ids().iter().all(|id| id.starts_with("outbox-")));
 }
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
-    App, Folder, Reply, Start, eventually,
+    App, Folder, Node, Reply, Start, eventually,
     http::{self, Connection},
 };
 use serde_json::json;
@@ -19,6 +19,13 @@ fn memory(name: &str) -> String {
         "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata:\n  name: {name}\nspec:\n  \
          type: state.in-memory\n  version: v1\n  metadata: []\n"
     )
+}
+
+fn until_problems(node: &Node, kinds: &[&str]) {
+    eventually(&format!("the problems {kinds:?}"), || {
+        let list = node.get("/v1.0-alpha1/problems").ok()?.json();
+        list["problems"].as_array()?.iter().map(|one| &one["kind"]).eq(kinds).then_some(())
+    });
 }
 
 #[test]
@@ -41,12 +48,15 @@ fn components_come_and_go() -> Result<()> {
 fn a_broken_file_changes_nothing_and_is_reported() -> Result<()> {
     let node = Start::sidecar("reload-broken").components().ready()?;
     node.post("/v1.0/state/statestore", &json!([{ "key": "k", "value": 1 }]))?;
-    node.home.write("resources/broken.yaml", "kind: Component\nspec: [unclosed\n")?;
+    let file = node.home.write("resources/broken.yaml", "kind: Component\nspec: [unclosed\n")?;
     eventually("a report with the file's name", || {
         node.log().lines().any(|line| line.contains("broken.yaml")).then_some(())
     });
     let answer = node.get("/v1.0/state/statestore/k")?;
     ensure!(answer.status == 200, "the store answered {}", answer.status);
+    until_problems(&node, &["reload-failed"]);
+    std::fs::remove_file(file)?;
+    until_problems(&node, &[]);
     node.assert_no_panic();
     Ok(())
 }
@@ -67,6 +77,14 @@ fn subscriptions_come_and_go() -> Result<()> {
         node.post("/v1.0/publish/pubsub/late", &json!({ "id": 1 })).ok();
         (!app.bodies("/on/late").is_empty()).then_some(())
     });
+    let misspelt = node.home.write(
+        "resources/misspelt.yaml",
+        "apiVersion: dapr.io/v1alpha1\nkind: Subscription\nmetadata: {name: misspelt}\n\
+         spec: {pubsubname: pubsbu, topic: late, route: /on/late}\n",
+    )?;
+    until_problems(&node, &["subscription-failing"]);
+    std::fs::remove_file(misspelt)?;
+    until_problems(&node, &[]);
     Ok(())
 }
 

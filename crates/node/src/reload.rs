@@ -11,6 +11,7 @@ use notify::{RecommendedWatcher, RecursiveMode, Watcher};
 use outrigger_command::failure::Failure;
 use outrigger_kernel::World;
 use outrigger_resources::{Body, Configuration, Resource, type_catalog};
+use outrigger_server::problems::{self, ListedProblem, Reported, Severity};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -32,8 +33,8 @@ struct Applied {
     configuration: Configuration,
     /// Sockets of pluggable components for types that nothing served.
     sockets: BTreeMap<String, (PathBuf, u64)>,
-    /// The last error, so that it is reported only once.
-    last_error: Option<String>,
+    /// The last error, so that it is logged only once, and its entry in the list of problems.
+    last_error: Option<(String, Reported)>,
 }
 
 /// Watches the resource files of all apps that `node` has now.
@@ -146,11 +147,22 @@ async fn refresh_all(node: &Node, known: &mut [Applied]) {
             Ok(Some(changes)) => Notice::plain(format!("resources reloaded: {changes}")),
             Err(failure) => {
                 let last_error = failure.to_string();
-                if known.last_error.as_ref() == Some(&last_error) {
+                if known.last_error.as_ref().is_some_and(|(known, _)| *known == last_error) {
                     continue;
                 }
-                known.last_error = Some(last_error.clone());
-                let text = "resources not reloaded, the old ones stay in force";
+                let (host, text) =
+                    (known.sidecar.host(), "resources not reloaded, the old ones stay in force");
+                // The error may quote a line with a password, so only the log has it.
+                let problem = ListedProblem::new(
+                    Severity::Error,
+                    "reload-failed",
+                    &host.storage_name(),
+                    text,
+                )
+                .since(node.world.wall())
+                .cause(format!("{}; the runtime's log names the file", failure.code()))
+                .next(format!("outrigger explain {}", failure.code()));
+                known.last_error = Some((last_error.clone(), problems::report(host, problem)));
                 Notice { code: Some(failure.code()), text: format!("{text}:\n{last_error}") }
             }
         };

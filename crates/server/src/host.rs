@@ -22,7 +22,7 @@ use http::HeaderMap;
 use outrigger_calls::{
     AppChannel, CallPolicy, Directory, Forwarding, Invoker, Opaque, RequestFilter,
 };
-use outrigger_kernel::World;
+use outrigger_kernel::{Wall, World};
 use outrigger_resources::Configuration;
 use std::{
     fmt,
@@ -242,6 +242,7 @@ pub struct HostState {
     pub registry: OnceLock<RegistryView>,
     /// The app's identity towards the apps it calls.
     pub(crate) caller: CallerIdentity,
+    pub(crate) started: Wall,
     parts: TypeMap,
     pub(crate) on_shutdown: Box<dyn Fn(Shutdown) + Send + Sync>,
 }
@@ -284,6 +285,7 @@ impl Host {
         Arc::new(Self(Opaque::new(HostState {
             blocks: parts.blocks,
             caller,
+            started: parts.world.wall(),
             invoker: parts.invoker,
             app_id: parts.app_id.into(),
             namespace: parts.namespace.into(),

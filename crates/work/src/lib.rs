@@ -11,6 +11,7 @@
 //! | `caller.rs` | [`Caller`]: calls the app under a policy, and tells an app that is away from one that fails |
 //! | `drain.rs` | [`Drain`]: gives tasks a grace period at a stop |
 //! | `tracker.rs` | [`Tracker`]: lists what is under way in this process, so that it can be reported |
+//! | `streak.rs` | [`Streak`]: remembers a failure that keeps recurring, so that it can be reported |
 //! | `once.rs` | [`once`]: reserves an id, and keeps the result of its work for a while |
 //! | `planted.rs` | bugs that tests switch on, to show that they find them |
 //!
@@ -28,6 +29,7 @@ pub mod once;
 pub mod planted;
 mod scan;
 mod slots;
+mod streak;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -37,6 +39,7 @@ pub use caller::{Away, Caller, NoAnswer};
 pub use drain::Drain;
 pub use scan::{Limit, Row, Scan};
 pub use slots::{LEASE, Slot, Slots};
+pub use streak::Streak;
 pub use timers::{TimeUnit, Timers};
 pub use tracker::{Tracked, Tracker};
 

@@ -168,6 +168,9 @@ pub trait Handler: Send + Sync + 'static {
         String::new()
     }
 
+    /// Says that events cannot be read or passed on, at every try that fails. If that lasts, it is a listed problem.
+    fn report_stall(&self, _cause: &str) {}
+
     /// Waits until the app takes events.
     fn until_ready(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))

@@ -78,6 +78,18 @@ pub(crate) fn of(edges: &[(String, Edge)], traces: &[Trace]) -> Vec<Finding> {
     findings.0.into_values().collect()
 }
 
+/// The apps whose calls were counted but are in none of `traces`, each with what that means.
+pub(crate) fn without_traces(edges: &[(String, Edge)], traces: &[Trace]) -> Vec<String> {
+    let calls = edges.iter().filter(|(_, edge)| edge.kind() == EdgeKind::Call);
+    let mut apps: BTreeSet<_> = calls.map(|(app, _)| app).collect();
+    for span in traces.iter().flat_map(|it| &it.spans).filter(|it| it.kind == EdgeKind::Call) {
+        apps.remove(&span.app);
+    }
+    let rules = "deep-chain, chatty and stacked-retries";
+    let explained = |app| format!("{app}: no runtime has them now, so {rules} were not checked");
+    apps.into_iter().map(explained).collect()
+}
+
 /// Checks each chain of calls that wait for each other.
 fn chains(trace: &Trace, findings: &mut Findings) {
     let mut chains: Vec<Vec<Span>> = Vec::new();

@@ -6,7 +6,7 @@
 use crate::{
     operations::Jobs,
     progress::CallFailure,
-    tables::{Claim, DUE, Due, JOBS, Job, RUNNING},
+    tables::{Claim, DUE, Due, FAILED, JOBS, Job, RUNNING},
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_coordination::{Fence, Sessions};
@@ -14,6 +14,7 @@ use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{Level, StoreFault, TransactError, Tx};
 use outrigger_work::{Row, Scan, planted::Bug};
 use prost::Message;
+use std::time::Duration;
 
 /// By how many milliseconds the clocks of two hosts may differ and both be right.
 const CLOCKS_APART_MS: u64 = 60_000;
@@ -24,6 +25,8 @@ const COMMIT_BYTES: usize = 1 << 20;
 const READS_MAX: usize = 16;
 /// How long a claim counts as standing without another look at the store.
 const CLAIM_FRESH_MS: u64 = 20;
+/// How long the failure with which a job has ended is kept.
+const FAILURE_KEPT: Duration = Duration::from_secs(24 * 3_600);
 
 pub(crate) type Timer = Row<(String, u64, String), Due>;
 type Failed = TransactError<StoreFault>;
@@ -163,7 +166,12 @@ impl Jobs {
         let body = async |tx: Tx| {
             if let Some(job) = self.read(&tx, name).await?.filter(is_called) {
                 let claim = Some(Claim { since_ms: started.0, ..claim.clone() });
-                self.change(&tx, name, job, |job| Job { claim, ..job }.after_call(result, now));
+                let failed = job.last_call(result, now).filter(|last| last.failure.is_some());
+                let next =
+                    self.change(&tx, name, job, |job| Job { claim, ..job }.after_call(result, now));
+                if let (None, Some(last)) = (next, failed) {
+                    tx.put(&FAILED, &self.key(name), &last, Some(now.plus(FAILURE_KEPT)));
+                }
             }
             Ok::<_, Failed>(())
         };

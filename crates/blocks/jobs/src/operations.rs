@@ -1,6 +1,6 @@
 //! Adding, reading and removing jobs.
 
-use crate::tables::{DUE, Due, FailurePolicy, JOBS, Job, Missed, RUNNING, WrittenTimes};
+use crate::tables::{DUE, Due, FAILED, FailurePolicy, JOBS, Job, Missed, RUNNING, WrittenTimes};
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
 use outrigger_resources::spellings::Schedule;
@@ -166,6 +166,7 @@ impl Jobs {
                 }
                 self.remove(&tx, name, &known);
             }
+            tx.delete(&FAILED, &self.key(name));
             self.put(&tx, name, &job);
             Ok(())
         };
@@ -249,14 +250,19 @@ impl Jobs {
         Ok(JobPage { jobs, next: None })
     }
 
-    /// Removes a job; `false` if there is none.
+    /// Removes a job, or the failure with which it has ended; `false` if there is no such job.
     ///
     /// # Errors
     /// When the store cannot be read or written.
     pub async fn delete(&self, name: &str) -> Result<bool, JobError> {
         check(name)?;
         let body = async |tx: Tx| {
-            let Some((job, _)) = tx.get(&JOBS, &self.key(name)).await? else { return Ok(false) };
+            let Some((job, _)) = tx.get(&JOBS, &self.key(name)).await? else {
+                if tx.get(&FAILED, &self.key(name)).await?.is_some() {
+                    tx.delete(&FAILED, &self.key(name));
+                }
+                return Ok(false);
+            };
             self.remove(&tx, name, &job);
             Ok::<_, TransactError<JobError>>(true)
         };

@@ -83,21 +83,31 @@ impl Job {
         Self { run: Some(self.current_run()), claim: None, ..self }
     }
 
+    /// The record of a call that ended at `now`; `None` if it was no attempt.
+    pub(crate) fn last_call(
+        &self,
+        result: &Result<(), CallFailure>,
+        now: Wall,
+    ) -> Option<LastCall> {
+        let failure = match result {
+            Ok(()) => None,
+            Err(CallFailure::Away(_) | CallFailure::Withdrawn) => return None,
+            Err(CallFailure::Failed(why) | CallFailure::Final(why)) => {
+                Some(why.chars().take(REASON_CHARS_MAX).collect())
+            }
+        };
+        let attempt = self.current_run().failures.saturating_add(1);
+        Some(LastCall { ended_ms: now.0, attempt, failure })
+    }
+
     /// The job after a call that ended at `now`.
     pub(crate) fn after_call(self, result: &Result<(), CallFailure>, now: Wall) -> Option<Self> {
-        let (failure, may_retry) = match result {
-            Ok(()) => (None, false),
-            Err(CallFailure::Away(_) | CallFailure::Withdrawn) => {
-                return Some(Self { claim: None, ..self });
-            }
-            Err(CallFailure::Failed(why)) => (Some(why), true),
-            Err(CallFailure::Final(why)) => (Some(why), false),
+        let Some(last) = self.last_call(result, now) else {
+            return Some(Self { claim: None, ..self });
         };
+        let (attempt, may_retry) = (last.attempt, matches!(result, Err(CallFailure::Failed(_))));
         let (mut run, policy) = (self.current_run(), self.failure_policy.unwrap_or_default());
-        let attempt = run.failures.saturating_add(1);
-        let failure = failure.map(|why| why.chars().take(REASON_CHARS_MAX).collect());
-        let last = Some(LastCall { ended_ms: now.0, attempt, failure });
-        let job = Self { claim: None, last, ..self };
+        let job = Self { claim: None, last: Some(last), ..self };
         let retry_ms = now.0.saturating_add(policy.pause_ms.max(1)).min(RUNNING - 1);
         let has_retries = policy.retries.is_none_or(|retries| attempt <= retries);
         if may_retry && has_retries && job.lasts_until(retry_ms) {

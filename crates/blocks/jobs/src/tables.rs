@@ -5,11 +5,13 @@
 //! |---|---|---|
 //! | `0x0700` | app, job | [`Job`] |
 //! | `0x0701` | app, time, job | [`Due`]: the job is due then; at the time [`RUNNING`], it is being called |
+//! | `0x0702` | app, job | [`LastCall`]: the job has ended with this failure; expires |
 
 use outrigger_keyspace::Table;
 
 pub(crate) const JOBS: Table<(String, String), Job> = Table::new(0x0700);
 pub(crate) const DUE: Table<(String, u64, String), Due> = Table::new(0x0701);
+pub(crate) const FAILED: Table<(String, String), LastCall> = Table::new(0x0702);
 
 /// The time in [`DUE`] of a job that is being called. It never comes.
 pub(crate) const RUNNING: u64 = u64::MAX;

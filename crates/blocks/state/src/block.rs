@@ -1,7 +1,7 @@
 //! The description of the block.
 
 use crate::api;
-use outrigger_server::{Block, Description};
+use outrigger_server::{Block, Description, Host, problems::ListedProblem};
 
 /// The block of state stores.
 #[derive(Debug)]
@@ -18,5 +18,9 @@ impl Block for StateBlock {
             tables: Some(0x0100..=0x01ff),
             ..Description::default()
         }
+    }
+
+    fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
+        api::problems::problems(host)
     }
 }

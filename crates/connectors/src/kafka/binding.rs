@@ -128,6 +128,7 @@ impl Topics {
                 continue;
             };
             tracing::warn!(component, topic, why, "not reading; trying again until it works");
+            handler.report_stall(&why);
             self.cluster.context.world.sleep(REOPEN_DELAY).await;
         }
     }

@@ -76,6 +76,9 @@ impl Input for PluggableBinding {
                     "the events of the binding {} cannot be read: {why}",
                     self.0.component()
                 );
+                if !handled {
+                    handler.report_stall(&why);
+                }
                 self.0.world().sleep(backoff).await;
             }
         })

@@ -101,6 +101,7 @@ impl Outbox {
         let (mut backoff, mut progress) = (BACKOFF.0, Progress::default());
         loop {
             let Err(Stall(why)) = self.follow(publisher, &mut progress).await;
+            publisher.report_stall(&why);
             backoff = if progress.stall.is_some() { BACKOFF.1.min(backoff * 2) } else { BACKOFF.0 };
             if progress.stall.as_ref() != Some(&why) {
                 tracing::warn!("the outbox {} of {component} is stalled: {why}", self.table);
@@ -181,7 +182,12 @@ impl Outbox {
             match result {
                 Ok(true) => published.push(id.to_string()),
                 Ok(false) => self.hold(id, None, progress),
-                Err(Unpublished::Refused(why)) => self.hold(id, Some(why), progress),
+                Err(Unpublished::Refused(why)) => {
+                    publisher.report_stall(&format!(
+                        "the row with id {id} in {table} is refused: {why}"
+                    ));
+                    self.hold(id, Some(why), progress);
+                }
                 Err(Unpublished::Failed(why)) => {
                     outcome =
                         Err(Stall(format!("the row with id {id} cannot be published: {why}")));

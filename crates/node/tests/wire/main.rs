@@ -11,6 +11,8 @@ mod app;
 #[cfg(test)]
 mod chain;
 #[cfg(test)]
+mod counts;
+#[cfg(test)]
 mod delivery;
 #[cfg(test)]
 mod encryption;

@@ -62,7 +62,7 @@ async fn invoke(
         let answer = answer.map_err(Status::from);
         (status, answer.and_then(|(head, content)| convert_http_response(&head, &content)))
     };
-    observed.end(&callee, &Method::POST, status);
+    observed.end(&callee, (&Method::POST, status), None);
     answer
 }
 
@@ -245,14 +245,14 @@ pub(crate) async fn proxy(
         Ok(path) => path,
         Err(bad) => return refuse(&bad.into()),
     };
-    let mut observed = ObservedCall::begin(host, &x.trace, address, ("", path.as_str()));
+    let mut observed = ObservedCall::begin(&x.host, &x.trace, address, ("", path.as_str()));
     let callee = resolve(host, address, x.named_deadline).await;
     let callee = match callee.inspect_err(|error| observed.unresolved(error)) {
         Ok(callee) => callee,
         Err(error) => return refuse(&error),
     };
     if callee.speaks_http1() {
-        observed.end(&callee, &Method::POST, StatusCode::NOT_IMPLEMENTED);
+        observed.end(&callee, (&Method::POST, StatusCode::NOT_IMPLEMENTED), None);
         let message =
             format!("the app {address} speaks HTTP; only apps that speak gRPC are called this way");
         return Status::unimplemented(message).into_http();
@@ -270,13 +270,17 @@ pub(crate) async fn proxy(
     });
     let answer = answer.await;
     record_result(host, &x.trace, &callee, &answer);
-    let answer = answer.unwrap_or_else(|error| proxy_grpc::refused(&callee.reported_error(error)));
+    let mut answer =
+        answer.unwrap_or_else(|error| proxy_grpc::refused(&callee.reported_error(error)));
     let took = x.started.elapsed(&*host.world);
     let refused = answer.headers().get("grpc-status").is_some_and(|code| code != "0");
     let status = if refused { SpanStatus::Error("refused".to_owned()) } else { SpanStatus::Unset };
-    // Only a status in the head is seen, which is where a unary call that fails has it.
     let code = answer.headers().get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
-    observed.end(&callee, &Method::POST, code.map_or(answer.status(), http_of));
+    observed.end(
+        &callee,
+        (&Method::POST, code.map_or(answer.status(), http_of)),
+        Some(&mut answer),
+    );
     access_log::passed(&x, path.as_str(), address, took, status);
     answer.map(tonic::body::Body::new)
 }

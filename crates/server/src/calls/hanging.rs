@@ -38,7 +38,7 @@ fn by_callee(calls: &Tracker<Call>, app: &str, now: Wall) -> Vec<ListedProblem> 
         callees.entry(callee).or_insert((since, 0_u64)).1 += 1;
     }
     let problem = |(callee, (since, count)): (String, (Wall, u64))| {
-        let what = format!("a call of {callee} has had no response for over five minutes");
+        let what = format!("a call of {callee} has had no complete response for over five minutes");
         ListedProblem::new(Severity::Warning, "call-hangs", app, what)
             .since(since)
             .cause(format!("{count} waiting, and no timeout has ended the wait"))

@@ -119,7 +119,7 @@ async fn call(
     let callee = resolve(x.host, address, x.named_deadline).await;
     let callee = callee.inspect_err(|error| observed.unresolved(error));
     let callee = callee.map_err(|error| fault(address, &error))?;
-    let answer = match CanonicalPath::parse(path) {
+    let mut answer = match CanonicalPath::parse(path) {
         Err(bad) => Err(fault(address, &CallError::BadPath(bad))),
         Ok(path) if callee.is_grpc_app() => {
             send_to_grpc(x, address, &callee, &path, &headers, body).await
@@ -140,7 +140,7 @@ async fn call(
         }
     };
     let status = answer.as_ref().map_or_else(Fault::http, Reply::status);
-    observed.end(&callee, &x.parts.method, status);
+    observed.end(&callee, (&x.parts.method, status), answer.as_mut().ok());
     answer
 }
 

@@ -5,6 +5,7 @@ mod grpc;
 pub(crate) mod hanging;
 pub mod http;
 mod observed;
+mod observed_body;
 mod operation;
 pub mod presence;
 

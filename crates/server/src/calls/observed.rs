@@ -1,16 +1,19 @@
 //! [`ObservedCall`]: records the end of a call in metrics, counts and traces, also if its caller has stopped waiting.
 
-use super::{hanging, operation::Callee};
+use super::{hanging, observed_body::ObservedBody, operation::Callee};
 use crate::{
     host::Host,
     observation::{CallFacts, EdgeKind, Observation, Outcome},
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
-use http::{Method, StatusCode};
-use outrigger_calls::{CallError, Target};
+use http::{Method, Response, StatusCode};
+use outrigger_calls::{Body, CallError, Target};
 use outrigger_kernel::TraceContext;
 use outrigger_work::Tracked;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
+
+/// The cause of the failure of a call that was cancelled.
+pub(super) const CALLER_LEFT: &str = "the caller stopped waiting for the response";
 
 /// What is known about the end of a call, besides its status.
 #[derive(Debug)]
@@ -23,26 +26,26 @@ pub(super) enum Ending {
 
 /// A call that has begun. Dropping it before its end records a failure.
 pub(super) struct ObservedCall<'a> {
-    host: &'a Host,
+    host: &'a Arc<Host>,
     trace: &'a Trace,
     address: &'a str,
     /// The method, which a call of a gRPC service lacks, and the path.
     operation: (&'a str, &'a str),
     started: Started,
     has_ended: bool,
-    _listed: Tracked<hanging::Call>,
+    listed: Option<Tracked<hanging::Call>>,
 }
 
 impl<'a> ObservedCall<'a> {
     pub(super) fn begin(
-        host: &'a Host,
+        host: &'a Arc<Host>,
         trace: &'a Trace,
         address: &'a str,
         operation: (&'a str, &'a str),
     ) -> Self {
         let started = Started::now(&*host.world);
-        let _listed = hanging::track(host, address, started.wall());
-        Self { host, trace, address, operation, started, has_ended: false, _listed }
+        let listed = Some(hanging::track(host, address, started.wall()));
+        Self { host, trace, address, operation, started, has_ended: false, listed }
     }
 
     /// Records that the callee was not found.
@@ -51,13 +54,19 @@ impl<'a> ObservedCall<'a> {
         self.host.metrics.observe(&self.observation(Outcome::Failed(error)));
     }
 
-    /// Records that the call has ended with `status`. `method` is the label in metrics.
-    pub(super) fn end(mut self, callee: &Callee, method: &Method, status: StatusCode) {
+    /// Records that the call has ended with `status`. `method` is the label in metrics. If the body of a good `response` has yet to
+    /// arrive, that decides the count.
+    pub(super) fn end(
+        mut self,
+        callee: &Callee,
+        (method, status): (&Method, StatusCode),
+        response: Option<&mut Response<Body>>,
+    ) {
         self.has_ended = true;
-        let is_failure = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+        let listed = self.listed.take();
         let outcome = match callee.ending.get() {
             Some(Ending::Failed { cause, .. }) => Outcome::Failed(cause),
-            _ if is_failure => Outcome::Failed(&status),
+            _ if is_failure(status) => Outcome::Failed(&status),
             Some(Ending::Degraded(how)) => Outcome::Degraded(how),
             None => Outcome::Ok,
         };
@@ -69,7 +78,12 @@ impl<'a> ObservedCall<'a> {
         let (attempts, call) = (callee.log.attempts(), self.facts(callee));
         let observation = Observation { target, attempts, call, ..self.observation(outcome) };
         self.host.metrics.invoked(callee.label(), method, status, observation.took);
-        self.host.metrics.observe(&observation);
+        match response.filter(|it| matches!(outcome, Outcome::Ok) && ObservedBody::decides(it)) {
+            Some(response) => {
+                ObservedBody::wrap(response, self.host, &observation, self.started, listed);
+            }
+            None => self.host.metrics.observe(&observation),
+        }
         self.export_callee_span(callee, status, &observation);
     }
 
@@ -138,10 +152,15 @@ impl<'a> ObservedCall<'a> {
 impl Drop for ObservedCall<'_> {
     fn drop(&mut self) {
         if !self.has_ended {
-            let outcome = Outcome::Failed(&"the caller stopped waiting for the response");
+            let outcome = Outcome::Failed(&CALLER_LEFT);
             self.host.metrics.observe(&self.observation(outcome));
         }
     }
+}
+
+/// Whether a call with this status counts as failed.
+pub(super) fn is_failure(status: StatusCode) -> bool {
+    status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS
 }
 
 /// The callee's span below the span `call`. Its id is derived, so that the headers and the export agree without sharing state.

@@ -1,8 +1,58 @@
-//! The periodic health check of the app, over HTTP or gRPC, with its metrics.
+//! The periodic health check of the app, over HTTP or gRPC, with its metrics, and the problem of an app that takes no work.
 
-use crate::{calls::app_grpc, host::Host};
+use crate::{
+    calls::app_grpc,
+    host::Host,
+    problems::{ListedProblem, Severity},
+};
 use outrigger_calls::{AppHealth, Probe, ProbeSettings, http_probe};
-use std::sync::Arc;
+use outrigger_kernel::Wall;
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+/// How long an app may take to start before that is a problem.
+const START_WITHIN: Duration = Duration::from_secs(30);
+
+/// What the probes of the app have found.
+#[derive(Default)]
+struct Probed {
+    last_success: Option<Wall>,
+    /// Why a later one has failed. A probe that is cancelled for its timeout leaves no reason.
+    failure: Option<String>,
+}
+
+fn probed(host: &Host) -> MutexGuard<'_, Probed> {
+    let probed: &Mutex<Probed> = host.part().get_or_init(Mutex::default);
+    probed.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The problem of an app that has not begun to listen, fails its health check, or says that it is not ready.
+pub(super) fn problem(host: &Host) -> Option<ListedProblem> {
+    let (app, probed) = (host.storage_name(), probed(host));
+    if probed.last_success.is_none() && host.world.wall().since(host.started) < START_WITHIN {
+        return None;
+    }
+    let of = |severity, what: &str| {
+        ListedProblem::new(severity, "app-unready", &app, format!("an instance of {app} {what}"))
+    };
+    let problem = if !host.health.has_been_ready() {
+        let (address, port) = (&host.settings.app.address, host.settings.app.port?);
+        of(Severity::Error, "has not started")
+            .since(host.started)
+            .cause(format!("nothing listens on {address}:{port}; is --app-port right?"))
+    } else if !host.health.is_ready() || host.app.as_ref()?.is_healthy() {
+        return None;
+    } else if host.metadata.profile().borrow().ready {
+        of(Severity::Error, "fails its health check")
+            .since(probed.last_success.unwrap_or(host.started))
+            .cause(probed.failure.as_deref().unwrap_or("no answer in time"))
+    } else {
+        of(Severity::Warning, "takes no calls").cause("it has reported that it is not ready")
+    };
+    Some(problem.next("outrigger list"))
+}
 
 /// Starts the app's health check; `None` if the settings have none. Dropping the result stops the check.
 ///
@@ -34,6 +84,11 @@ pub fn watch_app(host: &Arc<Host>) -> Option<AppHealth> {
             let started = host.world.mono();
             let result = result.await;
             host.metrics.probed(result.is_ok(), host.world.mono().since(started));
+            let mut probed = probed(&host);
+            probed.failure = result.clone().err();
+            if result.is_ok() {
+                probed.last_success = Some(host.world.wall());
+            }
             result
         }) as _
     });

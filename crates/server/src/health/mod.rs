@@ -24,7 +24,10 @@ pub(crate) use traffic::{called, not_reached};
 
 use crate::{Components, Host};
 use futures_util::future::join;
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
 use tokio::sync::{Notify, watch};
 
 /// Reports the outages of the components, callees and breakers of `host`, until the future is dropped.
@@ -61,17 +64,12 @@ impl Host {
 }
 
 /// The two readiness flags, which the node sets during start and clears during shutdown.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Health {
     /// Ready, and ready for outbound calls.
     state: watch::Sender<(bool, bool)>,
+    has_been_ready: AtomicBool,
     components_changed: Notify,
-}
-
-impl Default for Health {
-    fn default() -> Self {
-        Self { state: watch::Sender::new((false, false)), components_changed: Notify::new() }
-    }
 }
 
 impl Health {
@@ -88,8 +86,13 @@ impl Health {
         self.state.borrow().1
     }
 
+    fn has_been_ready(&self) -> bool {
+        self.has_been_ready.load(Relaxed)
+    }
+
     /// Sets whether everything is up.
     pub fn set_ready(&self, ready: bool) {
+        self.has_been_ready.fetch_or(ready, Relaxed);
         self.state.send_if_modified(|state| std::mem::replace(&mut state.0, ready) != ready);
     }
 

@@ -26,6 +26,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
         problem.since(one.since.0).cause(one.cause).next(next).about("target", one.name)
     })
     .chain(super::store::problems(host))
+    .chain(super::app::problem(host))
     .collect()
 }
 

@@ -7,7 +7,10 @@ use crate::{
 };
 use futures_util::FutureExt;
 use http::Request;
-use outrigger_calls::{CallPolicy, Directory, Invoker, OutboundClient, OutboundSettings, body};
+use outrigger_calls::{
+    AppChannel, AppProtocol, AppTarget, CallPolicy, ChannelSettings, Directory, Invoker,
+    OutboundClient, OutboundSettings, body,
+};
 use outrigger_kernel::World;
 use outrigger_keyspace::{
     Space, Write,
@@ -19,10 +22,16 @@ use outrigger_sim::SimWorld;
 use serde_json::Value;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-fn host(settings: Settings) -> Arc<Host> {
+/// A host that is not ready yet. If it has an app, that is on a socket which does not exist.
+fn starting(settings: Settings) -> Arc<Host> {
     let world: Arc<dyn World> = SimWorld::new(1);
+    let app = settings.app.port.map(|port| {
+        let (protocol, socket) = (AppProtocol::Http, Some("/dev/null/app".into()));
+        let target = AppTarget { protocol, host: String::new(), port, socket };
+        AppChannel::new(target, ChannelSettings::default(), Arc::clone(&world))
+    });
     let outbound = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world));
-    let host = Host::new(HostParts {
+    Host::new(HostParts {
         blocks: Box::leak(Box::new(crate::Blocks::new(&[]))),
         app_id: "shop".to_owned(),
         namespace: String::new(),
@@ -30,13 +39,17 @@ fn host(settings: Settings) -> Arc<Host> {
         invoker: Invoker::new(outbound, Arc::clone(&world)),
         world,
         forwarding: None,
-        app: None,
+        app,
         settings,
         configuration: outrigger_resources::Configuration::default(),
         metrics: Metrics::new(None, "0").for_app("shop", ""),
         telemetry: Arc::new(NoTelemetry),
         on_shutdown: Box::new(drop),
-    });
+    })
+}
+
+fn host(settings: Settings) -> Arc<Host> {
+    let host = starting(settings);
     host.health.set_ready(true);
     host.health.set_outbound_ready(true);
     drop(host.world.spawn("outages", Box::pin(watch_outages(Arc::clone(&host)))));
@@ -207,4 +220,23 @@ async fn a_breaker_that_nothing_tries_again_is_not_listed_for_ever() {
     host.use_components(Arc::new(Components { calls, ..Components::default() }));
     assert_eq!(after(&host, 120).await.0, 200);
     assert_eq!(after(&host, 300).await.0, 204);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_app_that_does_not_start_or_is_unhealthy_is_a_problem() {
+    let mut settings = Settings::default();
+    (settings.app.port, settings.app.health) = (Some(80), Some(crate::AppHealthCheck::default()));
+    let host = starting(settings);
+    let found = async |seconds| {
+        host.world.sleep(Duration::from_secs(seconds)).await;
+        super::problems(&host).into_iter().map(|problem| problem.what).collect::<String>()
+    };
+    assert_eq!(found(29).await, "");
+    assert_eq!(found(2).await, "an instance of shop has not started");
+    host.health.set_ready(true);
+    assert_eq!(found(1).await, "");
+    let _check = super::watch_app(&host);
+    assert_eq!(found(1).await, "an instance of shop fails its health check");
+    host.health.set_ready(false);
+    assert_eq!(found(1).await, "", "it is stopping");
 }

@@ -1,12 +1,30 @@
-//! The problems that belong to no block: outages, calls that hang, components that were left out, and processes that are silent.
+//! The problems that belong to no block: outages, calls that hang, resources that were left out or not reloaded, and processes that are silent.
 
 use super::{ListedProblem, Severity};
 use crate::{calls::hanging, health, host::Host, registry::forward::other_processes};
 use outrigger_kernel::Wall;
+use outrigger_work::{Tracked, Tracker};
+
+/// Lists `problem` among those of `host` until the result is dropped.
+pub fn report(host: &Host, problem: ListedProblem) -> Reported {
+    Reported { _listed: reported(host).add(problem) }
+}
+
+/// Keeps a problem listed.
+#[derive(Debug)]
+#[must_use]
+pub struct Reported {
+    _listed: Tracked<ListedProblem>,
+}
+
+fn reported(host: &Host) -> &Tracker<ListedProblem> {
+    host.part().get_or_init(Tracker::default)
+}
 
 pub(crate) fn own_problems(host: &Host) -> Vec<ListedProblem> {
     let (mut problems, app) = (health::problems(host), host.storage_name());
     problems.extend(hanging::problems(host));
+    problems.extend(reported(host).select(|problem| Some(problem.clone())));
     for ((type_name, name), why) in &host.components.load().left_out {
         let what = format!("the component {name} ({type_name}) is left out");
         let problem = ListedProblem::new(Severity::Warning, "component-left-out", &app, what);

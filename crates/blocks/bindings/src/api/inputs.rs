@@ -349,6 +349,12 @@ impl Handler for AppHandler {
         key_of(&event.metadata, &topic.content_type, &event.data)
     }
 
+    fn report_stall(&self, cause: &str) {
+        if let Some(host) = self.host.upgrade() {
+            super::problems::note_stall(&host, &self.component.name, cause);
+        }
+    }
+
     fn until_ready(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.presence.until_ready())
     }

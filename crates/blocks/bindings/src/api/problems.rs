@@ -1,12 +1,12 @@
-//! The input bindings whose events the app keeps failing, or does not answer.
+//! The input bindings whose events cannot be read, or which the app keeps failing or does not answer.
 
 use super::BindingComponent;
 use outrigger_kernel::Wall;
 use outrigger_server::{
     Host,
-    problems::{HANGS_AFTER, ListedProblem, Severity},
+    problems::{HANGS_AFTER, ListedProblem, Severity, command_line},
 };
-use outrigger_work::{Tracked, Tracker};
+use outrigger_work::{Streak, Tracked, Tracker};
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},
@@ -39,6 +39,19 @@ pub(super) fn note(host: &Host, name: &str, failure: Option<&String>) {
     }
 }
 
+/// By binding: why its source gets no events through.
+#[derive(Default)]
+struct Stalls(Mutex<BTreeMap<String, Streak>>);
+
+fn stalls(host: &Host) -> MutexGuard<'_, BTreeMap<String, Streak>> {
+    host.part().get_or_init(Stalls::default).0.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Records a failed try of the source of the binding `name`.
+pub(super) fn note_stall(host: &Host, name: &str, cause: &str) {
+    stalls(host).entry(name.to_owned()).or_default().fail(host.world.wall(), cause.to_owned());
+}
+
 /// A call of the app that has not ended.
 pub(super) struct Call {
     binding: String,
@@ -55,7 +68,20 @@ fn calls(host: &Host) -> &Tracker<Call> {
 }
 
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
-    [failing(host), hanging(calls(host), &host.storage_name(), host.world.wall())].concat()
+    [failing(host), stalled(host), hanging(calls(host), &host.storage_name(), host.world.wall())]
+        .concat()
+}
+
+fn stalled(host: &Host) -> Vec<ListedProblem> {
+    let app = host.storage_name();
+    let problem = |(name, streak): (&String, &Streak)| {
+        let (since, cause) = streak.lasting(host.world.wall())?;
+        let what = format!("events of the binding {name} do not get through");
+        let problem = ListedProblem::new(Severity::Error, "binding-stalled", &app, what);
+        let next = command_line("metadata", &[], Some(&app));
+        Some(problem.since(since).cause(cause).next(next).about("target", name))
+    };
+    stalls(host).iter().filter_map(problem).collect()
 }
 
 fn hanging(calls: &Tracker<Call>, app: &str, now: Wall) -> Vec<ListedProblem> {

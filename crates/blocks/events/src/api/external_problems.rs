@@ -1,6 +1,7 @@
-//! The problems of the subscriptions of this process to other systems' brokers.
+//! The problems of the subscriptions of this process that the store does not show: those that are refused, and those to other systems'
+//! brokers.
 
-use super::{PubsubComponent, problems::LATE_AFTER};
+use super::{PubsubComponent, Subscriptions, problems::LATE_AFTER};
 use crate::{
     AnyBroker,
     external::held::{Held, HeldState},
@@ -9,16 +10,30 @@ use crate::{
 use outrigger_kernel::Wall;
 use outrigger_server::{
     Host,
-    problems::{ListedProblem, Severity, most_urgent},
+    problems::{ListedProblem, Severity, command_line, most_urgent},
 };
 use std::collections::BTreeSet;
 
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
     let (components, now) = (host.components.load(), host.world.wall());
     let components = components.of::<PubsubComponent>().values();
-    most_urgent(
-        components.flat_map(|one| of_broker(&one.broker, &one.name, &one.app, now)).collect(),
-    )
+    let mut problems: Vec<_> =
+        components.flat_map(|one| of_broker(&one.broker, &one.name, &one.app, now)).collect();
+    if let Some(subscriptions) = host.part::<Subscriptions>().get() {
+        problems.extend(subscriptions.refusals().iter().map(
+            |((pubsub, topic), (since, cause))| {
+                unread(&host.storage_name(), (pubsub, topic), (*since, cause))
+            },
+        ));
+    }
+    most_urgent(problems)
+}
+
+fn unread(app: &str, (pubsub, topic): (&str, &str), (since, cause): (Wall, &str)) -> ListedProblem {
+    let what = format!("the subscription to {pubsub}/{topic} gets no events");
+    let problem = ListedProblem::new(Severity::Error, "subscription-failing", app, what);
+    let next = command_line("metadata", &[], Some(app));
+    problem.since(since).cause(cause).next(next).about("target", pubsub)
 }
 
 pub(crate) fn of_broker(
@@ -47,6 +62,9 @@ pub(crate) fn of_broker(
             HeldState::DeadLetterFailed(reason) => {
                 let what = format!("{} waits for its dead letter to be published", event());
                 ("event-failing", what, &**reason)
+            }
+            HeldState::Unread(streak) => {
+                return Some(unread(app, (name, topic), streak.lasting(now)?));
             }
             _ => return None,
         };

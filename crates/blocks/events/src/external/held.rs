@@ -3,6 +3,7 @@
 
 use crate::consumers::Subscriber;
 use outrigger_kernel::Wall;
+use outrigger_work::Streak;
 use std::{fmt, sync::Arc};
 
 /// A message that a subscription holds.
@@ -21,6 +22,8 @@ pub(crate) enum HeldState {
     Failed(u32, String),
     /// Its dead letter could not be published, for this reason.
     DeadLetterFailed(String),
+    /// It stands for the messages that cannot be read.
+    Unread(Streak),
 }
 
 impl fmt::Debug for Held {

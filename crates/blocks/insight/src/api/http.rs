@@ -171,7 +171,8 @@ async fn get_review(
     x: &Exchange<'_>,
     request: Request<'_, GetReview>,
 ) -> Result<Json<Review>, Fault> {
-    let (operations, traces, missing) = observed(x, request.query()).await?;
+    let (operations, traces, mut missing) = observed(x, request.query()).await?;
+    missing.extend(review::without_traces(&operations, &traces));
     let total = operations.iter().map(|(_, edge)| edge.counts.total()).sum();
     Ok(Json(Review {
         findings: review::of(&operations, &traces),

@@ -326,7 +326,7 @@ pub struct Review {
     pub operations: u64,
     /// The number of traces that were checked.
     pub traces: usize,
-    /// The processes whose traces are not included, each with the reason.
+    /// The processes and apps whose traces are not included, each with the reason.
     pub missing: Vec<String>,
 }
 

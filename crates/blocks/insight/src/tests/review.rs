@@ -170,3 +170,10 @@ fn unsafe_retries_missing_timeouts_and_missing_trace_context() {
     assert_eq!(system(|it| it.counts.untimed = 1), ["no-timeout:b"]);
     assert_eq!(system(|it| it.counts.last_resent = Some(Example::default())), ["unsafe-retry:b"]);
 }
+
+#[test]
+fn an_app_whose_traces_are_gone_is_named() {
+    let edges = ["shop", "gone"].map(|app| (app.to_owned(), edge(Call, "till", "GET /", 1, 0)));
+    let named = review::without_traces(&edges, &[chain(&["shop", "till"], &[0])]);
+    assert!(matches!(&named[..], [one] if one.starts_with("gone: ")), "{named:?}");
+}

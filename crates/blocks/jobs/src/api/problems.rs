@@ -1,6 +1,6 @@
 //! The jobs that keep failing or are overdue, and the backlog of jobs, for all apps that share the store.
 
-use crate::tables::{DUE, Due, JOBS, Job, RUNNING};
+use crate::tables::{DUE, Due, FAILED, JOBS, Job, RUNNING};
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{KeyRange, Level, Snapshot, Space, StoreFault};
 use outrigger_server::problems::{
@@ -73,7 +73,25 @@ pub(crate) async fn problems(
             problems.push(problem.next(next).about("job", name));
         }
     }
+    problems.extend(failed(snapshot, apps).await?);
     Ok(most_urgent(problems))
+}
+
+/// The problems of the jobs that have ended with a failure.
+async fn failed(snapshot: &dyn Snapshot, apps: &Apps) -> Result<Vec<ListedProblem>, StoreFault> {
+    let mut problems = Vec::new();
+    let stored = stored_apps(snapshot, &FAILED, |key| key.0).await?;
+    for app in stored.into_iter().filter(|app| apps.contains(app)) {
+        let mut rows = Scan::new(snapshot, &FAILED, FAILED.range(&(app,))).limit(INSPECTED_MAX);
+        while let Some(Row { key: (app, name), value: last, .. }) = rows.next().await? {
+            let what = format!("the job {name} has failed, and is not called again");
+            let problem = ListedProblem::new(Severity::Warning, "job-failed", &app, what)
+                .since(Wall(last.ended_ms))
+                .cause(last.failure.unwrap_or_default());
+            problems.push(problem.next(command_line("job delete", &[&name], Some(&app))));
+        }
+    }
+    Ok(problems)
 }
 
 /// The problem of the job `name`, if its call has lasted too long.

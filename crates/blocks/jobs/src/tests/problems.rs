@@ -38,3 +38,24 @@ async fn overdue_and_failing_jobs_are_named_until_they_succeed() {
     setup.pass(30).await;
     assert_eq!((found().await, backlog(space, "shop").await), (Vec::new(), Ok(0)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_ends_with_a_failure_is_named_for_a_day() {
+    let setup = Setup::new();
+    let (space, running) = (&setup.jobs.space, ["shop".to_owned()].into());
+    let found = async || problems(space, &Apps::default(), &running).await.unwrap();
+    for name in ["deleted", "left", "scheduled"] {
+        setup.add(name, setup.at(1)).await;
+    }
+    *setup.app.fails.lock().unwrap() = (usize::MAX, false);
+    let process = setup.process();
+    setup.pass(30).await;
+    drop(process);
+    assert_eq!(found().await.len(), 3);
+    setup.jobs.delete("deleted").await.unwrap();
+    setup.add("scheduled", setup.at(999_999)).await;
+    let [left] = &found().await[..] else { panic!("one is left") };
+    assert_eq!((&*left.next, &*left.cause), ("outrigger job delete left -a shop", "no"));
+    setup.pass(24 * 3_600).await;
+    assert_eq!(found().await, []);
+}

@@ -9,6 +9,7 @@ pub mod messages;
 mod operation;
 mod outbox;
 mod outbox_publisher;
+pub(crate) mod problems;
 mod telemetry;
 
 pub use grpc::save_items;

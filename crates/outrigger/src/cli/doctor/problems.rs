@@ -37,7 +37,7 @@ pub(super) async fn check(context: &Context, findings: &mut Vec<Finding>) {
     findings.append(&mut report.findings);
 }
 
-/// What tells a problem from others, although the numbers in its text change.
+/// What tells a problem from others, with its time or its text. Between two lists, either of these may differ a little.
 type Identity = (String, String, Option<String>, BTreeMap<String, String>);
 
 #[derive(Default)]
@@ -88,11 +88,12 @@ impl Report {
     }
 
     fn add(&mut self, ProblemList { mut problems, more }: ProblemList) {
-        let identity = |one: &ListedProblem| {
-            (one.app.clone(), one.kind.clone(), one.since.clone(), one.about.clone())
+        let identities = |one: &ListedProblem| {
+            let with = |part| (one.app.clone(), one.kind.clone(), part, one.about.clone());
+            [one.since.clone(), Some(one.what.clone())].map(with)
         };
-        problems.retain(|one| !self.seen.contains(&identity(one)));
-        self.seen.extend(problems.iter().map(identity));
+        problems.retain(|one| !identities(one).iter().any(|it| self.seen.contains(it)));
+        self.seen.extend(problems.iter().flat_map(identities));
         self.findings.extend(problems.iter().map(finding));
         if more > 0 {
             let hint = "they are listed once those above are mended";

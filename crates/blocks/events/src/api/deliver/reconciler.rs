@@ -20,7 +20,7 @@ use super::{
     http_app::HttpApp,
     slow_start::{self, SlowStart},
     subscription::{Key, Subscription, is_same, merge},
-    subscriptions::{Desired, Progress, Shared, Stage},
+    subscriptions::{Desired, Progress, Refusals, Shared, Stage},
 };
 use crate::{AnyBroker, Consumer, Left, SubscribeError, SubscriptionHandle, api::PubsubComponent};
 use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
@@ -59,8 +59,7 @@ pub(crate) struct Reconciler {
     leaving: FuturesUnordered<BoxFuture<'static, Left>>,
     /// The leaving subscriptions whose successors wait for them.
     handovers: BTreeMap<Key, Handover>,
-    /// Why each refused subscription is not served; remembered so that it is logged once.
-    refusals: BTreeMap<Key, String>,
+    refusals: Refusals,
     retry_timer: Option<BoxFuture<'static, ()>>,
 }
 
@@ -194,6 +193,7 @@ impl Reconciler {
             false => "the app is unhealthy or paused",
         };
         self.list(&wanted, reason);
+        self.shared.refusals.store(Arc::new(self.refusals.clone()));
         !failed && !waits && (held_back || self.app.asking.is_none())
     }
 
@@ -400,10 +400,12 @@ impl Reconciler {
     /// Records why a subscription is not served, and logs a new reason once.
     fn refuse(&mut self, key: &Key, problem: &Problem) {
         let text = problem.to_string();
-        if self.refusals.get(key) != Some(&text) {
+        let first = (self.shared.target.world.wall(), String::new());
+        let (_, reason) = self.refusals.entry(key.clone()).or_insert(first);
+        if *reason != text {
             let (pubsub, topic) = key;
             tracing::error!(%pubsub, %topic, reason = %text, "not subscribed");
-            self.refusals.insert(key.clone(), text);
+            *reason = text;
         }
     }
 
@@ -421,7 +423,7 @@ impl Reconciler {
     fn list(&self, wanted: &[Arc<Subscription>], waiting: &str) {
         let listed = wanted.iter().map(|one| {
             let key = one.key();
-            let refusal = self.refusals.get(&key).map_or(waiting, String::as_str);
+            let refusal = self.refusals.get(&key).map_or(waiting, |(_, reason)| reason);
             one.listed((!self.serving.contains_key(&key)).then_some(refusal))
         });
         self.shared.listed.store(Arc::new(listed.collect()));

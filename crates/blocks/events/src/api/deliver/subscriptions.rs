@@ -13,12 +13,13 @@ use super::{
 use crate::api::PubsubComponent;
 use arc_swap::ArcSwap;
 use outrigger_calls::Health;
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_resources as resources;
 use outrigger_schemas::Checker;
 use outrigger_server::{Components, Host};
 use std::{
+    collections::BTreeMap,
     fmt,
     sync::{
         Arc,
@@ -30,6 +31,9 @@ use tokio::sync::watch;
 
 /// How long, beyond the grace period, the last verdicts may take to be committed.
 const SETTLING_MAX: Duration = Duration::from_secs(10);
+
+/// Since when and why each refused subscription is not served.
+pub(crate) type Refusals = BTreeMap<super::subscription::Key, (Wall, String)>;
 
 /// The desired state.
 #[derive(Clone, Debug)]
@@ -74,6 +78,7 @@ pub(crate) struct Shared {
     pub(crate) progress: watch::Sender<Progress>,
     /// The wanted subscriptions and their status, without streams.
     pub(crate) listed: ArcSwap<Vec<pb::PubsubSubscription>>,
+    pub(crate) refusals: ArcSwap<Refusals>,
     pub(crate) streams: Arc<StreamingSubscriptions>,
     started: AtomicBool,
 }
@@ -118,6 +123,7 @@ impl Subscriptions {
                 desired: watch::channel(desired).0,
                 progress: watch::channel(Progress::default()).0,
                 listed: ArcSwap::default(),
+                refusals: ArcSwap::default(),
                 streams: Arc::default(),
                 started: AtomicBool::new(false),
             }),
@@ -187,6 +193,10 @@ impl Subscriptions {
     /// Whether streams are ended because the runtime stops.
     pub(crate) fn is_stopping(&self) -> bool {
         self.shared.streams.is_closed()
+    }
+
+    pub(crate) fn refusals(&self) -> Arc<Refusals> {
+        self.shared.refusals.load_full()
     }
 
     /// Ends a pause.

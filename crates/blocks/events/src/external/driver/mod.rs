@@ -10,7 +10,7 @@ mod deliveries;
 use super::{
     ExternalBroker, Reader, Receipt, Received,
     dead_letters::Copies,
-    held::Held,
+    held::{Held, HeldState},
     messages::{Item, Messages},
 };
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle, Wall, World, within};
 use outrigger_resilience::Backoff;
-use outrigger_work::{Tracked, Tracker};
+use outrigger_work::{Streak, Tracked, Tracker};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
@@ -95,6 +95,8 @@ pub(super) struct Driver {
     connect_at: Mono,
     /// Consecutive reader failures since the last successful read.
     failures: u32,
+    /// Those failures, and their entry in `held`.
+    unread: Option<(Streak, Tracked<Held>)>,
     dead_lettering: FuturesUnordered<BoxFuture<'static, DeadLettered>>,
     /// Since when the consumer accepts no deliveries.
     idle_since: Option<Mono>,
@@ -132,6 +134,7 @@ impl Driver {
             heartbeat_at,
             connecting: None,
             failures: 0,
+            unread: None,
             dead_lettering: FuturesUnordered::new(),
             idle_since: None,
             timer: None,
@@ -248,7 +251,7 @@ impl Driver {
     fn on_read(&mut self, result: Result<Vec<Received>, String>) {
         match result {
             Ok(messages) => {
-                self.failures = 0;
+                (self.failures, self.unread) = (0, None);
                 let (now, common) = (self.world.mono(), self.broker.is_ordered().then_some(0));
                 for message in messages {
                     self.messages.read(Received { lane: common.or(message.lane), ..message }, now);
@@ -294,6 +297,11 @@ impl Driver {
         } else {
             tracing::debug!(topic = %self.topic, group = self.group(), error, "still not reading");
         }
+        let mut streak = self.unread.take().map(|(streak, _)| streak).unwrap_or_default();
+        streak.fail(self.world.wall(), error.to_owned());
+        let (subscriber, state) = (Arc::clone(&self.subscriber), HeldState::Unread(streak.clone()));
+        let held = Held { subscriber, id: Arc::default(), since: self.started_at, state };
+        self.unread = Some((streak, self.held.add(held)));
         let pause = Backoff::exponential(PAUSES.0, PAUSES.1);
         let pause = pause.delay(self.failures, self.world.random()).min(PAUSES.1);
         self.connect_at = self.world.mono().plus(pause);

@@ -39,3 +39,20 @@ async fn a_failing_and_a_hanging_message_are_problems_until_they_are_handled() {
     );
     assert_eq!(after(30_000).await, [""; 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_subscription_that_cannot_read_is_a_problem_until_it_can() {
+    let setup = Setup::new();
+    let log = Log::new(&setup, 0);
+    let (broker, recorder) = (external(&log), Recorder::slow(&setup, |_| async { Verdict::Ack }));
+    let _handle = subscribe(&broker, options("t", "g"), &recorder).await;
+    for (is_up, seconds, kinds) in
+        [(false, 20, ""), (false, 20, "subscription-failing"), (true, 41, "")]
+    {
+        log.set_up(is_up);
+        setup.pass(Duration::from_secs(seconds)).await;
+        let found =
+            crate::api::external_problems::of_broker(&broker, "b", "shop", setup.world.wall());
+        assert_eq!(found.into_iter().map(|one| one.kind).collect::<String>(), kinds);
+    }
+}

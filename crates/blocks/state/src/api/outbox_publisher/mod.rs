@@ -26,6 +26,7 @@ mod tests;
 use crate::{Change, Encryption, ExternalStore, KeyPrefix};
 use outrigger_events::{AnyBroker, NewMessage};
 use outrigger_kernel::{Mono, Wall, World};
+use outrigger_work::Streak;
 use record::Record;
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -84,6 +85,10 @@ struct Backlog {
     /// Whether a record did not fit into the queue. Later ones are then left to the scan too, to keep their order.
     has_overflowed: bool,
     scan_at: Option<Mono>,
+    /// The failure for which all records wait.
+    failing: Streak,
+    /// Why some records are left in the store.
+    left: Streak,
 }
 
 /// The record of a transaction that is under way. If it is dropped, the outcome is unknown, and a scan looks for it.
@@ -128,6 +133,13 @@ impl OutboxPublisher {
     #[must_use]
     pub fn owns(key: &str) -> bool {
         key.strip_prefix("outbox||").is_some_and(|rest| rest.contains("||"))
+    }
+
+    /// Since when and why events are not published, if there are such.
+    pub(super) fn trouble(&self) -> Option<(Wall, String)> {
+        let (backlog, now) = (self.0.backlog(), self.0.world.wall());
+        let (since, cause) = backlog.failing.lasting(now).or(backlog.left.lasting(now))?;
+        Some((since, cause.to_owned()))
     }
 
     /// Publishes the events in memory, unless that fails, and leaves the rest to the app's other publishers.

@@ -110,7 +110,7 @@ impl Task<'_> {
 
     /// Publishes the stored records that are this publisher's concern and that it does not have in memory.
     async fn scan(&mut self) -> Result<(), GaveUp> {
-        let shared = self.shared;
+        let (shared, started) = (self.shared, self.shared.world.wall());
         let newest = {
             let mut backlog = shared.backlog();
             (backlog.scan_at, backlog.has_overflowed) = (None, false);
@@ -144,6 +144,7 @@ impl Task<'_> {
             }
             self.deliver(batch).await?;
             if is_all {
+                shared.backlog().left.has_worked_since(started);
                 break Ok(());
             }
         };
@@ -165,12 +166,19 @@ impl Task<'_> {
         match self.shared.encryption.decrypt(item) {
             Ok(item) => Record::read(key, &item.data),
             Err(error) => {
-                let topic = &self.topic;
-                tracing::error!(topic, key, %error, "the events of a transaction cannot be decrypted; they stay under this key of the state store");
-                self.shared.scan_within(SCAN_PAUSES.1);
+                self.leave(&key, "cannot be decrypted", &error);
                 None
             }
         }
+    }
+
+    /// Reports that the record `key` stays in the store until the next scan.
+    fn leave(&self, key: &str, what: &str, error: &dyn std::fmt::Display) {
+        let (shared, topic) = (self.shared, &self.topic);
+        tracing::error!(topic, key, %error, "the events of a transaction {what}; they stay under this key of the state store");
+        let cause = format!("the events under the key {key} {what}: {error}");
+        shared.backlog().left.fail(shared.world.wall(), cause);
+        shared.scan_within(SCAN_PAUSES.1);
     }
 
     /// The first keys after `after` of own records up to the time `newest`, and of orphans if this publisher leads.
@@ -257,19 +265,22 @@ impl Task<'_> {
                 record.events.retain(|_| {
                     results.next().and_then(Result::err).map(|it| error = Some(it)).is_some()
                 });
-                changes.extend((record.events.len() < count || count == 0).then(|| record.change()));
+                changes
+                    .extend((record.events.len() < count || count == 0).then(|| record.change()));
                 let Some(error) = error else { return false };
                 if !error.is_refusal() {
                     failure = Some(error);
                     return true;
                 }
-                let (topic, key) = (&self.topic, &record.key);
-                tracing::error!(topic, key, %error, "the events of a transaction were refused; they stay under this key of the state store");
+                self.leave(&record.key, "were refused", &error);
                 self.postpone(record);
                 false
             });
             self.store(changes).await?;
-            let Some(failure) = failure else { return Ok(()) };
+            let Some(failure) = failure else {
+                self.shared.backlog().failing.has_worked_since(self.shared.world.wall());
+                return Ok(());
+            };
             self.pause(&mut failures, &failure).await?;
         }
     }
@@ -325,6 +336,7 @@ impl Task<'_> {
     ) -> Result<(), GaveUp> {
         let (Shared { world, closing, .. }, topic) = (self.shared, &self.topic);
         *failures = failures.saturating_add(1);
+        self.shared.backlog().failing.fail(world.wall(), why.to_string());
         if *failures == 1 {
             tracing::warn!(topic, %why, "events of transactions wait: they could not be published yet");
         }

@@ -251,8 +251,12 @@ async fn an_unanswered_transaction_is_found_and_a_refused_event_delays_only_its_
         systems.commit(&publisher, event, true).await;
     }
     assert_eq!(systems.after(100).await, ["unanswered", "other"]);
+    let (since, cause) = publisher.trouble().unwrap();
+    assert_eq!(systems.world.wall().since(since).as_secs(), 100);
+    assert!(cause.contains("it is too large"), "{cause}");
     *systems.refused.lock().unwrap() = "nothing";
     assert_eq!(systems.after(31).await, ["unanswered", "other", "bad", "behind"]);
+    assert_eq!(publisher.trouble(), None);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,127 @@
+//! [`ObservedBody`]: counts a call when its response has ended, since a body can break, and gRPC has its status in the trailers.
+
+use super::{
+    hanging,
+    observed::{CALLER_LEFT, is_failure},
+};
+use crate::{
+    errors::http_of,
+    host::Host,
+    observation::{CallFacts, EdgeKind, Observation, Outcome},
+    trace::Started,
+};
+use bytes::Bytes;
+use http::{Response, header::CONTENT_TYPE};
+use http_body::{Body as _, Frame, SizeHint};
+use outrigger_calls::{Body, body::BoxError};
+use outrigger_kernel::TraceContext;
+use outrigger_work::Tracked;
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+use tonic::Code;
+
+/// The body of a response whose head was good. Dropping it records the call.
+pub(super) struct ObservedBody {
+    body: Body,
+    /// The bytes that have yet to come, if the length is known. Otherwise it may be a stream, which a caller is free to leave.
+    bytes_left: Option<u64>,
+    failure: Option<String>,
+    host: Arc<Host>,
+    /// The target's namespace and name, the method and the path.
+    names: [String; 4],
+    trace: (Option<TraceContext>, bool),
+    attempts: u32,
+    call: CallFacts,
+    started: Started,
+    _listed: Option<Tracked<hanging::Call>>,
+}
+
+impl ObservedBody {
+    /// Whether the call counts only when the body of `response` ends. Server-sent events are not meant to end.
+    pub(super) fn decides(response: &Response<Body>) -> bool {
+        let content_type = response.headers().get(CONTENT_TYPE);
+        !response.body().is_end_stream()
+            && !content_type.is_some_and(|it| it.as_bytes().starts_with(b"text/event-stream"))
+    }
+
+    /// Makes the body of `response` record the call, of which `head` is known so far.
+    pub(super) fn wrap(
+        response: &mut Response<Body>,
+        host: &Arc<Host>,
+        head: &Observation<'_>,
+        started: Started,
+        listed: Option<Tracked<hanging::Call>>,
+    ) {
+        let body = std::mem::take(response.body_mut());
+        let bytes_left = body.size_hint().exact().filter(|_| head.method != "HEAD");
+        *response.body_mut() = Body::new(Self {
+            body,
+            bytes_left,
+            failure: None,
+            host: Arc::clone(host),
+            names: [head.target.0, head.target.1, head.method, head.operation].map(String::from),
+            trace: (head.trace, head.continues_trace),
+            attempts: head.attempts,
+            call: head.call,
+            started,
+            _listed: bytes_left.and(listed),
+        });
+    }
+
+    fn inspect(&mut self, frame: &Frame<Bytes>) {
+        if let (Some(data), Some(left)) = (frame.data_ref(), &mut self.bytes_left) {
+            *left = left.saturating_sub(data.len() as u64);
+        }
+        let Some(code) = frame.trailers_ref().and_then(|it| it.get("grpc-status")) else { return };
+        let code = Code::from_bytes(code.as_bytes());
+        self.failure = is_failure(http_of(code)).then(|| format!("gRPC status {code:?}"));
+    }
+}
+
+impl http_body::Body for ObservedBody {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let next = ready!(Pin::new(&mut self.body).poll_frame(context));
+        match &next {
+            Some(Ok(frame)) => self.inspect(frame),
+            Some(Err(error)) => self.failure = Some(format!("the response ended early: {error}")),
+            None => self.bytes_left = None,
+        }
+        Poll::Ready(next)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for ObservedBody {
+    fn drop(&mut self) {
+        let [namespace, target, method, operation] = &self.names;
+        let is_abandoned = self.bytes_left.is_some_and(|left| left > 0);
+        let failure = self.failure.as_deref().or(is_abandoned.then_some(CALLER_LEFT));
+        let (took, outcome) =
+            (self.started.elapsed(&*self.host.world), Outcome::of(failure.as_ref()));
+        self.host.metrics.observe(&Observation {
+            method,
+            operation,
+            trace: self.trace.0,
+            continues_trace: self.trace.1,
+            attempts: self.attempts,
+            call: self.call,
+            ..Observation::new(EdgeKind::Call, (namespace, target), took, outcome)
+        });
+    }
+}
