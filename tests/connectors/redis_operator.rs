@@ -81,3 +81,20 @@ async fn configuration_is_followed_without_notifications() {
     );
     assert!(server.cli(&["CONFIG", "GET", "notify-keyspace-events"]).unwrap().contains('K'));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_is_read_where_none_can_be_created() {
+    for limit in [["CONFIG", "SET", "maxmemory", "1"], ["ACL", "SETUSER", "default", "-xgroup"]] {
+        let server = Redis::start(&[]).unwrap();
+        let address = server.address();
+        let opened = component("pubsub.redis", &[("redisHost", &*address)], |settings, means| {
+            outrigger_connectors::pubsub::open("pubsub.redis", settings, means)
+        });
+        let broker = opened.unwrap().unwrap();
+        broker.publish("t", vec![message("a")], due()).await.unwrap();
+        server.cli(&["XGROUP", "CREATE", "t", "g", "0"]).unwrap();
+        server.cli(&limit).unwrap();
+        assert_eq!(broker.read("t", "g", "m").await.unwrap().next(1).await.unwrap().len(), 1);
+        assert!(broker.read("t", "new", "m").await.is_err());
+    }
+}

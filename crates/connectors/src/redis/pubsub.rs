@@ -187,9 +187,17 @@ impl ExternalBroker for Streams {
             let refused = |fault: RedisFault| SubscribeError::External(fault.to_string());
             let mut create = cmd("XGROUP");
             create.arg("CREATE").arg(topic).arg(group).arg("0").arg("MKSTREAM");
-            match self.client.write::<Value>(&create).await {
-                Err(fault) if fault.code() != Some("BUSYGROUP") => return Err(refused(fault)),
-                _ => {}
+            if let Err(fault) = self.client.write::<Value>(&create).await {
+                // A full server, or one that does not permit this, refuses it before it looks for the group.
+                let mut look = cmd("XPENDING");
+                look.arg(topic).arg(group);
+                let exists = match fault.code() {
+                    Some("OOM" | "NOPERM") => self.client.read::<Value>(&look).await.is_ok(),
+                    code => code == Some("BUSYGROUP"),
+                };
+                if !exists {
+                    return Err(refused(fault));
+                }
             }
             let switched = self.client.switched();
             let connection = self.client.dedicated(BLOCK).await.map_err(refused)?;
