@@ -124,6 +124,7 @@ impl Commands for Command {
                 let columns = [
                     Column("TIME", "time"),
                     Column("WHO", "name"),
+                    Column("APP", "app"),
                     Column("STATUS", "status"),
                     Column("REQUEST", "request"),
                 ];

@@ -3,7 +3,7 @@
 use crate::{
     api::{self, codes, slos::SloStatus},
     command::Command,
-    metrics,
+    failing, metrics,
     recorder::Recorder,
     slo::{alerts, status::Slos},
 };
@@ -151,9 +151,12 @@ impl Block for InsightBlock {
         host: &'a Arc<Host>,
         apps: &'a Apps,
     ) -> FromStore<'a, ListedProblem> {
-        Box::pin(
-            async move { Ok(statuses(host, apps).await?.into_iter().flat_map(problems).collect()) },
-        )
+        Box::pin(async move {
+            let Ok(insight) = Insight::of(host) else { return Ok(Vec::new()) };
+            let mut found = failing::problems(&insight.recorder.space, apps).await?;
+            found.extend(statuses(host, apps).await?.into_iter().flat_map(problems));
+            Ok(found)
+        })
     }
 
     fn gauges<'a>(&self, host: &'a Arc<Host>, apps: &'a Apps) -> FromStore<'a, Sample> {

@@ -53,7 +53,10 @@ pub(crate) fn keep_later(known: &mut Option<Example>, other: Option<&Example>) {
 }
 
 impl Counts {
+    /// Adds the counts of `other`, which are the later ones.
     pub(crate) fn merge(&mut self, other: &Self) {
+        let earlier = if other.failed_in_a_row == other.total() { self.failed_in_a_row } else { 0 };
+        self.failed_in_a_row = earlier + other.failed_in_a_row;
         add_histogram(&mut self.ok, &other.ok);
         add_histogram(&mut self.degraded, &other.degraded);
         add_histogram(&mut self.failed, &other.failed);
@@ -116,6 +119,16 @@ impl Naming<'_> {
         };
         edges < WATCHED_EDGES_MAX && self.objectives.iter().any(needs)
     }
+
+    /// The path that the SLOs of a call name, with the call's method, if they all name the same. With placeholders, it stands
+    /// for any number of paths.
+    fn template(self, edge: &Edge) -> Option<String> {
+        let watches =
+            |it: &&Objective| it.watches(self.app, edge.kind(), &edge.target, &edge.operation);
+        let mut paths = self.objectives.iter().filter(watches).filter_map(Objective::path);
+        let (path, start) = (paths.next()?, edge.operation.find('/')?);
+        paths.all(|other| other == path).then(|| format!("{}{path}", &edge.operation[..start]))
+    }
 }
 
 /// Adds `more` to the edges of one app, within [`EDGES_MAX`].
@@ -124,6 +137,9 @@ pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge], naming: Naming<'
     let mut places: BTreeMap<_, _> = edges.iter().map(key).zip(0..).collect();
     for edge in more {
         let mut name = key(edge);
+        if edges.len() >= EDGES_MAX.0 && !places.contains_key(&name) {
+            name.2 = naming.template(edge).unwrap_or(name.2);
+        }
         let fits = |name: &(i32, String, String), limit| {
             places.contains_key(name)
                 || edges.len() < limit

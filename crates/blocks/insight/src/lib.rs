@@ -10,6 +10,7 @@
 //! | `counts.rs` | what is counted for an edge, and its percentiles |
 //! | `recorder.rs` | takes observations, and writes their counts in the background |
 //! | `history.rs` | the counts in the store: adding, reading, retention |
+//! | `failing.rs` | the edges that keep failing, as problems |
 //! | `spans.rs` | the recent spans of a process |
 //! | `traces.rs` | gathers the spans of all processes, and nests them |
 //! | `flow.rs`, `review.rs` | pure functions of counts and traces |
@@ -23,6 +24,7 @@ pub mod api;
 mod block;
 mod command;
 mod counts;
+mod failing;
 mod flow;
 mod history;
 mod metrics;

@@ -297,6 +297,8 @@ fn count(edge: &mut Edge, seen: &Observation<'_>, has_span: bool, space: &Space)
     let (counts, count) = (&mut edge.counts, u64::from(seen.count));
     let example =
         || Example { time_ms: space.now().0, cause: cause(seen), trace_id: trace_id(seen) };
+    let has_failed = matches!(seen.outcome, Outcome::Failed(_));
+    counts.failed_in_a_row = if has_failed { counts.failed_in_a_row + count } else { 0 };
     // An event is handled when it is acknowledged, so its latency includes its wait.
     let (histogram, latency) = match seen.outcome {
         Outcome::Ok => (&mut counts.ok, seen.took.saturating_add(seen.waited)),
@@ -360,6 +362,7 @@ fn span(app: &str, seen: &Observation<'_>, now_us: u64) -> Span {
         decision: seen.call.decision.unwrap_or_default().to_owned(),
         unchecked_attempts: seen.call.unchecked_attempts,
         depth: 0,
+        is_parent_guessed: false,
     }
 }
 

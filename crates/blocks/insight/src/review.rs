@@ -92,6 +92,12 @@ pub(crate) fn without_traces(edges: &[(String, Edge)], traces: &[Trace]) -> Vec<
 
 /// Checks each chain of calls that wait for each other.
 fn chains(trace: &Trace, findings: &mut Findings) {
+    let mut callers = BTreeMap::<_, BTreeSet<_>>::new();
+    for span in &trace.spans {
+        if let Some(app) = serving_app(&span.app, span.kind, &span.target) {
+            callers.entry(app).or_default().insert(&span.app);
+        }
+    }
     let mut chains: Vec<Vec<Span>> = Vec::new();
     trace.for_each_path(|path| {
         let mut chain: Vec<Span> = path
@@ -100,6 +106,11 @@ fn chains(trace: &Trace, findings: &mut Findings) {
             .take_while(|it| it.kind == EdgeKind::Call)
             .map(|it| (*it).clone())
             .collect();
+        // Which of several requests a call belongs to matters only if these came from different apps.
+        let is_doubtful = |it: &Span| {
+            it.is_parent_guessed && callers.get(&*it.app).is_some_and(|all| all.len() > 1)
+        };
+        chain.truncate(chain.iter().position(is_doubtful).map_or(usize::MAX, |at| at + 1));
         chain.reverse();
         // Only the whole chain is reported, not its beginnings.
         chains.pop_if(|last| chain.starts_with(last));
@@ -147,7 +158,7 @@ fn chatty(trace: &Trace, findings: &mut Findings) {
     let mut counts = BTreeMap::<_, usize>::new();
     trace.for_each_path(|path| {
         if let Some((call, ancestors)) =
-            path.split_last().filter(|(it, _)| it.kind == EdgeKind::Call)
+            path.split_last().filter(|(it, _)| it.kind == EdgeKind::Call && !it.is_parent_guessed)
         {
             let request = ancestors.last().map(|parent| (parent.start_us, parent.title()));
             *counts

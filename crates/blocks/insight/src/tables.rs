@@ -73,6 +73,9 @@ pub(crate) struct Counts {
     pub(crate) resent: u64,
     #[prost(message, optional, tag = "11")]
     pub(crate) last_resent: Option<Example>,
+    /// The failures after the last operation that did not fail.
+    #[prost(uint64, tag = "12")]
+    pub(crate) failed_in_a_row: u64,
 }
 
 /// One operation that stands for others.

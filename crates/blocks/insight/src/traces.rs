@@ -131,10 +131,10 @@ pub(crate) fn nested(id: String, mut spans: Vec<Span>) -> Trace {
     spans.sort_by_key(|span| (span.start_us, std::cmp::Reverse(span.duration_us)));
     let is_cut = spans.len() >= SPANS_MAX;
     spans.truncate(SPANS_MAX);
-    let mut parents = vec![None; spans.len()];
+    let (mut parents, mut guessed) = (vec![None; spans.len()], vec![false; spans.len()]);
     for (index, span) in spans.iter().enumerate() {
-        let is_below = |other: usize| {
-            std::iter::successors(Some(other), |at| parents[*at]).any(|at| at == index)
+        let is_below = |one, other| {
+            std::iter::successors(Some(one), |at: &usize| parents[*at]).any(|at| at == other)
         };
         let mut fits: Vec<_> = spans
             .iter()
@@ -142,7 +142,13 @@ pub(crate) fn nested(id: String, mut spans: Vec<Span>) -> Trace {
             .filter_map(|(at, other)| Some((distance(other, span)?, at)))
             .collect();
         fits.sort_unstable();
-        parents[index] = fits.into_iter().map(|(_, at)| at).find(|at| !is_below(*at));
+        let mut fits = fits.into_iter().filter(|(_, at)| !is_below(*at, index));
+        let parent = fits.next().map(|(_, at)| at);
+        // A request that waits for the parent is no rival.
+        let mut rivals =
+            fits.take_while(|((outlasts, apart_us, _), _)| !outlasts && *apart_us == 0);
+        guessed[index] = parent.is_some_and(|parent| rivals.any(|(_, at)| !is_below(parent, at)));
+        parents[index] = parent;
     }
     let mut children = vec![Vec::new(); spans.len() + 1];
     for (index, parent) in parents.iter().enumerate().rev() {
@@ -151,7 +157,7 @@ pub(crate) fn nested(id: String, mut spans: Vec<Span>) -> Trace {
     let mut stack: Vec<_> = children[spans.len()].iter().map(|root| (*root, 0)).collect();
     let mut ordered = Vec::with_capacity(spans.len());
     while let Some((index, depth)) = stack.pop() {
-        ordered.push(Span { depth, ..spans[index].clone() });
+        ordered.push(Span { depth, is_parent_guessed: guessed[index], ..spans[index].clone() });
         stack.extend(children[index].iter().map(|child| (*child, depth + 1)));
     }
     Trace { id, spans: ordered, is_cut }

@@ -9,7 +9,7 @@ use crate::{
     operations::check,
     runner::Signal,
     tables::{Batch, INSTANCES, Instance, Keys, PendingTimer, Replacement, Timer, put},
-    time::due,
+    time::{due, timestamp},
     turn::{Outgoing, Turn, TurnContext, child_span, remote},
 };
 use outrigger_kernel::Deadline;
@@ -154,6 +154,10 @@ fn copy(
         Some(EventType::TimerCreated(it)) => it.rerun_parent_instance_info = origin,
         Some(EventType::ChildWorkflowInstanceCreated(it)) => it.rerun_parent_instance_info = origin,
         _ => {}
+    }
+    // The activities that run again begin now.
+    for event in turn.events.iter_mut().filter(|it| turn.record.activities.contains(&it.event_id)) {
+        event.timestamp = Some(timestamp(context.now_us));
     }
     let waits = |event: &&HistoryEvent| turn.record.activities.contains(&event.event_id);
     for scheduled in turn.events.iter().filter(waits) {

@@ -200,6 +200,8 @@ struct Failures {
     error: String,
     /// Whether a retry is in flight or scheduled.
     is_retried: bool,
+    /// Whether the workflow's own code has retried it, so that any timer may be the delay before the next retry.
+    is_retried_by_code: bool,
 }
 
 /// The activity that has failed most often and is still being retried. Each attempt is a separate activity with the
@@ -214,7 +216,10 @@ pub(crate) fn failing(events: &[HistoryEvent]) -> Option<Obstacle> {
             Some(EventType::TaskScheduled(task)) => {
                 let activity = (&task.name, &task.input);
                 attempts.insert(event.event_id, activity);
-                failures.entry(activity).and_modify(|failures| failures.is_retried = true);
+                failures.entry(activity).and_modify(|failures| {
+                    failures.is_retried_by_code |= !failures.is_retried;
+                    failures.is_retried = true;
+                });
             }
             Some(EventType::TaskCompleted(done)) => {
                 attempts.get(&done.task_scheduled_id).map(|activity| failures.remove(activity));
@@ -229,9 +234,12 @@ pub(crate) fn failing(events: &[HistoryEvent]) -> Option<Obstacle> {
                 failures.is_retried = false;
                 just_failed.push(*activity);
             }
-            Some(EventType::TimerCreated(timer)) if may_be_retry_delay(timer) => {
+            Some(EventType::TimerCreated(timer)) => {
                 for activity in &just_failed {
-                    failures.entry(*activity).and_modify(|failures| failures.is_retried = true);
+                    failures.entry(*activity).and_modify(|failures| {
+                        failures.is_retried |=
+                            failures.is_retried_by_code || may_be_retry_delay(timer);
+                    });
                 }
             }
             _ => {}

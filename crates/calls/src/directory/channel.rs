@@ -14,7 +14,7 @@ use crate::{
 };
 use arc_swap::{ArcSwap, ArcSwapOption};
 use http::{HeaderName, HeaderValue, Request, Response, request::Parts};
-use outrigger_kernel::{BoxFuture, Deadline, World};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
 use outrigger_resilience::header;
 use std::{
     collections::BTreeSet,
@@ -176,6 +176,8 @@ pub struct AppChannel {
     admission: Admission,
     connections: PoolSettings,
     healthy: AtomicBool,
+    /// The first and the last of the tries in a row that found its port closed.
+    closed: ArcSwapOption<(Wall, Wall)>,
     /// Whether the app reports itself as ready for calls.
     ready: AtomicBool,
     /// The capabilities that the app reports as not ready.
@@ -300,6 +302,7 @@ impl AppChannel {
             connections,
             headers: settings.headers,
             healthy: AtomicBool::new(true),
+            closed: ArcSwapOption::empty(),
             ready: AtomicBool::new(true),
             unready: ArcSwapOption::empty(),
             access: ArcSwapOption::empty(),
@@ -612,8 +615,20 @@ impl AppChannel {
     /// Waits until something listens at the app's address, trying at intervals of `every`. It has no timeout.
     pub async fn wait_until_open(&self, every: Duration) {
         while self.pool().probe().await.is_err() {
+            let now = self.world.wall();
+            self.closed.store(Some(Arc::new((self.closed_since().unwrap_or(now), now))));
             self.world.sleep(every.max(Duration::from_millis(1))).await;
         }
+        self.closed.store(None);
+    }
+
+    /// Since when nothing has listened at the app's address, if something [waits](AppChannel::wait_until_open) for that.
+    #[must_use]
+    pub fn closed_since(&self) -> Option<Wall> {
+        /// Without a try for this long, the wait has been given up.
+        const GIVEN_UP_AFTER: Duration = Duration::from_secs(10);
+        let (first, last) = **self.closed.load().as_ref()?;
+        (self.world.wall().since(last) < GIVEN_UP_AFTER).then_some(first)
     }
 
     /// Whether the app gets invocations: it is healthy and ready. Initially true.

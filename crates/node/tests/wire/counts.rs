@@ -55,4 +55,9 @@ async fn a_broken_body_and_a_failure_in_trailers_count_as_failed() {
         assert_eq!(body::collect(response.into_body(), 100).await.is_err(), end == "break");
     }
     assert_eq!(*failures.0.lock().unwrap(), [false, false, true, true]);
+    let metrics = node.host.metrics.node().text();
+    let counted: String = metrics.lines().filter(|line| line.contains("res_recv_total{")).collect();
+    for status in [200, 404, 500, 502] {
+        assert!(counted.contains(&format!("status=\"{status}\"")), "{counted}");
+    }
 }

@@ -137,7 +137,7 @@ async fn runtimes(context: &Context, findings: &mut Vec<Finding>) {
             Some(reported) if reported.health != "silent" => findings.push(passed(group, check)),
             _ => findings.push(warn_if_hint(
                 group,
-                check,
+                format!("process {} sends no heartbeats", runtime.pid),
                 "calls skip it; it is stopped (kill -CONT wakes it), or the machine is too busy"
                     .to_owned(),
             )),

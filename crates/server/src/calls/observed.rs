@@ -51,7 +51,14 @@ impl<'a> ObservedCall<'a> {
     /// Records that the callee was not found.
     pub(super) fn unresolved(&mut self, error: &CallError) {
         self.has_ended = true;
-        self.host.metrics.observe(&self.observation(Outcome::Failed(error)));
+        self.unanswered(StatusCode::INTERNAL_SERVER_ERROR, Outcome::Failed(error));
+    }
+
+    fn unanswered(&self, status: StatusCode, outcome: Outcome<'_>) {
+        let (call, method) =
+            (self.observation(outcome), self.operation.0.parse().unwrap_or(Method::POST));
+        self.host.metrics.invoked(call.target.1, &method, status, call.took);
+        self.host.metrics.observe(&call);
     }
 
     /// Records that the call has ended with `status`. `method` is the label in metrics. If the body of a good `response` has yet to
@@ -77,12 +84,21 @@ impl<'a> ObservedCall<'a> {
         };
         let (attempts, call) = (callee.log.attempts(), self.facts(callee));
         let observation = Observation { target, attempts, call, ..self.observation(outcome) };
-        self.host.metrics.invoked(callee.label(), method, status, observation.took);
         match response.filter(|it| matches!(outcome, Outcome::Ok) && ObservedBody::decides(it)) {
             Some(response) => {
-                ObservedBody::wrap(response, self.host, &observation, self.started, listed);
+                ObservedBody::wrap(
+                    response,
+                    self.host,
+                    &observation,
+                    (callee.label(), method),
+                    self.started,
+                    listed,
+                );
             }
-            None => self.host.metrics.observe(&observation),
+            None => {
+                self.host.metrics.invoked(callee.label(), method, status, observation.took);
+                self.host.metrics.observe(&observation);
+            }
         }
         self.export_callee_span(callee, status, &observation);
     }
@@ -152,10 +168,14 @@ impl<'a> ObservedCall<'a> {
 impl Drop for ObservedCall<'_> {
     fn drop(&mut self) {
         if !self.has_ended {
-            let outcome = Outcome::Failed(&CALLER_LEFT);
-            self.host.metrics.observe(&self.observation(outcome));
+            self.unanswered(abandoned(), Outcome::Failed(&CALLER_LEFT));
         }
     }
+}
+
+/// The status in metrics of a call whose caller has left, as nginx logs it.
+pub(super) fn abandoned() -> StatusCode {
+    StatusCode::from_u16(499).unwrap_or(StatusCode::REQUEST_TIMEOUT)
 }
 
 /// Whether a call with this status counts as failed.

@@ -2,7 +2,7 @@
 
 use super::{
     hanging,
-    observed::{CALLER_LEFT, is_failure},
+    observed::{CALLER_LEFT, abandoned, is_failure},
 };
 use crate::{
     errors::http_of,
@@ -11,7 +11,7 @@ use crate::{
     trace::Started,
 };
 use bytes::Bytes;
-use http::{Response, header::CONTENT_TYPE};
+use http::{Method, Response, StatusCode, header::CONTENT_TYPE};
 use http_body::{Body as _, Frame, SizeHint};
 use outrigger_calls::{Body, body::BoxError};
 use outrigger_kernel::TraceContext;
@@ -29,6 +29,9 @@ pub(super) struct ObservedBody {
     /// The bytes that have yet to come, if the length is known. Otherwise it may be a stream, which a caller is free to leave.
     bytes_left: Option<u64>,
     failure: Option<String>,
+    status: StatusCode,
+    /// The callee and the method in metrics.
+    labels: (String, Method),
     host: Arc<Host>,
     /// The target's namespace and name, the method and the path.
     names: [String; 4],
@@ -52,6 +55,7 @@ impl ObservedBody {
         response: &mut Response<Body>,
         host: &Arc<Host>,
         head: &Observation<'_>,
+        (callee, method): (&str, &Method),
         started: Started,
         listed: Option<Tracked<hanging::Call>>,
     ) {
@@ -61,6 +65,8 @@ impl ObservedBody {
             body,
             bytes_left,
             failure: None,
+            status: response.status(),
+            labels: (callee.to_owned(), method.clone()),
             host: Arc::clone(host),
             names: [head.target.0, head.target.1, head.method, head.operation].map(String::from),
             trace: (head.trace, head.continues_trace),
@@ -77,7 +83,8 @@ impl ObservedBody {
         }
         let Some(code) = frame.trailers_ref().and_then(|it| it.get("grpc-status")) else { return };
         let code = Code::from_bytes(code.as_bytes());
-        self.failure = is_failure(http_of(code)).then(|| format!("gRPC status {code:?}"));
+        self.status = http_of(code);
+        self.failure = is_failure(self.status).then(|| format!("gRPC status {code:?}"));
     }
 }
 
@@ -92,7 +99,10 @@ impl http_body::Body for ObservedBody {
         let next = ready!(Pin::new(&mut self.body).poll_frame(context));
         match &next {
             Some(Ok(frame)) => self.inspect(frame),
-            Some(Err(error)) => self.failure = Some(format!("the response ended early: {error}")),
+            Some(Err(error)) => {
+                self.status = StatusCode::BAD_GATEWAY;
+                self.failure = Some(format!("the response ended early: {error}"));
+            }
             None => self.bytes_left = None,
         }
         Poll::Ready(next)
@@ -110,10 +120,12 @@ impl http_body::Body for ObservedBody {
 impl Drop for ObservedBody {
     fn drop(&mut self) {
         let [namespace, target, method, operation] = &self.names;
-        let is_abandoned = self.bytes_left.is_some_and(|left| left > 0);
-        let failure = self.failure.as_deref().or(is_abandoned.then_some(CALLER_LEFT));
+        if self.failure.is_none() && self.bytes_left.is_some_and(|left| left > 0) {
+            (self.status, self.failure) = (abandoned(), Some(CALLER_LEFT.to_owned()));
+        }
         let (took, outcome) =
-            (self.started.elapsed(&*self.host.world), Outcome::of(failure.as_ref()));
+            (self.started.elapsed(&*self.host.world), Outcome::of(self.failure.as_ref()));
+        self.host.metrics.invoked(&self.labels.0, &self.labels.1, self.status, took);
         self.host.metrics.observe(&Observation {
             method,
             operation,

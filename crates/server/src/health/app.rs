@@ -28,10 +28,11 @@ fn probed(host: &Host) -> MutexGuard<'_, Probed> {
     probed.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The problem of an app that has not begun to listen, fails its health check, or says that it is not ready.
+/// The problem of an app that does not listen, fails its health check, or says that it is not ready.
 pub(super) fn problem(host: &Host) -> Option<ListedProblem> {
     let (app, probed) = (host.storage_name(), probed(host));
-    if probed.last_success.is_none() && host.world.wall().since(host.started) < START_WITHIN {
+    let is_long_ago = |time: &Wall| host.world.wall().since(*time) >= START_WITHIN;
+    if probed.last_success.is_none() && !is_long_ago(&host.started) {
         return None;
     }
     let of = |severity, what: &str| {
@@ -42,6 +43,10 @@ pub(super) fn problem(host: &Host) -> Option<ListedProblem> {
         of(Severity::Error, "has not started")
             .since(host.started)
             .cause(format!("nothing listens on {address}:{port}; is --app-port right?"))
+    } else if let Some(since) = host.app.as_ref()?.closed_since().filter(is_long_ago) {
+        of(Severity::Error, "has stopped listening")
+            .since(since)
+            .cause("its port refuses connections, and work waits for it")
     } else if !host.health.is_ready() || host.app.as_ref()?.is_healthy() {
         return None;
     } else if host.metadata.profile().borrow().ready {

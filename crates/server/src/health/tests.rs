@@ -235,6 +235,11 @@ async fn an_app_that_does_not_start_or_is_unhealthy_is_a_problem() {
     assert_eq!(found(2).await, "an instance of shop has not started");
     host.health.set_ready(true);
     assert_eq!(found(1).await, "");
+    tokio::select! {
+        () = host.app.as_ref().unwrap().wait_until_open(Duration::from_secs(1)) => unreachable!(),
+        what = found(31) => assert_eq!(what, "an instance of shop has stopped listening"),
+    }
+    assert_eq!(found(10).await, "", "no work waits");
     let _check = super::watch_app(&host);
     assert_eq!(found(1).await, "an instance of shop fails its health check");
     host.health.set_ready(false);

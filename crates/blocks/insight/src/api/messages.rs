@@ -206,6 +206,8 @@ pub struct Span {
     pub unchecked_attempts: u32,
     /// The number of spans above it.
     pub depth: u32,
+    /// Whether its app had several requests of the trace open, so that it may belong to another.
+    pub is_parent_guessed: bool,
 }
 
 /// Spans of one process.

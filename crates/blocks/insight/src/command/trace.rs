@@ -90,9 +90,10 @@ pub(crate) fn story(trace: &Trace) -> Vec<String> {
             (_, _, 2..) => format!(" (attempt {})", span.attempts),
             _ => String::new(),
         };
+        let guess = if span.is_parent_guessed { " (parent guessed)" } else { "" };
         let took = time(same.iter().map(|one| one.duration_us).sum());
         lines.push(format!(
-            "{:>8} {took:>8}  {indent}{}{repeats}",
+            "{:>8} {took:>8}  {indent}{}{repeats}{guess}",
             time(span.start_us - start_us),
             span.title()
         ));

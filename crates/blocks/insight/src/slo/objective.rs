@@ -4,7 +4,7 @@ use super::burn::Tally;
 use crate::{api::slos::SloSpec, counts::BOUNDS_US, tables::Edge};
 use outrigger_calls::ServiceUrl;
 use outrigger_resources::spellings;
-use outrigger_server::{observation::EdgeKind, storage_name};
+use outrigger_server::{names, observation::EdgeKind, storage_name};
 use serde_json::Value;
 
 /// An SLO that has been checked.
@@ -58,6 +58,12 @@ impl Objective {
             Some("bad") => true,
             Some(other) => return Err(format!("degraded is good or bad, not {other:?}")),
         };
+        let has_login = |url: &str| url.split('/').nth(2).is_some_and(|host| host.contains('@'));
+        if spec.webhook.as_deref().is_some_and(has_login) {
+            return Err(
+                "webhook takes no user or password: put a secret in its path or query".to_owned()
+            );
+        }
         let webhook = spec.webhook.as_deref().map(|url| ServiceUrl::parse(url.trim())).transpose();
         Ok(Self {
             name: name.to_owned(),
@@ -78,6 +84,12 @@ impl Objective {
         named.as_deref().unwrap_or_default()
     }
 
+    /// The path of the calls that it watches, if it names one.
+    pub(crate) fn path(&self) -> Option<&str> {
+        let named = self.operation.as_deref().filter(|_| self.kind == EdgeKind::Call)?;
+        Some(&named[named.find('/')?..])
+    }
+
     pub(crate) fn has_target(&self, target: &str) -> bool {
         let topic = target
             .split_once('/')
@@ -91,7 +103,7 @@ impl Objective {
         kind == self.kind
             && self.app.as_deref().is_none_or(|own| own == app)
             && self.has_target(target)
-            && self.operation.as_deref().is_none_or(|own| is_operation(own, operation))
+            && self.operation.as_deref().is_none_or(|own| is_operation(kind, own, operation))
     }
 
     /// The good and bad operations of an edge of `app`; `None` if the SLO is not about it.
@@ -108,10 +120,19 @@ impl Objective {
     }
 }
 
-/// Whether a counted operation is the one that an SLO names. A path alone stands for all its methods.
-fn is_operation(named: &str, counted: &str) -> bool {
-    named == counted
-        || named.starts_with('/') && counted.split_once(' ').is_some_and(|(_, path)| path == named)
+/// Whether a counted operation is the one that an SLO names. A path alone stands for all its methods, and `{name}` for any segment.
+fn is_operation(kind: EdgeKind, named: &str, counted: &str) -> bool {
+    if kind != EdgeKind::Call {
+        // Events of the default type are counted without one.
+        return named == counted || named == names::EVENT_TYPE && counted.is_empty();
+    }
+    let mut counted = counted.split('/');
+    let all_match = named.split('/').enumerate().all(|(at, named)| {
+        let is_any =
+            if at == 0 { named.is_empty() } else { named.starts_with('{') && named.ends_with('}') };
+        counted.next().is_some_and(|counted| is_any || named == counted)
+    });
+    all_match && counted.next().is_none()
 }
 
 /// The storage name of an app that is given as `id`, `namespace/id` or, as in calls, `id.namespace`.

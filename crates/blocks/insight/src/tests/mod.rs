@@ -1,6 +1,7 @@
 //! Tests on the memory engine, with a simulated clock.
 
 mod counting;
+mod failing;
 mod promtool;
 mod review;
 mod slos;

@@ -177,3 +177,13 @@ fn an_app_whose_traces_are_gone_is_named() {
     let named = review::without_traces(&edges, &[chain(&["shop", "till"], &[0])]);
     assert!(matches!(&named[..], [one] if one.starts_with("gone: ")), "{named:?}");
 }
+
+#[test]
+fn a_parent_that_is_guessed_is_marked_and_makes_no_chain() {
+    let calls = [("a", "c", 0, 900), ("a", "d", 10, 900), ("d", "c", 20, 800), ("c", "e", 30, 100)];
+    let trace =
+        nested("t".into(), calls.map(|(app, to, at, took)| span(app, Call, to, at, took)).into());
+    let guessed = trace.spans.iter().filter(|it| it.is_parent_guessed).map(|it| &*it.target);
+    assert_eq!(guessed.collect::<String>(), "e");
+    assert_eq!(found(&[], &[trace]), [""; 0]);
+}

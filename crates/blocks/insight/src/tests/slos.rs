@@ -3,6 +3,7 @@
 use super::{edge, space, store};
 use crate::{
     api::slos::{SloSpec, SloStatus},
+    counts::{Naming, merge_edges},
     slo::{alerts, burn::Tally, objective::Objective, status::Slos},
 };
 use outrigger_kernel::Deadline;
@@ -184,4 +185,25 @@ async fn a_new_webhook_is_told_of_an_alert_that_has_begun() {
         alerts::notify(&slos, slos.evaluate(None).await.unwrap(), post).await;
     }
     assert_eq!(*posted.lock().unwrap(), [false, true]);
+}
+
+#[test]
+fn a_placeholder_stands_for_any_segment_however_many_paths_there_are() {
+    let calls = json!({ "calls": { "app": "till", "operation": "/users/{name}/cart" } });
+    let objectives = [Objective::new("cart", &spec(calls)).unwrap()];
+    let paths = (0..3_000).map(|user| format!("GET /users/u{user}/cart"));
+    let paths = paths.chain(["GET /users/cart", "GET /users/a/cart/x"].map(String::from));
+    let seen: Vec<_> = paths.map(|path| edge(EdgeKind::Call, "till", &path, 0, 1)).collect();
+    let mut edges = Vec::new();
+    merge_edges(&mut edges, &seen, Naming { app: "shop", objectives: &objectives });
+    let tally: Tally = edges.iter().filter_map(|edge| objectives[0].tally("shop", edge)).sum();
+    assert_eq!(tally.bad, 3_000);
+}
+
+#[test]
+fn the_default_type_stands_for_events_without_their_own() {
+    let events = json!({ "app": "shop", "type": outrigger_server::names::EVENT_TYPE });
+    let objective = Objective::new("e", &spec(json!({ "calls": null, "events": events }))).unwrap();
+    let watches = |name| objective.watches("shop", EdgeKind::Delivery, "bus/paid", name);
+    assert_eq!(["", "paid"].map(watches), [true, false]);
 }

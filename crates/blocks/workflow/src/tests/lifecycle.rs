@@ -177,7 +177,12 @@ async fn a_rerun_continues_from_the_given_event() {
     let before = *setup.log.runs.lock().unwrap();
     let input = Some(Some("10".to_owned()));
     let rerun = Rerun { of: "a".to_owned(), event: 1, id: "b".to_owned(), input, child: None };
+    setup.pass(100).await;
+    let now_us = workflows.0.now_us();
     assert_eq!(workflows.rerun(rerun.clone()).await.unwrap(), "b");
+    let events = super::scripted::decoded(workflows.history("b").await.unwrap());
+    let again = events.iter().find(|event| event.event_id == 1).unwrap();
+    assert!(again.timestamp.as_ref().map(crate::micros) >= Some(now_us));
     assert_eq!(end(&workflows, "b").await.1.as_deref(), Some("12"));
     assert_eq!(*setup.log.runs.lock().unwrap() - before, 2);
     let long = workflows.rerun(Rerun { id: "c".repeat(10_240), ..rerun.clone() }).await;

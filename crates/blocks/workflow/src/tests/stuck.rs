@@ -123,6 +123,7 @@ fn an_activity_counts_as_failing_while_it_is_retried() {
     };
     assert_eq!(times("|s|fp|s|fp"), 2);
     assert_eq!(times("|s|fp|s|fp|s"), 2);
+    assert_eq!(times("|s|ft|s|ft"), 2, "a loop of the workflow's own");
     // Not stuck: a single failure; success in the end; retries given up.
     assert_eq!(["|s|fp", "|s|fp|s|fp|s|c", "|s|fp|s|ft"].map(times), [0; 3]);
 }

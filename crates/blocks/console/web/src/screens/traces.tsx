@@ -41,6 +41,7 @@ type Span = EdgeName & {
   attempts: number;
   decision: string;
   depth: number;
+  isParentGuessed: boolean;
 };
 const TONES = { ok: "busy", degraded: "warn", failed: "bad" } as const;
 
@@ -171,6 +172,9 @@ function Spans({ spans }: { spans: Span[] }) {
           : {cause.cause}
           {cause.decision && ` (${cause.decision})`}
         </Notice>
+      )}
+      {spans.some((it) => it.isParentGuessed) && (
+        <p class="muted">An app served several requests of this trace at once, so the nesting below them is a guess.</p>
       )}
       <Card title="Spans">
         <Waterfall rows={rows} selected={selected} onSelect={choose} />

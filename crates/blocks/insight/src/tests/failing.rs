@@ -1,0 +1,41 @@
+//! When an edge is a problem.
+
+use super::space;
+use crate::{failing::problems, recorder::Recorder};
+use outrigger_server::{
+    observation::{EdgeKind, Observation, Outcome},
+    problems::{
+        Apps,
+        Severity::{Error, Warning},
+    },
+};
+use std::time::Duration;
+
+#[tokio::test(start_paused = true)]
+async fn an_edge_is_a_problem_while_it_keeps_failing() {
+    let space = space();
+    let recorder = Recorder::new(space.clone(), 1 << 20);
+    let observer = recorder.observer("shop".to_owned());
+    // `x` is a failure, and `.` a success.
+    let after = async |outcomes: &str, seconds| {
+        for outcome in outcomes.chars() {
+            let outcome = Outcome::of((outcome == 'x').then_some(&"status 404"));
+            observer.observe(&Observation::new(
+                EdgeKind::Delivery,
+                ("bus", "paid"),
+                Duration::ZERO,
+                outcome,
+            ));
+        }
+        recorder.flush().await;
+        space.world().sleep(Duration::from_secs(seconds)).await;
+        problems(&space, &Apps::default()).await.unwrap().pop().map(|problem| problem.severity)
+    };
+    assert_eq!(after("..xxxx", 70).await, None);
+    assert_eq!(after("x", 70).await, Some(Error));
+    assert_eq!(after(".", 1).await, None);
+    assert_eq!(after("x.x.", 30).await, Some(Warning));
+    assert_eq!(after("", 1).await, None);
+    assert_eq!(after("xxxxxxx", 299).await, Some(Error));
+    assert_eq!(after("", 62).await, None);
+}
