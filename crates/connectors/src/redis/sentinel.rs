@@ -64,7 +64,8 @@ impl Sentinels {
         let address = self.inner.ask().await?;
         self.following.get_or_init(|| {
             let inner = Arc::clone(&self.inner);
-            let both = async move { join(inner.follow(), inner.discover()).await.0 };
+            let both =
+                async move { join(Box::pin(inner.follow()), Box::pin(inner.discover())).await.0 };
             self.inner.world.spawn("Redis Sentinel", Box::pin(both))
         });
         Ok(address)

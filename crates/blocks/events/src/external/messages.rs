@@ -8,7 +8,8 @@
 //! ```
 //!
 //! A lane releases its next messages once all of its messages in flight have verdicts, so they never overtake each
-//! other, even during retries. A message without a lane gets its own.
+//! other, even during retries. A message without a lane gets its own. Retries and first attempts take turns, so that messages which
+//! keep failing do not starve the others.
 //!
 //! When a reader is lost, waiting messages are discarded: the next reader, or another member of the group, reads them
 //! again. Deliveries in flight continue; their messages are recognised by id when they are read again, and not
@@ -22,6 +23,7 @@ use std::{
     collections::{BTreeSet, HashMap, VecDeque},
     sync::Arc,
 };
+use xxhash_rust::xxh3::xxh3_64;
 
 /// A message that was not read again after this many lost readers belongs to another member.
 const LOSSES_MAX: u8 = 2;
@@ -64,7 +66,8 @@ struct ReceivedLane {
 /// The state of an unsettled message.
 struct Known {
     receipt: Receipt,
-    published_at: Option<Wall>,
+    /// A hash of its time and its data.
+    fingerprint: u64,
     lane: LaneId,
     state: State,
     /// How many readers were lost since it was read.
@@ -87,7 +90,12 @@ enum State {
 pub(super) struct Messages {
     known: HashMap<Arc<str>, Known>,
     lanes: HashMap<LaneId, ReceivedLane>,
+    /// The lanes that can be served, apart from those in `ready_retries`.
     ready: VecDeque<LaneId>,
+    /// Those whose next message has failed before.
+    ready_retries: VecDeque<LaneId>,
+    /// Whether the lane that was served last was one of these.
+    has_just_retried: bool,
     /// How many messages wait in the lanes that are ready.
     available: usize,
     /// Lanes in backoff, by its end.
@@ -103,11 +111,12 @@ impl Messages {
     /// Adds a message that the current reader has read.
     pub(super) fn read(&mut self, message: Received, now: Mono) {
         self.count += 1;
+        let fingerprint = xxh3_64(&message.data) ^ message.published_at.map_or(0, |at| at.0);
         let id: Arc<str> = match &*message.id {
             "" => format!("#{}", self.count).into(),
             // A topic that was deleted and created again gives the same ids to other messages.
-            id if self.known.get(id).is_some_and(|it| it.published_at != message.published_at) => {
-                format!("{id}@{}", message.published_at.map_or(0, |at| at.0)).into()
+            id if self.known.get(id).is_some_and(|it| it.fingerprint != fingerprint) => {
+                format!("{id}@{fingerprint:x}").into()
             }
             id => id.into(),
         };
@@ -132,9 +141,8 @@ impl Messages {
             }
             None => {
                 let lane = message.lane.map_or(LaneId::Own(self.count), LaneId::Shared);
-                let Received { receipt, published_at, .. } = message;
-                let (state, given_up) = (State::Held, None);
-                let known = Known { receipt, published_at, lane, state, losses: 0, given_up };
+                let (receipt, state, given_up) = (message.receipt, State::Held, None);
+                let known = Known { receipt, fingerprint, lane, state, losses: 0, given_up };
                 self.known.insert(Arc::clone(&id), known);
                 self.lanes.entry(lane).or_default().unsettled.push_back(Arc::clone(&id));
                 lane
@@ -159,8 +167,13 @@ impl Messages {
 
     /// Since when the next of them waits.
     pub(super) fn since(&self) -> Option<Mono> {
-        let lane = self.lanes.get(self.ready.front()?)?;
-        lane.waiting.front().map(|item| item.since)
+        let next = self.ready.front().into_iter().chain(self.ready_retries.front());
+        next.filter_map(|lane| Some(self.lanes.get(lane)?.waiting.front()?.since)).min()
+    }
+
+    /// How many of them are retries.
+    pub(super) fn retries(&self) -> usize {
+        self.ready_retries.len()
     }
 
     /// How many messages are in memory, and how many bytes they take.
@@ -176,7 +189,9 @@ impl Messages {
             self.lanes.get_mut(&item.lane)?.out += 1;
             return Some(item);
         }
-        let id = self.ready.pop_front()?;
+        let is_retry = self.retries() > 0 && (self.ready.is_empty() || !self.has_just_retried);
+        let id = if is_retry { self.ready_retries.pop_front() } else { self.ready.pop_front() }?;
+        self.has_just_retried = is_retry;
         let lane = self.lanes.get_mut(&id)?;
         lane.ready = false;
         self.available -= lane.waiting.len();
@@ -314,6 +329,7 @@ impl Messages {
     pub(super) fn lost(&mut self) {
         self.to_settle.clear();
         self.ready.clear();
+        self.ready_retries.clear();
         self.available = 0;
         for lane in self.lanes.values_mut() {
             lane.ready = false;
@@ -362,10 +378,11 @@ impl Messages {
         if lane.ready || lane.out > 0 || lane.until.is_some() {
             return;
         }
-        if !lane.waiting.is_empty() {
+        if let Some(next) = lane.waiting.front() {
             lane.ready = true;
             self.available += lane.waiting.len();
-            self.ready.push_back(id);
+            let queue = if next.failed > 0 { &mut self.ready_retries } else { &mut self.ready };
+            queue.push_back(id);
         } else if lane.unsettled.is_empty() {
             self.lanes.remove(&id);
         }
@@ -379,10 +396,13 @@ mod tests {
     #[test]
     fn a_message_with_the_id_of_an_older_one_is_not_taken_for_a_repetition() {
         let mut messages = Messages::default();
-        for at in [1, 1, 2, 2] {
+        for (at, data) in [(1, "a"), (1, "a"), (2, "a"), (2, "a"), (1, "b")] {
             let (id, published_at) = ("0-0".to_owned(), Some(Wall(at)));
-            messages.read(Received { id, published_at, ..Received::default() }, Mono(0));
+            messages.read(
+                Received { id, published_at, data: data.into(), ..Received::default() },
+                Mono(0),
+            );
         }
-        assert_eq!(messages.available(), 2);
+        assert_eq!(messages.available(), 3);
     }
 }

@@ -19,7 +19,7 @@ use super::{
     grpc_app::GrpcApp,
     http_app::HttpApp,
     slow_start::{self, SlowStart},
-    subscription::{Key, Subscription, is_same, merge},
+    subscription::{Key, Subscription, change_grace, is_same, merge},
     subscriptions::{Desired, Progress, Refusals, Shared, Stage},
 };
 use crate::{AnyBroker, Consumer, Left, SubscribeError, SubscriptionHandle, api::PubsubComponent};
@@ -35,9 +35,7 @@ use std::{
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-/// How long a replaced or removed subscription may finish its deliveries.
-const CHANGE_GRACE: Duration = Duration::from_secs(30);
-/// How long an unhealthy app keeps its subscriptions to external brokers. [`CHANGE_GRACE`] follows.
+/// How long an unhealthy app keeps its subscriptions to external brokers, and how long it may then finish its deliveries.
 const UNHEALTHY_MAX: Duration = Duration::from_secs(30);
 /// Most subscriptions that are being opened at once; each takes some ten kilobytes meanwhile.
 const OPENING_MAX: usize = 500;
@@ -210,7 +208,7 @@ impl Reconciler {
     fn end_external(&mut self) {
         let external = self.serving.extract_if(.., |_, served| !is_embedded(&served.component));
         for (_, served) in external.collect::<Vec<_>>() {
-            self.leave(served, CHANGE_GRACE);
+            self.leave(served, UNHEALTHY_MAX);
         }
     }
 
@@ -251,7 +249,7 @@ impl Reconciler {
         self.handovers.retain(|key, _| wanted.contains(key));
         for served in gone {
             tracing::info!(pubsub = %served.subscription.pubsub, topic = %served.subscription.topic, "unsubscribed");
-            self.leave(served, CHANGE_GRACE);
+            self.retire(served);
         }
     }
 
@@ -268,6 +266,12 @@ impl Reconciler {
         self.shared.target.world.sleep(LOST_PAUSE).await;
     }
 
+    /// Ends a subscription that has been replaced or removed.
+    fn retire(&self, old: ActiveSubscription) {
+        let grace = change_grace(&old.component);
+        self.leave(old, grace);
+    }
+
     fn leave(&self, served: ActiveSubscription, grace: Duration) {
         self.leaving.push(Box::pin(leave(served, grace)));
     }
@@ -279,8 +283,8 @@ impl Reconciler {
             && self.shared.streams.listeners(key).is_none();
         if must_wait && let Some(old) = self.serving.remove(key) {
             let (left, route) = (CancellationToken::new(), Arc::clone(&old.route));
-            let guard = left.clone().drop_guard();
-            self.leaving.push(Box::pin(leave(old, CHANGE_GRACE).inspect(|_| drop(guard))));
+            let (guard, grace) = (left.clone().drop_guard(), change_grace(&old.component));
+            self.leaving.push(Box::pin(leave(old, grace).inspect(|_| drop(guard))));
             self.handovers.insert(key.clone(), Handover { left, route });
         }
         self.handovers.contains_key(key)
@@ -323,7 +327,7 @@ impl Reconciler {
                     tracing::info!(%pubsub, %topic, "subscribed");
                     self.refusals.remove(&key);
                     if let Some(old) = self.serving.insert(key, served) {
-                        self.leave(old, CHANGE_GRACE);
+                        self.retire(old);
                     }
                 }
                 Err(refusal) => {
@@ -332,7 +336,7 @@ impl Reconciler {
                     if !refusal.transient
                         && let Some(old) = self.serving.remove(&key)
                     {
-                        self.leave(old, CHANGE_GRACE);
+                        self.retire(old);
                     }
                     self.refuse(&key, &refusal.problem);
                 }

@@ -20,7 +20,7 @@ use super::{
     delivery::{Context, DeliveryTarget, TopicConsumer},
     listeners::Listeners,
     stream_channel::{Events, StreamChannel, Verdicts},
-    subscription::{Key, Kind, Subscription, in_flight, is_alike, is_same},
+    subscription::{Key, Kind, Subscription, change_grace, in_flight, is_alike, is_same},
 };
 use crate::{Consumer, SubscribeError, api::PubsubComponent};
 use outrigger_kernel::{Deadline, within};
@@ -39,8 +39,6 @@ use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
 /// Most streams of one app.
 const STREAMS_MAX: usize = 1_000;
-/// How long a stream may finish its events in flight when its component changes.
-const CHANGE_GRACE: Duration = Duration::from_secs(5);
 /// The pause before the streams of a topic subscribe again.
 const RESUBSCRIBE_PAUSE: Duration = Duration::from_millis(250);
 
@@ -226,7 +224,7 @@ impl StreamingSubscriptions {
                 }
                 // A shutdown has set a grace period of its own.
                 _ if topic.stop.borrow().is_some() => {}
-                _ => topic.stop.send_modify(|stop| *stop = Some(CHANGE_GRACE)),
+                _ => topic.stop.send_modify(|stop| *stop = Some(change_grace(&old))),
             }
         }
     }
@@ -370,7 +368,7 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
         topic.opened.send_replace(Some(Ok(())));
         let grace = tokio::select! {
             () = until_replaced(&mut routes, &key, &mut components) => {
-                handle.stop(CHANGE_GRACE).await;
+                handle.stop(change_grace(&component)).await;
                 continue;
             }
             grace = until_ended(&guard, &topic) => grace,

@@ -229,6 +229,12 @@ pub(crate) fn is_alike(old: &PubsubComponent, new: &PubsubComponent) -> bool {
         && old.max_in_flight == new.max_in_flight
 }
 
+/// How long the deliveries of a subscription on `old` may go on when a reload has changed it: until they time out, or count as
+/// hanging. One that is cut off runs twice, but the successor may have to wait for it.
+pub(crate) fn change_grace(old: &PubsubComponent) -> Duration {
+    old.inbound.timeout.unwrap_or_default().max(outrigger_server::problems::HANGS_AFTER)
+}
+
 /// Batch settings clamped to the limits; zero means the default, as on the wire.
 pub(crate) fn batch(max_messages: u32, max_wait: Duration) -> Batch {
     Batch {

@@ -237,6 +237,9 @@ impl Driver {
         let in_flight_limit = self.subscriber.in_flight_limit();
         let ahead = if self.broker.is_ordered() {
             messages
+        } else if self.messages.retries() > 0 {
+            // Retries may fill every place for ever.
+            self.messages.available() - self.messages.retries()
         } else {
             self.in_flight_count + self.messages.available()
         };

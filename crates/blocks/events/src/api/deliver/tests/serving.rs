@@ -195,7 +195,9 @@ async fn a_reload_keeps_one_delivery_at_a_time_and_holds_up_no_other_topic() {
 
     let reloaded = fixture.changed(|component| component.inbound.retry = Some(super::retry(1, "")));
     fixture.soon(subscriptions.reconcile(files, components(&reloaded))).await;
-    fixture.world.sleep(Duration::from_millis(100)).await;
+    tokio::time::pause();
+    fixture.world.sleep(Duration::from_secs(290)).await;
+    tokio::time::resume();
     fixture.publish("other", [event("other", "x")]).await;
     assert_eq!(server.call(&fixture).await.event_id(), "other");
     assert!(server.is_quiet(), "the first event is still being handled");
