@@ -209,6 +209,7 @@ impl Node {
             // An app can subscribe before other hosts are served.
             self.engines.peers().iter().for_each(|peers| peers.expect_hosts());
         }
+        self.directory.set_starting(true);
         self.engines.prepare().await;
         self.report_folder_role();
         let is_node = self.settings.cluster.asks_for_node()
@@ -290,15 +291,15 @@ impl Node {
 
     /// Makes the apps of this process known to the other runtimes that share the data folder, and theirs callable here.
     pub async fn join_registry(self: &Arc<Self>) {
-        let Some(peers) = self.engines.peers() else { return };
-        match self.engines.durable() {
-            Ok(Some(space)) => peers.begin(self, space).await,
-            Ok(None) => {}
+        match self.engines.peers().map(|peers| (peers, self.engines.durable())) {
+            Some((peers, Ok(Some(space)))) => peers.begin(self, space).await,
+            None | Some((_, Ok(None))) => {}
             // Components that need the folder have already failed; without such components, the runtime can run alone.
-            Err(failure) => {
+            Some((_, Err(failure))) => {
                 tracing::info!("apps of other runtimes are not found: {}", failure.what())
             }
         }
+        self.directory.set_starting(false);
     }
 
     /// The name of this process among those that share the data folder; empty where there is none.

@@ -1,4 +1,4 @@
-//! Nodes restart one by one, as in an upgrade, while the apps of other hosts work.
+//! Nodes restart one by one, as in an upgrade, and then fail all at once, while the apps of other hosts work.
 
 use super::{form, sidecar, three};
 use anyhow::{Result, ensure};
@@ -43,6 +43,16 @@ fn events_in_flight_stay_with_their_handlers() -> Result<()> {
         ensure!(node.stop()?.success());
         *node = sidecar("node").data(member.data.path()).ready()?;
         let _leader = formed(&members);
+    }
+    nodes.iter_mut().try_for_each(|node| node.kill().map(drop))?;
+    eventually("an outage longer than a broken connection is waited for", || {
+        let health = hosts[0].get("/v1.0/healthz?components=true").ok()?.json();
+        health["outages"][0]["seconds"].as_u64().filter(|seconds| *seconds >= 11)
+    });
+    let _nodes = form(&members, |_| sidecar("node"))?;
+    for host in &hosts {
+        let health = || host.get("/v1.0/healthz?components=true").ok();
+        eventually("the store is back", || health().filter(|health| health.status == 204));
     }
     drop(closed);
     publish();

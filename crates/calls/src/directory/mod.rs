@@ -49,6 +49,8 @@ pub struct Directory {
     lookup: ArcSwapOption<Lookup>,
     /// Whether other processes are expected, and their instances have not been set yet.
     lacks_peers: AtomicBool,
+    /// Whether the process is starting, so that further apps are about to be known.
+    is_starting: tokio::sync::watch::Sender<bool>,
     /// Why other processes refuse this one, while they do.
     shut_out: ArcSwapOption<String>,
 }
@@ -160,6 +162,19 @@ impl Directory {
     /// Says that an unknown app may be one of another process, until [`Directory::set_peer_instances`] is called.
     pub fn expect_peer_instances(&self) {
         self.lacks_peers.store(true, Ordering::Relaxed);
+    }
+
+    /// Says whether the process is starting, so that further apps are about to be known.
+    pub fn set_starting(&self, is_starting: bool) {
+        self.is_starting.send_replace(is_starting);
+    }
+
+    /// While the process is starting, the wait for the end of that.
+    #[must_use]
+    pub fn until_started(&self) -> Option<outrigger_kernel::BoxFuture<'static, ()>> {
+        let is_starting = *self.is_starting.borrow();
+        let mut state = is_starting.then(|| self.is_starting.subscribe())?;
+        Some(Box::pin(async move { drop(state.wait_for(|is_starting| !is_starting).await) }))
     }
 
     /// With a `reason`, calls to the apps of other processes fail with it, since those processes refuse this one.

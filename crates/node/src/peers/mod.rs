@@ -220,6 +220,7 @@ impl PeerProcesses {
         let open = self.open.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(open) = open else { return };
         self.heartbeats.set_node(node);
+        self.subscriptions.set_store(space.clone());
         node.directory.expect_peer_instances();
         if let Some(store) = self.sockets.remote().cloned() {
             let (directory, stop) = (Arc::clone(&node.directory), self.stop.clone());

@@ -14,11 +14,12 @@ use super::{
 };
 use outrigger_events::{Connection, Peers};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_keyspace::Space;
 use std::{
     collections::HashMap,
     io,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -33,10 +34,14 @@ use tokio::{
 pub(super) const EVENTS: &str = "outrigger-events-2";
 pub(super) const RESUMABLE_EVENTS: &str = "outrigger-events-2-resumable-1";
 
-/// How long a broken stream waits for its next connection.
+/// How long a broken stream waits for its next connection, while the store answers.
 const RESUME_WITHIN: Duration = Duration::from_secs(10);
 /// How long a process must seem gone to be so. It seems so while it moves from one host of the store to the next.
 const GONE_FOR: Duration = Duration::from_secs(2);
+/// The same after an outage of the store, to which the processes return one by one.
+const GONE_AFTER_OUTAGE_FOR: Duration = Duration::from_secs(5);
+/// A store that takes longer to answer counts as away. That is known before [`GONE_FOR`] has passed.
+const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
 const PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Clone)]
@@ -45,12 +50,19 @@ pub(super) struct Subscriptions {
     /// By number: the streams that this process serves, each with the way to give it a new connection.
     served: Arc<Mutex<HashMap<u64, mpsc::Sender<UnixStream>>>>,
     serves_hosts: Arc<AtomicBool>,
+    store: Arc<OnceLock<Space>>,
     world: Arc<dyn World>,
 }
 
 impl Subscriptions {
     pub(super) fn new(sockets: Arc<PeerSockets>, world: Arc<dyn World>) -> Self {
-        Self { sockets, served: Arc::default(), serves_hosts: Arc::default(), world }
+        Self {
+            sockets,
+            served: Arc::default(),
+            serves_hosts: Arc::default(),
+            store: Arc::default(),
+            world,
+        }
     }
 
     async fn open(&self, process: &str) -> io::Result<Box<dyn Connection>> {
@@ -160,29 +172,63 @@ impl Subscriptions {
         }
     }
 
-    /// Waits for the `next` connection with `process`, unless that is gone or takes too long.
+    /// Waits for the `next` connection with `process`, unless that is gone or takes too long. While the store is away there can be
+    /// no connection, so that time does not count.
     async fn unless_given_up<T>(
         &self,
         process: &str,
         next: impl Future<Output = Option<T>>,
     ) -> Option<T> {
         let world = &*self.world;
-        let gone = async {
-            let mut certain_at = Deadline::after(world, GONE_FOR);
+        let given_up = async {
+            let mut certain_after = GONE_FOR;
             loop {
-                if !self.sockets.is_gone(process).await {
-                    certain_at = Deadline::after(world, GONE_FOR);
-                } else if certain_at.expired(world.mono()) {
-                    return;
+                let gone = Box::pin(self.until_gone(process, certain_after));
+                tokio::select! {
+                    biased;
+                    () = Box::pin(self.until_store_is_away()) => certain_after = GONE_AFTER_OUTAGE_FOR,
+                    _ = within(world, Deadline::after(world, RESUME_WITHIN), gone) => return,
                 }
-                world.sleep(PAUSE).await;
             }
         };
         tokio::select! {
             biased;
             next = Box::pin(next) => next,
-            _ = within(world, Deadline::after(world, RESUME_WITHIN), Box::pin(gone)) => None,
+            () = given_up => None,
         }
+    }
+
+    /// Waits until `process` has seemed gone for `time`.
+    async fn until_gone(&self, process: &str, time: Duration) {
+        let world = &*self.world;
+        let mut certain_at = Deadline::after(world, time);
+        loop {
+            if !self.sockets.is_gone(process).await {
+                certain_at = Deadline::after(world, time);
+            } else if certain_at.expired(world.mono()) {
+                return;
+            }
+            world.sleep(PAUSE).await;
+        }
+    }
+
+    async fn until_store_is_away(&self) {
+        let world = &*self.world;
+        loop {
+            world.sleep(PAUSE).await;
+            if let Some(store) = self.store.get()
+                && !matches!(
+                    within(world, Deadline::after(world, PING_TIMEOUT), store.ping()).await,
+                    Ok(Ok(()))
+                )
+            {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn set_store(&self, store: Space) {
+        self.store.get_or_init(|| store);
     }
 
     /// Says that processes of other hosts may attach to this one.

@@ -11,4 +11,6 @@ pub mod presence;
 
 pub(crate) use grpc::{RPCS, proxy};
 pub(crate) use http::{BY_HEADER, NOT_FOUND, ROUTES};
+#[cfg(test)]
+pub(crate) use operation::resolve;
 pub(crate) use operation::{CallerIdentity, fault, policy};

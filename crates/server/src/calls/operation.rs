@@ -15,13 +15,16 @@ use outrigger_calls::{
     Alternate, Alternates, AppProtocol, AttemptLog, Body, CallError, CallPolicy, Caller,
     CanonicalPath, Forwarding, HeaderEdits, Invocation, Target, Timeouts, body,
 };
-use outrigger_kernel::{BoxFuture, Deadline, Kind};
+use outrigger_kernel::{BoxFuture, Deadline, Kind, within};
 use outrigger_resilience::Retry;
 use std::{
     fmt,
     sync::{Arc, OnceLock},
     time::Duration,
 };
+
+/// How long a call of an unknown app waits for this runtime to read the registry at its start.
+const START_WAIT: Duration = Duration::from_secs(3);
 
 /// Request headers that are meant for the runtime and not forwarded.
 static RUNTIME_HEADERS: [HeaderName; 4] = [
@@ -89,6 +92,12 @@ pub(crate) async fn resolve(
     let Settings { call_timeout, request_timeout, .. } = host.settings;
     let default_deadline = Deadline::after(&*host.world, call_timeout.min(request_timeout));
     let deadline = named.map_or(default_deadline, |named| named.earliest(default_deadline));
+    if let Some(started) = host.directory.until_started()
+        && host.directory.resolve(address, &host.namespace).is_err()
+    {
+        let patience = deadline.earliest(Deadline::after(&*host.world, START_WAIT));
+        within(&*host.world, patience, started).await.unwrap_or_default();
+    }
     let found = host.directory.find(address, &host.namespace, deadline).await;
     let components = host.components.load();
     let (target, is_absent) = match found {

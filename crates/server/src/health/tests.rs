@@ -245,3 +245,19 @@ async fn an_app_that_does_not_start_or_is_unhealthy_is_a_problem() {
     host.health.set_ready(false);
     assert_eq!(found(1).await, "", "it is stopping");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_call_of_an_unknown_app_waits_for_the_start_of_the_runtime() {
+    let host = host(Settings::default());
+    host.directory.set_starting(true);
+    let (began, resolve) = (host.world.mono(), || crate::calls::resolve(&host, "till", None));
+    assert!(resolve().await.is_err());
+    assert_eq!(host.world.mono().since(began), Duration::from_secs(3));
+    let starting = async {
+        host.world.sleep(Duration::from_secs(1)).await;
+        let registration = host.directory.register_without_port("till", "");
+        host.directory.set_starting(false);
+        registration
+    };
+    assert!(tokio::join!(resolve(), starting).0.is_ok());
+}

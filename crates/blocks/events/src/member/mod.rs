@@ -60,11 +60,17 @@ pub trait Peers: Send + Sync + 'static {
 
 /// Waits until the process `name` is silent although the store answers. While the store is away, all may seem silent.
 async fn until_lost(peers: &dyn Peers, space: &Space, name: &str) {
+    let mut was_away = false;
     loop {
         peers.until_silent(name).await;
+        was_away |= space.is_away();
         let has_store = space.ping().await.is_ok();
         space.world().sleep(RETURNS_WITHIN).await;
-        if has_store && peers.until_silent(name).now_or_never().is_some() {
+        // After an outage it gets a second round, since it has to attach and register again.
+        if has_store
+            && !std::mem::take(&mut was_away)
+            && peers.until_silent(name).now_or_never().is_some()
+        {
             return;
         }
     }
