@@ -12,6 +12,7 @@ use crate::{
     later::{self, Delayed},
     member::{self, Held, Peers, Refused},
     publish::{KnownTopics, check_name},
+    retention::Retentions,
     stats::{self, Counters, TopicStats},
     subscription::{SubscribeOptions, SubscriptionHandle},
     sweep,
@@ -111,7 +112,7 @@ pub(crate) struct Shared {
     groups: Mutex<HashMap<GroupName, RunningDispatcher>>,
     pub(crate) known_topics: KnownTopics,
     pub(crate) delayed: Delayed,
-    kept_handled: Mutex<Arc<KeepHandled>>,
+    pub(crate) retentions: Retentions,
     claim_check: Mutex<Option<ClaimCheck>>,
     /// Changed under the lock of `groups`.
     closed: AtomicBool,
@@ -163,7 +164,7 @@ impl Broker {
             peers,
             groups: Mutex::default(),
             known_topics: KnownTopics::default(),
-            kept_handled: Mutex::default(),
+            retentions: Retentions::default(),
             claim_check: Mutex::default(),
             closed: AtomicBool::new(false),
         });
@@ -177,13 +178,20 @@ impl Broker {
     /// Sets the retention of handled messages. A group can be reset to retained messages ([`Broker::replay`]), and a
     /// new group begins with them.
     pub fn keep_handled(&self, kept: KeepHandled) {
-        *self.shared.lock_kept_handled() = Arc::new(kept);
+        self.keep_handled_for("", kept);
+    }
+
+    /// The same for one of several apps, in this process or others. A message stays as long as any of them keeps it.
+    pub fn keep_handled_for(&self, app: &str, kept: KeepHandled) {
+        let is_new = self.shared.retentions.set(app, kept);
+        // The sweeper stores it.
+        self.shared.to_sweep.send_if_modified(|_| is_new);
     }
 
     /// Whether `topic` keeps the newest message of each key.
     #[must_use]
     pub fn is_compacted(&self, topic: &str) -> bool {
-        self.shared.lock_kept_handled().newest_of.contains(topic)
+        self.shared.retentions.is_compacted(topic)
     }
 
     /// Sets the blob store for large payloads. With `None` no more are uploaded, and earlier ones stay readable.
@@ -443,17 +451,8 @@ enum Holder {
 }
 
 impl Shared {
-    /// The retention of handled messages.
-    pub(crate) fn kept_handled(&self) -> Arc<KeepHandled> {
-        Arc::clone(&self.lock_kept_handled())
-    }
-
     pub(crate) fn claim_check(&self) -> MutexGuard<'_, Option<ClaimCheck>> {
         self.claim_check.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn lock_kept_handled(&self) -> MutexGuard<'_, Arc<KeepHandled>> {
-        self.kept_handled.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The name of this process, where processes have names.

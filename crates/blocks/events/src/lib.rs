@@ -92,6 +92,7 @@ mod publish;
 mod pull;
 mod relay;
 mod replay;
+mod retention;
 pub mod routes;
 mod start_order;
 mod stats;

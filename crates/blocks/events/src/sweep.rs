@@ -13,8 +13,8 @@ use crate::{
     compaction,
     error::StoreError,
     tables::{
-        CURSORS, Cursor, GROUPS, Message, PARTITION, TOPICS, Tally, TopicKeys, Trim, full_size,
-        stamp_of,
+        CURSORS, Cursor, GROUPS, Message, PARTITION, Retention, TOPICS, Tally, TopicKeys, Trim,
+        full_size, stamp_of,
     },
 };
 use bytes::Bytes;
@@ -22,6 +22,7 @@ use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{
     Direction, Entry, KeyRange, Level, Record, Snapshot, Space, Stamp, TransactError, Tx, Write,
 };
+use outrigger_work::until_done;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Most messages deleted in one commit.
@@ -47,10 +48,11 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut requested = shared.to_sweep.subscribe();
     let (mut left, mut rest) = (None, world.sleep(Duration::ZERO));
     loop {
+        let mut is_round = false;
         tokio::select! {
             biased;
             () = &mut next_round => {
-                next_round = world.sleep(round);
+                (next_round, is_round) = (world.sleep(round), true);
                 left = Some(TOPICS.range(&(shared.name.to_string(),)));
             }
             Ok(()) = requested.changed() => world.sleep(settings.sweep_pause).await,
@@ -58,23 +60,29 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         }
         let mut topics = BTreeSet::new();
         requested.mark_unchanged();
+        let exchange = || shared.retentions.exchange(&shared.space, &shared.name, is_round);
+        let retentions = until_done(&*world, "retention", exchange).await;
         shared.to_sweep.send_if_modified(|requested| {
             topics = std::mem::take(requested);
             false
         });
         for topic in topics {
-            sweep(&shared, &topic).await;
+            sweep(&shared, &topic, &retentions).await;
         }
         if let Some(range) = left.take() {
             let begun = world.mono();
-            left = next_topics(&shared, range).await;
+            left = next_topics(&shared, range, &retentions).await;
             rest = world.sleep(world.mono().since(begun) * PAUSE_FACTOR);
         }
     }
 }
 
 /// Sweeps the first topics of `range`, and returns the rest of the range.
-async fn next_topics(shared: &Shared, range: KeyRange) -> Option<KeyRange> {
+async fn next_topics(
+    shared: &Shared,
+    range: KeyRange,
+    retentions: &[Retention],
+) -> Option<KeyRange> {
     let page = async {
         let snapshot = shared.space.snapshot(Level::Local).await?;
         let page = snapshot.scan(&range, TOPICS_AT_ONCE, Direction::Forward).await?;
@@ -91,31 +99,37 @@ async fn next_topics(shared: &Shared, range: KeyRange) -> Option<KeyRange> {
         }
     };
     for topic in topics {
-        sweep(shared, &topic).await;
+        sweep(shared, &topic, retentions).await;
     }
     left
 }
 
 /// Deletes the messages at the front of `topic` that are no longer needed.
-async fn sweep(shared: &Shared, topic: &str) {
-    if let Err(error) = delete_batches(shared, topic).await {
+async fn sweep(shared: &Shared, topic: &str, retentions: &[Retention]) {
+    if let Err(error) = delete_batches(shared, topic, retentions).await {
         tracing::warn!(broker = %shared.name, %topic, %error, "old messages could not be deleted");
     }
 }
 
-async fn delete_batches(shared: &Shared, topic: &str) -> Result<(), StoreError> {
+async fn delete_batches(
+    shared: &Shared,
+    topic: &str,
+    retentions: &[Retention],
+) -> Result<(), StoreError> {
     let space = &shared.space;
     let keys = TopicKeys::new(&shared.name, topic);
     let names = (shared.name.to_string(), topic.to_owned());
     let now = space.world().wall().0;
-    let before = |kept| Wall(now.saturating_sub(millis(kept)));
-    let handled = shared.kept_handled();
+    let before = |kept_ms| Wall(now.saturating_sub(kept_ms));
+    let limits = |one: &Retention| Limits {
+        cutoff: before(one.time_ms),
+        messages: one.messages.unwrap_or(u64::MAX),
+        bytes: one.bytes,
+    };
     let kept = Retained {
-        without_groups: before(shared.settings.retention),
-        handled: Some(handled.time).filter(|time| !time.is_zero()).map(before),
-        messages: handled.messages.unwrap_or(u64::MAX),
-        bytes: handled.bytes,
-        newest: handled.newest_of.contains(topic),
+        without_groups: before(millis(shared.settings.retention)),
+        handled: retentions.iter().filter(|one| one.time_ms > 0).map(limits).collect(),
+        newest: retentions.iter().any(|one| one.compacts(topic)),
     };
     loop {
         let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
@@ -131,14 +145,20 @@ async fn delete_batches(shared: &Shared, topic: &str) -> Result<(), StoreError> 
 struct Retained {
     /// A topic without groups keeps messages published after this time.
     without_groups: Wall,
-    /// A topic with groups keeps handled messages published after this time; none if `None`.
-    handled: Option<Wall>,
-    /// Most messages of a topic that retains handled ones.
+    /// A topic with groups keeps the handled messages that are within any of these.
+    handled: BTreeSet<Limits>,
+    /// The newest message of each key.
+    newest: bool,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Limits {
+    /// Only messages that were published after this time are kept.
+    cutoff: Wall,
+    /// Most messages of the topic.
     messages: u64,
     /// Most bytes of handled messages.
     bytes: Option<u64>,
-    /// The newest message of each key.
-    newest: bool,
 }
 
 pub(crate) fn millis(duration: Duration) -> u64 {
@@ -247,23 +267,25 @@ async fn handled(
     if done <= floor {
         return Ok((Vec::new(), false));
     }
-    let weighs_more = kept.bytes.is_some() && weigh(snapshot, keys, done, trim).await?;
+    let weighs_more = kept.handled.iter().any(|one| one.bytes.is_some())
+        && weigh(snapshot, keys, done, trim).await?;
     let page = snapshot.scan(&keys.through(floor, done), DELETE_BATCH, Direction::Forward).await?;
     let mut count = page.entries.len();
-    if let Some(cutoff) = kept.handled {
-        let young = page.entries.iter().position(|entry| is_young(&entry.value.bytes, cutoff));
+    for limits in &kept.handled {
+        let young =
+            page.entries.iter().position(|entry| is_young(&entry.value.bytes, limits.cutoff));
         let tally = snapshot.get(&keys.tally).await?;
         let tally = tally.map(|value| Tally::decode_record(value.bytes)).transpose()?;
         let stored = tally.unwrap_or_default().0.saturating_sub(trim.count);
-        let too_many = stored.saturating_sub(kept.messages);
+        let too_many = stored.saturating_sub(limits.messages);
         let too_many = usize::try_from(too_many).unwrap_or(count).min(count);
         let mut weight = trim.weight;
         let too_heavy = page.entries.iter().take_while(|entry| {
-            let is_over = kept.bytes.is_some_and(|bytes| weight > bytes);
+            let is_over = limits.bytes.is_some_and(|bytes| weight > bytes);
             weight = weight.saturating_sub(size(entry));
             is_over
         });
-        count = young.unwrap_or(count).max(too_many).max(too_heavy.count());
+        count = young.unwrap_or(count).max(too_many).max(too_heavy.count()).min(count);
     }
     let writes = delete_front(snapshot, keys, names, kept, &page.entries[..count], trim).await?;
     Ok((writes, weighs_more || page.more && count == page.entries.len()))

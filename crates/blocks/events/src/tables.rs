@@ -20,6 +20,7 @@
 //! | `0x020e` | name of a blob, stamp | [`Referrer`]: where a message with this blob was written |
 //! | `0x020f` | external broker, topic, hash of the message's key, stamp | [`Message`]: a delayed message that is due, and not published yet |
 //! | `0x0210` | broker, topic, app | [`RelayQueue`]: where the app's outbox keeps its messages for that topic of another broker |
+//! | `0x0211` | broker, app | [`Retention`]: what the app wants topics to keep; expires |
 //! | `0x0220` | broker, topic, partition, group, stamp | nothing: notifies a dispatcher of this failed message; see `notice.rs` |
 //!
 //! A message row with an empty value was a dead letter that was redriven or discarded: consumers skip it.
@@ -57,6 +58,7 @@ pub(crate) const BLOBS: Table<(String, String), Upload> = Table::new(0x020d);
 pub(crate) const REFERRERS: Table<(String, Stamp), Referrer> = Table::new(0x020e);
 pub(crate) const OUTGOING: Table<(String, String, u64, Stamp), Message> = Table::new(0x020f);
 pub(crate) const RELAY_QUEUES: Table<(String, String, String), RelayQueue> = Table::new(0x0210);
+pub(crate) const RETENTIONS: Table<(String, String), Retention> = Table::new(0x0211);
 
 const NOTICES: Table<(String, String, u32, String, Stamp), Notice> = Table::new(0x0220);
 
@@ -68,6 +70,19 @@ pub(crate) const PARTITION: u32 = 0;
 pub(crate) struct RelayQueue {
     #[prost(string, tag = "1")]
     pub(crate) topic: String,
+}
+
+/// The stored form of [`KeepHandled`](crate::KeepHandled).
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Retention {
+    #[prost(uint64, tag = "1")]
+    pub(crate) time_ms: u64,
+    #[prost(uint64, optional, tag = "2")]
+    pub(crate) messages: Option<u64>,
+    #[prost(uint64, optional, tag = "3")]
+    pub(crate) bytes: Option<u64>,
+    #[prost(string, repeated, tag = "4")]
+    pub(crate) newest_of: Vec<String>,
 }
 
 /// A counter of the key space: 8 bytes, little-endian, moved by `Write::Add`.

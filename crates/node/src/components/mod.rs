@@ -483,6 +483,7 @@ impl Builder<'_> {
             return Err(settings.unusable(claim_check::STORE, why).into());
         }
         let group = settings.text("consumerID").unwrap_or(&self.app.id);
+        let app = outrigger_server::storage_name(&self.app.namespace, &self.app.id);
         let (broker, in_flight) = match backend {
             Backend::External => {
                 let opened = pubsub::open(
@@ -504,7 +505,7 @@ impl Builder<'_> {
             }
             _ => {
                 let broker = self.node.engines.broker(backend, name)?;
-                broker.keep_handled(retention::handled_retention(settings)?);
+                broker.keep_handled_for(&app, retention::handled_retention(settings)?);
                 let base = component.origin.file.parent().unwrap_or(Path::new(""));
                 let context = self.connector_context(component);
                 broker.set_claim_check(claim_check::open(settings, base, &context)?);
@@ -512,7 +513,7 @@ impl Builder<'_> {
             }
         };
         let pubsub = PubsubComponent {
-            app: outrigger_server::storage_name(&self.app.namespace, &self.app.id),
+            app,
             name: name.as_str().into(),
             scopes: settings.topic_scopes()?,
             broker,

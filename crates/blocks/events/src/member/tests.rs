@@ -354,3 +354,28 @@ async fn a_dispatcher_keeps_its_group_when_the_store_returns() {
         assert_eq!([log.count("a"), log.count("b")], [1, 0]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn handled_messages_stay_while_any_app_keeps_them() {
+    let machine = Machine::new();
+    let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
+    let keep = |time, messages| crate::KeepHandled { time, messages, ..Default::default() };
+    let hours = |count: u64| Duration::from_secs(count * 3_600);
+    a.keep_handled_for("shop", keep(hours(3), None));
+    a.keep_handled_for("audit", keep(Duration::MAX, Some(5)));
+    a.keep_handled_for("neighbour", crate::KeepHandled::default());
+    b.keep_handled_for("bystander", crate::KeepHandled::default());
+    let stored_after = async |time| {
+        machine.world.sleep(time).await;
+        b.stats().await.unwrap().iter().map(|topic| topic.stored).sum::<u64>()
+    };
+    stored_after(Duration::from_secs(10)).await;
+    let reading = b.subscribe(options(), acks("b", &log)).await.unwrap();
+    machine.publish(&b, 0..20).await;
+    assert_eq!(stored_after(hours(2)).await, 20);
+    reading.stop(Duration::ZERO).await;
+    machine.kill("a");
+    drop(a);
+    assert_eq!(stored_after(hours(3)).await, 5);
+    assert_eq!(stored_after(hours(31 * 24)).await, 0, "those apps have not run for a month");
+}

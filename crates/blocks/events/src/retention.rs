@@ -1,0 +1,83 @@
+//! What the apps of a broker want its topics to keep of the handled messages.
+//!
+//! Every process sweeps every topic, but each app has its own component file. So the apps' settings are stored, and a message stays
+//! as long as one of them keeps it.
+
+use crate::{
+    KeepHandled,
+    sweep::millis,
+    tables::{RETENTIONS, Retention},
+};
+use outrigger_keyspace::{Level, Space, StoreFault, Write};
+use outrigger_work::{Scan, once::remember};
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+/// How long the settings of an app apply after it has last run.
+const KEPT: Duration = Duration::from_secs(30 * 86_400);
+
+/// The settings of the apps of this process.
+#[derive(Default)]
+pub(crate) struct Retentions(Mutex<BTreeMap<String, Retention>>);
+
+impl Retentions {
+    /// Returns whether that is a change.
+    pub(crate) fn set(&self, app: &str, kept: KeepHandled) -> bool {
+        let KeepHandled { time, messages, bytes, newest_of } = kept;
+        let new = Retention {
+            time_ms: millis(time),
+            messages,
+            bytes,
+            newest_of: Vec::from_iter(newest_of),
+        };
+        self.own().insert(app.to_owned(), new.clone()).unwrap_or_default() != new
+    }
+
+    pub(crate) fn is_compacted(&self, topic: &str) -> bool {
+        self.own().values().any(|one| one.compacts(topic))
+    }
+
+    /// Stores these settings where they differ, or with `renew` in any case. Returns those of all apps of `broker`.
+    pub(crate) async fn exchange(
+        &self,
+        space: &Space,
+        broker: &str,
+        renew: bool,
+    ) -> Result<Vec<Retention>, StoreFault> {
+        let snapshot = space.snapshot(Level::Linearizable).await?;
+        let rows = Scan::new(&*snapshot, &RETENTIONS, RETENTIONS.range(&(broker.to_owned(),)))
+            .rows()
+            .await?;
+        let mut all: BTreeMap<_, _> = rows.into_iter().map(|row| (row.key.1, row.value)).collect();
+        let mut writes = Vec::new();
+        for (app, own) in self.own().iter() {
+            let key = RETENTIONS.key(&(broker.to_owned(), app.clone()));
+            let stored = all.insert(app.clone(), own.clone());
+            if *own == Retention::default() {
+                writes.extend(stored.map(|_| Write::Delete { key }));
+            } else if renew || stored.as_ref() != Some(own) {
+                writes.push(remember(space, key, own, KEPT));
+            }
+        }
+        // A full store has to be swept all the same.
+        if !writes.is_empty()
+            && let Err(error) = space.write_making_room(writes).await
+        {
+            tracing::warn!(broker, %error, "the retention was not stored for the other runtimes");
+        }
+        Ok(all.into_values().collect())
+    }
+
+    fn own(&self) -> MutexGuard<'_, BTreeMap<String, Retention>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Retention {
+    pub(crate) fn compacts(&self, topic: &str) -> bool {
+        self.newest_of.iter().any(|one| one == topic)
+    }
+}
