@@ -23,6 +23,7 @@ async fn times_of_zero_leave_no_event_pending() {
     let broker = opened.unwrap().unwrap();
     broker.publish("t", vec![message("a")], due()).await.unwrap();
     let stopped = broker.read("t", "g", "stopped").await.unwrap();
+    assert_eq!(stopped.lease(), Some(Duration::from_secs(3)), "others may claim sooner than 60 s");
     let first = stopped.next(1).await.unwrap().remove(0);
     stopped.give_back(vec![first.receipt]).await;
     let crashed = broker.read("t", "g", "crashed").await.unwrap();

@@ -123,7 +123,11 @@ impl Topics {
             };
             let component = &*self.cluster.context.component;
             let Some(why) = why else {
-                tracing::warn!(component, topic, "the app is away; its other instances read");
+                tracing::warn!(
+                    component,
+                    topic,
+                    "the app is away, or the binding is ending; others may read"
+                );
                 handler.until_ready().await;
                 continue;
             };

@@ -64,6 +64,9 @@ const EACH: &str = r"
         at = last + 1
     end";
 
+/// Entries are kept at least this often, since another instance may have a shorter `processingTimeout`.
+const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(3);
+
 /// A broker whose topics are Redis streams.
 pub(crate) struct Streams {
     client: RedisClient,
@@ -451,7 +454,7 @@ impl Reader for StreamReader {
     }
 
     fn lease(&self) -> Option<Duration> {
-        Some(self.options.redelivery.0 / 3)
+        Some((self.options.redelivery.0 / 3).min(HEARTBEAT_INTERVAL_MAX))
     }
 
     fn give_back(&self, _: Vec<Receipt>) -> BoxFuture<'_, ()> {
