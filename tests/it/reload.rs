@@ -155,3 +155,11 @@ fn access_rules_change_without_dropping_calls() -> Result<()> {
     node.assert_no_panic();
     Ok(())
 }
+
+#[test]
+fn an_app_that_does_not_tell_its_subscriptions_is_a_problem() -> Result<()> {
+    let app = App::start(|_| Reply::status(401))?;
+    let node = Start::sidecar("guarded").app_port(app.port).components().ready()?;
+    until_problems(&node, &["subscription-failing"]);
+    Ok(())
+}

@@ -56,6 +56,9 @@ impl Counts {
     /// Adds the counts of `other`, which are the later ones.
     pub(crate) fn merge(&mut self, other: &Self) {
         let earlier = if other.failed_in_a_row == other.total() { self.failed_in_a_row } else { 0 };
+        if earlier == 0 {
+            self.failing_since_ms = other.failing_since_ms;
+        }
         self.failed_in_a_row = earlier + other.failed_in_a_row;
         add_histogram(&mut self.ok, &other.ok);
         add_histogram(&mut self.degraded, &other.degraded);

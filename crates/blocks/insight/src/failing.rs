@@ -1,30 +1,76 @@
 //! The edges whose operations keep failing, as problems. They need no SLO.
 
 use crate::{
-    history::{self, MINUTES},
+    history::{self, HOURS, MINUTES, Resolution},
     tables::{Counts, Edge},
     traces::title,
 };
 use outrigger_kernel::Wall;
-use outrigger_keyspace::{Level, Space, StoreFault};
+use outrigger_keyspace::{Level, Snapshot, Space, StoreFault};
 use outrigger_server::{
     observation::EdgeKind,
     problems::{Apps, ListedProblem, Severity, most_urgent},
 };
 use std::collections::BTreeMap;
 
-/// How far back the counts are read.
-const WINDOW_MS: u64 = 5 * 60_000;
 /// Fewer failures are not reported.
 const FAILURES_MIN: u64 = 5;
+/// How far back failures in a row are counted, so that an edge with little traffic has enough.
+const IN_A_ROW_MS: u64 = 6 * 3_600_000;
+/// How far back the share of failures is taken. Failures in a row are listed at least this long after the last.
+const WINDOW_MS: u64 = 5 * 60_000;
 /// An edge that also has successes is reported if one operation in this many fails, and the last did so this recently.
 const ONE_IN: u64 = 4;
 const RECENT_MS: u64 = 30_000;
 
+/// Counts by app, kind, target and operation.
+type Sums = BTreeMap<(String, EdgeKind, String, String), Counts>;
+
 pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedProblem>, StoreFault> {
     let (snapshot, Wall(now_ms)) = (space.snapshot(Level::Linearizable).await?, space.now());
-    // The sums begin with the first minute that has a failure.
-    let mut sums = BTreeMap::<_, Counts>::new();
+    let long = sums(&*snapshot, apps, HOURS, now_ms.saturating_sub(IN_A_ROW_MS)).await?;
+    if long.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut recent = sums(&*snapshot, apps, MINUTES, now_ms.saturating_sub(WINDOW_MS)).await?;
+    let found = long.iter().filter_map(|(key @ (app, kind, target, operation), long)| {
+        let (recent, last) = (recent.remove(key).unwrap_or_default(), long.last_failure.as_ref()?);
+        let (failed, total, in_a_row) =
+            (recent.failed.iter().sum::<u64>(), recent.total(), long.failed_in_a_row);
+        let quiet_ms = now_ms.saturating_sub(last.time_ms);
+        let usual_pause_ms = last.time_ms.saturating_sub(long.failing_since_ms) / in_a_row.max(1);
+        // Where failures and successes alternate, a few failures in a row are chance.
+        let is_down = in_a_row >= failed.saturating_sub(in_a_row).clamp(FAILURES_MIN, 100);
+        let (severity, how, since_ms, figures) =
+            if is_down && quiet_ms <= WINDOW_MS.max(2 * usual_pause_ms) {
+                (
+                    Severity::Error,
+                    "keeps failing",
+                    long.failing_since_ms,
+                    format!("{in_a_row} in a row"),
+                )
+            } else if failed >= FAILURES_MIN && failed * ONE_IN >= total && quiet_ms <= RECENT_MS {
+                (Severity::Warning, "often fails", recent.first_ms, format!("{failed} of {total}"))
+            } else {
+                return None;
+            };
+        let what = format!("{}, which {how}", title(app, *kind, target, operation));
+        let problem = ListedProblem::new(severity, "edge-failing", app, what)
+            .since(Wall(since_ms))
+            .cause(format!("{figures} have failed; the last: {}", last.cause));
+        Some(problem.next("outrigger trace --failed").about("target", target))
+    });
+    Ok(most_urgent(found.collect()))
+}
+
+/// The counts since `from_ms`. Those of an edge begin with its first interval that has a failure.
+async fn sums(
+    snapshot: &dyn Snapshot,
+    apps: &Apps,
+    step: Resolution,
+    from_ms: u64,
+) -> Result<Sums, StoreFault> {
+    let mut sums = Sums::new();
     let add = |_, app: &str, edge: &Edge| {
         // Jobs and input bindings report their failures themselves.
         if apps.contains(app) && !matches!(edge.kind(), EdgeKind::Job | EdgeKind::Trigger) {
@@ -34,24 +80,6 @@ pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedPro
             }
         }
     };
-    let range = (MINUTES.start_of(now_ms.saturating_sub(WINDOW_MS)), now_ms + 1);
-    history::read(&*snapshot, MINUTES, range, add).await?;
-    let found = sums.iter().filter_map(|((app, kind, target, operation), counts)| {
-        let (failed, last) = (counts.failed.iter().sum::<u64>(), counts.last_failure.as_ref()?);
-        let is_recent = now_ms.saturating_sub(last.time_ms) <= RECENT_MS;
-        // Where failures and successes alternate, a few failures in a row are chance.
-        let is_down = counts.failed_in_a_row
-            >= FAILURES_MIN.max(failed.saturating_sub(counts.failed_in_a_row).min(100));
-        let (severity, how) = match failed >= FAILURES_MIN && failed * ONE_IN >= counts.total() {
-            _ if is_down => (Severity::Error, "keeps failing"),
-            true if is_recent => (Severity::Warning, "often fails"),
-            _ => return None,
-        };
-        let what = format!("{}, which {how}", title(app, *kind, target, operation));
-        let problem = ListedProblem::new(severity, "edge-failing", app, what)
-            .since(Wall(counts.first_ms))
-            .cause(format!("{failed} of {} have failed; the last: {}", counts.total(), last.cause));
-        Some(problem.next("outrigger trace --failed").about("target", target))
-    });
-    Ok(most_urgent(found.collect()))
+    history::read(snapshot, step, (step.start_of(from_ms), u64::MAX), add).await?;
+    Ok(sums)
 }

@@ -21,7 +21,9 @@ pub(crate) fn of(edges: &[(String, Edge)], traces: &[Trace]) -> Vec<EventFlow> {
             else {
                 return;
             };
-            if let Some(handled) = ancestors.iter().rfind(|it| it.kind == EdgeKind::Delivery) {
+            let certain =
+                &ancestors[path.iter().rposition(|it| it.is_parent_guessed).unwrap_or(0)..];
+            if let Some(handled) = certain.iter().rfind(|it| it.kind == EdgeKind::Delivery) {
                 let published = (span.app.clone(), name(&span.target, &span.operation));
                 causes
                     .entry(published)

@@ -118,6 +118,7 @@ impl Recorder {
             // Counts are collected just after an even second, so that they belong to one interval of the history.
             world.sleep(Duration::from_millis(TICK_MS - self.space.now().0 % TICK_MS + 1)).await;
             let is_idle = !self.collect(self.space.now().0.saturating_sub(TICK_MS / 2));
+            self.spans.note_thinning(self.now_us());
             self.spans.tick(is_idle);
             if lock(&self.unwritten).is_empty() {
                 self.observed.notified().await;
@@ -208,7 +209,7 @@ impl Recorder {
     }
 
     /// The time in microseconds since 1970.
-    fn now_us(&self) -> u64 {
+    pub(crate) fn now_us(&self) -> u64 {
         let (now, mut anchor) = ((self.world().wall(), self.world().mono()), lock(&self.anchor));
         let from = |(wall, mono): (Wall, Mono)| wall.0 * 1_000 + micros(now.1.since(mono));
         // The wall clock may have been set.
@@ -298,6 +299,9 @@ fn count(edge: &mut Edge, seen: &Observation<'_>, has_span: bool, space: &Space)
     let example =
         || Example { time_ms: space.now().0, cause: cause(seen), trace_id: trace_id(seen) };
     let has_failed = matches!(seen.outcome, Outcome::Failed(_));
+    if has_failed && counts.failed_in_a_row == 0 {
+        counts.failing_since_ms = space.now().0;
+    }
     counts.failed_in_a_row = if has_failed { counts.failed_in_a_row + count } else { 0 };
     // An event is handled when it is acknowledged, so its latency includes its wait.
     let (histogram, latency) = match seen.outcome {

@@ -27,6 +27,8 @@ pub(crate) enum Ring {
 pub(crate) struct Spans {
     /// One trace in 2 to the power of this is kept.
     thinning: AtomicU32,
+    /// For each lower power, when it was last too low, in microseconds since 1970.
+    thinned_until_us: Mutex<Vec<u64>>,
     taken: [AtomicU32; 2],
     /// The spans of each ring, the oldest first, and their size.
     rings: Mutex<[(VecDeque<Span>, usize); 2]>,
@@ -40,11 +42,8 @@ impl Spans {
             notable.fetch_add(1, Relaxed);
             return Some(Ring::Notable);
         }
-        // Ids that clients make up are often sequential, so they are mixed.
-        let drawn =
-            (trace_id as u64 ^ (trace_id >> 64) as u64 ^ 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let thinning = self.thinning.load(Relaxed);
-        if drawn.leading_zeros() < thinning {
+        if rank(trace_id) < thinning {
             return None;
         }
         if recent.fetch_add(1, Relaxed) >= PER_TICK_MAX[0] {
@@ -60,6 +59,23 @@ impl Spans {
         let room = (PER_TICK_MAX[0] / recent.max(1)).checked_ilog2().unwrap_or_default();
         let thinning = if was_idle { 0 } else { self.thinning.load(Relaxed).saturating_sub(room) };
         self.thinning.store(thinning, Relaxed);
+    }
+
+    /// Remembers which traces are not kept at `now_us`.
+    pub(crate) fn note_thinning(&self, now_us: u64) {
+        let (mut until_us, thinning) = (self.thinned(), self.thinning.load(Relaxed) as usize);
+        let length = until_us.len().max(thinning);
+        until_us.resize(length, 0);
+        until_us[..thinning].fill(now_us);
+    }
+
+    /// Until when spans of this trace were last not kept; 0 if that was never so.
+    pub(crate) fn thinned_until_us(&self, trace_id: u128) -> u64 {
+        self.thinned().get(rank(trace_id) as usize).copied().unwrap_or_default()
+    }
+
+    fn thinned(&self) -> MutexGuard<'_, Vec<u64>> {
+        self.thinned_until_us.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn push(&self, ring: Ring, span: Span) {
@@ -83,8 +99,27 @@ impl Spans {
     }
 }
 
+/// The most thinning under which a trace is kept. Ids that clients make up are often sequential, so they are mixed.
+fn rank(trace_id: u128) -> u32 {
+    (trace_id as u64 ^ (trace_id >> 64) as u64 ^ 1)
+        .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        .leading_zeros()
+}
+
 fn size(span: &Span) -> usize {
     let Span { trace_id, app, target, operation, subject, cause, decision, .. } = span;
     let texts = [trace_id, app, target, operation, subject, cause, decision];
     size_of::<Span>() + texts.iter().map(|text| text.capacity().next_multiple_of(16)).sum::<usize>()
+}
+
+#[cfg(test)]
+#[test]
+fn the_time_is_known_at_which_a_trace_was_thinned_out() {
+    let spans = Spans::default();
+    let dropped = (0..1_000).find(|id| spans.admit(*id, false).is_none()).unwrap();
+    let kept = (0..1_000).find(|id| spans.admit(*id, false).is_some()).unwrap();
+    spans.note_thinning(7);
+    spans.tick(true);
+    spans.note_thinning(9);
+    assert_eq!([dropped, kept].map(|id| spans.thinned_until_us(id)), [7, 0]);
 }

@@ -76,6 +76,9 @@ pub(crate) struct Counts {
     /// The failures after the last operation that did not fail.
     #[prost(uint64, tag = "12")]
     pub(crate) failed_in_a_row: u64,
+    /// When the first of those happened.
+    #[prost(uint64, tag = "13")]
+    pub(crate) failing_since_ms: u64,
 }
 
 /// One operation that stands for others.

@@ -30,6 +30,15 @@ const SAMPLE: (usize, usize) = (3, 1_000);
 /// By how much the clocks of two hosts may differ.
 const SKEW_US: u64 = 250_000;
 
+/// What this process answers to `query`.
+pub(crate) fn answer(recorder: &Recorder, query: &SpanQuery) -> Result<OwnSpans, Fault> {
+    recorder.spans.note_thinning(recorder.now_us());
+    let only = query.traces.first().filter(|_| query.traces.len() == 1);
+    let id = only.and_then(|id| u128::from_str_radix(id, 16).ok());
+    let thinned_until_us = id.map_or(0, |id| recorder.spans.thinned_until_us(id));
+    Ok(OwnSpans { spans: own(recorder, query)?, thinned_until_us })
+}
+
 /// The spans of this process that `query` selects: all those of the traces that it names, or else one span of each of the newest
 /// traces that match.
 pub(crate) fn own(recorder: &Recorder, query: &SpanQuery) -> Result<Vec<Span>, Fault> {
@@ -97,9 +106,16 @@ pub(crate) async fn find(
 ) -> Result<(Vec<Trace>, Vec<String>), Fault> {
     let mut missing = BTreeSet::new();
     let mut ask = async |query: &SpanQuery| {
-        let mut spans = own(recorder, query)?;
-        let (answers, gaps) = gather::<ListOwnSpans, OwnSpans>(host, query).await;
-        spans.extend(answers.into_iter().flat_map(|answer| answer.spans));
+        let own = answer(recorder, query)?;
+        let (mut answers, gaps) = gather::<ListOwnSpans, OwnSpans>(host, query).await;
+        answers.insert(0, own);
+        let thinned_until_us = answers.iter().map(|answer| answer.thinned_until_us).max();
+        let spans: Vec<Span> = answers.into_iter().flat_map(|answer| answer.spans).collect();
+        if spans.iter().any(|span| Some(span.start_us) < thinned_until_us) {
+            missing.insert(
+                "some operations, perhaps: a runtime has been too busy to keep all".to_owned(),
+            );
+        }
         for (node, why) in gaps {
             let apps = node.app_names().collect::<Vec<_>>().join(", ");
             missing.insert(format!("process {} ({apps}): {why}", node.instance.pid));

@@ -1,4 +1,4 @@
-//! How a call counts whose response has a good head.
+//! Which operations count as failed.
 
 use crate::{
     app::serve,
@@ -60,4 +60,18 @@ async fn a_broken_body_and_a_failure_in_trailers_count_as_failed() {
     for status in [200, 404, 500, 502] {
         assert!(counted.contains(&format!("status=\"{status}\"")), "{counted}");
     }
+}
+
+#[tokio::test]
+async fn a_request_for_an_unknown_component_counts_as_failed() {
+    let (node, failures) = (Node::start(NodeOptions::default()).await, Arc::<Failures>::default());
+    node.host.metrics.observe_with(Arc::clone(&failures) as _);
+    for (path, json) in
+        [("state/x", "[]"), ("publish/x/t", "1"), ("bindings/x", r#"{"operation": "get"}"#)]
+    {
+        let request =
+            Request::post(format!("/v1.0/{path}")).header("host", "h").body(body::full(json));
+        Box::pin(handle(Arc::clone(&node.host), Surface::Full, request.unwrap())).await;
+    }
+    assert_eq!(*failures.0.lock().unwrap(), [true; 3]);
 }

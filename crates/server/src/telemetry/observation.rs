@@ -116,6 +116,16 @@ pub struct CallFacts {
 }
 
 impl<'a> Observation<'a> {
+    /// An operation that was refused because the app has no such target, or may not use it.
+    #[must_use]
+    pub fn refused(
+        kind: EdgeKind,
+        target: (&'a str, &'a str),
+        cause: &'a dyn fmt::Display,
+    ) -> Self {
+        Self::new(kind, target, Duration::ZERO, Outcome::Failed(cause))
+    }
+
     /// One attempt at an operation without a name or a trace.
     #[must_use]
     pub fn new(

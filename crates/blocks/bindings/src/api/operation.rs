@@ -94,7 +94,9 @@ pub(super) async fn invoke(
     let found = found.and_then(|component| Some((component, component.output.as_ref()?)));
     let Some((component, output)) = found else {
         let why = components.why_left_out(name);
-        return Err(failed(&format!("couldn't find output binding {name}{why}")));
+        let fault = failed(&format!("couldn't find output binding {name}{why}"));
+        host.metrics.observe(&Observation::refused(EdgeKind::Binding, ("", name), &fault));
+        return Err(fault);
     };
     let operations = output.operations();
     if !operations.contains(&request.operation.as_str()) {

@@ -90,7 +90,7 @@ export const Time = ({ at }: { at?: string | null }) =>
   );
 export const AppLink = ({ app }: { app: string }) => <a href={link("app", { app })}>{app}</a>;
 export const Missing = ({ missing }: { missing: string[] }) =>
-  missing.length ? <Notice tone="warn">Not heard, so this may be incomplete: {missing.join("; ")}</Notice> : null;
+  missing.length ? <Notice tone="warn">This lacks the spans of {missing.join("; ")}</Notice> : null;
 
 export function Payload({ text }: { text: string }) {
   const isLong = text.length > SHOWN_CHARACTERS_MAX;

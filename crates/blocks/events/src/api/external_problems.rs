@@ -20,6 +20,15 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
     let mut problems: Vec<_> =
         components.flat_map(|one| of_broker(&one.broker, &one.name, &one.app, now)).collect();
     if let Some(subscriptions) = host.part::<Subscriptions>().get() {
+        if let Some((since, cause)) = subscriptions.discovery_failure().as_deref() {
+            let (app, what) = (host.storage_name(), "the app did not say what it subscribes to");
+            let problem = ListedProblem::new(Severity::Warning, "subscription-failing", &app, what);
+            problems.push(problem.since(*since).cause(cause).next(command_line(
+                "metadata",
+                &[],
+                Some(&app),
+            )));
+        }
         problems.extend(subscriptions.refusals().iter().map(
             |((pubsub, topic), (since, cause))| {
                 unread(&host.storage_name(), (pubsub, topic), (*since, cause))

@@ -142,6 +142,12 @@ pub fn key_of(metadata: &BTreeMap<String, String>, content_type: &str, data: &By
 impl<'a> Topic<'a> {
     /// The topic `name` of the broker `pubsub`.
     pub fn find(host: &'a Host, pubsub: &str, name: &str) -> Result<Self, Fault> {
+        Self::check_access(host, pubsub, name).inspect_err(|fault| {
+            host.metrics.observe(&Observation::refused(EdgeKind::Publish, (pubsub, name), fault));
+        })
+    }
+
+    fn check_access(host: &'a Host, pubsub: &str, name: &str) -> Result<Self, Fault> {
         let topic =
             Self { host, component: find(host, pubsub)?, name: name.to_owned(), is_http: false };
         if name.is_empty() {

@@ -143,7 +143,7 @@ async fn list_own_spans(
     x: &Exchange<'_>,
     request: Request<'_, ListOwnSpans>,
 ) -> Result<Json<OwnSpans>, Fault> {
-    Ok(Json(OwnSpans { spans: traces::own(&Insight::of(x.host)?.recorder, &request.query())? }))
+    traces::answer(&Insight::of(x.host)?.recorder, &request.query()).map(Json)
 }
 
 /// The operations in a range, a sample of its traces, and the processes that were not heard.

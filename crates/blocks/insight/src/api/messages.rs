@@ -216,6 +216,8 @@ pub struct Span {
 pub struct OwnSpans {
     /// The spans, not nested.
     pub spans: Vec<Span>,
+    /// If one trace was asked for: until when the process was last too busy to keep its spans, in microseconds since 1970.
+    pub thinned_until_us: u64,
 }
 
 /// The spans of one trace.

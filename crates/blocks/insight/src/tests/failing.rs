@@ -38,4 +38,9 @@ async fn an_edge_is_a_problem_while_it_keeps_failing() {
     assert_eq!(after("", 1).await, None);
     assert_eq!(after("xxxxxxx", 299).await, Some(Error));
     assert_eq!(after("", 62).await, None);
+    for rare in [".x", "x", "x", "x"] {
+        assert_eq!(after(rare, 1_800).await, None);
+    }
+    assert_eq!(after("x", 1_800).await, Some(Error));
+    assert_eq!(after("", 1_800).await, None);
 }

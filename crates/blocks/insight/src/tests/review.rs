@@ -187,3 +187,16 @@ fn a_parent_that_is_guessed_is_marked_and_makes_no_chain() {
     assert_eq!(guessed.collect::<String>(), "e");
     assert_eq!(found(&[], &[trace]), [""; 0]);
 }
+
+#[test]
+fn an_event_has_no_known_cause_if_two_were_handled_at_once() {
+    let spans = [
+        (Delivery, "bus/paid", 0, 900),
+        (Delivery, "bus/sent", 10, 900),
+        (Publish, "bus/bill", 500, 10),
+    ];
+    let trace =
+        nested("t".into(), spans.map(|(kind, to, at, took)| span("a", kind, to, at, took)).into());
+    let flows = flow::of(&[("a".to_owned(), edge(Publish, "bus/bill", "", 1, 0))], &[trace]);
+    assert_eq!(flows[0].publishers[0].after, []);
+}

@@ -18,6 +18,7 @@ use outrigger_server::{
     components,
     errors::{Entry, Fault, malformed},
     names,
+    observation::{EdgeKind, Observation},
     policies::{ComponentPolicy, given_up},
     trace::Trace,
 };
@@ -123,7 +124,10 @@ pub(super) fn find<'a>(
 ) -> Result<StateStore<'a>, Fault> {
     let entries = [&codes::STATE_STORE_NOT_CONFIGURED, &codes::STATE_STORE_NOT_FOUND];
     let component = components::find(&host.components.load(), "state", name, entries);
-    let component = component.map_err(|fault| fault.with("appID", &*host.app_id))?;
+    let component = component.map_err(|fault| {
+        host.metrics.observe(&Observation::refused(EdgeKind::State, ("", name), &fault));
+        fault.with("appID", &*host.app_id)
+    })?;
     let store = StateStore {
         host,
         trace,

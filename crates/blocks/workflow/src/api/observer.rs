@@ -166,10 +166,13 @@ impl Observer for Telemetry {
         let is_completed = instance.status() == OrchestrationStatus::Completed;
         metrics::workflow_ended(&self.metrics, &instance.name, is_completed, took);
         let failure = instance.failure.as_ref().map(|failure| &failure.error_message);
+        // An instance is not slow for waiting until the time that it was scheduled for.
+        let ran = took
+            .min(Duration::from_micros(instance.ended_us.saturating_sub(instance.scheduled_us)));
         self.metrics.observe(&Observation {
             trace: context(instance.trace.as_ref()),
             subject: id,
-            ..Observation::new(EdgeKind::Workflow, ("", &instance.name), took, Outcome::of(failure))
+            ..Observation::new(EdgeKind::Workflow, ("", &instance.name), ran, Outcome::of(failure))
         });
         if let Some(ids) = sampled(instance.trace.as_ref()) {
             let span = Span {

@@ -30,16 +30,12 @@ export function Workflows({ at }: { at: Parameters }) {
       {it.instanceID}
     </a>
   );
+  const ended = traffic.data?.edges.filter((it) => it.kind === "workflow" && it.app === app) ?? [];
+  const names = [...ended.map((it) => it.target), ...(list.data?.workflows.map((it) => it.workflowName) ?? [])];
   const tools = (
     <>
       <Find label="Id of an instance" to={(id) => link(id ? "workflow" : "workflows", { app, id })} />
-      <Choice
-        label="Workflow"
-        name="name"
-        value={name}
-        options={list.data?.workflows.map((it) => it.workflowName).sort() ?? []}
-        any="All workflows"
-      />
+      <Choice label="Workflow" name="name" value={name} options={names.sort()} any="All workflows" />
       <Choice label="State" name="status" value={status} options={STATES} any="All states" />
       <Choice label="App" name="app" value={app} options={apps} />
     </>

@@ -64,12 +64,12 @@ pub(crate) async fn listening(channel: &AppChannel) {
     channel.wait_until_open(POLL_INTERVAL).await;
 }
 
-/// Requests the app's subscriptions, with retries; `None` if there is no usable response.
+/// Requests the app's subscriptions, with retries. The error says why there is no usable response.
 pub(crate) async fn ask(
     channel: &Arc<AppChannel>,
     app_id: &str,
     world: &dyn World,
-) -> Option<Vec<Subscription>> {
+) -> Result<Vec<Subscription>, String> {
     let pauses = Backoff::exponential(PAUSE_FIRST, PAUSE_MAX);
     let (mut round, mut errors) = (0_u32, 0);
     loop {
@@ -83,15 +83,15 @@ pub(crate) async fn ask(
             Discovery::Subscriptions(list) => {
                 tracing::info!(topics = list.len(), "the app was asked for its subscriptions");
                 warn_of_duplicates(&list, "the last");
-                return Some(list);
+                return Ok(list);
             }
             Discovery::Refused(reason) => {
                 tracing::warn!(%reason, "the app did not say what it subscribes to; only subscriptions from resource files apply");
-                return None;
+                return Err(reason);
             }
             Discovery::Transient(reason) if errors >= RETRIES_MAX => {
                 tracing::error!(%reason, "the app did not say what it subscribes to");
-                return None;
+                return Err(reason);
             }
             Discovery::Transient(reason) => {
                 if errors == 0 {

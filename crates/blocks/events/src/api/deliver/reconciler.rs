@@ -77,7 +77,7 @@ struct App {
     /// Its programmatic subscriptions; `None` until discovery has ended.
     programmatic: Option<Vec<Arc<Subscription>>>,
     /// The running discovery.
-    asking: Option<BoxFuture<'static, Option<Vec<Subscription>>>>,
+    asking: Option<BoxFuture<'static, Result<Vec<Subscription>, String>>>,
 }
 
 /// One subscription that is served.
@@ -145,7 +145,11 @@ impl Reconciler {
                 () = finished(&mut self.app.returning) => {}
                 () = finished(&mut self.app.unhealthy) => self.end_external(),
                 () = self.app.is_away.notified() => self.await_return(),
-                wanted = finished(&mut self.app.asking) => self.app.set_programmatic(wanted),
+                wanted = finished(&mut self.app.asking) => {
+                    let failure = wanted.as_ref().err().map(|why| (self.shared.target.world.wall(), why.clone()));
+                    self.shared.discovery_failure.store(failure.map(Arc::new));
+                    self.app.set_programmatic(wanted.ok());
+                }
                 () = drive(&mut self.leaving) => {}
                 () = any_ended(&self.serving) => self.drop_ended().await,
             }
@@ -392,8 +396,12 @@ impl Reconciler {
                     Ok(ActiveSubscription { subscription, component, handle, route, leaving })
                 }
                 Ok(Err(error)) => Err(refused(&error)),
-                Err(elapsed) => Err(Refusal {
-                    problem: Problem::new("SUBSCRIBE", Kind::Timeout, elapsed.to_string()),
+                Err(_) => Err(Refusal {
+                    problem: Problem::new(
+                        "SUBSCRIBE",
+                        Kind::Timeout,
+                        "the broker has not answered yet, or the group is rebalancing; trying again",
+                    ),
                     transient: true,
                 }),
             };

@@ -11,7 +11,7 @@ use super::{
     subscription::{Subscription, warn_of_duplicates},
 };
 use crate::api::PubsubComponent;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use outrigger_calls::Health;
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_proto::runtime::v1 as pb;
@@ -79,6 +79,8 @@ pub(crate) struct Shared {
     /// The wanted subscriptions and their status, without streams.
     pub(crate) listed: ArcSwap<Vec<pb::PubsubSubscription>>,
     pub(crate) refusals: ArcSwap<Refusals>,
+    /// When and why the app did not say what it subscribes to.
+    pub(crate) discovery_failure: ArcSwapOption<(Wall, String)>,
     pub(crate) streams: Arc<StreamingSubscriptions>,
     started: AtomicBool,
 }
@@ -124,6 +126,7 @@ impl Subscriptions {
                 progress: watch::channel(Progress::default()).0,
                 listed: ArcSwap::default(),
                 refusals: ArcSwap::default(),
+                discovery_failure: ArcSwapOption::empty(),
                 streams: Arc::default(),
                 started: AtomicBool::new(false),
             }),
@@ -197,6 +200,10 @@ impl Subscriptions {
 
     pub(crate) fn refusals(&self) -> Arc<Refusals> {
         self.shared.refusals.load_full()
+    }
+
+    pub(crate) fn discovery_failure(&self) -> Option<Arc<(Wall, String)>> {
+        self.shared.discovery_failure.load_full()
     }
 
     /// Ends a pause.
