@@ -149,17 +149,17 @@ impl Committer {
     /// Sequences and writes `commits`, and retries after lost connections.
     async fn commit_batch(&mut self, commits: &Commits) -> Vec<CommitResult> {
         let deadline = Deadline::after(&*self.shared.world, RETRY_TIMEOUT);
+        let mut logged = String::new();
         let failed = loop {
             match self.attempt(commits).await {
                 Ok(Some(results)) => return results,
                 Ok(None) => {}
                 Err(AttemptFailure::Database(error)) => {
                     self.shared.world.sleep(RETRY_DELAY).await;
+                    if std::mem::replace(&mut logged, message_of(&error)) != logged {
+                        tracing::warn!(error = logged, "PostgreSQL cannot be written to");
+                    }
                     if !is_transient(&error) || deadline.expired(self.shared.world.mono()) {
-                        tracing::warn!(
-                            error = message_of(&error),
-                            "PostgreSQL cannot be written to"
-                        );
                         break AttemptFailure::Database(error);
                     }
                 }

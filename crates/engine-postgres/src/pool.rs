@@ -126,6 +126,15 @@ impl Pool {
         Ok((pinned, rows))
     }
 
+    /// Opens a connection. After a refusal the caller keeps its permit for a while, so that waiting readers do not flood the server.
+    async fn connect(&self) -> Result<Client, ReadFailure> {
+        let opened = connection::open(&self.connect, self.world()).await;
+        if opened.as_ref().is_err_and(|error| error.as_db_error().is_some()) {
+            self.world().sleep(10 * RETRY_DELAY).await;
+        }
+        Ok(opened?)
+    }
+
     /// Begins a transaction and reads from it, in one round trip.
     async fn begin(
         self: &Arc<Self>,
@@ -137,7 +146,7 @@ impl Pool {
         let idle = lock(&self.idle).pop().filter(|client| !client.is_closed());
         let client = match idle {
             Some(client) => client,
-            None => connection::open(&self.connect, self.world()).await?,
+            None => self.connect().await?,
         };
         let begun = self.world().mono();
         let (started, head, rows) = futures_util::join!(

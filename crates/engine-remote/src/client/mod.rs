@@ -166,7 +166,7 @@ impl Follower {
             return route;
         }
         Err(match &*self.engine.borrow() {
-            Engine::Missing(Some(why)) => format!("no process serves the data folder: {why}"),
+            Engine::Missing(Some(why)) => format!("nothing serves the store: {why}"),
             _ => NO_RESPONSE.to_owned(),
         })
     }
