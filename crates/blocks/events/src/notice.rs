@@ -16,11 +16,11 @@ use outrigger_keyspace::{Direction, KeyRange, Level, Record, Space, Stamp, Write
 const PAGE: usize = 1_000;
 
 /// The result of reading a group's notices.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Notices {
     /// Whether the claim is gone.
     pub(crate) superseded: bool,
-    /// Whether the group is paused, if that was read.
+    /// Whether the group is paused, if it exists.
     pub(crate) paused: Option<bool>,
     /// The key of each notice, and the failed message that it names.
     pub(crate) entries: Vec<(Bytes, Option<(Stamp, Attempts)>)>,
@@ -45,12 +45,10 @@ pub(crate) async fn read(
     claimed: Claimed,
     revision: u64,
 ) -> Result<Notices, StoreError> {
-    let snapshot = space.snapshot(Level::AtLeast(revision)).await?;
+    let snapshot = space.snapshot(Level::AtLeast(revision.max(claimed.revision))).await?;
     let range = KeyRange::prefix(group.notices.clone());
     let page = snapshot.scan(&range, PAGE, Direction::Forward).await?;
-    if page.entries.is_empty() {
-        return Ok(Notices::default());
-    }
+    // Also without a notice: all wake-ups have one key, so deleting the first may have deleted the next.
     let claim = snapshot.get(&claimed.key).await?;
     let superseded = claim.is_none_or(|claim| claim.revision != claimed.revision);
     let registered = snapshot.get(&group.group).await?;

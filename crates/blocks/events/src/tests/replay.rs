@@ -138,3 +138,22 @@ async fn a_paused_group_gets_nothing_until_it_is_resumed() {
     let unknown = broker.set_paused("t", "unknown", true).await;
     assert!(matches!(unknown, Err(GroupError::NoGroup { .. })), "{unknown:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn of_a_pause_and_a_resume_in_quick_succession_the_last_holds() {
+    for pauses in [&[true, false][..], &[false, true, false], &[true, false, true]] {
+        for apart_ms in 0..12 {
+            let setup = Setup::new();
+            let (broker, consumer) = (setup.broker(), Recorder::acks(&setup));
+            let _handle = subscribe(&broker, options("t", "g"), &consumer).await;
+            for paused in pauses {
+                broker.set_paused("t", "g", *paused).await.unwrap();
+                setup.pass(Duration::from_millis(apart_ms)).await;
+            }
+            setup.pass(Duration::from_secs(1)).await;
+            setup.publish(&broker, "t", &["a"]).await;
+            setup.pass(Duration::from_secs(1)).await;
+            assert_eq!(Some(&consumer.texts().is_empty()), pauses.last(), "{apart_ms} ms apart");
+        }
+    }
+}
