@@ -165,7 +165,7 @@ impl Broker {
             *scanned += DOWNLOAD_COST;
         }
         match self.payload(candidate).await {
-            Ok(data) => Ok(letter.filter(|_| String::from_utf8_lossy(&data).contains(text))),
+            Ok(data) => Ok(letter.filter(|_| crate::text_search::contains(&data, text))),
             Err(DeadLetterError::Blob(BlobError::Lost(_))) => Ok(None),
             Err(error) => Err(error),
         }

@@ -100,6 +100,7 @@ mod subscription;
 mod survey;
 mod sweep;
 mod tables;
+mod text_search;
 
 pub use block::EventsBlock;
 pub use broker::{Broker, BrokerSettings, KeepHandled};

@@ -181,8 +181,11 @@ pub(crate) async fn dead_letters(
         {
             let scan = || Scan::new(snapshot, &STORED_MESSAGES, range.clone()).limit(LETTERS_MAX);
             let (mut letters, is_complete) = count(scan().backward(), &broker, &topic).await?;
-            if letters.is_empty() && !is_complete {
-                letters = count(scan(), &broker, &topic).await?.0;
+            if !is_complete {
+                let mut oldest = count(scan(), &broker, &topic).await?.0;
+                let group = |one: &DeadLetters| (one.namespace.clone(), one.newest.group.clone());
+                oldest.retain(|old| letters.iter().all(|new| group(new) != group(old)));
+                letters.extend(oldest);
             }
             found.extend(letters);
         }

@@ -111,6 +111,8 @@ fn chains(trace: &Trace, findings: &mut Findings) {
             it.is_parent_guessed && callers.get(&*it.app).is_some_and(|all| all.len() > 1)
         };
         chain.truncate(chain.iter().position(is_doubtful).map_or(usize::MAX, |at| at + 1));
+        // A client outside reaches an app through that app's own runtime.
+        chain.pop_if(|first| first.app == first.target && first.depth == 0);
         chain.reverse();
         // Only the whole chain is reported, not its beginnings.
         chains.pop_if(|last| chain.starts_with(last));

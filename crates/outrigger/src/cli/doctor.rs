@@ -106,7 +106,7 @@ async fn cluster(layers: &Layers, context: &Context, findings: &mut Vec<Finding>
     };
     findings.push(match survey.leader() {
         Some(leader) => passed(group, format!("it has a leader ({leader})")),
-        None => failed(group, "it has a leader", "start the nodes that do not answer"),
+        None => failed(group, "it has no leader", "start the nodes that do not answer"),
     });
     let voters = survey.0.iter().filter(|node| node.member.is_voter).count();
     let hint = if voters < 3 {
@@ -116,9 +116,10 @@ async fn cluster(layers: &Layers, context: &Context, findings: &mut Vec<Finding>
     };
     findings.push(warn_if_hint(group, format!("it has three voters or more ({voters})"), hint));
     for node in &survey.0 {
+        let state = if node.problem().is_some() { "has a problem" } else { "is healthy" };
         findings.push(warn_if_hint(
             group,
-            format!("{} is healthy", node.member.address),
+            format!("{} {state}", node.member.address),
             node.problem().unwrap_or_default(),
         ));
     }

@@ -42,7 +42,7 @@ enum PolicyCommand {
     Explain(PolicyExplainArgs),
     /// Print the state of a target's policy in a running runtime: breakers, faults, cache.
     Status(LiveArgs),
-    /// Force the circuit breakers of a target open: all calls are rejected.
+    /// Force the circuit breakers of a target open: all calls of this instance are rejected.
     Open(LiveArgs),
     /// Force the circuit breakers closed: all calls pass, whatever fails.
     Close(LiveArgs),
@@ -110,6 +110,11 @@ pub(super) async fn run(args: PolicyArgs, context: Context) -> Outcome {
         Some(action) => SetPolicy::call(&client, [&live.target, action]).send(&what).await?,
     };
     output::rows(live.output.format(), &STATUS_COLUMNS, &status_rows(&reply));
+    if action.is_some() {
+        output::note(
+            "this holds for one instance of the app, until it restarts; the console reaches each",
+        );
+    }
     Ok(ExitCode::SUCCESS)
 }
 

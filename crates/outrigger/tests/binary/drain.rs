@@ -47,6 +47,8 @@ fn a_blocked_shutdown_keeps_serving() {
     ]);
     running.signal(Signal::SIGTERM);
     running.until("Blocking graceful shutdown for");
+    // The line is logged just before readiness ends.
+    while http(port, "GET", "/v1.0/healthz", "").status == 204 {}
     assert_eq!(http(port, "GET", "/v1.0/healthz", "").status, 500);
     assert_eq!(crate::harness::set(port, "k", "1"), 204);
     assert_eq!(http(port, "GET", "/v1.0/invoke/app/method/work", "").status, 200);

@@ -22,6 +22,8 @@ use std::{io, sync::Arc, time::Duration};
 pub const FORWARDED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// How long a request to all runtimes waits for the slowest.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(1);
+/// A request stops waiting for a process that has been silent for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// A request, as it is sent to another process.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -138,7 +140,12 @@ pub async fn forward(
     others.sort_by_key(RegisteredNode::is_silent);
     let mut why = "none is running".to_owned();
     for node in &others {
-        match send(host, node, request.clone(), host.settings.request_timeout).await {
+        let sent = tokio::select! {
+            biased;
+            sent = send(host, node, request.clone(), host.settings.request_timeout) => sent,
+            () = until_silent(host, node) => Err(ForwardError::Unanswered(io::Error::other("it has fallen silent"))),
+        };
+        match sent {
             Ok(response) => return response,
             Err(error) => {
                 why = format!("process {}: {error}", node.instance.pid);
@@ -151,6 +158,20 @@ pub async fn forward(
         }
     }
     ForwardedResponse::refusal(&no_runtime(&request.app, &why))
+}
+
+/// Waits until `node` has sent no heartbeats for [`SILENCE_MAX`], or has left the registry.
+async fn until_silent(host: &Host, node: &RegisteredNode) {
+    let is_heard = |now: &RegisteredNode| {
+        now.instance.id == node.instance.id
+            && now.status.as_ref().is_none_or(|it| !it.suspected || it.silence < SILENCE_MAX)
+    };
+    loop {
+        host.world.sleep(GATHER_TIMEOUT).await;
+        if !other_processes(host).iter().any(is_heard) {
+            return;
+        }
+    }
 }
 
 /// Sends a `GET` of the operation `O`, which has no placeholders, to every other process. Returns the responses that arrive

@@ -317,8 +317,9 @@ fn late(
 fn dead(readers: &Readers, app: &str, letters: &DeadLetters) -> ListedProblem {
     let DeadLetters { broker, topic, newest, .. } = letters;
     let (count, group) = (counted(letters.count, "dead letter"), &newest.group);
-    let at_least = if letters.is_complete { "" } else { "at least " };
-    let what = format!("{broker}/{topic} holds {at_least}{count} of the group {group}");
+    let (at_least, more) =
+        if letters.is_complete { ("", "") } else { ("at least ", ", and perhaps of others") };
+    let what = format!("{broker}/{topic} holds {at_least}{count} of the group {group}{more}");
     // Only its own app reaches the copies for an external broker.
     let asked = if letters.namespace.is_some() { Some(app) } else { readers.asked(app, broker) };
     let problem = ListedProblem::new(Severity::Error, "dead-letters", app, what)

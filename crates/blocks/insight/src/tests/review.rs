@@ -111,6 +111,7 @@ fn deep_chains_and_cycles() {
     assert_eq!(found(&[], &[chain(&["a", "b", "c", "d", "e"], &[0; 4])]), ["deep-chain:a"]);
     assert_eq!(found(&[], &[chain(&["a", "b", "a"], &[0; 2])]), ["deep-chain:a"]);
     assert!(found(&[], &[chain(&["a", "b", "c"], &[0; 2])]).is_empty());
+    assert!(found(&[], &[chain(&["a", "a", "b"], &[0; 2])]).is_empty());
 }
 
 #[test]

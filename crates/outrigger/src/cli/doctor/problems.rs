@@ -89,7 +89,10 @@ impl Report {
 
     fn add(&mut self, ProblemList { mut problems, more }: ProblemList) {
         let identities = |one: &ListedProblem| {
-            let with = |part| (one.app.clone(), one.kind.clone(), part, one.about.clone());
+            // Each list names a runtime of its own to ask.
+            let mut about = one.about.clone();
+            about.remove("runtime");
+            let with = |part| (one.app.clone(), one.kind.clone(), part, about.clone());
             [one.since.clone(), Some(one.what.clone())].map(with)
         };
         problems.retain(|one| !identities(one).iter().any(|it| self.seen.contains(it)));
