@@ -1,6 +1,7 @@
 //! References between schemas: parsing a schema with those that it refers to, and finding those that refer to a version.
 
 use crate::{
+    compatibility::Compatibility,
     error::SchemaError,
     formats::Parsed,
     registry::{Registry, SUBJECT_BYTES_MAX},
@@ -24,7 +25,41 @@ impl Registry {
                 format!("it has {} bytes, and {TEXT_BYTES_MAX} are allowed", schema.text.len());
             return Err(SchemaError::Invalid(message));
         }
+        let found = self.referenced(schema, |_| {}).await?;
+        Parsed::parse(schema.kind(), &schema.text, &found).map_err(SchemaError::Invalid)
+    }
+
+    /// Refuses a schema whose references, in another order, would give it a meaning that is incompatible in both directions.
+    pub(crate) async fn refuse_ambiguous(
+        &self,
+        schema: &Schema,
+        parsed: &Parsed,
+    ) -> Result<(), SchemaError> {
+        let found = self.referenced(schema, |_| {}).await?;
+        let reversed = self.referenced(schema, <[_]>::reverse).await?;
+        let Some((name, _)) = reversed.iter().find(|one| !found.contains(one)) else {
+            return Ok(());
+        };
+        let Ok(other) = Parsed::parse(schema.kind(), &schema.text, &reversed) else {
+            return Ok(());
+        };
+        let levels = [Compatibility::Backward, Compatibility::Forward];
+        if levels.iter().any(|level| level.incompatibilities(parsed, &other).is_empty()) {
+            return Ok(());
+        }
+        Err(SchemaError::Invalid(format!(
+            "its references lead to incompatible schemas named {name}: move them to one version, or rename one"
+        )))
+    }
+
+    /// The names and texts of the schemas that `schema` refers to, when each list of references is put in `order`.
+    async fn referenced(
+        &self,
+        schema: &Schema,
+        order: fn(&mut [Reference]),
+    ) -> Result<Vec<(String, String)>, SchemaError> {
         let mut open = VecDeque::from(schema.references.clone());
+        order(open.make_contiguous());
         let mut found = BTreeMap::new();
         while let Some(reference) = open.pop_front() {
             if found.contains_key(&reference.name) {
@@ -39,7 +74,8 @@ impl Registry {
             if version.is_erased {
                 return Err(reference.missing());
             }
-            let other = self.schema(version.id).await?;
+            let mut other = self.schema(version.id).await?;
+            order(&mut other.references);
             open.extend(other.references);
             found.insert(reference.name, other.text);
             if found.len() > REFERENCES_MAX {
@@ -47,8 +83,7 @@ impl Registry {
                 return Err(SchemaError::Invalid(message));
             }
         }
-        let found: Vec<_> = found.into_iter().collect();
-        Parsed::parse(schema.kind(), &schema.text, &found).map_err(SchemaError::Invalid)
+        Ok(found.into_iter().collect())
     }
 
     /// `schema` in the form that serializers ask for as `serialized`: Protobuf as a descriptor in Base64, others as they are.

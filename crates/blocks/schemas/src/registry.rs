@@ -139,6 +139,7 @@ impl Registry {
         }
         let new = NewSchema { text, ..new.clone() };
         let parsed = self.parse(&new.stored()).await?;
+        self.refuse_ambiguous(&new.stored(), &parsed).await?;
         let source = is_descriptor(&new.text).then(|| parsed.source()).flatten();
         let Some(text) = source else { return Ok((new, parsed)) };
         let source = NewSchema { text, ..new.clone() };

@@ -35,6 +35,9 @@ pub(super) struct Codec {
     schema: Schema,
     names: Names,
     is_avro_json: bool,
+    /// Where references define a name twice, this codec takes the first definition, and the alternative takes the last, as
+    /// Confluent's Python client does.
+    alternative: Option<Box<Self>>,
 }
 
 fn text(error: impl ToString) -> String {
@@ -49,11 +52,19 @@ impl Codec {
         is_avro_json: bool,
     ) -> Result<Self, String> {
         apache_avro::util::max_allocation_bytes(DECODED_BYTES_MAX);
-        let schema = Schema::parse(library_schema(schema, references)?).map_err(text)?;
+        let reversed: Vec<_> = references.iter().rev().cloned().collect();
+        let first = library_schema(schema, references)?;
+        let last = library_schema(schema, &reversed).ok().filter(|last| *last != first);
+        let alternative = last.and_then(|last| Self::of(last, is_avro_json).ok()).map(Box::new);
+        Ok(Self { alternative, ..Self::of(first, is_avro_json)? })
+    }
+
+    fn of(schema: Json, is_avro_json: bool) -> Result<Self, String> {
+        let schema = Schema::parse(schema).map_err(text)?;
         let resolved = ResolvedSchema::new(&schema).map_err(text)?;
         let names = resolved.get_names().iter();
         let names = names.map(|(name, schema)| (name.clone(), (*schema).clone())).collect();
-        Ok(Self { schema, names, is_avro_json })
+        Ok(Self { schema, names, is_avro_json, alternative: None })
     }
 
     pub(super) fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
@@ -64,8 +75,19 @@ impl Codec {
     }
 
     pub(super) fn decode(&self, mut datum: &[u8]) -> Result<Vec<u8>, String> {
+        let Some(alternative) = &self.alternative else { return self.read(&mut datum) };
+        let whole = |codec: &Self| {
+            let mut rest = datum;
+            codec.read(&mut rest).ok().filter(|_| rest.is_empty())
+        };
+        let misfit =
+            "the references of its schema define a type twice, and it fits neither definition";
+        whole(self).or_else(|| whole(alternative)).ok_or_else(|| misfit.to_owned())
+    }
+
+    fn read(&self, datum: &mut &[u8]) -> Result<Vec<u8>, String> {
         let reader = GenericDatumReader::builder(&self.schema).build().map_err(text)?;
-        let value = reader.read_value(&mut datum).map_err(text)?;
+        let value = reader.read_value(datum).map_err(text)?;
         Ok(self.json(&self.schema, value).to_string().into_bytes())
     }
 
@@ -273,6 +295,22 @@ mod tests {
             .unwrap();
         assert_eq!(codec.encode(br#"{"country":"FR"}"#).unwrap(), [2, 2]);
         assert_eq!(codec.decode(&[2, 2]).unwrap(), br#"{"country":"FR"}"#);
+    }
+
+    #[test]
+    fn of_two_definitions_of_a_name_the_one_that_fits_the_value_counts() {
+        let record = |more| {
+            format!(
+                r#"{{"type":"record","name":"M","fields":[{{"name":"a","type":"int"}}{more}]}}"#
+            )
+        };
+        let added = r#",{"name":"b","type":"int"}"#;
+        for references in [["", added], [added, ""]] {
+            let codec = Codec::new(r#""M""#, &references.map(record), false).unwrap();
+            assert_eq!(codec.decode(&[2]).unwrap(), br#"{"a":1}"#);
+            assert_eq!(codec.decode(&[2, 4]).unwrap(), br#"{"a":1,"b":2}"#);
+            codec.decode(&[2, 4, 6]).unwrap_err();
+        }
     }
 
     #[test]

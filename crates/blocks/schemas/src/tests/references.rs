@@ -88,3 +88,28 @@ async fn versions_beyond_one_page_count() {
     registry.register("s", &avro("")).await.unwrap();
     assert_eq!(registry.versions("s").await, Ok(vec![7]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn two_schemas_of_one_name_must_be_compatible() {
+    for (second, is_accepted) in [("long", true), ("string", false)] {
+        let registry = registry();
+        let register = async |subject: &str, name: &str, kind: &str, to: &[(&str, &str)]| {
+            let text = format!(
+                r#"{{"type":"record","name":"{name}","fields":[{{"name":"v","type":{kind}}}]}}"#
+            );
+            let reference = |it: &(&str, &str)| Reference {
+                name: it.0.to_owned(),
+                subject: it.1.to_owned(),
+                version: 1,
+            };
+            let references = to.iter().map(reference).collect();
+            registry.register(subject, &NewSchema { references, ..schema(Kind::Avro, &text) }).await
+        };
+        register("m1", "M", r#""int""#, &[]).await.unwrap();
+        register("m2", "M", &format!("{second:?}"), &[]).await.unwrap();
+        register("a", "A", r#""M""#, &[("M", "m1")]).await.unwrap();
+        register("b", "B", r#""M""#, &[("M", "m2")]).await.unwrap();
+        let both = register("t", "T", r#"["A","B"]"#, &[("A", "a"), ("B", "b")]).await;
+        assert_eq!(both.is_ok(), is_accepted, "{both:?}");
+    }
+}
