@@ -91,6 +91,24 @@ fn an_outbox_needs_no_app_and_passes_over_a_refused_row() -> Result<()> {
 }
 
 #[test]
+fn an_empty_outbox_notices_that_its_server_is_read_only() -> Result<()> {
+    let server = Postgres::shared()?;
+    let (database, url) = server.database()?;
+    let table = "create table outbox (id bigint, pubsub text, topic text, data text, content_type text, metadata jsonb)";
+    server.sql(&database, table)?;
+    server.sql(
+        &database,
+        &format!("alter database {database} set default_transaction_read_only = on"),
+    )?;
+    let outbox =
+        component("db", "bindings.postgresql", &[("url", &*url), ("outboxTable", "outbox")]);
+    let node = Start::sidecar("shop").resource("outbox.yaml", &outbox).ready()?;
+    let is_told = |line: &str| line.contains("is stalled") && line.contains("read-only");
+    eventually("the stall is logged", || node.log().lines().any(is_told).then_some(()));
+    Ok(())
+}
+
+#[test]
 fn state_moves_between_stores() -> Result<()> {
     let server = Postgres::shared()?;
     let (database, url) = server.database()?;

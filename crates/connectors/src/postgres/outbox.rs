@@ -155,6 +155,8 @@ impl Outbox {
         let (world, table) = (&*self.client.context().world, &self.table);
         let mut lease = self.client.lease(self.client.due()).await?;
         let has_lock = self.lock(&mut lease).await?;
+        // Fails without the right to delete, and in a read-only database. That may be a former primary, whose table stays empty.
+        lease.batch(&format!("DELETE FROM {table} WHERE false")).await?;
         let rows = match has_lock && progress.held.len() < HELD_MAX {
             true => lease.read(select, &[&progress.held]).await?,
             false => Vec::new(),
@@ -167,8 +169,6 @@ impl Outbox {
         }
         // A batch ends long before the lease could, so a runtime that was paused does not go on with it.
         let end = Deadline::after(world, self.lease_time() / 10);
-        // Fails in a read-only database and without the right to delete.
-        lease.batch(&format!("DELETE FROM {table} WHERE false")).await?;
         let ids: Result<Vec<i64>, _> = rows.iter().map(|row| row.try_get("id")).collect();
         let ids = ids.map_err(|error| self.client.explain(&error))?;
         progress.published.retain(|id, _| ids.contains(id));
