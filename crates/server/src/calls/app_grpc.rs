@@ -65,7 +65,8 @@ impl Service<Request<tonic::body::Body>> for AppService {
 
     fn call(&mut self, request: Request<tonic::body::Body>) -> Self::Future {
         let Self { channel, deadline, bypasses_limit, is_admitted } = self.clone();
-        let request = request.map(body::streamed);
+        let mut request = request.map(body::streamed);
+        keep_metadata_names(request.headers_mut());
         Box::pin(async move {
             if is_admitted {
                 channel.send_admitted(request, deadline).await
@@ -75,6 +76,15 @@ impl Service<Request<tonic::body::Body>> for AppService {
                 channel.send(request, deadline).await
             }
         })
+    }
+}
+
+/// Removes the headers whose names gRPC does not allow. For one of them, some implementations fail the whole call.
+pub fn keep_metadata_names(headers: &mut http::HeaderMap) {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
+    let others = headers.keys().filter(|name| !name.as_str().bytes().all(is_allowed));
+    for name in others.cloned().collect::<Vec<_>>() {
+        headers.remove(name);
     }
 }
 
@@ -230,4 +240,13 @@ fn is_reserved(name: &HeaderName) -> bool {
             name,
             "content-type" | "content-length" | "content-encoding" | "te" | "user-agent" | "host"
         )
+}
+
+#[cfg(test)]
+#[test]
+fn names_that_only_http_allows_are_removed() {
+    let header = |name| (http::HeaderName::from_static(name), 1.into());
+    let mut headers = ["$type", "a+b", "__a.b-1"].into_iter().map(header).collect();
+    keep_metadata_names(&mut headers);
+    assert_eq!(headers.keys().collect::<Vec<_>>(), ["__a.b-1"]);
 }

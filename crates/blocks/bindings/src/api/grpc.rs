@@ -4,6 +4,7 @@ use super::operation::{headers, invoke};
 use crate as bindings;
 use http::HeaderMap;
 use outrigger_proto::runtime::v1 as pb;
+use outrigger_server::calls::app_grpc::keep_metadata_names;
 use outrigger_server::grpc::{Answer, Call, Rpc, rpc};
 use tonic::{Request, Response, metadata::MetadataMap};
 
@@ -17,7 +18,8 @@ async fn call(
     let pb::InvokeBindingRequest { name, data, metadata, operation } = request.into_inner();
     let request = bindings::Request { operation, data, metadata };
     let output = invoke(&x.host, &name, request, &x.trace, x.deadline).await?;
-    let reply_headers: HeaderMap = headers(&output.metadata).into_iter().collect();
+    let mut reply_headers: HeaderMap = headers(&output.metadata).into_iter().collect();
+    keep_metadata_names(&mut reply_headers);
     let (data, metadata) = (output.data.unwrap_or_default(), output.metadata);
     let mut response = Response::new(pb::InvokeBindingResponse { data, metadata });
     *response.metadata_mut() = MetadataMap::from_headers(reply_headers);

@@ -20,6 +20,8 @@ use std::{collections::BTreeMap, sync::Arc};
 const UNKNOWN_SOURCE: &str = "Dapr";
 /// Most bytes of metadata sent as headers: servers refuse requests whose headers are too long.
 const METADATA_BYTES_MAX: usize = 4 * 1024;
+/// The most entries of metadata that become headers. Many servers refuse a request with more than 100 headers.
+const METADATA_ENTRIES_MAX: usize = 80;
 
 /// Decodes the messages of one subscription.
 #[derive(Debug)]
@@ -185,7 +187,7 @@ pub fn attach(headers: &mut HeaderMap, metadata: &BTreeMap<String, String>) {
     let mut room = METADATA_BYTES_MAX;
     for (name, value) in metadata {
         let bytes = name.len() + value.len();
-        if bytes > room {
+        if bytes > room || headers.len() >= METADATA_ENTRIES_MAX {
             continue;
         }
         if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value))
@@ -361,5 +363,7 @@ mod tests {
         let mut names: Vec<_> = headers.keys().map(http::HeaderName::as_str).collect();
         names.sort_unstable();
         assert_eq!(names, ["__key", "dead-letter.reason"]);
+        attach(&mut headers, &(0..400).map(|n| (format!("h{n}"), String::new())).collect());
+        assert_eq!(headers.len(), 80);
     }
 }
