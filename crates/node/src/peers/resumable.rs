@@ -8,7 +8,7 @@
 //! A record without data is a confirmation and a keep-alive. The length [`END`] ends the stream.
 
 use bytes::{Buf, Bytes, BytesMut};
-use outrigger_kernel::{Deadline, World, within};
+use outrigger_kernel::{Deadline, Mono, World, within};
 use std::{io, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, DuplexStream, split},
@@ -54,6 +54,8 @@ struct Incoming {
     user: WriteHalf<DuplexStream>,
     /// Received, and not yet taken by the user.
     waiting: Bytes,
+    /// When the last record arrived.
+    heard_at: Option<Mono>,
 }
 
 impl Resumable {
@@ -62,8 +64,13 @@ impl Resumable {
         let (stream, inner) = tokio::io::duplex(RECORD_BYTES_MAX);
         let (from_user, to_user) = split(inner);
         let outgoing = Outgoing { user: from_user, unconfirmed: BytesMut::new(), start: 0 };
-        let incoming = Incoming { user: to_user, waiting: Bytes::new() };
+        let incoming = Incoming { user: to_user, waiting: Bytes::new(), heard_at: None };
         (Self { outgoing, incoming, progress: watch::Sender::default() }, stream)
+    }
+
+    /// Whether keep-alives have stayed out. A process that ends closes its connection at once.
+    pub(super) fn is_silent(&self, now: Mono) -> bool {
+        self.incoming.heard_at.is_some_and(|at| now.since(at) > 2 * KEEP_ALIVE_INTERVAL)
     }
 
     /// Carries the stream over `connection`, until either user has ended it. Cancel-safe.
@@ -118,7 +125,7 @@ impl Incoming {
             progress.send_modify(|progress| {
                 *progress = Progress { received: progress.received + data.len() as u64, confirmed };
             });
-            self.waiting = data.into();
+            (self.waiting, self.heard_at) = (data.into(), Some(world.mono()));
         }
     }
 }

@@ -38,7 +38,7 @@ pub(super) const RESUMABLE_EVENTS: &str = "outrigger-events-2-resumable-1";
 const RESUME_WITHIN: Duration = Duration::from_secs(10);
 /// How long a process must seem gone to be so. It seems so while it moves from one host of the store to the next.
 const GONE_FOR: Duration = Duration::from_secs(2);
-/// The same after an outage of the store, to which the processes return one by one.
+/// The same after an outage of the store, or the silent loss of one of its hosts: the processes return one by one.
 const GONE_AFTER_OUTAGE_FOR: Duration = Duration::from_secs(5);
 /// A store that takes longer to answer counts as away. That is known before [`GONE_FOR`] has passed.
 const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -116,7 +116,7 @@ impl Subscriptions {
                         }
                     }
                 };
-                next = this.unless_given_up(&process, dialling).await;
+                next = this.unless_given_up(&process, &end, dialling).await;
             }
         };
         drop(self.world.spawn("subscription at another host", Box::pin(carrying)));
@@ -166,7 +166,7 @@ impl Subscriptions {
                 connection = later.recv() => connection,
                 ended = end.carry(connection, &*self.world) => match ended {
                     Ok(()) => None,
-                    Err(_) => self.unless_given_up(process, later.recv()).await,
+                    Err(_) => self.unless_given_up(process, &end, later.recv()).await,
                 },
             };
         }
@@ -177,11 +177,13 @@ impl Subscriptions {
     async fn unless_given_up<T>(
         &self,
         process: &str,
+        end: &Resumable,
         next: impl Future<Output = Option<T>>,
     ) -> Option<T> {
         let world = &*self.world;
         let given_up = async {
-            let mut certain_after = GONE_FOR;
+            let mut certain_after =
+                if end.is_silent(world.mono()) { GONE_AFTER_OUTAGE_FOR } else { GONE_FOR };
             loop {
                 let gone = Box::pin(self.until_gone(process, certain_after));
                 tokio::select! {

@@ -21,6 +21,7 @@ const LIMITS: Limits = Limits {
     streams: 64,
     connections: 512,
     unread: Duration::from_secs(60),
+    ping: super::connection::PING,
 };
 
 /// Answers a request.

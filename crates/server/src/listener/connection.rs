@@ -32,10 +32,11 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// How often a silent HTTP/2 client is pinged.
-const PING_INTERVAL: Duration = Duration::from_secs(60);
-/// The timeout of a ping.
-const PING_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often a silent HTTP/2 client is pinged, and the timeout of a ping.
+pub(super) const PING: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(20));
+/// The same for a runtime of another host, whose calls thus end within 15 seconds when the host vanishes.
+pub(super) const HOST_PING: (Duration, Duration) =
+    (Duration::from_secs(5), Duration::from_secs(10));
 /// The receive window of an HTTP/2 stream.
 const STREAM_WINDOW: u32 = 1024 * 1024;
 /// The receive window of an HTTP/2 connection.
@@ -52,6 +53,8 @@ pub(super) struct Limits {
     pub(super) connections: usize,
     /// How long an HTTP/2 client may leave a ready response unread.
     pub(super) unread: Duration,
+    /// See [`PING`].
+    pub(super) ping: (Duration, Duration),
 }
 
 impl Limits {
@@ -62,6 +65,7 @@ impl Limits {
             streams: settings.max_streams,
             connections: settings.max_connections,
             unread: settings.stream_idle_timeout.min(STREAM_IDLE_DEFAULT),
+            ping: PING,
         }
     }
 }
@@ -85,8 +89,8 @@ pub(super) fn builder(world: &Arc<dyn World>, limits: Limits) -> Builder {
         .max_header_list_size(u32::try_from(limits.header_bytes).unwrap_or(u32::MAX))
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIMEOUT);
+        .keep_alive_interval(limits.ping.0)
+        .keep_alive_timeout(limits.ping.1);
     builder
 }
 

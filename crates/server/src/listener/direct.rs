@@ -5,6 +5,7 @@
 
 use super::{
     Listener, Server, builder, connection,
+    connection::{HOST_PING, Limits},
     hosts::{HANDSHAKE_WITHIN, HANDSHAKES_MAX},
     peers::LIMITS,
     serve_until_end,
@@ -61,7 +62,8 @@ pub fn serve_direct(
                     stream.get_ref().1.peer_certificates().filter(|chain| admits(chain))
                 {
                     let refused = revocations.refused(chain, workload.as_ref());
-                    let builder = builder(&world, LIMITS).http2_only();
+                    let builder =
+                        builder(&world, Limits { ping: HOST_PING, ..LIMITS }).http2_only();
                     let made = connection(&builder, &world, stream, answer);
                     tokio::select! {
                         biased;

@@ -50,6 +50,7 @@ const LIMITS: Limits = Limits {
     streams: 1_024,
     connections: 1_024,
     unread: Duration::from_secs(10 * 60),
+    ping: super::connection::HOST_PING,
 };
 /// The limits for hosts that request a certificate: low, since they may be unauthenticated.
 const ENROL_LIMITS: Limits =
