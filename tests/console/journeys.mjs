@@ -154,6 +154,8 @@ const journeys = {
   },
   async "a flag, a value and a breaker are changed, and the audit trail says so"() {
     await open("Data");
+    await act("Switch on", "express is on");
+    assert.match(await shop.command("flag", "get", "express"), /default"?: "?on/);
     await act("Switch off", "express is off");
     assert.ok((await shop.command("flag", "get", "express")).includes(ACCOUNT));
     await follow("limit");

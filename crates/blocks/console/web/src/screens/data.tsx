@@ -13,6 +13,7 @@ type Flag = {
   version: string;
   flag: {
     enabled: boolean;
+    default?: unknown;
     description?: string;
     owner?: string;
     rules?: unknown[];
@@ -22,15 +23,24 @@ type Flag = {
 type Version = { version: string; at: string; author?: string; note?: string; value?: string | null };
 type Item = { value: string; version?: string };
 
+const servesOnlyOff = (flag: Flag["flag"]): boolean =>
+  (flag.default ?? "off") === "off" && !flag.rules?.length && !flag.rollout;
+const isOn = (flag: Flag["flag"]): boolean => flag.enabled && !servesOnlyOff(flag);
+
+/** The flag after `outrigger flag on`: a stopped roll-out is removed, and a flag that could only serve `off` serves `on`. */
+function switchedOn(stored: Flag["flag"]): Flag["flag"] {
+  const flag = { ...stored, enabled: true };
+  if (flag.rollout?.stopped) delete flag.rollout;
+  return servesOnlyOff(flag) ? { ...flag, default: "on" } : flag;
+}
+
 function Switch({ app, it: { name, version, flag } }: { app: string; it: Flag }) {
   const author = useSession().name;
-  const word = flag.enabled ? "off" : "on";
+  const word = isOn(flag) ? "off" : "on";
   const run = async ({ note }: Record<string, string>) => {
     const stored = await getExactly<Flag>(route(app, ["flags", name]));
-    await post(route(app, ["flags", name], { author, note, ifVersion: version }), {
-      ...stored.flag,
-      enabled: !flag.enabled,
-    });
+    const changed = isOn(flag) ? { ...stored.flag, enabled: false } : switchedOn(stored.flag);
+    await post(route(app, ["flags", name], { author, note, ifVersion: version }), changed);
     return `${name} is ${word}.`;
   };
   return (
@@ -58,7 +68,7 @@ function Flags({ app }: { app: string }) {
             columns={[
               [
                 "State",
-                (it) => <Badge tone={it.flag.enabled ? "good" : "plain"}>{it.flag.enabled ? "on" : "off"}</Badge>,
+                (it) => <Badge tone={isOn(it.flag) ? "good" : "plain"}>{isOn(it.flag) ? "on" : "off"}</Badge>,
                 "narrow",
               ],
               [
