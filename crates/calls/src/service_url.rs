@@ -48,13 +48,12 @@ impl ServiceUrl {
         &self,
         client: &OutboundClient,
         world: &dyn World,
-        mut request: Request<Body>,
+        request: Request<Body>,
         timeout: Duration,
     ) -> Result<Response<Bytes>, BoxError> {
-        let (base, deadline) = (self.base()?, Deadline::after(world, timeout));
-        *request.uri_mut() = Uri::from(self.path.clone());
+        let deadline = Deadline::after(world, timeout);
         let exchange = async {
-            let response = client.send(&base, None, request, Timeouts::until(deadline)).await?;
+            let response = self.send(client, request, deadline).await?;
             let (head, body) = response.into_parts();
             let content = body::collect(body, RESPONSE_BYTES_MAX).await?;
             Ok::<_, BoxError>(Response::from_parts(head, content))
@@ -62,6 +61,20 @@ impl ServiceUrl {
         let response = within(world, deadline, Box::pin(exchange)).await;
         let response = response.unwrap_or_else(|_| Err("it did not answer in time".into()));
         response.map_err(|error| format!("{}: {error}", self.text).into())
+    }
+
+    /// Sends `request`, and returns the response without waiting for its body.
+    ///
+    /// # Errors
+    /// If there is no response by the `deadline`.
+    pub async fn send(
+        &self,
+        client: &OutboundClient,
+        mut request: Request<Body>,
+        deadline: Deadline,
+    ) -> Result<Response<Body>, BoxError> {
+        *request.uri_mut() = Uri::from(self.path.clone());
+        Ok(client.send(&self.base()?, None, request, Timeouts::until(deadline)).await?)
     }
 }
 

@@ -215,3 +215,12 @@ fn a_failing_cron_binding_is_a_problem_whose_app_is_found_in_its_namespace() {
     let has_binding = |app| command(&sandbox, &["metadata", "-a", app]).contains("bindings.cron");
     assert_eq!(["prod/app", "stage/app"].map(has_binding), [false, true]);
 }
+
+#[test]
+fn two_slos_of_one_name_are_refused() {
+    let sandbox = Sandbox::new();
+    let slo = "---\nkind: SLO\nmetadata: {name: pay}\nspec: {calls: {app: till}, target: 99%}\n";
+    let file = sandbox.file("slo.yaml", &slo.repeat(2));
+    let output = sandbox.command(&["slo", "apply", "-f", file.to_str().unwrap()]).output().unwrap();
+    assert!(stderr(&output).contains("another SLO named pay"), "{}", stderr(&output));
+}

@@ -80,6 +80,7 @@ fn row(slo: &SloStatus) -> Value {
 
 /// The SLOs in `file`, all checked before any is applied.
 fn read(file: &Path) -> Result<Vec<(String, SloSpec)>, Failure> {
+    let mut names = std::collections::BTreeSet::new();
     let (documents, issues) = match file.to_str() {
         Some("-") => manifests(Path::new("standard input"), Ok(std::io::stdin())),
         _ => manifests(file, File::open(file)),
@@ -110,6 +111,9 @@ fn read(file: &Path) -> Result<Vec<(String, SloSpec)>, Failure> {
         let spec = serde_json::from_value(json["spec"].take())
             .map_err(|error| wrong(format!("spec: {error}")))?;
         Objective::new(&name, &spec).map_err(wrong)?;
+        if !names.insert(name.clone()) {
+            return Err(wrong(format!("there is another SLO named {name} in this file")));
+        }
         Ok((name, spec))
     });
     let slos = slos.collect::<Result<Vec<_>, Failure>>()?;

@@ -194,10 +194,10 @@ pub(crate) async fn post(host: Arc<Host>, url: ServiceUrl, json: String) -> Resu
     let mut request = Request::new(body::full(json));
     *request.method_mut() = Method::POST;
     request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(names::JSON));
-    match url.ask(host.invoker.outbound(), &*host.world, request, TIMEOUT).await {
+    let deadline = Deadline::after(&*host.world, TIMEOUT);
+    match Box::pin(url.send(host.invoker.outbound(), request, deadline)).await {
         Ok(response) if response.status().is_success() => Ok(()),
         Ok(response) => Err(format!("it answered {}", response.status())),
-        // The error begins with the address, which may hold a secret.
-        Err(error) => Err(error.to_string().replace(&format!("{url}: "), "")),
+        Err(error) => Err(error.to_string()),
     }
 }
