@@ -6,7 +6,7 @@ use crate::{peers::StoreServer, settings::cluster::host_and_port};
 use futures_util::FutureExt;
 use http::{Request, Response};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use outrigger_calls::Body;
 use outrigger_engine_raft::{Cluster, answer_without_cluster, tls};
 use outrigger_identity::Revocations;
@@ -34,6 +34,8 @@ const HANDSHAKES_MAX: usize = 256;
 const STREAMS_MAX: u32 = 1_024;
 /// Idle time before TCP keep-alive probes start.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
+/// How often a silent runtime is pinged, and the timeout of a ping. The calls that are relayed for it end with its connection.
+const PING: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(10));
 
 pub(super) struct ClusterPort {
     /// Set once the node has founded or joined a cluster.
@@ -150,6 +152,7 @@ fn serve_runtime<F: Future<Output = Response<Body>> + Send + 'static>(
     let mut builder = http2::Builder::new(TokioExecutor::new());
     // A stream whose reader is stopped must not use up the window of the others.
     builder.max_concurrent_streams(STREAMS_MAX).initial_connection_window_size(1 << 30);
+    builder.timer(TokioTimer::new()).keep_alive_interval(PING.0).keep_alive_timeout(PING.1);
     Box::pin(builder.serve_connection(TokioIo::new(stream), service))
 }
 

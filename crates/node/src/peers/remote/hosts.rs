@@ -22,6 +22,8 @@ use std::{
 const RESPONSE_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(3));
 /// How often a host is asked whether it can serve, if there are others.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the other hosts are asked for a process while one is silent.
+const LOCATE_INTERVAL: Duration = Duration::from_millis(400);
 /// The kind of the error when the nodes have other data than before, or than each other.
 pub(super) const OTHER_CLUSTER: io::ErrorKind = io::ErrorKind::StaleNetworkFileHandle;
 /// Maximum size of a list of nodes.
@@ -256,7 +258,18 @@ impl StoreHosts {
         let (path, mut silent, mut reachable) =
             (format!("{PROCESSES}{process}"), Vec::new(), Vec::new());
         let mut responses = self.get_from(hosts, &path);
-        while let Some((host, response)) = responses.next().await {
+        loop {
+            let again = Deadline::after(&*self.world, LOCATE_INTERVAL);
+            let (host, response) = match within(&*self.world, again, responses.next()).await {
+                Ok(Some(next)) => next,
+                Ok(None) => break,
+                // The process may be moving from the host that is silent to one that has answered.
+                Err(_) => {
+                    let all: Vec<_> = self.get_from(reachable.clone(), &path).collect().await;
+                    let Some(found) = all.into_iter().find(|(_, it)| it.is_ok()) else { continue };
+                    found
+                }
+            };
             match response {
                 Ok(_) => {
                     self.known().process_hosts.insert(process.to_owned(), host.clone());
