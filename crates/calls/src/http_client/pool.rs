@@ -342,7 +342,10 @@ impl Pool {
             return self.open(self.connector.connect(&self.world).await?).await;
         }
         let before = self.world.mono();
-        let _connecting = self.connecting.lock().await;
+        // Without a limit, each call would wait for the timeouts of all before it.
+        let turn = Deadline::after(&*self.world, self.settings.connect_timeout);
+        let connecting = within(&*self.world, turn, self.connecting.lock()).await;
+        let _connecting = connecting.map_err(|_| self.timeout_error(Phase::Connection))?;
         // Another call may have opened a connection while this one waited for the lock.
         let is_new_enough = |connection: &Http2Connection| !fresh || connection.opened() >= before;
         let made =

@@ -327,10 +327,14 @@ pub(crate) async fn any_instance(
             None => instances.pick(&tried, &required)?,
         };
         let result = channel.send_invocation(request, timeouts).await;
-        if !result
-            .as_ref()
-            .is_err_and(|error| is_instance_error(error) && is_unsent(error, request))
-        {
+        let world = &*channel.world;
+        // The host has vanished, unless it is the call's time that has run out.
+        let is_silent =
+            matches!(result, Err(CallError::Timeout { waiting_for: crate::Phase::Connection, .. }))
+                && timeouts.ends(world).is_none_or(|end| !end.expired(world.mono()));
+        if !result.as_ref().is_err_and(|error| {
+            (is_silent || is_instance_error(error)) && is_unsent(error, request)
+        }) {
             return result;
         }
         if let Some(lookup) = &instances.lookup {

@@ -254,6 +254,25 @@ async fn addresses_resolve_to_their_targets() {
 }
 
 #[tokio::test]
+async fn a_call_moves_on_from_an_instance_whose_connection_does_not_come_up() {
+    let mut bench = Bench::new();
+    let silent = Server::raw(&bench.world, |mut socket, _| async move {
+        super::servers::hung_up(&mut socket).await;
+    })
+    .await;
+    let settings =
+        ChannelSettings { connect_timeout: Duration::from_millis(50), ..Default::default() };
+    let silent = silent.channel_with(&bench.world, crate::AppProtocol::Https, settings);
+    let _registered = bench.directory.register("app", "default", silent);
+    let well = Server::http1(&bench.world, |_| async { Response::new(body::full("well")) }).await;
+    bench.register("app", &well);
+    for _ in 0..2 {
+        let call = Call { method: Method::POST, ..to("app") };
+        assert_eq!(text(bench.call(call).await.unwrap().into_body()).await, "well");
+    }
+}
+
+#[tokio::test]
 async fn round_robin_skips_unreachable_and_unhealthy_instances() {
     let mut bench = Bench::new();
     let mut servers = Vec::new();
