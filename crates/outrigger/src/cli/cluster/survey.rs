@@ -9,12 +9,14 @@ use outrigger_node::{
     settings::cluster::address,
 };
 use serde_json::{Value, json};
-use std::io;
+use std::{io, time::Duration};
 
 /// Largest clock skew that is not reported. Skew makes TTLs wrong by the same amount.
 const CLOCK_DIFFERENCE_MAX_MS: u64 = 1_000;
 /// Longest disk sync that is not reported. Commits and heartbeats both wait for a sync.
 const SYNC_MAX_US: u64 = 50_000;
+/// How often, and at what interval, a node that is behind another is asked again before it counts as catching up.
+const CATCH_UP: (usize, Duration) = (10, Duration::from_millis(100));
 
 /// The members of the cluster, as listed by the most up-to-date node.
 pub(in crate::cli) struct Survey(pub(in crate::cli) Vec<SurveyedNode>);
@@ -25,6 +27,8 @@ pub(in crate::cli) struct SurveyedNode {
     response: Result<(NodeStatus, u64), String>,
     /// The addresses of the nodes whose requests to this one fail.
     unreachable_from: Vec<String>,
+    /// A revision that another node had a while ago, and that this one still lacks.
+    lacks: Option<u64>,
     /// Whether a working cluster other than this one has a member with its address, as after a recovery there.
     pub(super) is_elsewhere: bool,
 }
@@ -77,10 +81,41 @@ impl Survey {
                 _ => {}
             }
             let unreachable_from = Vec::new();
-            nodes.push(SurveyedNode { member, response, unreachable_from, is_elsewhere });
+            nodes.push(SurveyedNode {
+                member,
+                response,
+                unreachable_from,
+                lacks: None,
+                is_elsewhere,
+            });
         }
         nodes.sort_by(|one, other| one.member.address.cmp(&other.member.address));
-        Ok(Self::with_links(nodes))
+        let mut survey = Self::with_links(nodes);
+        let revision = async |address: String| {
+            world.sleep(CATCH_UP.1).await;
+            Some(query(address).await.1.ok()?.0.revision)
+        };
+        Box::pin(survey.find_lagging(revision)).await;
+        Ok(survey)
+    }
+
+    /// Marks the nodes that do not soon reach the highest revision of any. In a busy cluster each is behind for a moment.
+    async fn find_lagging<F: Future<Output = Option<u64>>>(
+        &mut self,
+        revision_of: impl Fn(String) -> F,
+    ) {
+        let highest = self.0.iter().filter_map(|node| Some(node.status()?.revision)).max();
+        for node in
+            self.0.iter_mut().filter(|node| node.status().is_some_and(|it| it.leader.is_some()))
+        {
+            let mut revision = node.status().map(|status| status.revision);
+            for _ in 0..CATCH_UP.0 {
+                if revision.is_some() && revision < highest {
+                    revision = revision_of(node.member.address.clone()).await;
+                }
+            }
+            node.lacks = highest.filter(|_| revision < highest);
+        }
     }
 
     fn with_links(mut nodes: Vec<SurveyedNode>) -> Self {
@@ -166,6 +201,12 @@ impl SurveyedNode {
                 let others = self.unreachable_from.join(", ");
                 format!("{others} cannot reach it; open its port, or repair the network")
             }
+            Ok(_) if self.lacks.is_some() => {
+                format!(
+                    "it is catching up to revision {}; wait before you stop another node",
+                    self.lacks?
+                )
+            }
             Ok((_, millis)) if *millis > CLOCK_DIFFERENCE_MAX_MS => {
                 format!(
                     "its clock differs from this machine's by {millis} ms; synchronise both with NTP"
@@ -208,10 +249,22 @@ mod tests {
             change(&mut status);
             let member = Member { node, address: format!("n{node}"), is_voter: true };
             let (response, unreachable_from) = (Ok((status, 0)), Vec::new());
-            SurveyedNode { member, response, unreachable_from, is_elsewhere: false }
+            SurveyedNode { member, response, unreachable_from, lacks: None, is_elsewhere: false }
         };
-        let survey = Survey::with_links((1..=3).map(node).collect());
+        let mut survey = Survey::with_links((1..=3).map(node).collect());
+        // The third node keeps up, and the first does not.
+        let later = async |address: String| Some(if address == "n3" { 9 } else { 1 });
+        futures_util::FutureExt::now_or_never(survey.find_lagging(later)).unwrap();
         survey.0.iter().map(|node| node.problem().unwrap_or_default()).collect()
+    }
+
+    #[test]
+    fn a_node_that_stays_behind_is_named() {
+        let behind = problems(|status| status.revision = if status.node == 2 { 7 } else { 1 });
+        assert_eq!(
+            behind,
+            ["it is catching up to revision 7; wait before you stop another node", "", ""]
+        );
     }
 
     #[test]
