@@ -45,6 +45,10 @@ pub(super) fn start(node: &Arc<Node>) {
     let feature = |known: &Applied| known.configuration.feature("HotReload").unwrap_or(true);
     let follow = node.settings.reload && known.iter().all(feature);
     let mut watcher = follow.then(|| watch(&known, &trigger)).flatten();
+    if follow {
+        // The files were read before there was a watcher, and a start can take long.
+        trigger.notify_one();
+    }
     let world = Arc::clone(&node.world);
     let interval = node.settings.reload_interval;
     let watched = Arc::downgrade(node);
