@@ -1,22 +1,19 @@
-//! The embedded broker: the topics of one pub/sub component in a key space, its settings, and subscribing.
-//! Publishing is in `publish.rs`.
+//! The embedded broker: the topics of one pub/sub component in a key space, and its settings.
+//! Publishing is in `publish.rs`, and finding a group's dispatcher in `subscribe.rs`.
 
 use crate::{
     claim_check::{ClaimCheck, collector},
-    consumers::{Consumer, Subscriber},
-    dispatch::{
-        self, Start,
-        deliveries::{Command, CommandSender, commands},
-    },
+    consumers::Consumer,
+    dispatch::deliveries::{Command, CommandSender},
     error::{StoreError, SubscribeError},
     later::{self, Delayed},
-    member::{self, Held, Peers, Refused},
+    member::{self, Peers},
     publish::{KnownTopics, check_name},
     retention::Retentions,
     stats::{self, Counters, TopicStats},
     subscription::{SubscribeOptions, SubscriptionHandle},
     sweep,
-    tables::{GroupKeys, TOPICS},
+    tables::TOPICS,
 };
 use outrigger_kernel::{Deadline, TaskHandle, within};
 use outrigger_keyspace::Space;
@@ -30,9 +27,6 @@ use std::{
     time::Duration,
 };
 use tokio::sync::{mpsc::UnboundedReceiver, oneshot, watch};
-
-/// First and longest backoff before joining the dispatching process is retried.
-const HELD_PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(640));
 
 /// Limits and times of a broker. The comment of each field ends with its default.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,13 +113,13 @@ pub(crate) struct Shared {
 }
 
 /// Topic and group.
-type GroupName = (Arc<str>, Arc<str>);
+pub(crate) type GroupName = (Arc<str>, Arc<str>);
 
 /// A dispatcher that was started.
-struct RunningDispatcher {
-    commands: CommandSender,
-    counters: Arc<Counters>,
-    task: TaskHandle,
+pub(crate) struct RunningDispatcher {
+    pub(crate) commands: CommandSender,
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) task: TaskHandle,
 }
 
 impl Broker {
@@ -225,106 +219,15 @@ impl Broker {
     ) -> Result<SubscriptionHandle, SubscribeError> {
         check_name("broker", &self.shared.name)?;
         options.check_names()?;
-        let Some(peers) = self.shared.peers.as_ref() else {
-            return self.subscribe_here(options, consumer, None).await;
-        };
-        let world = self.shared.space.world();
-        let mut pause = HELD_PAUSES.0;
-        loop {
-            let refused = match self.join_holder(peers, &options, &consumer).await? {
-                Holder::Joined(handle) => return Ok(handle),
-                Holder::Unclear(why) => SubscribeError::Store(StoreError::Held(why)),
-                Holder::Free(over) => {
-                    let here = self.subscribe_here(options.clone(), Arc::clone(&consumer), over);
-                    match here.await {
-                        Err(error @ SubscribeError::Store(StoreError::Held(_))) => error,
-                        settled => return settled,
-                    }
-                }
-            };
-            if pause > HELD_PAUSES.1 {
-                return Err(refused);
-            }
-            world.sleep(pause).await;
-            pause *= 2;
-        }
-    }
-
-    /// Checks whether another process dispatches to the group, and subscribes there if so.
-    async fn join_holder(
-        &self,
-        peers: &Arc<dyn Peers>,
-        options: &SubscribeOptions,
-        consumer: &Arc<dyn Consumer>,
-    ) -> Result<Holder, SubscribeError> {
         let shared = &self.shared;
-        if shared.closed.load(Ordering::Relaxed) {
-            return Err(SubscribeError::Closed);
+        match shared.peers {
+            Some(_) => member::subscribe(shared, options, consumer).await,
+            None => shared.subscribe_here(shared.subscriber(options, consumer, None), None).await,
         }
-        if shared.counters(&options.topic, &options.group).is_some() {
-            return Ok(Holder::Free(None));
-        }
-        let keys = GroupKeys::new(&shared.name, &options.topic, &options.group);
-        let held = member::holder(&shared.space, &keys, peers.own()).await?;
-        let Some(held) = held else { return Ok(Holder::Free(None)) };
-        let subscriber = self.subscriber(options.clone(), Arc::clone(consumer));
-        Ok(match member::join(peers, &held, &shared.name, subscriber, &shared.space).await {
-            Ok(handle) => Holder::Joined(handle),
-            Err(Refused::NotThere(reason)) => {
-                tracing::debug!(group = options.group, ?held, reason, "a claim is taken over");
-                Holder::Free(Some(held))
-            }
-            Err(Refused::Unclear(why)) => Holder::Unclear(why),
-        })
-    }
-
-    /// Subscribes a consumer of another process, if this one dispatches to the group. A refusal lets that process take
-    /// the group over, so a closing broker refuses only when its deliveries in flight have ended.
-    pub(crate) async fn join_here(
-        &self,
-        options: SubscribeOptions,
-        consumer: Arc<dyn Consumer>,
-    ) -> Result<SubscriptionHandle, SubscribeError> {
-        let name = (Arc::from(&*options.topic), Arc::from(&*options.group));
-        let commands = self.shared.groups().get(&name).map(|running| running.commands.clone());
-        let commands = commands.filter(|commands| !commands.is_closed());
-        let commands = commands.ok_or(SubscribeError::Closed)?;
-        if self.shared.closed.load(Ordering::Relaxed) {
-            commands.closed().await;
-        }
-        self.subscribe_here(options, consumer, None).await
-    }
-
-    /// Subscribes at this process's dispatcher, starting it if necessary.
-    async fn subscribe_here(
-        &self,
-        options: SubscribeOptions,
-        consumer: Arc<dyn Consumer>,
-        over: Option<Held>,
-    ) -> Result<SubscriptionHandle, SubscribeError> {
-        let subscriber = self.subscriber(options, consumer);
-        let (reply, joined) = oneshot::channel();
-        let command = Command::Join { subscriber: Arc::clone(&subscriber), reply };
-        let SubscribeOptions { topic, group, .. } = &subscriber.options;
-        let name = (Arc::from(&**topic), Arc::from(&**group));
-        let commands = join(&self.shared, name, command, over).ok_or(SubscribeError::Closed)?;
-        // Created before the wait, so that a cancelled caller leaves the group again.
-        let world = Arc::clone(self.shared.space.world());
-        let handle = SubscriptionHandle::new(subscriber, commands, world);
-        joined.await.map_err(|_| SubscribeError::Closed)??;
-        Ok(handle)
-    }
-
-    fn subscriber(
-        &self,
-        options: SubscribeOptions,
-        consumer: Arc<dyn Consumer>,
-    ) -> Arc<Subscriber> {
-        let Shared { name, settings, .. } = &*self.shared;
-        Subscriber::new(name, options, consumer, settings.delivery_timeout)
     }
 
     /// Ends all subscriptions as [`SubscriptionHandle::stop`] does, and refuses new ones. Publishing still works.
+    /// The consumers of other processes move on to the next dispatcher.
     pub async fn close(&self, grace: Duration) {
         let dispatchers: Vec<CommandSender> = {
             let groups = self.shared.groups();
@@ -357,7 +260,7 @@ impl Broker {
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.shared.closed.load(Ordering::Relaxed)
+        self.shared.is_closed()
     }
 
     /// The statistics of all topics.
@@ -398,58 +301,6 @@ impl Broker {
     }
 }
 
-/// Sends `command` to the dispatcher of `name`, starting one if necessary. `None` if the broker is closed.
-fn join(
-    shared: &Arc<Shared>,
-    name: GroupName,
-    command: Command,
-    over: Option<Held>,
-) -> Option<CommandSender> {
-    let mut groups = shared.groups();
-    if shared.closed.load(Ordering::Relaxed) {
-        return None;
-    }
-    // Ended dispatchers are removed only before the map grows: amortised constant time.
-    if groups.len() == groups.capacity() {
-        groups.retain(|_, running| !running.commands.is_closed());
-    }
-    // A dispatcher that ends normally closes its queue under this lock.
-    if let Some(running) = groups.get(&name).filter(|running| !running.commands.is_closed()) {
-        drop(running.commands.send(command));
-        return Some(running.commands.clone());
-    }
-    let ((commands, inbox), counters) = (commands(), Arc::<Counters>::default());
-    let app = match &command {
-        Command::Join { subscriber, .. } => subscriber.options.app.clone(),
-        _ => String::new(),
-    };
-    drop(commands.send(command));
-    let (topic, group) = name.clone();
-    let start = Start {
-        shared: Arc::clone(shared),
-        topic,
-        group,
-        commands: commands.clone(),
-        counters: Arc::clone(&counters),
-        over,
-        app,
-    };
-    let dispatcher = Box::pin(dispatch::run(start, inbox));
-    let task = shared.space.world().spawn("events dispatcher", dispatcher);
-    groups.insert(name, RunningDispatcher { commands: commands.clone(), counters, task });
-    Some(commands)
-}
-
-/// Which process dispatches to a group.
-enum Holder {
-    /// Another process; the consumer is now subscribed there.
-    Joined(SubscriptionHandle),
-    /// No process, this process, or a process that is gone and left this claim.
-    Free(Option<Held>),
-    /// Unknown, for this reason.
-    Unclear(String),
-}
-
 impl Shared {
     pub(crate) fn claim_check(&self) -> MutexGuard<'_, Option<ClaimCheck>> {
         self.claim_check.lock().unwrap_or_else(PoisonError::into_inner)
@@ -486,13 +337,18 @@ impl Shared {
         self.settings.keeps_without_subscribers || self.groups().iter().any(subscribes)
     }
 
-    fn groups(&self) -> MutexGuard<'_, HashMap<GroupName, RunningDispatcher>> {
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn groups(&self) -> MutexGuard<'_, HashMap<GroupName, RunningDispatcher>> {
         self.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Broker {
     fn drop(&mut self) {
+        self.shared.closed.store(true, Ordering::Relaxed);
         let groups = std::mem::take(&mut *self.shared.groups());
         for task in groups.into_values().map(|running| running.task).chain(self.tasks.drain(..)) {
             task.abort();

@@ -4,6 +4,7 @@
 //! so a slow consumer gets fewer messages without being measured. Pure: the time is an argument.
 
 use crate::{
+    dispatch::adoption::Survivor,
     limits::WINDOW_MAX,
     subscription::{Left, SubscribeOptions},
     tables::{Message, TopicKeys, id},
@@ -173,6 +174,8 @@ pub async fn deliver_until<F: Future<Output = Vec<Verdict>>>(
 /// A consumer and its options, clamped to the limits.
 pub(crate) struct Subscriber {
     pub(crate) consumer: Arc<dyn Consumer>,
+    /// The same consumer, if its deliveries outlive the dispatcher.
+    pub(crate) survivor: Option<Arc<dyn Survivor>>,
     pub(crate) options: SubscribeOptions,
     pub(crate) delivery_timeout: Duration,
     /// Its current in-flight limit.
@@ -188,6 +191,7 @@ impl Subscriber {
         broker: &str,
         mut options: SubscribeOptions,
         consumer: Arc<dyn Consumer>,
+        survivor: Option<Arc<dyn Survivor>>,
         delivery_timeout: Duration,
     ) -> Arc<Self> {
         let mut min = 1;
@@ -199,12 +203,25 @@ impl Subscriber {
         let dead_letters = options.dead_letter_topic.as_ref();
         Arc::new(Self {
             consumer,
+            survivor,
             delivery_timeout: options.delivery_timeout.unwrap_or(delivery_timeout),
             in_flight_limit: AtomicU32::new(options.max_in_flight),
             dead_letters: dead_letters.map(|topic| TopicKeys::new(broker, topic)),
             options,
             ended: CancellationToken::new(),
         })
+    }
+
+    /// Its process, if that is another one, in which its deliveries outlive the dispatcher.
+    pub(crate) fn process(&self) -> Option<&str> {
+        self.survivor.as_ref()?.process()
+    }
+
+    /// See [`Survivor::forget`].
+    pub(crate) fn forget(&self, stamps: Vec<Stamp>) {
+        if let Some(survivor) = self.survivor.as_ref().filter(|_| !stamps.is_empty()) {
+            survivor.forget(stamps);
+        }
     }
 
     /// Its current in-flight limit.
@@ -224,6 +241,7 @@ pub(crate) struct Consumers {
     entries: Vec<Entry>,
     /// The index of the consumer whose turn is next.
     next: usize,
+    passes_on_leaving: bool,
 }
 
 struct Entry {
@@ -231,6 +249,8 @@ struct Entry {
     in_flight: usize,
     paused: bool,
     leaving: Option<Leaving>,
+    /// The messages of its verdicts that are not committed yet, by the number of the verdict.
+    uncommitted: Vec<(u64, Stamp)>,
 }
 
 #[derive(Default)]
@@ -257,7 +277,8 @@ pub(crate) struct ReadyMessages {
 
 impl Consumers {
     pub(crate) fn join(&mut self, subscriber: Arc<Subscriber>) {
-        self.entries.push(Entry { subscriber, in_flight: 0, paused: false, leaving: None });
+        let (leaving, uncommitted) = (None, Vec::new());
+        self.entries.push(Entry { subscriber, in_flight: 0, paused: false, leaving, uncommitted });
     }
 
     pub(crate) fn pause(&mut self, subscriber: &Arc<Subscriber>, paused: bool) {
@@ -279,8 +300,46 @@ impl Consumers {
         }
     }
 
+    /// Makes all consumers leave, except those that move on to the next dispatcher.
     pub(crate) fn leave_all(&mut self, verdict_count: u64) {
-        self.entries.iter_mut().for_each(|entry| entry.leave(None, verdict_count));
+        let ending = self.entries.iter_mut().filter(|entry| entry.subscriber.process().is_none());
+        ending.for_each(|entry| entry.leave(None, verdict_count));
+    }
+
+    /// Stops waiting for the leaving consumers that can finish at the next dispatcher.
+    pub(crate) fn pass_on_leaving(&mut self) {
+        self.passes_on_leaving = true;
+    }
+
+    /// Whether a closing dispatcher has to wait for a consumer.
+    pub(crate) fn any_awaited(&self) -> bool {
+        let is_passed_on = |it: &Entry| self.passes_on_leaving && it.subscriber.process().is_some();
+        self.entries.iter().any(|entry| entry.leaving.is_some() && !is_passed_on(entry))
+    }
+
+    /// The [process](Subscriber::process) of each consumer that has one.
+    pub(crate) fn processes(&self) -> impl Iterator<Item = &str> {
+        self.entries.iter().filter_map(|entry| entry.subscriber.process())
+    }
+
+    /// Notes that the verdicts of `subscriber` on these messages are committed with the verdict number `verdict_count`.
+    pub(crate) fn judged(
+        &mut self,
+        subscriber: &Arc<Subscriber>,
+        stamps: Vec<Stamp>,
+        verdict_count: u64,
+    ) {
+        if let Some(entry) = self.entry(subscriber) {
+            entry.uncommitted.extend(stamps.into_iter().map(|stamp| (verdict_count, stamp)));
+        }
+    }
+
+    /// Lets the consumers forget their verdicts up to the number `saved`.
+    pub(crate) fn committed(&mut self, saved: u64) {
+        for Entry { subscriber, uncommitted, .. } in &mut self.entries {
+            let count = uncommitted.partition_point(|(number, _)| *number <= saved);
+            subscriber.forget(uncommitted.drain(..count).map(|(_, stamp)| stamp).collect());
+        }
     }
 
     pub(crate) fn is_leaving(&self, subscriber: &Arc<Subscriber>) -> bool {
@@ -457,7 +516,7 @@ mod tests {
 
     fn subscriber(max_in_flight: u32, batch: Option<Batch>) -> Arc<Subscriber> {
         let options = SubscribeOptions { max_in_flight, batch, ..SubscribeOptions::new("t", "g") };
-        Subscriber::new("b", options, Arc::new(Idle), Duration::from_secs(1))
+        Subscriber::new("b", options, Arc::new(Idle), None, Duration::from_secs(1))
     }
 
     fn ready(messages: usize, since_ms: u64) -> ReadyMessages {

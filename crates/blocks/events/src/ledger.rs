@@ -22,7 +22,7 @@ mod urgent;
 
 use crate::{
     lanes::{Key, Lanes, Turn},
-    tables::{Cursor, GroupKeys, Span, is_urgent, key_of, pack},
+    tables::{Cursor, GroupKeys, Members, Span, is_urgent, key_of, pack},
 };
 use ack_set::AckSet;
 use bytes::Bytes;
@@ -370,6 +370,12 @@ impl Ledger {
     /// Has the cursor committed although it is unchanged.
     pub(crate) fn touch(&mut self) {
         self.cursor_dirty = true;
+    }
+
+    /// Has the group's members committed.
+    pub(crate) fn set_members(&mut self, members: &Members) {
+        let (key, value) = (self.keys.members.clone(), members.encode_record());
+        self.push_light(vec![Write::Put { key, value, expires_at: None }], None);
     }
 
     /// Whether messages wait for the next commit.

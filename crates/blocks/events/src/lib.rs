@@ -52,7 +52,7 @@
 //!
 //! Where processes share a key space ([`Broker::open_among`]), a group may have consumers in each, with the same
 //! guarantees. One process dispatches, and the others subscribe there. When that process stops or dies, another takes
-//! over and redelivers the messages that were in flight.
+//! over and redelivers the messages of its consumers. The deliveries of the other processes go on.
 //!
 //! ## The API
 //!
@@ -96,6 +96,7 @@ mod retention;
 pub mod routes;
 mod start_order;
 mod stats;
+mod subscribe;
 mod subscription;
 mod survey;
 mod sweep;

@@ -203,10 +203,13 @@ async fn set(
         put(&of_group.cursor, cursor.encode_record());
         // The sweeper assumes that cursors only advance. Rewriting the group's record makes its running commit
         // conflict.
-        let replayed_at_ms = space.world().wall().0;
-        let group = Group { replayed_at_ms, ..Group::decode_record(registered.bytes)? };
+        let group = Group::decode_record(registered.bytes)?;
+        // It always grows, so that no delivery from before the replay is adopted.
+        let replayed_at_ms = space.world().wall().0.max(group.reads_since().0 + 1);
+        let group = Group { replayed_at_ms, ..group };
         put(&of_group.group, group.encode_record());
         tx.write(Write::Delete { key: of_group.claim.clone() });
+        tx.write(Write::Delete { key: of_group.members.clone() });
         tx.write(notice::wake_up(of_group));
         tx.making_room();
         Ok::<_, TransactError<StoreError>>(CursorMove::At(settled))

@@ -194,6 +194,7 @@ pub(crate) async fn forget(shared: &Shared, topic: &str, group: &str) -> Result<
             for prefix in [&keys.attempts, &keys.parked, &keys.notices] {
                 tx.write(Write::DeleteRange { range: KeyRange::prefix(prefix.clone()) });
             }
+            tx.write(delete(&keys.members));
             tx.write(delete(&keys.cursor));
             tx.write(delete(&keys.group));
         }

@@ -10,6 +10,7 @@ use outrigger_kernel::{Deadline, World, within};
 use outrigger_resilience::{Backoff, Matching, Retry};
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 
 /// The options of one consumer's subscription.
 #[derive(Clone, Debug)]
@@ -95,7 +96,7 @@ pub(crate) const SETTLING_MAX: Duration = Duration::from_secs(5);
 pub struct SubscriptionHandle {
     subscriber: Arc<Subscriber>,
     /// To the dispatcher, or to the connection that leads to one in another process.
-    commands: CommandSender,
+    send: Box<dyn Fn(Command) + Send + Sync>,
     world: Arc<dyn World>,
 }
 
@@ -105,12 +106,25 @@ impl SubscriptionHandle {
         commands: CommandSender,
         world: Arc<dyn World>,
     ) -> Self {
-        Self { subscriber, commands, world }
+        Self::sending(subscriber, move |command| drop(commands.send(command)), world)
+    }
+
+    pub(crate) fn sending(
+        subscriber: Arc<Subscriber>,
+        send: impl Fn(Command) + Send + Sync + 'static,
+        world: Arc<dyn World>,
+    ) -> Self {
+        Self { subscriber, send: Box::new(send), world }
+    }
+
+    /// Cancelled when the subscription has [ended](SubscriptionHandle::ended).
+    pub(crate) fn end_signal(&self) -> CancellationToken {
+        self.subscriber.ended.clone()
     }
 
     /// Sends a command. If the dispatcher has ended, the command's reply sender is dropped.
     fn command(&self, command: impl FnOnce(Arc<Subscriber>) -> Command) {
-        drop(self.commands.send(command(Arc::clone(&self.subscriber))));
+        (self.send)(command(Arc::clone(&self.subscriber)));
     }
 
     pub(crate) fn set_paused(&self, paused: bool) {
@@ -140,8 +154,8 @@ impl SubscriptionHandle {
         self.subscriber.ended.is_cancelled()
     }
 
-    /// Waits until the subscription ends without being stopped: the group was deleted, another broker of the name took
-    /// it over, the dispatching process is gone, or this broker was closed. A caller that still wants messages
+    /// Waits until the subscription ends without being stopped: the group was deleted or replayed, another broker of the name took
+    /// it over, the dispatching process cannot be joined, or this broker was closed. A caller that still wants messages
     /// subscribes again.
     pub async fn ended(&self) {
         self.subscriber.ended.cancelled().await;

@@ -21,6 +21,7 @@
 //! | `0x020f` | external broker, topic, hash of the message's key, stamp | [`Message`]: a delayed message that is due, and not published yet |
 //! | `0x0210` | broker, topic, app | [`RelayQueue`]: where the app's outbox keeps its messages for that topic of another broker |
 //! | `0x0211` | broker, app | [`Retention`]: what the app wants topics to keep; expires |
+//! | `0x0212` | broker, topic, partition, group | [`Members`]: the processes that subscribe at the group's dispatcher |
 //! | `0x0220` | broker, topic, partition, group, stamp | nothing: notifies a dispatcher of this failed message; see `notice.rs` |
 //!
 //! A message row with an empty value was a dead letter that was redriven or discarded: consumers skip it.
@@ -60,6 +61,7 @@ pub(crate) const OUTGOING: Table<(String, String, u64, Stamp), Message> = Table:
 pub(crate) const RELAY_QUEUES: Table<(String, String, String), RelayQueue> = Table::new(0x0210);
 pub(crate) const RETENTIONS: Table<(String, String), Retention> = Table::new(0x0211);
 
+const MEMBERS: Table<(String, String, u32, String), Members> = Table::new(0x0212);
 const NOTICES: Table<(String, String, u32, String, Stamp), Notice> = Table::new(0x0220);
 
 /// The only partition so far.
@@ -177,6 +179,7 @@ pub(crate) struct GroupKeys {
     pub(crate) group: Bytes,
     pub(crate) cursor: Bytes,
     pub(crate) claim: Bytes,
+    pub(crate) members: Bytes,
     pub(crate) attempts: Bytes,
     pub(crate) parked: Bytes,
     pub(crate) notices: Bytes,
@@ -190,6 +193,7 @@ impl GroupKeys {
             group: GROUPS.key(&(broker, topic, group)),
             cursor: CURSORS.key(&whole),
             claim: CLAIMS.key(&whole),
+            members: MEMBERS.key(&whole),
             attempts: ATTEMPTS.start_with(&whole),
             parked: PARKED.start_with(&whole),
             notices: NOTICES.start_with(&whole),
@@ -511,6 +515,13 @@ pub(crate) struct Claim {
     /// The storage name of the app that it does so for; empty if that is not known.
     #[prost(string, tag = "3")]
     pub(crate) app: String,
+}
+
+/// The other processes that subscribe at a group's dispatcher, each once for every consumer. The next dispatcher waits for them.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Members {
+    #[prost(string, repeated, tag = "1")]
+    pub(crate) processes: Vec<String>,
 }
 
 /// A message that failed and waits to be tried again.

@@ -185,7 +185,7 @@ impl Subscriptions {
             let mut certain_after =
                 if end.is_silent(world.mono()) { GONE_AFTER_OUTAGE_FOR } else { GONE_FOR };
             loop {
-                let gone = Box::pin(self.until_gone(process, certain_after));
+                let gone = Box::pin(self.until_missing_for(process, certain_after));
                 tokio::select! {
                     biased;
                     () = Box::pin(self.until_store_is_away()) => certain_after = GONE_AFTER_OUTAGE_FOR,
@@ -201,7 +201,7 @@ impl Subscriptions {
     }
 
     /// Waits until `process` has seemed gone for `time`.
-    async fn until_gone(&self, process: &str, time: Duration) {
+    async fn until_missing_for(&self, process: &str, time: Duration) {
         let world = &*self.world;
         let mut certain_at = Deadline::after(world, time);
         loop {
@@ -255,6 +255,17 @@ impl Peers for Subscriptions {
     fn until_silent<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
         let mut silent = self.sockets.silent.subscribe();
         Box::pin(async move { drop(silent.wait_for(|all| all.contains(name)).await) })
+    }
+
+    fn until_gone<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
+        let time = if self.has_hosts() { GONE_FOR } else { Duration::ZERO };
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = self.until_silent(name) => {}
+                () = self.until_missing_for(name, time) => {}
+            }
+        })
     }
 
     fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {

@@ -42,9 +42,9 @@ pub(crate) enum Command {
     Leave { subscriber: Arc<Subscriber>, reply: Option<oneshot::Sender<Left>> },
     /// Cancels a consumer's deliveries in flight.
     TakeBack { subscriber: Arc<Subscriber> },
-    /// All consumers leave. `done` is dropped when the dispatcher has ended.
+    /// All consumers leave, or move on to the next dispatcher. `done` is dropped when the dispatcher has ended.
     Close { done: oneshot::Sender<()> },
-    /// Cancels all deliveries in flight.
+    /// After `Close`: cancels the deliveries that the next dispatcher cannot adopt.
     TakeBackAll,
     /// This delivery has ended.
     Ended { delivery: u64, outcome: Outcome },
@@ -58,6 +58,20 @@ pub(crate) enum Outcome {
     Failed(String),
     /// The dispatcher cancelled the delivery, so it does not count as an attempt.
     Cancelled,
+}
+
+impl Outcome {
+    /// A verdict for each of `count` messages.
+    pub(crate) fn verdicts(self, count: usize) -> Vec<Verdict> {
+        match self {
+            Self::Verdicts(mut verdicts) => {
+                verdicts.resize_with(count, || Verdict::retry("the consumer gave no verdict"));
+                verdicts
+            }
+            Self::Failed(reason) => vec![Verdict::retry(reason); count],
+            Self::Cancelled => vec![Verdict::Release; count],
+        }
+    }
 }
 
 /// The sender of a dispatcher's commands. Senders never wait: the queue has no fixed capacity, but holds only one
@@ -74,7 +88,8 @@ impl Dispatcher {
         match command {
             Command::Join { subscriber, reply } => {
                 let answer = if self.closing.is_empty() {
-                    self.consumers.join(subscriber);
+                    self.consumers.join(Arc::clone(&subscriber));
+                    self.take_offer(&subscriber);
                     Ok(())
                 } else {
                     Err(SubscribeError::Closed)
@@ -89,20 +104,24 @@ impl Dispatcher {
                 self.consumers.leave(&subscriber, reply, self.ledger.verdict_count());
             }
             Command::TakeBack { subscriber } => {
-                self.take_back(|delivered| Arc::ptr_eq(&delivered.subscriber, &subscriber));
+                self.take_back(|one| Arc::ptr_eq(one, &subscriber));
             }
             Command::Close { done } => {
                 self.closing.push(done);
                 self.consumers.leave_all(self.ledger.verdict_count());
             }
-            Command::TakeBackAll => self.take_back(|_| true),
+            Command::TakeBackAll => {
+                self.consumers.pass_on_leaving();
+                self.take_back(|one| one.process().is_none());
+            }
             Command::Ended { delivery, outcome } => self.apply_verdicts(delivery, outcome),
         }
     }
 
     /// Cancels deliveries; each still reports its end with a command.
-    fn take_back(&mut self, which: impl Fn(&InFlight) -> bool) {
-        for delivered in self.in_flight.values_mut().filter(|delivered| which(delivered)) {
+    fn take_back(&mut self, of: impl Fn(&Arc<Subscriber>) -> bool) {
+        self.drop_offers(&of);
+        for delivered in self.in_flight.values_mut().filter(|delivered| of(&delivered.subscriber)) {
             delivered.task.take().into_iter().for_each(TaskHandle::abort);
         }
     }
@@ -153,24 +172,33 @@ impl Dispatcher {
             if messages.is_empty() {
                 continue;
             }
-            self.consumers.handed(&subscriber, messages.len());
-            self.in_flight_size.0 += messages.len();
-            self.in_flight_size.1 += size(&messages);
             add(&self.start.counters.delivered, messages.len());
-            self.deliveries += 1;
-            let (world, commands) = (self.start.shared.space.world(), self.start.commands.clone());
             let mut consumer = Arc::clone(&subscriber.consumer);
             if !blobs.is_empty() {
                 let shared = Arc::clone(&self.start.shared);
                 consumer = Arc::new(Downloader { shared, consumer, blobs });
             }
-            let timeout = subscriber.delivery_timeout;
-            let task =
-                deliver(world, commands, consumer, timeout, self.deliveries, deadline, batch);
-            let delivered = InFlight { subscriber, messages, task: Some(task) };
-            self.in_flight.insert(self.deliveries, delivered);
+            let (world, timeout) = (self.start.shared.space.world(), subscriber.delivery_timeout);
+            let outcome = attempt(Arc::clone(world), consumer, timeout, deadline, batch);
+            self.start_delivery(subscriber, messages, outcome);
             self.release_suspects();
         }
+    }
+
+    /// Counts `messages` as in flight until their `outcome`.
+    pub(super) fn start_delivery(
+        &mut self,
+        subscriber: Arc<Subscriber>,
+        messages: Vec<Pending>,
+        outcome: impl Future<Output = Outcome> + Send + 'static,
+    ) {
+        self.consumers.handed(&subscriber, messages.len());
+        self.in_flight_size.0 += messages.len();
+        self.in_flight_size.1 += size(&messages);
+        self.deliveries += 1;
+        let (world, commands) = (self.start.shared.space.world(), self.start.commands.clone());
+        let task = Some(spawn_delivery(&**world, commands, self.deliveries, outcome));
+        self.in_flight.insert(self.deliveries, InFlight { subscriber, messages, task });
     }
 
     /// Decodes `message` for a consumer. Fails if it has expired or is damaged.
@@ -216,19 +244,19 @@ impl Dispatcher {
         self.in_flight_size.0 -= count;
         self.in_flight_size.1 -= size(&messages);
         let leaving = self.consumers.is_leaving(&subscriber);
-        let (verdicts, cancelled) = match outcome {
-            Outcome::Verdicts(verdicts) => (verdicts, false),
-            Outcome::Failed(reason) => (vec![Verdict::retry(reason); count], false),
-            Outcome::Cancelled => (Vec::new(), true),
-        };
-        let missing = std::iter::repeat_with(|| Verdict::retry("the consumer gave no verdict"));
         let (mut taken_back, mut unfinished) = (Vec::new(), HashSet::new());
-        for (message, verdict) in messages.into_iter().zip(verdicts.into_iter().chain(missing)) {
+        let mut judged = Vec::with_capacity(count);
+        for (message, verdict) in messages.into_iter().zip(outcome.verdicts(count)) {
             // After an unfinished earlier message of its key, a message is redelivered without counting the attempt.
             let behind = match &message.key {
                 Some(key) if verdict != Verdict::Ack => !unfinished.insert(Arc::clone(key)),
                 _ => false,
             };
+            let is_excused = verdict.is_failure() && (leaving || behind);
+            let verdict = if is_excused { Verdict::Release } else { verdict };
+            if verdict != Verdict::Release {
+                judged.push(message.stamp);
+            }
             match verdict {
                 Verdict::Ack => {
                     add(&self.start.counters.acked, 1);
@@ -236,9 +264,6 @@ impl Dispatcher {
                     self.ledger.settle(&message);
                 }
                 Verdict::Release => taken_back.push(message),
-                Verdict::Retry { .. } | Verdict::Crash { .. } if leaving || cancelled || behind => {
-                    taken_back.push(message);
-                }
                 Verdict::Crash { reason }
                     if self.suspects.get_or_insert_default().crashed(&message)
                         && subscriber.dead_letters.is_some() =>
@@ -254,6 +279,8 @@ impl Dispatcher {
             }
         }
         let abandoned = taken_back.len();
+        subscriber.forget(taken_back.iter().map(|message| message.stamp).collect());
+        self.consumers.judged(&subscriber, judged, self.ledger.verdict_count());
         self.ledger.put_back(taken_back);
         self.release_suspects();
         self.consumers.returned(&subscriber, count, abandoned, self.ledger.verdict_count());
@@ -337,31 +364,45 @@ fn size(messages: &[Pending]) -> usize {
 
 /// Spawns the task of delivery number `delivery`. It sends exactly one [`Command::Ended`], even if it is aborted before
 /// it runs.
-pub(crate) fn deliver(
-    world: &Arc<dyn World>,
+pub(crate) fn spawn_delivery(
+    world: &dyn World,
     commands: CommandSender,
-    consumer: Arc<dyn Consumer>,
-    timeout: Duration,
     delivery: u64,
-    deadline: Deadline,
-    batch: Vec<Delivery>,
+    outcome: impl Future<Output = Outcome> + Send + 'static,
 ) -> TaskHandle {
     let mut end = EndGuard { commands, delivery, outcome: Outcome::Cancelled };
-    let clock = Arc::clone(world);
+    world.spawn("events delivery", Box::pin(outcome.map(move |outcome| end.set(outcome))))
+}
+
+/// Gives `batch` to `consumer`, which has `timeout`, until `deadline`. The call decides the [`StartOrder`].
+pub(crate) fn attempt(
+    world: Arc<dyn World>,
+    consumer: Arc<dyn Consumer>,
+    timeout: Duration,
+    deadline: Deadline,
+    batch: Vec<Delivery>,
+) -> impl Future<Output = Outcome> + Send + 'static {
     let turn = consumer.start_order().map(StartOrder::next);
-    let task = async move {
-        // Inside the block, so that a consumer that panics before it returns a future is caught as well.
-        let work = in_turn(turn, async { consumer.deliver(batch).await });
-        let result = within(&*clock, deadline, AssertUnwindSafe(work).catch_unwind()).await;
-        end.set(match result {
-            Ok(Ok(verdicts)) => Outcome::Verdicts(verdicts),
-            Ok(Err(panic)) => {
-                Outcome::Failed(format!("the consumer panicked: {}", panic_message(&*panic)))
-            }
-            Err(_) => Outcome::Failed(format!("no verdict within {timeout:?}")),
-        });
-    };
-    world.spawn("events delivery", Box::pin(task))
+    async move { in_turn(turn, outcome_of(&*world, &*consumer, timeout, deadline, batch)).await }
+}
+
+/// Runs one delivery.
+pub(crate) async fn outcome_of(
+    world: &dyn World,
+    consumer: &dyn Consumer,
+    timeout: Duration,
+    deadline: Deadline,
+    batch: Vec<Delivery>,
+) -> Outcome {
+    // Inside the block, so that a consumer that panics before it returns a future is caught as well.
+    let work = AssertUnwindSafe(async { consumer.deliver(batch).await }).catch_unwind();
+    match within(world, deadline, work).await {
+        Ok(Ok(verdicts)) => Outcome::Verdicts(verdicts),
+        Ok(Err(panic)) => {
+            Outcome::Failed(format!("the consumer panicked: {}", panic_message(&*panic)))
+        }
+        Err(_) => Outcome::Failed(format!("no verdict within {timeout:?}")),
+    }
 }
 
 fn panic_message(panic: &(dyn Any + Send)) -> &str {

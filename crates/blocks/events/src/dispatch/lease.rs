@@ -18,7 +18,7 @@ impl Dispatcher {
         if !self.is_challenged {
             return;
         }
-        if self.consumers.any_active() || !self.in_flight.is_empty() {
+        if self.consumers.any_active() || !self.in_flight.is_empty() || self.adoption.is_pending() {
             self.is_challenged = false;
             self.ledger.touch();
         } else {

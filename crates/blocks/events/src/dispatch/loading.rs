@@ -36,15 +36,19 @@ impl Dispatcher {
         if !stamps.is_empty() {
             self.next_load_at =
                 if stamps.len() < SMALL_LOAD { now.plus(COMMIT_INTERVAL) } else { now };
-            let key = |&stamp| {
-                let is_in_log = self.ledger.is_in_log(stamp);
-                let keys = (&self.topic_keys.messages, &self.group_keys.parked);
-                stamped(if is_in_log { keys.0 } else { keys.1 }, stamp)
-            };
-            let keys = stamps.iter().map(key).collect();
-            let space = self.start.shared.space.clone();
-            self.loading = Some(Box::pin(load(space, keys, stamps, self.seen)));
+            self.load(stamps);
         }
+    }
+
+    pub(super) fn load(&mut self, stamps: Vec<Stamp>) {
+        let key = |&stamp| {
+            let is_in_log = self.ledger.is_in_log(stamp);
+            let keys = (&self.topic_keys.messages, &self.group_keys.parked);
+            stamped(if is_in_log { keys.0 } else { keys.1 }, stamp)
+        };
+        let keys = stamps.iter().map(key).collect();
+        let space = self.start.shared.space.clone();
+        self.loading = Some(Box::pin(load(space, keys, stamps, self.seen)));
     }
 
     pub(super) fn on_loaded(&mut self, (stamps, values): Loaded) {
@@ -57,6 +61,7 @@ impl Dispatcher {
             }
             Err(error) => {
                 tracing::warn!(topic = %self.start.topic, %error, "messages could not be read");
+                self.retry_read_at = Some(now.plus(READ_PAUSE));
                 for &stamp in &stamps {
                     self.ledger.due_again(stamp, now.plus(READ_PAUSE));
                 }

@@ -24,12 +24,14 @@
 //! | file | when |
 //! |---|---|
 //! | `start.rs` | once, to claim the group and read its cursor |
+//! | `adoption.rs` | consumers come from an earlier dispatcher of the group |
 //! | `lease.rs` | there are messages, and no commit has confirmed the claim for some seconds |
 //! | `loading.rs` | a failed message, or one that waited for its key, has to be read again |
 //! | `suspects.rs` | a consumer crashed |
 //! | `urgent.rs` | the group has a backlog, in which there may be urgent messages |
 //! | `notices.rs` | an administrative operation changed the group |
 
+pub(crate) mod adoption;
 pub(crate) mod deliveries;
 mod lease;
 mod loading;
@@ -49,6 +51,7 @@ use crate::{
     notice::Notices,
     tables::{GroupKeys, TopicKeys, stamp_of},
 };
+use adoption::Adoption;
 use bytes::Bytes;
 use deliveries::Command;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle, Wall};
@@ -113,6 +116,7 @@ struct Dispatcher {
     confirming: Running<lease::Confirmed>,
     ledger: Ledger,
     consumers: Consumers,
+    adoption: Adoption,
     in_flight: BTreeMap<u64, InFlight>,
     /// `None` until a consumer crashes.
     suspects: Option<Suspects>,
@@ -179,22 +183,7 @@ impl Dispatcher {
             while let Ok(command) = self.inbox.try_recv() {
                 self.handle_command(command);
             }
-            if !self.notices_read {
-                self.start_reading_notices();
-            }
-            if let Some(due) = self.ledger.next_due() {
-                self.start_load(due);
-            }
-            self.answer_challenge();
-            self.check_lease();
-            self.start_deliveries();
-            self.start_page();
-            let is_behind = self.reading.is_none() && !self.caught_up;
-            if is_behind && !self.searched {
-                self.start_search();
-            }
-            self.start_save();
-            self.consumers.remove_left(self.saved);
+            self.start_work();
             self.report();
             if self.superseded {
                 let (topic, group) = (&self.start.topic, &self.start.group);
@@ -215,6 +204,7 @@ impl Dispatcher {
                 loaded = finished(&mut self.loading) => self.on_loaded(loaded),
                 notices = finished(&mut self.reading_notices) => self.on_notices(notices),
                 found = finished(&mut self.searching) => self.on_found(found),
+                () = self.adoption.give_one_up() => {}
                 Some(command) = self.inbox.recv() => self.handle_command(command),
                 revision = self.watch.changed(), if self.caught_up => {
                     self.seen = self.seen.max(revision);
@@ -234,10 +224,33 @@ impl Dispatcher {
         }
     }
 
-    /// Whether there are no consumers and no work. If so, the command queue is closed.
+    /// Starts all work that is possible now.
+    fn start_work(&mut self) {
+        self.retry_read_at = self.retry_read_at.filter(|at| *at > self.now());
+        if !self.notices_read {
+            self.start_reading_notices();
+        }
+        self.continue_adoption();
+        if let Some(due) = self.ledger.next_due() {
+            self.start_load(due);
+        }
+        self.answer_challenge();
+        self.check_lease();
+        self.start_deliveries();
+        self.start_page();
+        let is_behind = self.reading.is_none() && !self.caught_up;
+        if is_behind && !self.searched {
+            self.start_search();
+        }
+        self.consumers.remove_left(self.saved);
+        self.store_members();
+        self.start_save();
+    }
+
+    /// Whether no consumer needs this dispatcher, and all is committed. If so, the command queue is closed.
     fn is_done(&mut self) -> bool {
-        self.consumers.len() == 0
-            && self.in_flight.is_empty()
+        let is_closed = !self.closing.is_empty() && !self.consumers.any_awaited();
+        (is_closed || self.consumers.len() == 0 && self.in_flight.is_empty())
             && self.saving.is_none()
             && !self.ledger.is_dirty(true)
             && self.start.shared.close_if_empty(&mut self.inbox)
@@ -271,13 +284,15 @@ impl Dispatcher {
         ReadyMessages { messages, bytes, since: self.ledger.waiting_since() }
     }
 
-    /// Whether new deliveries must wait: the group is paused, the claim is unconfirmed, commits fail or lag, or an in-flight
-    /// limit is reached.
+    /// Whether new deliveries must wait: the group is paused or changes its dispatcher, the claim is unconfirmed, commits
+    /// fail or lag, or an in-flight limit is reached.
     fn is_blocked(&self) -> bool {
         let settings = &self.start.shared.settings;
         let (changes, bytes) = self.ledger.backlog();
         let (messages_out, bytes_out) = self.in_flight_size;
         self.paused
+            || self.adoption.is_pending()
+            || !self.closing.is_empty()
             || !self.has_lease
             || self.failing.load(Ordering::Relaxed)
             || changes > settings.window_messages
@@ -290,8 +305,6 @@ impl Dispatcher {
     // Reading the log ahead.
 
     fn start_page(&mut self) {
-        let now = self.now();
-        self.retry_read_at = self.retry_read_at.filter(|at| *at > now);
         let settings = &self.start.shared.settings;
         let (mut messages, bytes) = self.ledger.read_ahead();
         if !self.consumers.any_open() {
@@ -308,16 +321,20 @@ impl Dispatcher {
             && self.consumers.any_active()
             && messages <= (window / 2).max(batch)
             && bytes <= settings.window_bytes;
-        if !wanted || self.has_too_many_waiting() {
-            return;
+        if wanted && !self.has_too_many_waiting() {
+            self.read(window.saturating_sub(messages));
         }
+    }
+
+    /// Starts reading up to this many further `messages`.
+    fn read(&mut self, messages: usize) {
         // Set before the read, so that the watch signals messages published during it.
         self.caught_up = true;
         let (after, before) = self.ledger.unread();
         let range = self.topic_keys.between(after, before);
         let space = self.start.shared.space.clone();
         let held_room = self.held_max().saturating_sub(self.ledger.held());
-        let room = window.saturating_sub(messages).min(held_room).max(1);
+        let room = messages.min(held_room).max(1);
         self.reading = Some(Box::pin(read_page(space, range, room, self.seen)));
     }
 
@@ -407,6 +424,7 @@ impl Dispatcher {
                 self.changes_max = 1;
             }
         }
+        self.consumers.committed(self.saved);
     }
 
     /// Rolls back the failures in the refused commit: their messages are not settled, and no leaving consumer waits for
@@ -429,7 +447,7 @@ impl Dispatcher {
 }
 
 impl Drop for Dispatcher {
-    /// Cancels the deliveries in flight.
+    /// Cancels the deliveries in flight, unless their consumers keep them for the next dispatcher.
     fn drop(&mut self) {
         for task in self.in_flight.values_mut().filter_map(|delivered| delivered.task.take()) {
             task.abort();

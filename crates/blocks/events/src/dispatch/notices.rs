@@ -11,10 +11,9 @@ use std::time::Duration;
 
 impl Dispatcher {
     pub(super) fn start_reading_notices(&mut self) {
-        let now = self.now();
         // Notices are there until the commit that deletes them: read before it, they would be applied twice.
         let wanted = self.reading_notices.is_none() && self.saved >= self.notices_applied_to;
-        if !wanted || self.retry_read_at.is_some_and(|at| at > now) {
+        if !wanted || self.retry_read_at.is_some() {
             return;
         }
         self.notices_read = true;

@@ -6,6 +6,7 @@
 
 use super::{
     CHANGES_MAX, COMMIT_WITHIN, Dispatcher,
+    adoption::Adoption,
     deliveries::{Command, CommandSender},
     notices,
 };
@@ -17,7 +18,9 @@ use crate::{
     member::Held,
     publish,
     stats::Counters,
-    tables::{ATTEMPTS, Attempts, Claim, Cursor, Group, GroupKeys, Span, TopicKeys, Trim, unpack},
+    tables::{
+        ATTEMPTS, Attempts, Claim, Cursor, Group, GroupKeys, Members, Span, TopicKeys, Trim, unpack,
+    },
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall};
@@ -88,6 +91,7 @@ struct Opened {
     claimed: Claimed,
     cursor: Cursor,
     registered: Group,
+    members: Members,
     spans: Vec<Span>,
     parked: Vec<(Stamp, Attempts)>,
 }
@@ -110,6 +114,7 @@ impl Dispatcher {
             ledger.restore(*stamp, attempts, mono.plus(notices::remaining_backoff(attempts, wall)));
         }
         Self {
+            adoption: Adoption::new(opened.members, start.shared.peers.as_ref(), world),
             start,
             inbox,
             topic_keys,
@@ -173,13 +178,13 @@ async fn open(
 ) -> Result<Opened, StoreError> {
     let now = space.world().wall();
     let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
-    let ((cursor, registered), committed) = space
+    let ((cursor, registered, members), committed) = space
         .transact(deadline, |tx| claim(tx, topic.clone(), group.clone(), now, own, over))
         .await?;
     let spans = unpack(Stamp::from(cursor.floor), &cursor.runs)?;
     let parked = parked(space, group, committed.revision).await?;
     let claimed = Claimed { key: group.claim.clone(), revision: committed.revision };
-    Ok(Opened { claimed, cursor, registered, spans, parked })
+    Ok(Opened { claimed, cursor, registered, members, spans, parked })
 }
 
 async fn claim(
@@ -189,7 +194,7 @@ async fn claim(
     now: Wall,
     (own, app): (Option<&str>, &str),
     over: Option<&Held>,
-) -> Result<(Cursor, Group), TransactError<StoreError>> {
+) -> Result<(Cursor, Group, Members), TransactError<StoreError>> {
     // Allowed in a full store, which only consumers can drain.
     tx.making_room();
     let claim = read::<Claim>(&tx, &group.claim).await?;
@@ -204,7 +209,7 @@ async fn claim(
     if let Some(registered) = read::<Group>(&tx, &group.group).await?
         && let Some(cursor) = read::<Cursor>(&tx, &group.cursor).await?
     {
-        return Ok((cursor, registered));
+        return Ok((cursor, registered, read(&tx, &group.members).await?.unwrap_or_default()));
     }
     // A new group starts at the earliest stored message. Deleted messages count as settled, so that its lag is exact.
     let trim = read::<Trim>(&tx, &topic.trim).await?.unwrap_or_default();
@@ -214,7 +219,7 @@ async fn claim(
     put(&tx, &group.group, &registered);
     put(&tx, &group.cursor, &cursor);
     tx.write(publish::exists(&topic));
-    Ok((cursor, registered))
+    Ok((cursor, registered, Members::default()))
 }
 
 async fn read<R: Record>(tx: &Tx, key: &Bytes) -> Result<Option<R>, TransactError<StoreError>> {

@@ -398,7 +398,7 @@ impl External {
         let member = format!("{:016x}", world.random());
         let reader = broker.read(&options.topic, &options.group, &member).await?;
         self.groups.add(broker.group(&options.group));
-        let subscriber = Subscriber::new("", options, consumer, Duration::MAX);
+        let subscriber = Subscriber::new("", options, consumer, None, Duration::MAX);
         let (commands, inbox) = commands();
         let start = DriverStart {
             broker: Arc::clone(broker),

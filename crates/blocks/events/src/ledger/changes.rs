@@ -74,7 +74,7 @@ pub(super) struct Changes {
 }
 
 impl Ledger {
-    /// Queues the change of the next verdict, which only deletes.
+    /// Queues the change of the next verdict, which a full store accepts too.
     pub(super) fn push_light(&mut self, writes: Vec<Write>, ends: Option<(Key, Stamp)>) {
         self.push(writes, None, ends);
     }

@@ -138,6 +138,14 @@ impl Ledger {
         stamps
     }
 
+    /// Like [`Ledger::take_due`], for the parked messages whose next attempt `is_wanted`, whether it is due or not.
+    pub(crate) fn take_parked(&mut self, is_wanted: impl Fn(Stamp, u32) -> bool) -> Vec<Stamp> {
+        let is_taken = |&(_, stamp): &(Mono, Stamp)| {
+            self.parked.get(&stamp).is_some_and(|it| is_wanted(stamp, it.failed.saturating_add(1)))
+        };
+        self.parked_until.extract_if(.., is_taken).map(|(_, stamp)| stamp).collect()
+    }
+
     /// Whether a message that is to be loaded is still in the log; it is parked otherwise.
     pub(crate) fn is_in_log(&self, stamp: Stamp) -> bool {
         self.lanes.as_ref().and_then(|lanes| lanes.reads(stamp)).is_some()

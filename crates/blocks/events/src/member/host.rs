@@ -2,15 +2,17 @@
 
 use super::{
     Connection, until_lost,
-    wire::{Deliver, Frame, Verdicts, framed},
+    wire::{Adopt, Deliver, Forget, Frame, Verdicts, framed},
 };
 use crate::{
     broker::Broker,
     consumers::{Consumer, Delivery, Verdict},
+    dispatch::adoption::{Offer, Survivor},
     subscription::{Left, SubscriptionHandle},
 };
 use futures_util::{FutureExt, SinkExt, Stream, StreamExt};
-use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
+use outrigger_keyspace::Stamp;
 use std::{
     collections::HashMap,
     future::pending,
@@ -21,7 +23,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 /// The timeout for receiving the join frame, and for sending its response.
 const JOIN_WITHIN: Duration = Duration::from_secs(5);
@@ -40,16 +42,10 @@ pub async fn serve_member(
 ) {
     let (mut sink, mut frames) = framed(connection).split();
     let soon = || Deadline::after(&*world, JOIN_WITHIN);
-    let Ok(Some(Ok(Frame::Join(join)))) = within(&*world, soon(), frames.next()).await else {
+    let Ok(Some(Ok(Frame::Join(mut join)))) = within(&*world, soon(), frames.next()).await else {
         return;
     };
-    let (send, mut outbox) = mpsc::channel(QUEUED_MAX);
-    let member = Arc::new(Member {
-        send,
-        world: Arc::clone(&world),
-        number: AtomicU64::new(0),
-        pending: Mutex::default(),
-    });
+    let (member, mut outbox) = Member::new(join.process.clone(), join.take_offer(), &world);
     let (broker, process) = (find(&join.broker), join.process.clone());
     let others =
         broker.as_ref().and_then(|it| Some((it.shared.peers.clone()?, it.shared.space.clone())));
@@ -67,8 +63,10 @@ pub async fn serve_member(
     let joined = match broker {
         None => Err(format!("there is no broker {} here", join.broker)),
         Some(broker) => {
-            let consumer = Arc::clone(&member) as Arc<dyn Consumer>;
-            broker.join_here(join.options(), consumer).await.map_err(|error| error.to_string())
+            let survivor = join.survives.then(|| Arc::clone(&member) as _);
+            let subscriber =
+                broker.shared.subscriber(join.options(), Arc::clone(&member) as _, survivor);
+            broker.shared.join_here(subscriber).await.map_err(|error| error.to_string())
         }
     };
     let refused = joined.as_ref().err().cloned().unwrap_or_default();
@@ -76,8 +74,8 @@ pub async fn serve_member(
     let (Ok(handle), Ok(Ok(()))) = (joined.map(RemoteSubscription), sent) else { return };
     let left = {
         let writing = async {
-            while let Some(deliver) = outbox.recv().await {
-                if sink.send(Frame::Deliver(deliver)).await.is_err() {
+            while let Some((frame, _place)) = outbox.recv().await {
+                if sink.send(frame).await.is_err() {
                     return;
                 }
             }
@@ -144,15 +142,45 @@ async fn answered<T>(
     }
 }
 
+/// A frame to send. A delivery comes with its place in the queue.
+type Queued = (Frame, Option<OwnedSemaphorePermit>);
+
 /// A consumer in another process.
 struct Member {
-    send: mpsc::Sender<Deliver>,
+    process: String,
+    offer: Option<Offer>,
+    send: mpsc::UnboundedSender<Queued>,
+    places: Arc<Semaphore>,
     world: Arc<dyn World>,
     number: AtomicU64,
     pending: Mutex<HashMap<u64, oneshot::Sender<Vec<Verdict>>>>,
 }
 
 impl Member {
+    fn new(
+        process: String,
+        offer: Option<Offer>,
+        world: &Arc<dyn World>,
+    ) -> (Arc<Self>, mpsc::UnboundedReceiver<Queued>) {
+        #[expect(clippy::disallowed_methods, reason = "other frames only follow deliveries")]
+        let (send, outbox) = mpsc::unbounded_channel();
+        let (places, world) = (Arc::new(Semaphore::new(QUEUED_MAX)), Arc::clone(world));
+        let (number, pending) = Default::default();
+        (Arc::new(Self { process, offer, send, places, world, number, pending }), outbox)
+    }
+
+    /// The number of a new delivery, and its verdicts. They never come once the connection is lost, which is not a failed
+    /// attempt: the delivery is about to be cancelled.
+    fn expect(&self) -> (u64, impl Future<Output = Vec<Verdict>> + use<>) {
+        let number = self.number.fetch_add(1, Ordering::Relaxed);
+        let (judge, verdicts) = oneshot::channel();
+        self.pending().insert(number, judge);
+        (number, async move {
+            let Ok(verdicts) = verdicts.await else { return pending().await };
+            verdicts
+        })
+    }
+
     fn pending(&self) -> MutexGuard<'_, HashMap<u64, oneshot::Sender<Vec<Verdict>>>> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -169,17 +197,40 @@ impl Member {
 impl Consumer for Member {
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         Box::pin(async move {
-            let number = self.number.fetch_add(1, Ordering::Relaxed);
-            let (judge, verdicts) = oneshot::channel();
-            self.pending().insert(number, judge);
+            let (number, verdicts) = self.expect();
             let _guard = PendingGuard { member: self, number };
-            let sent = self.send.send(Deliver::new(number, batch, &*self.world)).await;
-            match verdicts.await {
-                Ok(verdicts) if sent.is_ok() => verdicts,
-                // A lost connection is not a failed attempt: this delivery is about to be cancelled.
-                _ => pending().await,
-            }
+            let place = Arc::clone(&self.places).acquire_owned().await.ok();
+            let deliver = Deliver::new(number, batch, &*self.world);
+            drop(self.send.send((Frame::Deliver(deliver), place)));
+            verdicts.await
         })
+    }
+}
+
+impl Survivor for Member {
+    fn process(&self) -> Option<&str> {
+        Some(&self.process)
+    }
+
+    fn offer(&self) -> Option<Offer> {
+        self.offer.clone()
+    }
+
+    fn adopt(&self, reads_since: Wall, stamps: Vec<Stamp>) -> Vec<BoxFuture<'static, Verdict>> {
+        let expect = |_| {
+            let (number, verdicts) = self.expect();
+            (number, verdicts.map(|mut all| all.pop().unwrap_or(Verdict::Release)).boxed())
+        };
+        let (numbers, verdicts) = stamps.iter().map(expect).unzip();
+        let stamps = stamps.into_iter().map(Into::into).collect();
+        let adopt = Adopt { reads_since_ms: reads_since.0, stamps, numbers };
+        drop(self.send.send((Frame::Adopt(adopt), None)));
+        verdicts
+    }
+
+    fn forget(&self, stamps: Vec<Stamp>) {
+        let stamps = stamps.into_iter().map(Into::into).collect();
+        drop(self.send.send((Frame::Forget(Forget { stamps }), None)));
     }
 }
 

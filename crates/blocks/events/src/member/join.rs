@@ -2,21 +2,24 @@
 //! back.
 
 use super::{
-    Connection, Held, Peers,
+    Connection, Held, Peers, Unsettled,
     challenge::challenge,
     until_lost,
-    wire::{Deliver, Frame, Frames, Join, Verdicts, framed},
+    wire::{Adopt, Deliver, Frame, Frames, Join, Verdicts, framed},
 };
 use crate::{
-    consumers::{Subscriber, Verdict},
-    dispatch::deliveries::{Command, commands},
+    consumers::Subscriber,
+    dispatch::{
+        adoption::Survivor,
+        deliveries::{Command, commands},
+    },
     subscription::{Left, SubscriptionHandle},
     tables::GroupKeys,
 };
 use futures_util::{FutureExt, SinkExt, StreamExt, future::select, stream::FuturesUnordered};
-use outrigger_kernel::{Deadline, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use outrigger_keyspace::Space;
-use std::{io, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::codec::Framed;
 
@@ -36,12 +39,13 @@ pub(crate) enum Refused {
     Unclear(String),
 }
 
-/// Subscribes `subscriber` at the process that holds the claim.
+/// Subscribes `subscriber`, whose consumer is `unsettled`, at the process that holds the claim.
 pub(crate) async fn join(
     peers: &Arc<dyn Peers>,
     held: &Held,
     broker: &str,
     subscriber: Arc<Subscriber>,
+    unsettled: Arc<Unsettled>,
     space: &Space,
 ) -> Result<SubscriptionHandle, Refused> {
     let (world, holder) = (space.world(), (Arc::clone(peers), space.clone(), held.owner.clone()));
@@ -64,8 +68,8 @@ pub(crate) async fn join(
             }
         };
         let mut frames = framed(connection);
-        let join =
-            Join::new((peers.own(), broker), &subscriber.options, subscriber.delivery_timeout);
+        let (options, timeout) = (&subscriber.options, subscriber.delivery_timeout);
+        let join = Join::new((peers.own(), broker), options, timeout, unsettled.offer());
         frames.send(Frame::Join(join)).await.map_err(unclear)?;
         match frames.next().await.transpose().map_err(unclear)? {
             Some(Frame::Joined(refused)) if refused.is_empty() => Ok(frames),
@@ -84,18 +88,18 @@ pub(crate) async fn join(
         }
     };
     let (send, inbox) = commands();
-    let serving = serve(frames, Arc::clone(&subscriber), inbox, Arc::clone(world));
+    let serving = serve(frames, Arc::clone(&subscriber), unsettled, inbox, Arc::clone(world));
     drop(world.spawn("events member", Box::pin(select(Box::pin(serving), lost).map(drop))));
     Ok(SubscriptionHandle::new(subscriber, send, Arc::clone(world)))
 }
 
-/// Serves the consumer until the connection ends. Deliveries in flight are then cancelled, and the dispatcher
-/// redelivers their messages.
+/// Serves the consumer until the connection ends.
 ///
 /// A blocked send blocks the whole loop, which is safe: the dispatcher's end always reads.
 async fn serve(
     mut frames: Framed<Box<dyn Connection>, Frames>,
     subscriber: Arc<Subscriber>,
+    unsettled: Arc<Unsettled>,
     mut inbox: mpsc::UnboundedReceiver<Command>,
     world: Arc<dyn World>,
 ) {
@@ -103,12 +107,12 @@ async fn serve(
     // Bounded by the consumer's in-flight limit.
     let mut deliveries = FuturesUnordered::new();
     let mut replies: Vec<oneshot::Sender<Left>> = Vec::new();
-    let mut tick = world.sleep(TICK);
+    let (mut tick, mut is_answered) = (world.sleep(TICK), false);
     loop {
         let before = world.mono();
         let answer = tokio::select! {
+            // Commands first: a failure of a leaving consumer does not count.
             biased;
-            Some(verdicts) = deliveries.next() => verdicts,
             Some(command) = inbox.recv() => match command {
                 Command::Pause { paused, .. } => Some(Frame::Pause(paused)),
                 Command::SetInFlightLimit { messages } => Some(Frame::SetInFlightLimit(messages)),
@@ -124,9 +128,23 @@ async fn serve(
                 // These are for a dispatcher.
                 _ => None,
             },
+            Some(verdicts) = deliveries.next() => Some(Frame::Verdicts(verdicts)),
             frame = frames.next() => match frame {
                 Some(Ok(Frame::Deliver(deliver))) => {
-                    deliveries.push(deliver_locally(&subscriber, deliver, &*world));
+                    if !is_answered {
+                        // The dispatcher is of a release that adopts nothing.
+                        unsettled.clear();
+                    }
+                    deliveries.push(deliver_locally(&subscriber, deliver, &*world).boxed());
+                    None
+                }
+                Some(Ok(Frame::Adopt(adopt))) => {
+                    is_answered = true;
+                    adopted(&unsettled, adopt).for_each(|delivery| deliveries.push(delivery));
+                    None
+                }
+                Some(Ok(Frame::Forget(forget))) => {
+                    unsettled.forget(forget.stamps.into_iter().map(Into::into).collect());
                     None
                 }
                 Some(Ok(Frame::Left(abandoned))) => {
@@ -156,22 +174,20 @@ async fn serve(
     }
 }
 
-/// Runs a delivery and returns the frame of its verdicts; `None` on a timeout, which the dispatcher detects and counts
-/// itself.
-async fn deliver_locally(
-    subscriber: &Subscriber,
-    deliver: Deliver,
-    world: &dyn World,
-) -> Option<Frame> {
+async fn deliver_locally(subscriber: &Subscriber, deliver: Deliver, world: &dyn World) -> Verdicts {
     let number = deliver.number;
-    let (batch, deadline) = deliver.open(&Arc::from(&*subscriber.options.topic), world);
-    let count = batch.len();
-    // Inside the block, so that a consumer that panics before it returns a future is caught as well.
-    let work = AssertUnwindSafe(async { subscriber.consumer.deliver(batch).await }).catch_unwind();
-    let verdicts = match within(world, deadline, work).await {
-        Ok(Ok(verdicts)) => verdicts,
-        Ok(Err(_)) => vec![Verdict::retry("the consumer panicked"); count],
-        Err(_) => return None,
-    };
-    Some(Frame::Verdicts(Verdicts::new(number, verdicts)))
+    let batch = deliver.open(&Arc::from(&*subscriber.options.topic), world);
+    Verdicts::new(number, subscriber.consumer.deliver(batch).await)
+}
+
+/// The deliveries that the dispatcher has adopted.
+fn adopted(
+    unsettled: &Unsettled,
+    adopt: Adopt,
+) -> impl Iterator<Item = BoxFuture<'static, Verdicts>> {
+    let stamps = adopt.stamps.into_iter().map(Into::into).collect();
+    let verdicts = unsettled.adopt(Wall(adopt.reads_since_ms), stamps);
+    verdicts.into_iter().zip(adopt.numbers).map(|(verdict, number)| {
+        verdict.map(move |verdict| Verdicts::new(number, vec![verdict])).boxed()
+    })
 }

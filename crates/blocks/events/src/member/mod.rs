@@ -12,18 +12,25 @@
 //! gone, that process writes its own claim and dispatches. A process that stays silent counts as gone, at both ends;
 //! but it keeps its claim as long as it answers through the store (`challenge.rs`).
 //!
+//! A subscription moves from one dispatcher to the next (`membership.rs`). Its deliveries go on meanwhile (`unsettled.rs`), and
+//! the next dispatcher adopts them (`dispatch/adoption.rs`).
+//!
 //! Which process is gone is for [`Peers`] to find out. A mistake there costs a second delivery and no more: two
 //! dispatchers cannot both commit (`dispatch/start.rs`).
 
 mod challenge;
 mod host;
 mod join;
+mod membership;
 #[cfg(test)]
 mod tests;
+mod unsettled;
 mod wire;
 
 pub use host::serve_member;
 pub(crate) use join::{Refused, join};
+pub(crate) use membership::subscribe;
+pub(crate) use unsettled::Unsettled;
 
 use crate::{
     error::StoreError,
@@ -55,6 +62,11 @@ pub trait Peers: Send + Sync + 'static {
     /// Completes while the process `name` has been silent for several seconds. Its connections may still be open.
     fn until_silent<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(pending())
+    }
+
+    /// Completes when the process `name` is silent, or no longer exists.
+    fn until_gone<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
+        self.until_silent(name)
     }
 }
 
@@ -91,14 +103,11 @@ impl Held {
     }
 }
 
-/// Which other process dispatches to a group, as far as the store knows.
-pub(crate) async fn holder(
+/// The claim of a group. There is none after the group's deletion or replay.
+pub(crate) async fn read_claim(
     space: &Space,
     group: &GroupKeys,
-    own: &str,
-) -> Result<Option<Held>, StoreError> {
-    let snapshot = space.snapshot(Level::Linearizable).await?;
-    let claim = snapshot.get(&group.claim).await?;
-    let claim = claim.map(|value| Claim::decode_record(value.bytes)).transpose()?;
-    Ok(Held::by_another(claim.as_ref(), own))
+) -> Result<Option<Claim>, StoreError> {
+    let claim = space.snapshot(Level::Linearizable).await?.get(&group.claim).await?;
+    Ok(claim.map(|value| Claim::decode_record(value.bytes)).transpose()?)
 }

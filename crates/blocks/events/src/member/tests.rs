@@ -1,5 +1,7 @@
 //! Several brokers of one name in one space, as several processes have them.
 
+mod adoption;
+
 use crate::{Broker, Consumer, Delivery, SubscribeOptions, Verdict, tests::machine::Machine};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_resilience::{Backoff, Retry};
@@ -138,6 +140,8 @@ async fn messages_of_a_dead_member_are_redelivered_uncounted() {
     log.until(|_| log.count("b") == 4).await;
     let died = machine.world.mono();
     machine.cut("a");
+    machine.kill("b");
+    drop(b);
     log.until(|_| log.count("a") == 20).await;
     assert!(machine.world.mono().since(died) < Duration::from_secs(1));
     drop(two);
@@ -160,29 +164,11 @@ async fn messages_of_a_member_that_dies_while_leaving_are_redelivered_at_once() 
     assert_eq!(log.count("a"), 16, "it may finish");
     let died = machine.world.mono();
     machine.cut("a");
+    machine.kill("b");
+    drop(b);
     log.until(|_| log.count("a") == 20).await;
     let took = machine.world.mono().since(died);
     assert!(took < Duration::from_secs(1), "{took:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn when_the_dispatching_process_dies_a_member_takes_over() {
-    let machine = Machine::new();
-    let (a, b) = (machine.start("a"), machine.start("b"));
-    let log = Log::new(&machine);
-    let hangs = reader("a", &log, |_| Box::pin(std::future::pending()));
-    let one = a.subscribe(options(), hangs).await.unwrap();
-    let two = b.subscribe(options(), acks("b", &log)).await.unwrap();
-    machine.publish(&b, 0..20).await;
-    log.until(|_| log.count("a") == 4 && log.count("b") == 16).await;
-    machine.kill("a");
-    drop((one, a));
-    two.ended().await;
-    let _again = b.subscribe(options(), acks("b", &log)).await.unwrap();
-    assert!(dispatches(&b).await);
-    let seen = log.until(|_| log.count("b") >= 20).await;
-    let of_b: Vec<_> = seen.into_iter().filter(|(who, _)| who == "b").collect();
-    assert_eq!(times(&of_b).len(), 20);
 }
 
 #[tokio::test(start_paused = true)]
@@ -262,16 +248,12 @@ async fn a_frozen_process_loses_its_messages_and_its_group() {
         let consumer = |name| if name == frozen { hangs(name) } else { acks(name, &log) };
         let (a, b) = (machine.start("a"), machine.start("b"));
         let _one = a.subscribe(options(), consumer("a")).await.unwrap();
-        let mut two = b.subscribe(options(), consumer("b")).await.unwrap();
+        let two = b.subscribe(options(), consumer("b")).await.unwrap();
         machine.publish(&b, 0..20).await;
         log.until(|_| log.count(frozen) == 4 && log.count(other) == 16).await;
         machine.world.sleep(Duration::from_secs(5)).await;
         let since = machine.world.mono();
         machine.freeze(frozen);
-        if frozen == "a" {
-            two.ended().await;
-            two = b.subscribe(options(), consumer("b")).await.unwrap();
-        }
         log.until(|_| log.count(other) >= 20).await;
         assert!(machine.world.mono().since(since) < Duration::from_secs(7), "{frozen}");
         drop(two);
@@ -283,10 +265,9 @@ async fn a_dispatcher_that_was_replaced_unawares_starts_no_delivery() {
     let machine = Machine::new();
     let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
     let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
-    let two = b.subscribe(options(), acks("b", &log)).await.unwrap();
+    let _two = b.subscribe(options(), acks("b", &log)).await.unwrap();
     machine.freeze("a");
-    two.ended().await;
-    let _again = b.subscribe(options(), acks("b", &log)).await.unwrap();
+    machine.world.sleep(Duration::from_secs(6)).await;
     machine.publish(&b, 0..20).await;
     log.until(|_| log.count("b") == 20).await;
     one.ended().await;
@@ -294,15 +275,17 @@ async fn a_dispatcher_that_was_replaced_unawares_starts_no_delivery() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_was_paused_ends_its_subscription() {
+async fn a_member_whose_process_was_paused_leaves_its_connection() {
     let machine = Machine::new();
     let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
     let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
-    let two = b.subscribe(options(), acks("b", &log)).await.unwrap();
-    let soon = || Deadline::after(&*machine.world, Duration::from_secs(60));
-    assert!(within(&*machine.world, soon(), two.ended()).await.is_err());
+    let hangs = reader("b", &log, |_| Box::pin(std::future::pending()));
+    let _two = b.subscribe(options(), hangs).await.unwrap();
+    machine.publish(&a, 0..2).await;
+    machine.world.sleep(Duration::from_secs(60)).await;
+    assert_eq!(log.count("a"), 1);
     tokio::time::advance(Duration::from_secs(7)).await;
-    assert!(within(&*machine.world, soon(), two.ended()).await.is_ok());
+    log.until(|_| log.count("a") == 2).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,6 +2,7 @@
 
 use crate::{
     consumers::{Delivery, Verdict},
+    dispatch::adoption::Offer,
     limits::MESSAGE_BYTES_MAX,
     subscription::{Batch, SubscribeOptions},
     tables::{Message, StoredStamp},
@@ -19,7 +20,7 @@ const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024 + MESSAGE_BYTES_MAX;
 /// One frame.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Record {
-    #[prost(oneof = "Frame", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "Frame", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     frame: Option<Frame>,
 }
 
@@ -52,6 +53,40 @@ pub(super) enum Frame {
     /// The consumer's new in-flight limit.
     #[prost(uint32, tag = "9")]
     SetInFlightLimit(u32),
+    /// The answer to the offer of a consumer that [survives](Join::survives).
+    #[prost(message, tag = "10")]
+    Adopt(Adopt),
+    /// The messages whose deliveries such a consumer need not keep.
+    #[prost(message, tag = "11")]
+    Forget(Forget),
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Adopt {
+    #[prost(uint64, tag = "1")]
+    pub(super) reads_since_ms: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub(super) stamps: Vec<StoredStamp>,
+    /// For each of them, the number under which its verdict is expected.
+    #[prost(uint64, repeated, tag = "3")]
+    pub(super) numbers: Vec<u64>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Forget {
+    #[prost(message, repeated, tag = "1")]
+    pub(super) stamps: Vec<StoredStamp>,
+}
+
+/// An [`Offer`].
+#[derive(Clone, PartialEq, prost::Message)]
+struct Offered {
+    #[prost(uint64, tag = "1")]
+    reads_since_ms: u64,
+    #[prost(message, repeated, tag = "2")]
+    stamps: Vec<StoredStamp>,
+    #[prost(uint32, repeated, tag = "3")]
+    attempts: Vec<u32>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -83,6 +118,11 @@ pub(super) struct Join {
     /// The name of the consumer's process.
     #[prost(string, tag = "12")]
     pub(super) process: String,
+    /// Whether the consumer's deliveries outlive the connection, as those of not every release do.
+    #[prost(bool, tag = "13")]
+    pub(super) survives: bool,
+    #[prost(message, optional, boxed, tag = "14")]
+    offer: Option<Box<Offered>>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -129,7 +169,13 @@ impl Join {
         (process, broker): (&str, &str),
         options: &SubscribeOptions,
         timeout: Duration,
+        offer: Option<Offer>,
     ) -> Self {
+        let offer = offer.map(|Offer { reads_since, attempts }| {
+            let stored = attempts.into_iter().map(|(at, number)| (StoredStamp::from(at), number));
+            let (stamps, attempts) = stored.unzip();
+            Box::new(Offered { reads_since_ms: reads_since.0, stamps, attempts })
+        });
         let secs = |delay: &Duration| delay.as_secs_f64();
         let (backoff, backoff_numbers) = match &options.retry.backoff {
             Backoff::Constant { delay } => (0, vec![secs(delay)]),
@@ -153,7 +199,15 @@ impl Join {
             backoff_numbers,
             dead_letter_topic: options.dead_letter_topic.clone(),
             delivery_timeout_ns: nanos(timeout),
+            survives: true,
+            offer,
         }
+    }
+
+    pub(super) fn take_offer(&mut self) -> Option<Offer> {
+        let Offered { reads_since_ms, stamps, attempts } = *self.offer.take()?;
+        let attempts = stamps.into_iter().map(Into::into).zip(attempts).collect();
+        Some(Offer { reads_since: Wall(reads_since_ms), attempts })
     }
 
     pub(super) fn options(self) -> SubscribeOptions {
@@ -209,14 +263,13 @@ impl Deliver {
         Self { number, timeout_ns: nanos(left.unwrap_or_default()), messages }
     }
 
-    /// The batch and its deadline.
-    pub(super) fn open(self, topic: &Arc<str>, world: &dyn World) -> (Vec<Delivery>, Deadline) {
+    pub(super) fn open(self, topic: &Arc<str>, world: &dyn World) -> Vec<Delivery> {
         let deadline = Deadline::after(world, Duration::from_nanos(self.timeout_ns));
         let delivery = |one: Attempt| {
             let (stamp, due_at) = (one.stamp.into(), Wall(one.due_at_ms));
             Delivery::of(one.message, topic, stamp, one.attempt, due_at, deadline)
         };
-        (self.messages.into_iter().map(delivery).collect(), deadline)
+        self.messages.into_iter().map(delivery).collect()
     }
 }
 

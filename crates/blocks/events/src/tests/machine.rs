@@ -113,6 +113,14 @@ impl Peers for MachinePeers {
         Box::pin(async move { drop(frozen.wait_for(|frozen| *frozen == name).await) })
     }
 
+    fn until_gone<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
+        let exists = |it: Arc<Machine>| it.processes.lock().unwrap().contains_key(name);
+        match self.machine.upgrade().is_some_and(exists) {
+            true => self.until_silent(name),
+            false => Box::pin(async {}),
+        }
+    }
+
     fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         Box::pin(async move {
             let machine = self.machine.upgrade().ok_or(io::ErrorKind::NotFound)?;

@@ -5,7 +5,7 @@ use crate::{
     consumers::{Delivery, ReadyMessages, Verdict},
     dead_letter::{Cause, ORIGINAL, Provenance, REDRIVE_GROUP, without_expiration},
     dispatch::{
-        deliveries::{Outcome, deliver},
+        deliveries::{Outcome, attempt, spawn_delivery},
         suspects::CRASHES_MAX,
     },
     envelope::Envelope,
@@ -76,7 +76,8 @@ impl Driver {
             let (number, commands) = (self.deliveries, self.commands.clone());
             let (consumer, timeout) =
                 (Arc::clone(&subscriber.consumer), subscriber.delivery_timeout);
-            let task = deliver(&self.world, commands, consumer, timeout, number, deadline, batch);
+            let outcome = attempt(Arc::clone(&self.world), consumer, timeout, deadline, batch);
+            let task = spawn_delivery(&*self.world, commands, number, outcome);
             let _listed = items.iter().find(|item| item.failed == 0).map(|item| {
                 // A message is not late for a subscription that did not exist yet.
                 let published_at = item.message.published_at.unwrap_or_else(|| self.world.wall());
@@ -130,16 +131,10 @@ impl Driver {
         let count = items.len();
         self.in_flight_count -= count;
         let leaving = self.consumers.is_leaving(&self.subscriber);
-        let (verdicts, cancelled) = match outcome {
-            Outcome::Verdicts(verdicts) => (verdicts, false),
-            Outcome::Failed(reason) => (vec![Verdict::retry(reason); count], false),
-            Outcome::Cancelled => (Vec::new(), true),
-        };
-        let missing = std::iter::repeat_with(|| Verdict::retry("the consumer gave no verdict"));
         let (mut again, mut abandoned) = (Vec::new(), 0);
         let (counts, has_dead_letters) =
-            (!leaving && !cancelled, self.subscriber.options.dead_letter_topic.is_some());
-        for (mut item, verdict) in items.into_iter().zip(verdicts.into_iter().chain(missing)) {
+            (!leaving, self.subscriber.options.dead_letter_topic.is_some());
+        for (mut item, verdict) in items.into_iter().zip(outcome.verdicts(count)) {
             let has_crashed = counts && matches!(verdict, Verdict::Crash { .. });
             item.crashes = item.crashes.saturating_add(has_crashed.into());
             match verdict {

@@ -1,0 +1,171 @@
+//! A subscription that outlives its dispatcher: it moves to the next one, with its deliveries and its last commands.
+
+use super::{read_claim, unsettled::Unsettled};
+use crate::{
+    broker::Shared,
+    consumers::Consumer,
+    dispatch::deliveries::Command,
+    error::{StoreError, SubscribeError},
+    subscription::{Left, SubscribeOptions, SubscriptionHandle},
+    tables::GroupKeys,
+};
+use outrigger_kernel::{Deadline, within};
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+/// How long a move may take while the store answers. After that, the messages have gone to other consumers.
+const MOVE_WITHIN: Duration = Duration::from_secs(15);
+/// The pause before a move, which prevents a busy loop if subscriptions end at once.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The pause after the store has failed.
+const STORE_PAUSE: Duration = Duration::from_millis(500);
+
+struct Membership {
+    shared: Arc<Shared>,
+    unsettled: Arc<Unsettled>,
+    state: Mutex<State>,
+    /// Cancelled when the consumer leaves with nothing for another dispatcher to adopt.
+    given_up: CancellationToken,
+}
+
+#[derive(Default)]
+struct State {
+    /// The subscription at the dispatcher, and its answer to leaving.
+    current: Option<SubscriptionHandle>,
+    left: Option<oneshot::Receiver<Left>>,
+    paused: bool,
+    in_flight_limit: Option<u32>,
+    /// Who waits for the consumer to have left, once it leaves.
+    leaving: Option<Vec<oneshot::Sender<Left>>>,
+}
+
+/// Subscribes `consumer` at the group's dispatcher, in whichever process that is, now and later.
+pub(crate) async fn subscribe(
+    shared: &Arc<Shared>,
+    options: SubscribeOptions,
+    consumer: Arc<dyn Consumer>,
+) -> Result<SubscriptionHandle, SubscribeError> {
+    let (world, subscriber) = (shared.space.world(), shared.subscriber(options, consumer, None));
+    let (consumer, timeout) = (Arc::clone(&subscriber.consumer), subscriber.delivery_timeout);
+    let unsettled = Arc::new(Unsettled::new(consumer, timeout, Arc::clone(world)));
+    let first = shared.subscribe_anywhere(&subscriber.options, &unsettled).await?;
+    let (state, given_up) = Default::default();
+    let this = Arc::new(Membership { shared: Arc::clone(shared), unsettled, state, given_up });
+    let (mut ended, commanded) = (this.attach(first), Arc::clone(&this));
+    let send = move |command| commanded.command(command);
+    let handle = SubscriptionHandle::sending(Arc::clone(&subscriber), send, Arc::clone(world));
+    let following = async move {
+        loop {
+            ended.cancelled().await;
+            // Boxed, since the task would keep this much memory for its lifetime.
+            match Box::pin(this.move_on(&subscriber.options)).await {
+                Ok(next) => ended = this.attach(next),
+                Err(left) => {
+                    this.unsettled.clear();
+                    subscriber.ended.cancel();
+                    let replies = this.state().leaving.take().unwrap_or_default();
+                    // The callers may have stopped waiting.
+                    return replies.into_iter().for_each(|reply| _ = reply.send(left));
+                }
+            }
+        }
+    };
+    drop(world.spawn("events membership", Box::pin(following)));
+    Ok(handle)
+}
+
+impl Membership {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Passes a command on at once, so that it stays ahead of later verdicts, and remembers it for the next dispatcher.
+    fn command(&self, command: Command) {
+        // Before the lock: a cancelled delivery may send a command.
+        if matches!(command, Command::TakeBack { .. }) {
+            self.unsettled.clear();
+        }
+        let is_leaving = matches!(command, Command::Leave { .. } | Command::TakeBack { .. });
+        if is_leaving && self.unsettled.is_empty() {
+            self.given_up.cancel();
+        }
+        let State { current, left, paused, in_flight_limit, leaving } = &mut *self.state();
+        match command {
+            Command::Pause { paused: now, .. } => {
+                *paused = now;
+                current.iter().for_each(|current| current.set_paused(now));
+            }
+            Command::SetInFlightLimit { messages } => {
+                *in_flight_limit = Some(messages);
+                current.iter().for_each(|current| current.set_in_flight_limit(messages));
+            }
+            Command::Leave { subscriber, reply } if !subscriber.ended.is_cancelled() => {
+                leaving.get_or_insert_default().extend(reply);
+                if left.is_none() {
+                    *left = current.as_ref().map(SubscriptionHandle::leave);
+                }
+            }
+            Command::TakeBack { .. } => current.iter().for_each(SubscriptionHandle::take_back),
+            _ => {}
+        }
+    }
+
+    /// Makes `next` the current subscription, and repeats the last commands there. Returns the signal of its end.
+    fn attach(&self, next: SubscriptionHandle) -> CancellationToken {
+        let mut state = self.state();
+        state.left = state.leaving.is_some().then(|| next.leave());
+        if let Some(messages) = state.in_flight_limit {
+            next.set_in_flight_limit(messages);
+        }
+        next.set_paused(state.paused);
+        state.current.insert(next).end_signal()
+    }
+
+    /// After the end of the current subscription: the next one, or how the consumer has left.
+    async fn move_on(&self, options: &SubscribeOptions) -> Result<SubscriptionHandle, Left> {
+        let left = {
+            let mut state = self.state();
+            state.current = None;
+            state.left.take()
+        };
+        if let Some(left) = left
+            && let Ok(left) = left.await
+        {
+            return Err(left);
+        }
+        self.unsettled.carry_on();
+        let next = self.given_up.run_until_cancelled(self.subscribe_again(options)).await;
+        next.flatten().ok_or(Left { abandoned: 0, settled: false })
+    }
+
+    /// `None` if the broker is closed, the group was deleted or replayed, or its dispatcher cannot be joined.
+    async fn subscribe_again(&self, options: &SubscribeOptions) -> Option<SubscriptionHandle> {
+        let (shared, world) = (&self.shared, &**self.shared.space.world());
+        let SubscribeOptions { topic, group, .. } = options;
+        let keys = GroupKeys::new(&shared.name, topic, group);
+        while !shared.is_closed() {
+            let moved = async {
+                if read_claim(&shared.space, &keys).await?.is_none() {
+                    return Err(SubscribeError::Closed);
+                }
+                world.sleep(PAUSE).await;
+                shared.subscribe_anywhere(options, &self.unsettled).await
+            };
+            match within(world, Deadline::after(world, MOVE_WITHIN), moved).await {
+                Ok(Ok(next)) => {
+                    tracing::info!(topic, group, "the subscription has rejoined its group");
+                    return Some(next);
+                }
+                Ok(Err(SubscribeError::Store(error))) if !matches!(error, StoreError::Held(_)) => {}
+                _ if shared.space.is_away() => {}
+                _ => break,
+            }
+            world.sleep(STORE_PAUSE).await;
+        }
+        None
+    }
+}

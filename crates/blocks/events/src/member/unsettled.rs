@@ -1,0 +1,149 @@
+//! A consumer's deliveries from their start until their verdicts are committed, kept for the next dispatcher to adopt.
+
+use crate::{
+    StartOrder,
+    consumers::{Consumer, Delivery, Verdict},
+    dispatch::{
+        adoption::{Offer, Survivor},
+        deliveries::outcome_of,
+    },
+};
+use bytes::Bytes;
+use futures_util::{
+    FutureExt,
+    future::{Shared, join_all},
+};
+use outrigger_kernel::{BoxFuture, Wall, World};
+use outrigger_keyspace::Stamp;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// Wraps a consumer. A delivery is cancelled when neither its dispatcher nor this has it any more.
+pub(crate) struct Unsettled {
+    consumer: Arc<dyn Consumer>,
+    timeout: Duration,
+    world: Arc<dyn World>,
+    /// No delivery is dropped under this lock, since that runs code of the consumer.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// See [`Offer`]; `None` unless the dispatcher reports its commits, as not every release does. Nothing is kept then.
+    reads_since: Option<Wall>,
+    attempts: BTreeMap<Stamp, Attempt>,
+    /// Ends the task that runs the deliveries between two dispatchers.
+    carrying: Option<DropGuard>,
+}
+
+struct Attempt {
+    number: u32,
+    /// The delivery, and the place of the message in it.
+    verdicts: Shared<BoxFuture<'static, Arc<[Verdict]>>>,
+    index: usize,
+}
+
+impl Unsettled {
+    /// For a `consumer` that has `timeout` for each delivery.
+    pub(super) fn new(
+        consumer: Arc<dyn Consumer>,
+        timeout: Duration,
+        world: Arc<dyn World>,
+    ) -> Self {
+        Self { consumer, timeout, world, state: Mutex::default() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.state().attempts.is_empty()
+    }
+
+    /// Runs the deliveries, whose dispatcher has ended, until the next one answers the offer.
+    pub(super) fn carry_on(&self) {
+        let (mut state, answered) = (self.state(), CancellationToken::new());
+        let all = join_all(state.attempts.values().map(|attempt| attempt.verdicts.clone()));
+        state.carrying = Some(answered.clone().drop_guard());
+        let carrying = answered.run_until_cancelled_owned(all).map(drop);
+        drop(self.world.spawn("events without a dispatcher", Box::pin(carrying)));
+    }
+
+    /// Gives up all deliveries, and keeps no more until the next dispatcher.
+    pub(super) fn clear(&self) {
+        let _cancelled = std::mem::take(&mut *self.state());
+    }
+}
+
+impl Consumer for Unsettled {
+    fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
+        let (consumer, world) = (Arc::clone(&self.consumer), Arc::clone(&self.world));
+        let attempts: Vec<_> = batch.iter().map(|one| (one.stamp, one.attempt)).collect();
+        let (timeout, count) = (self.timeout, batch.len());
+        let work = async move {
+            let Some(deadline) = batch.first().map(|one| one.deadline) else {
+                return Arc::default();
+            };
+            outcome_of(&*world, &*consumer, timeout, deadline, batch).await.verdicts(count).into()
+        };
+        let verdicts = work.boxed().shared();
+        let mut state = self.state();
+        if state.reads_since.is_some() {
+            for (index, (stamp, number)) in attempts.into_iter().enumerate() {
+                state.attempts.insert(stamp, Attempt { number, verdicts: verdicts.clone(), index });
+            }
+        }
+        Box::pin(verdicts.map(|verdicts| verdicts.to_vec()))
+    }
+
+    fn start_order(&self) -> Option<&StartOrder> {
+        self.consumer.start_order()
+    }
+
+    fn record_expired(&self, data: &Bytes) -> bool {
+        self.consumer.record_expired(data)
+    }
+}
+
+impl Survivor for Unsettled {
+    fn process(&self) -> Option<&str> {
+        None
+    }
+
+    fn offer(&self) -> Option<Offer> {
+        let state = self.state();
+        // A released message may have gone to another consumer since.
+        let is_released =
+            |it: &Attempt| it.verdicts.peek().is_some_and(|all| all[it.index] == Verdict::Release);
+        let attempts = state.attempts.iter().filter(|(_, attempt)| !is_released(attempt));
+        let attempts = attempts.map(|(stamp, attempt)| (*stamp, attempt.number)).collect();
+        let reads_since = state.reads_since.unwrap_or_default();
+        state.carrying.is_some().then_some(Offer { reads_since, attempts })
+    }
+
+    fn adopt(&self, reads_since: Wall, stamps: Vec<Stamp>) -> Vec<BoxFuture<'static, Verdict>> {
+        let mut offered = std::mem::take(&mut *self.state());
+        let mut state = self.state();
+        state.reads_since = Some(reads_since);
+        let verdict = |stamp| {
+            let Some(attempt) = offered.attempts.remove(&stamp) else {
+                return std::future::ready(Verdict::Release).boxed();
+            };
+            let (verdicts, index) = (attempt.verdicts.clone(), attempt.index);
+            state.attempts.insert(stamp, attempt);
+            verdicts.map(move |all| all[index].clone()).boxed()
+        };
+        stamps.into_iter().map(verdict).collect()
+    }
+
+    fn forget(&self, stamps: Vec<Stamp>) {
+        let mut state = self.state();
+        let _over: Vec<_> = stamps.iter().map(|stamp| state.attempts.remove(stamp)).collect();
+        drop(state);
+    }
+}
