@@ -195,6 +195,39 @@ async fn a_certificate_of_version_1_serves_where_none_is_verified() {
     }
 }
 
+#[tokio::test]
+async fn certificates_as_openssl_makes_them_by_default_are_accepted() {
+    let server = Postgres::start().unwrap();
+    let [own, key, request, client] =
+        ["crt", "key", "csr", "client"].map(|end| server.certificate().with_extension(end));
+    let [own, key, request, client] = [&own, &key, &request, &client].map(|it| it.display());
+    for words in [
+        format!(
+            "req -x509 -subj /CN=localhost -addext subjectAltName=DNS:localhost -key {key} -out {own}"
+        ),
+        format!("req -new -subj /CN=ann -key {key} -out {request}"),
+        format!("x509 -req -in {request} -CA {own} -CAkey {key} -out {client}"),
+    ] {
+        let output = std::process::Command::new("openssl").args(words.split(' ')).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+    let sql = |text: &str| server.sql("postgres", text).unwrap();
+    sql("create role ann superuser login password 's3cret'");
+    sql(&format!("alter system set ssl_ca_file = '{own}'"));
+    sql("select pg_reload_conf(), pg_sleep(0.2)");
+    let at = |host: &str| {
+        let options = format!(
+            "sslmode=verify-full&sslrootcert={own}&sslcert={client}&sslkey={key}&ssl_max_protocol_version=TLSv1.2"
+        );
+        let url = format!("postgres://ann:s3cret@{host}:{}/postgres?{options}", server.port);
+        opened("v2", &[("url", &url)]).unwrap()
+    };
+    let store = at("localhost");
+    set(&store, json("a", "1")).await.unwrap();
+    assert!(sql("select version || client_dn from pg_stat_ssl").contains("TLSv1.2/CN=ann"));
+    assert!(failure(&at("127.0.0.1")).await.contains("certificate for another name"));
+}
+
 #[test]
 fn invalid_settings_are_rejected_on_open() {
     for (entries, words) in [

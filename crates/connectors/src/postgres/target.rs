@@ -189,6 +189,17 @@ pub(super) fn driver(
         ("verify-full", _) => ("require", Check::Name),
         _ => return Err("sslmode is disable, prefer, require, verify-ca or verify-full".to_owned()),
     };
+    let [min, max] =
+        ["min", "max"].map(|end| params.remove(&format!("ssl_{end}_protocol_version")));
+    let versions = tls::versions(min.as_deref(), max.as_deref())?;
+    if let Some(wanted) = params.get_mut("target_session_attrs") {
+        // The driver tells servers apart only by whether they accept writes.
+        let known =
+            [("primary", "read-write"), ("standby", "read-only"), ("prefer-standby", "any")];
+        if let Some((_, nearest)) = known.iter().find(|(name, _)| name == wanted) {
+            *wanted = (*nearest).to_owned();
+        }
+    }
     if !params.contains_key("hostaddr") {
         params.entry("host".to_owned()).or_insert_with(|| "localhost".to_owned());
     }
@@ -219,7 +230,7 @@ pub(super) fn driver(
         config.keepalives_idle(SILENCE_MAX);
     }
     config.tcp_user_timeout(config.get_keepalives_idle().saturating_mul(2).min(SILENCE_MAX));
-    Ok((config, tls::config(check, &files)?))
+    Ok((config, tls::config(check, &files, &versions)?))
 }
 
 fn reason(error: &tokio_postgres::Error) -> String {
@@ -327,7 +338,7 @@ fn from_words(text: &str) -> Result<Vec<(String, String)>, String> {
 mod tests {
     use super::{driver, pairs, place};
     use std::time::Duration;
-    use tokio_postgres::config::{Host, SslMode};
+    use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 
     #[test]
     fn url_and_key_value_forms_are_equivalent() {
@@ -354,11 +365,13 @@ mod tests {
     #[test]
     fn several_hosts_sockets_and_defaults_are_parsed() {
         let mut params =
-            pairs("postgresql://a:1,[::1]:2,c/x?target_session_attrs=read-write").unwrap();
+            pairs("postgresql://a:1,[::1]:2,c/x?target_session_attrs=primary").unwrap();
         let (config, _) = driver(&mut params).unwrap();
+        assert_eq!(config.get_target_session_attrs(), TargetSessionAttrs::ReadWrite);
         assert_eq!((config.get_hosts().len(), config.get_ports()), (3, &[1, 2, 5432][..]));
         assert_eq!(place(&params), "a:1, ::1:2, c:5432");
-        let mut params = pairs("user=postgres pool_max_conns=3").unwrap();
+        let mut params =
+            pairs("user=postgres pool_max_conns=3 ssl_min_protocol_version=TLSv1.3").unwrap();
         let (config, _) = driver(&mut params).unwrap();
         assert_eq!((place(&params).as_str(), config.get_options()), ("localhost:5432", None));
         let mut params = pairs("postgres://me@%2Fvar%2Frun%2Fpostgresql/x").unwrap();
@@ -372,6 +385,7 @@ mod tests {
         for (text, expected) in [
             ("host=a password=secret sslmode=on", "verify-full"),
             ("host=a password=secret port=x", "port"),
+            ("host=a password=secret ssl_max_protocol_version=TLSv1.1", "TLSv1.2"),
             ("host=a password=secret sslmode=verify-full sslrootcert=/none.pem", "/none.pem"),
         ] {
             let why = driver(&mut pairs(text).unwrap()).err().unwrap();

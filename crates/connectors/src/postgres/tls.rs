@@ -2,9 +2,11 @@
 
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    SupportedProtocolVersion,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_name,
     },
     crypto::{
         CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature,
@@ -14,6 +16,9 @@ use rustls::{
         CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
         pem::PemObject,
     },
+    server::ParsedCertificate,
+    sign::{CertifiedKey, SingleCertAndKey},
+    version::{TLS12, TLS13},
 };
 use std::sync::Arc;
 use webpki::{EndEntityCert, RawPublicKeyEntity};
@@ -40,21 +45,42 @@ pub(super) struct Files {
     pub(super) key: Option<String>,
 }
 
+/// The versions of TLS from `min` to `max`, by libpq's names.
+pub(super) fn versions(
+    min: Option<&str>,
+    max: Option<&str>,
+) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
+    let names = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
+    let minor = |name: &str| names.iter().position(|known| known.eq_ignore_ascii_case(name));
+    let range = min.map_or(Some(0), minor).zip(max.map_or(Some(3), minor));
+    let all = [(3, &TLS13), (2, &TLS12)].into_iter();
+    let allowed = all.filter(|(one, _)| range.is_some_and(|(min, max)| (min..=max).contains(one)));
+    let allowed: Vec<_> = allowed.map(|(_, version)| version).collect();
+    let none =
+        "ssl_min_protocol_version and ssl_max_protocol_version must allow TLSv1.2 or TLSv1.3";
+    if allowed.is_empty() { Err(none.to_owned()) } else { Ok(allowed) }
+}
+
 /// The client configuration for the level `check`. The error names the file that cannot be used.
-pub(super) fn config(check: Check, files: &Files) -> Result<ClientConfig, String> {
-    let provider = Arc::new(aws_lc_rs::default_provider());
+pub(super) fn config(
+    check: Check,
+    files: &Files,
+    versions: &[&'static SupportedProtocolVersion],
+) -> Result<ClientConfig, String> {
+    let (provider, mut named) = (Arc::new(aws_lc_rs::default_provider()), Vec::new());
     let chain = match check {
         Check::Nothing => None,
         Check::Authority | Check::Name => {
-            let roots = Arc::new(authorities(files.authorities.as_deref())?);
+            let roots;
+            (roots, named) = authorities(files.authorities.as_deref())?;
             let verifier =
-                WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider));
+                WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
             Some(verifier.build().map_err(|error| error.to_string())?)
         }
     };
-    let verifier = Verifier { chain, check, provider: Arc::clone(&provider) };
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
+    let verifier = Verifier { chain, named, check, provider: Arc::clone(&provider) };
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_protocol_versions(versions)
         .map_err(|error| error.to_string())?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
@@ -67,15 +93,25 @@ pub(super) fn config(check: Check, files: &Files) -> Result<ClientConfig, String
     let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
     let chain = chain.map_err(|error| format!("{certificate}: {error}"))?;
     let own = PrivateKeyDer::from_pem_file(key).map_err(|error| format!("{key}: {error}"))?;
-    builder.with_client_auth_cert(chain, own).map_err(|error| format!("{certificate}: {error}"))
+    let own = provider.key_provider.load_private_key(own);
+    let own = CertifiedKey::new(chain, own.map_err(|error| format!("{key}: {error}"))?);
+    match own.keys_match() {
+        // It is for the server to judge a certificate that the library cannot read, such as X.509 version 1.
+        Ok(()) | Err(Error::InvalidCertificate(_)) => {
+            Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
+        }
+        Err(error) => Err(format!("{certificate}: {error}")),
+    }
 }
 
-/// The authorities in a file or text, else those of the system.
-fn authorities(named: Option<&str>) -> Result<RootCertStore, String> {
+/// The authorities in a file or text, and their certificates; else those of the system, without certificates.
+fn authorities(
+    named: Option<&str>,
+) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), String> {
     let mut roots = RootCertStore::empty();
     let Some(named) = named.filter(|named| *named != SYSTEM) else {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        return Ok(roots);
+        return Ok((roots, Vec::new()));
     };
     let read: Result<Vec<_>, _> = if named.contains("-----BEGIN") {
         CertificateDer::pem_slice_iter(named.as_bytes()).collect()
@@ -84,17 +120,26 @@ fn authorities(named: Option<&str>) -> Result<RootCertStore, String> {
     };
     // Inline PEM text is not quoted in errors: it may be long.
     let place = if named.contains('\n') { "the certificate" } else { named };
-    let (added, _) =
-        roots.add_parsable_certificates(read.map_err(|error| format!("{place}: {error}"))?);
+    let read = read.map_err(|error| format!("{place}: {error}"))?;
+    let (added, _) = roots.add_parsable_certificates(read.clone());
     if added == 0 {
         return Err(format!("{place} holds no certificate in PEM form"));
     }
-    Ok(roots)
+    Ok((roots, read))
+}
+
+fn is_valid_at(certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
+    x509_parser::parse_x509_certificate(certificate).is_ok_and(|(_, read)| {
+        let period = read.validity().not_before.timestamp()..=read.validity().not_after.timestamp();
+        i64::try_from(now.as_secs()).is_ok_and(|now| period.contains(&now))
+    })
 }
 
 #[derive(Debug)]
 struct Verifier {
     chain: Option<Arc<WebPkiServerVerifier>>,
+    /// The certificates that the component names as trusted.
+    named: Vec<CertificateDer<'static>>,
     check: Check,
     provider: Arc<CryptoProvider>,
 }
@@ -145,7 +190,14 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(chain) = &self.chain else { return Ok(ServerCertVerified::assertion()) };
-        match chain.verify_server_cert(own, others, name, ocsp, now) {
+        // `openssl req -x509` marks a self-signed certificate as an authority, which the library refuses for a server.
+        let outcome = if self.named.contains(own) && is_valid_at(own, now) {
+            verify_server_name(&ParsedCertificate::try_from(own)?, name)
+                .map(|()| ServerCertVerified::assertion())
+        } else {
+            chain.verify_server_cert(own, others, name, ocsp, now)
+        };
+        match outcome {
             // The name is checked last, so the chain is valid.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
