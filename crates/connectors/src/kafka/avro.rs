@@ -68,6 +68,15 @@ impl Codec {
     }
 
     pub(super) fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
+        let datum = self.write(json)?;
+        if self.alternative.as_ref().is_some_and(|other| other.write(json).as_ref() != Ok(&datum)) {
+            let why = "its references define a type twice, and readers differ in which they take: move them to one version";
+            return Err(why.to_owned());
+        }
+        Ok(datum)
+    }
+
+    fn write(&self, json: &[u8]) -> Result<Vec<u8>, String> {
         let json = serde_json::from_slice(json).map_err(text)?;
         let value = self.avro(&self.schema, &json, self.is_avro_json, 1, &mut 0)?;
         let writer = GenericDatumWriter::builder(&self.schema).build().map_err(text)?;
@@ -310,6 +319,8 @@ mod tests {
             assert_eq!(codec.decode(&[2]).unwrap(), br#"{"a":1}"#);
             assert_eq!(codec.decode(&[2, 4]).unwrap(), br#"{"a":1,"b":2}"#);
             codec.decode(&[2, 4, 6]).unwrap_err();
+            codec.encode(br#"{"a":1}"#).unwrap_err();
+            codec.encode(br#"{"a":1,"b":2}"#).unwrap_err();
         }
     }
 

@@ -95,10 +95,16 @@ impl Retrieve for ReferencedSchemas {
         let is_named = |name: &str| {
             uri.strip_suffix(name).is_some_and(|base| base.is_empty() || base.ends_with('/'))
         };
-        let found = self.0.iter().filter(|(name, _)| is_named(name));
+        let all = self.0.iter().map(|(name, schema)| {
+            (name.trim_start_matches("./").trim_start_matches("../"), schema)
+        });
+        let found: Vec<_> = all.filter(|(name, _)| is_named(name)).collect();
         // `a.json` is also the end of `b/a.json`.
-        let found = found.max_by_key(|(name, _)| name.len());
-        found.map(|(_, schema)| schema.clone()).ok_or_else(|| {
+        let best = found.iter().max_by_key(|(name, _)| name.len());
+        if best.is_some_and(|best| found.iter().any(|one| one.0 == best.0 && one.1 != best.1)) {
+            return Err(format!("{uri} may mean several of the references: rename one").into());
+        }
+        best.map(|(_, schema)| (*schema).clone()).ok_or_else(|| {
             format!("{uri} is not among the references; nothing is fetched from elsewhere").into()
         })
     }

@@ -119,3 +119,16 @@ fn a_tuple_of_draft_7_needs_no_name_of_the_draft() {
         [true, false]
     );
 }
+
+#[test]
+fn references_may_be_named_by_relative_paths_that_differ_in_more_than_dots() {
+    let parse = |other: &str| {
+        let text = json!({"prefixItems": [{"$ref": "./a.json"}, {"$ref": other}]}).to_string();
+        let of = |name: &str, kind| (name.to_owned(), json!({ "type": kind }).to_string());
+        let references = [of("./a.json", "integer"), of(other, "string")];
+        crate::formats::Parsed::parse(Kind::Json, &text, &references)
+    };
+    let pair = parse("../common/a.json").unwrap();
+    assert_eq!([json!([1, "a"]), json!([1, 1])].map(|it| pair.check(&it).is_ok()), [true, false]);
+    assert!(parse("../a.json").is_err());
+}
