@@ -1,5 +1,6 @@
 // Requests to the console's API: the token, paths, and polling.
 import { useEffect, useState } from "preact/hooks";
+import { setClock } from "./clock";
 import { parseExactly } from "./json";
 
 export type Query = Record<string, string | number | boolean | null | undefined>;
@@ -46,6 +47,7 @@ export const metadataOf = (app: string) => route(app, ["metadata"], {}, "v1.0");
 async function request(method: string, path: string, body?: string): Promise<string> {
   // A header cannot hold other characters. With them replaced, the token is refused like any wrong one.
   const headers = { authorization: `Bearer ${token()?.replace(/[^ -~]/g, "?")}`, "content-type": "application/json" };
+  const sent = Date.now();
   const response = await fetch(`api/v1/${path}`, {
     method,
     headers,
@@ -57,6 +59,7 @@ async function request(method: string, path: string, body?: string): Promise<str
       method === "GET" ? "The runtime does not answer." : "The runtime did not answer. The action may have been done.",
     );
   });
+  setClock(response.headers.get("date"), sent);
   const text = await response.text();
   if (response.ok) return text;
   let message = text || `The status is ${response.status}.`;

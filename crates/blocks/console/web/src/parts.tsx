@@ -214,16 +214,27 @@ export function Choice(props: { label: string; name: string; value?: string; opt
 }
 
 /** A line of text that leads somewhere on Enter. */
-export function Find(props: { label: string; value?: string; to: (text: string) => string }) {
+export function Find(props: { label: string; value?: string; suggestions?: string[]; to: (text: string) => string }) {
+  const list = props.suggestions && props.label.replaceAll(" ", "-");
   return (
-    <input
-      key={props.value}
-      type="search"
-      aria-label={props.label}
-      placeholder={props.label}
-      defaultValue={props.value}
-      onKeyDown={(event) => event.key === "Enter" && go(props.to(event.currentTarget.value.trim()))}
-    />
+    <>
+      <input
+        key={props.value}
+        type="search"
+        list={list}
+        aria-label={props.label}
+        placeholder={props.label}
+        defaultValue={props.value}
+        onKeyDown={(event) => event.key === "Enter" && go(props.to(event.currentTarget.value.trim()))}
+      />
+      {list && (
+        <datalist id={list}>
+          {[...new Set(props.suggestions)].sort().map((text) => (
+            <option value={text} />
+          ))}
+        </datalist>
+      )}
+    </>
   );
 }
 

@@ -41,7 +41,7 @@ function finish(step: Step, event: HistoryEvent, state: string) {
 }
 
 /** A history does not mark retries. One is a step that begins with the name and input of a failed one, after a timer. */
-export function fold(events: HistoryEvent[], end: number): Step[] {
+export function fold(events: HistoryEvent[], end: number, hasEnded: boolean): Step[] {
   const steps: Step[] = [];
   const open = new Map<number, Step>();
   const failed = new Map<string, Step[]>();
@@ -93,6 +93,10 @@ export function fold(events: HistoryEvent[], end: number): Step[] {
         bars: [{ start, end: start, tone: event.error ? "bad" : "plain" }],
       });
     }
+  }
+  for (const step of steps.filter((it) => hasEnded && it.state === "open")) {
+    step.state = "abandoned";
+    Object.assign(step.bars.at(-1) ?? {}, { tone: "plain" });
   }
   return steps.filter((step) => !backoffs.has(step));
 }

@@ -1,4 +1,5 @@
 // Numbers, times, edges and commands as text.
+import { now } from "./clock";
 import type { EdgeName, Figures } from "./messages";
 
 export const NONE = "–";
@@ -34,7 +35,7 @@ export function bytes(value: number | null): string {
 }
 
 export function ago(time: string): string {
-  const ms = Date.now() - Date.parse(time);
+  const ms = now() - Date.parse(time);
   if (Math.abs(ms) < 1_500) return "now";
   const length = duration(Math.round(Math.abs(ms) / 1_000) * 1_000);
   return ms > 0 ? `${length} ago` : `in ${length}`;

@@ -190,6 +190,22 @@ export function DeadLetters({ at: given, isExpected, ...of }: TopicName & { at: 
             )
           }
         </Loaded>
+        {(list.data?.next || at.after) && (
+          <p class="legend">
+            There are other pages. These counts and buttons cover this one; to redrive all:{" "}
+            <Command
+              text={command(
+                "dead-letter",
+                "redrive",
+                of.pubsub,
+                of.topic,
+                "--all",
+                at.text && `--text=${at.text}`,
+                appOption(of.app),
+              )}
+            />
+          </p>
+        )}
         <p class="legend">
           <Command text={command("dead-letter", "list", of.pubsub, of.topic, appOption(of.app))} />
         </p>

@@ -2,6 +2,7 @@
 import { useMemo, useState } from "preact/hooks";
 import { Action } from "../action";
 import { post, route, usePoll } from "../api";
+import { now } from "../clock";
 import { parseExactly } from "../json";
 import { AppLink, Badge, Card, Empty, Facts, Loaded, Notice, Page, Payload, Tabs, type Tone } from "../parts";
 import { go, link, type Parameters } from "../place";
@@ -180,7 +181,7 @@ function Story({ app, it, act, only }: { app: string; it: Instance; act: Act; on
     hasEnded(it) ? 60_000 : 2_000,
   );
   const all = useMemo(
-    () => fold(history.data?.events ?? [], hasEnded(it) ? Date.parse(it.lastUpdatedAt) : Date.now()),
+    () => fold(history.data?.events ?? [], hasEnded(it) ? Date.parse(it.lastUpdatedAt) : now(), hasEnded(it)),
     [history.data, it],
   );
   const steps = only ? all.filter((step) => step.error) : all;

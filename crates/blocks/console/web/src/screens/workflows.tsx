@@ -1,8 +1,9 @@
 // The instances of an app's workflows.
 import { insight, route, usePoll } from "../api";
+import { now } from "../clock";
 import type { EdgeList } from "../messages";
 import { appsIn, Card, Choice, Find, Loaded, Page, Pages, Table, Time, useRegistry } from "../parts";
-import { link, type Parameters } from "../place";
+import { here, link, type Parameters } from "../place";
 import { appOption, command, count, duration } from "../words";
 import { hasEnded, type Instance, Status } from "./workflow";
 
@@ -35,7 +36,7 @@ export function Workflows({ at }: { at: Parameters }) {
   const tools = (
     <>
       <Find label="Id of an instance" to={(id) => link(id ? "workflow" : "workflows", { app, id })} />
-      <Choice label="Workflow" name="name" value={name} options={names.sort()} any="All workflows" />
+      <Find label="Name of a workflow" value={name} suggestions={names} to={(name) => here({ name, after: "" })} />
       <Choice label="State" name="status" value={status} options={STATES} any="All states" />
       <Choice label="App" name="app" value={app} options={apps} />
     </>
@@ -69,8 +70,7 @@ export function Workflows({ at }: { at: Parameters }) {
                 ["Events", (it) => count(it.events), "number wide-only"],
                 [
                   "Duration",
-                  (it) =>
-                    duration((hasEnded(it) ? Date.parse(it.lastUpdatedAt) : Date.now()) - Date.parse(it.createdAt)),
+                  (it) => duration((hasEnded(it) ? Date.parse(it.lastUpdatedAt) : now()) - Date.parse(it.createdAt)),
                   "number",
                 ],
                 ["Began", (it) => <Time at={it.createdAt} />, "number wide-only"],
