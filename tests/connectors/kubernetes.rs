@@ -70,6 +70,7 @@ fn keda_scales_an_app_by_its_backlog() -> Result<()> {
     let url = "http://core.shop.svc:9090/scale/shop/mail";
     let trigger = json!({ "url": url, "valueLocation": "backlog", "targetValue": "100" });
     assert_eq!(spec("ScaledObject")["triggers"][0]["metadata"], trigger);
+    assert_eq!(spec("ScaledObject")["triggers"][1]["metadata"]["valueLocation"], "busy");
     Ok(())
 }
 

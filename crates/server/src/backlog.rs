@@ -6,7 +6,7 @@ use crate::{
     metrics::{Declared, Sample},
     registry::forward::local_hosts,
 };
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::{join_all, try_join, try_join_all};
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::StoreFault;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -21,15 +21,30 @@ pub(crate) const GAUGE: Declared = Declared {
     help: "Events, workflows and jobs that could start now",
 };
 
-/// The backlog of the app with this storage name, by kind.
-pub(crate) async fn of(
+/// What an autoscaler is told about the app with this storage name: its backlog by kind and in all, and whether it is busy.
+pub(crate) async fn signal(
     host: &Arc<Host>,
     app: &str,
 ) -> Result<BTreeMap<&'static str, u64>, StoreFault> {
+    let busy = try_join_all(host.blocks.iter().map(|block| block.is_busy(host, app)));
+    let (mut kinds, busy) = try_join(of(host, app), in_time(host, busy)).await?;
+    kinds.insert("backlog", kinds.values().sum());
+    kinds.insert("busy", busy.contains(&true).into());
+    Ok(kinds)
+}
+
+/// The backlog of the app with this storage name, by kind.
+async fn of(host: &Arc<Host>, app: &str) -> Result<BTreeMap<&'static str, u64>, StoreFault> {
     let asked = try_join_all(host.blocks.iter().map(|block| block.backlog(host, app)));
+    Ok(in_time(host, asked).await?.into_iter().flatten().collect())
+}
+
+async fn in_time<T>(
+    host: &Host,
+    asked: impl Future<Output = Result<T, StoreFault>>,
+) -> Result<T, StoreFault> {
     let late = || StoreFault::Unavailable(format!("it has not answered within {TIMEOUT:?}"));
-    let kinds = within(&*host.world, Deadline::after(&*host.world, TIMEOUT), asked).await;
-    Ok(kinds.map_err(|_| late())??.into_iter().flatten().collect())
+    within(&*host.world, Deadline::after(&*host.world, TIMEOUT), asked).await.map_err(|_| late())?
 }
 
 /// The backlogs of the apps of this process. One that is unknown has no series, since a zero would scale its app down.

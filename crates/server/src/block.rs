@@ -116,6 +116,15 @@ pub trait Block: Sync {
     ) -> FromStore<'a, (&'static str, u64)> {
         Box::pin(ready(Ok(Vec::new())))
     }
+
+    /// Whether the app with this storage name has lately done such work. One that keeps up has no backlog, but is needed.
+    fn is_busy<'a>(
+        &self,
+        _host: &'a Host,
+        _app: &'a str,
+    ) -> BoxFuture<'a, Result<bool, StoreFault>> {
+        Box::pin(ready(Ok(false)))
+    }
 }
 
 /// The blocks of a runtime, with the tables in which their routes and methods are found.

@@ -58,9 +58,9 @@ pub use host::{
     AppConnection, AppHealthCheck, Host, HostParts, HostState, Settings, Shutdown, storage_name,
 };
 pub use listener::{
-    BodyMemory, BrowserRequests, DirectCallers, Listener, REFUSAL_CONNECTION_MAX, REFUSAL_HEADER,
-    SniResolver, SniTarget, StoreRequests, Upgrade, Upgrades, refuse_host, serve_browsers,
-    serve_direct, serve_grpc, serve_hosts, serve_http, serve_metrics, serve_peers,
+    BodyMemory, BrowserRequests, DirectCallers, HOST_PING, Listener, REFUSAL_CONNECTION_MAX,
+    REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests, Upgrade, Upgrades, refuse_host,
+    serve_browsers, serve_direct, serve_grpc, serve_hosts, serve_http, serve_metrics, serve_peers,
 };
 pub use metadata::AppMetadata;
 pub use policies::{CallPolicies, ComponentPolicy};

@@ -2,6 +2,7 @@
 
 use crate::{
     api::{self, codes, slos::SloStatus},
+    busy,
     command::Command,
     failing, metrics,
     recorder::Recorder,
@@ -156,6 +157,13 @@ impl Block for InsightBlock {
             let mut found = failing::problems(&insight.recorder.space, apps).await?;
             found.extend(statuses(host, apps).await?.into_iter().flat_map(problems));
             Ok(found)
+        })
+    }
+
+    fn is_busy<'a>(&self, host: &'a Host, app: &'a str) -> BoxFuture<'a, Result<bool, StoreFault>> {
+        Box::pin(async move {
+            let Ok(insight) = Insight::of(host) else { return Ok(false) };
+            busy::is_busy(&insight.recorder.space, app).await
         })
     }
 

@@ -22,6 +22,7 @@
 
 pub mod api;
 mod block;
+mod busy;
 mod command;
 mod counts;
 mod failing;

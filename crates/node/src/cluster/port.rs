@@ -11,7 +11,7 @@ use outrigger_calls::Body;
 use outrigger_engine_raft::{Cluster, answer_without_cluster, tls};
 use outrigger_identity::Revocations;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
-use outrigger_server::{REFUSAL_CONNECTION_MAX, refuse_host};
+use outrigger_server::{HOST_PING, REFUSAL_CONNECTION_MAX, refuse_host};
 use socket2::{SockRef, TcpKeepalive};
 use std::{
     convert::Infallible,
@@ -34,8 +34,6 @@ const HANDSHAKES_MAX: usize = 256;
 const STREAMS_MAX: u32 = 1_024;
 /// Idle time before TCP keep-alive probes start.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
-/// How often a silent runtime is pinged, and the timeout of a ping. The calls that are relayed for it end with its connection.
-const PING: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(10));
 
 pub(super) struct ClusterPort {
     /// Set once the node has founded or joined a cluster.
@@ -152,7 +150,10 @@ fn serve_runtime<F: Future<Output = Response<Body>> + Send + 'static>(
     let mut builder = http2::Builder::new(TokioExecutor::new());
     // A stream whose reader is stopped must not use up the window of the others.
     builder.max_concurrent_streams(STREAMS_MAX).initial_connection_window_size(1 << 30);
-    builder.timer(TokioTimer::new()).keep_alive_interval(PING.0).keep_alive_timeout(PING.1);
+    builder
+        .timer(TokioTimer::new())
+        .keep_alive_interval(HOST_PING.0)
+        .keep_alive_timeout(HOST_PING.1);
     Box::pin(builder.serve_connection(TokioIo::new(stream), service))
 }
 

@@ -34,9 +34,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// How often a silent HTTP/2 client is pinged, and the timeout of a ping.
 pub(super) const PING: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(20));
-/// The same for a runtime of another host, whose calls thus end within 15 seconds when the host vanishes.
-pub(super) const HOST_PING: (Duration, Duration) =
-    (Duration::from_secs(5), Duration::from_secs(10));
+/// How often a silent runtime of another host is pinged, and the timeout of a ping. Its calls thus end within 15 seconds when
+/// the host vanishes.
+pub const HOST_PING: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(10));
 /// The receive window of an HTTP/2 stream.
 const STREAM_WINDOW: u32 = 1024 * 1024;
 /// The receive window of an HTTP/2 connection.

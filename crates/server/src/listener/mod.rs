@@ -50,6 +50,7 @@ use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
 
 pub use body_memory::BodyMemory;
 pub use browsers::{BrowserRequests, serve_browsers};
+pub use connection::HOST_PING;
 pub use direct::{DirectCallers, serve_direct};
 pub use hosts::{
     REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests, refuse_host,

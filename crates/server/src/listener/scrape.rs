@@ -80,11 +80,8 @@ async fn metrics(host: &Arc<Host>) -> String {
 async fn scale(host: &Arc<Host>, app: &str) -> (StatusCode, &'static str, String) {
     let dotted = app.split_once('.').map(|(id, namespace)| (namespace, id));
     let (namespace, id) = app.split_once('/').or(dotted).unwrap_or(("", app));
-    match backlog::of(host, &storage_name(namespace, id)).await {
-        Ok(mut kinds) => {
-            kinds.insert("backlog", kinds.values().sum());
-            (StatusCode::OK, names::JSON, serde_json::json!(kinds).to_string())
-        }
+    match backlog::signal(host, &storage_name(namespace, id)).await {
+        Ok(signal) => (StatusCode::OK, names::JSON, serde_json::json!(signal).to_string()),
         Err(fault) => (StatusCode::SERVICE_UNAVAILABLE, TEXT_TYPE, format!("{fault}\n")),
     }
 }

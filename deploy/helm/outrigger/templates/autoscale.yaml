@@ -17,5 +17,11 @@ spec:
         url: http://{{ $.Release.Name }}.{{ $.Release.Namespace }}.svc:9090/scale/{{ $.Release.Namespace }}/{{ $id }}
         valueLocation: backlog
         targetValue: {{ dig "backlog" 100 . | int | quote }}
+    # An app that keeps up has no backlog. This keeps its last instance.
+    - type: metrics-api
+      metadata:
+        url: http://{{ $.Release.Name }}.{{ $.Release.Namespace }}.svc:9090/scale/{{ $.Release.Namespace }}/{{ $id }}
+        valueLocation: busy
+        targetValue: "1"
 {{- end }}
 {{- end }}

@@ -1,5 +1,6 @@
 //! Tests on the memory engine, with a simulated clock.
 
+mod busy;
 mod counting;
 mod failing;
 mod promtool;
