@@ -14,6 +14,7 @@ mod curl;
 mod delivery;
 mod documents;
 mod groups;
+mod handover;
 mod history;
 mod hosts;
 mod jobs;

@@ -465,13 +465,14 @@ impl Node {
     pub async fn stop_intake(&self, deadline: Deadline) {
         let sidecars = self.sidecars().clone();
         let grace = deadline.remaining(self.world.mono());
-        let stopping = join_all(sidecars.iter().map(|one| one.stop_intake(grace)));
-        join(stopping, async { sidecars.iter().for_each(|one| self.hand_over_groups(one, grace)) })
-            .await;
+        join_all(sidecars.iter().map(|one| one.stop_intake(grace))).await;
+        // Not earlier: until now its groups go on at other processes, and its own deliveries may need a new dispatcher.
+        let grace = deadline.remaining(self.world.mono());
+        sidecars.iter().for_each(|one| self.hand_over_groups(one, grace));
     }
 
-    /// Begins to close the brokers of `app`, so that the events which this process has dispatched to others get all of
-    /// `grace` too. Closing the store waits for them.
+    /// Begins to close the brokers of `app`, so that the consumers of other processes move on, or finish within `grace` if they
+    /// are leaving too. Closing the store waits for them.
     fn hand_over_groups(&self, app: &Sidecar, grace: Duration) {
         for pubsub in app.host().components.load().of::<PubsubComponent>().values() {
             if let AnyBroker::Embedded(broker) = pubsub.broker.clone() {

@@ -317,6 +317,15 @@ impl Consumers {
         self.entries.iter().any(|entry| entry.leaving.is_some() && !is_passed_on(entry))
     }
 
+    /// The entries that the same consumer as `subscriber` has from its earlier connections.
+    pub(crate) fn earlier_of(&self, subscriber: &Arc<Subscriber>) -> Vec<Arc<Subscriber>> {
+        let id = |one: &Subscriber| one.survivor.as_ref().map(|survivor| survivor.id());
+        let all = self.entries.iter().map(|entry| &entry.subscriber);
+        all.filter(|one| id(one) == id(subscriber) && !Arc::ptr_eq(one, subscriber))
+            .cloned()
+            .collect()
+    }
+
     /// The [process](Subscriber::process) of each consumer that has one.
     pub(crate) fn processes(&self) -> impl Iterator<Item = &str> {
         self.entries.iter().filter_map(|entry| entry.subscriber.process())

@@ -254,7 +254,7 @@ impl Heartbeats {
         if *suspected {
             tracing::warn!(
                 process = id,
-                "a runtime that shares the data folder is silent for {silence:.1?}; calls go to other instances"
+                "another runtime is silent for {silence:.1?}; calls go to other instances"
             );
         } else {
             tracing::info!(process = id, "a runtime sends heartbeats again after {silence:.1?}");

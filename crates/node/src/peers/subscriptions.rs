@@ -257,15 +257,9 @@ impl Peers for Subscriptions {
         Box::pin(async move { drop(silent.wait_for(|all| all.contains(name)).await) })
     }
 
-    fn until_gone<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
-        let time = if self.has_hosts() { GONE_FOR } else { Duration::ZERO };
-        Box::pin(async move {
-            tokio::select! {
-                biased;
-                () = self.until_silent(name) => {}
-                () = self.until_missing_for(name, time) => {}
-            }
-        })
+    fn until_gone<'a>(&'a self, name: &'a str, may_move: bool) -> BoxFuture<'a, ()> {
+        let time = if may_move && self.has_hosts() { GONE_FOR } else { Duration::ZERO };
+        Box::pin(self.until_missing_for(name, time))
     }
 
     fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {

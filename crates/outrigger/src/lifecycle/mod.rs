@@ -273,7 +273,10 @@ impl StartedRuntime {
         let deadline = Deadline::after(&*world, grace);
         let left = |least| deadline.remaining(world.mono()).max(Duration::from_millis(least));
         if !failed {
-            self.node.stop_intake(deadline).await;
+            // Apps that have exited finish nothing, so their work moves to other instances at once.
+            let has_exited = matches!(reason, ShutdownReason::Apps(_));
+            let soon = Deadline::after(&*world, Duration::from_secs(1)).earliest(deadline);
+            self.node.stop_intake(if has_exited { soon } else { deadline }).await;
             // Calls finish first, since an app that exits at once on SIGTERM would drop them. They get only half of the
             // remaining time, so that a stuck call does not prevent a graceful shutdown.
             self.node.finish_calls(Deadline::after(&*world, left(0) / 2)).await;

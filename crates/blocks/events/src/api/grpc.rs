@@ -151,9 +151,11 @@ fn refused(pubsub: &str, why: &StreamRefused) -> Fault {
             let fault = Fault::new(&codes::PUBSUB_SUBSCRIBE, why.to_string());
             return fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument);
         }
-        StreamRefused::TooMany | StreamRefused::Stopping | StreamRefused::Broker(_) => {
-            &codes::PUBSUB_SUBSCRIBE
+        StreamRefused::Stopping => {
+            let fault = Fault::new(&codes::PUBSUB_SUBSCRIBE, why.to_string());
+            return fault.status(StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable);
         }
+        StreamRefused::TooMany | StreamRefused::Broker(_) => &codes::PUBSUB_SUBSCRIBE,
     };
     Fault::new(entry, why.to_string()).about("pubsub", pubsub, true)
 }

@@ -5,7 +5,7 @@
 //! Then it reads as far as the last offered message, and counts as in flight each one that it could deliver now. The others
 //! are settled, in flight elsewhere, or behind an earlier message of their key that has to be repeated; those are cancelled.
 
-use super::{Dispatcher, deliveries::Outcome};
+use super::{Dispatcher, deliveries::Outcome, loading::LOAD_MAX};
 use crate::{
     consumers::{Subscriber, Verdict},
     ledger::Pending,
@@ -13,13 +13,13 @@ use crate::{
     member::Peers,
     tables::Members,
 };
-use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
+use futures_util::{FutureExt, StreamExt, future::select, stream::FuturesUnordered};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use outrigger_keyspace::Stamp;
 use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
 
-/// How long a new dispatcher waits for a member. All notice the end of the old one at about the same time.
-const RETURN_WITHIN: Duration = Duration::from_secs(4);
+/// How long a dispatcher waits for a member that has lost its connection, to this dispatcher or the last.
+pub(crate) const RETURN_WITHIN: Duration = Duration::from_secs(4);
 /// Most messages read at once in the search for offered ones.
 const PAGE: usize = 1_024;
 
@@ -34,6 +34,9 @@ pub(crate) struct Offer {
 
 /// A consumer whose deliveries outlive its dispatcher.
 pub(crate) trait Survivor: Send + Sync + 'static {
+    /// A random number, which stays the same from one connection or dispatcher to the next.
+    fn id(&self) -> u64;
+
     /// Its process, unless that is this one.
     fn process(&self) -> Option<&str>;
 
@@ -68,7 +71,9 @@ impl Adoption {
             let (process, peers, world) = (process.clone(), peers.cloned(), Arc::clone(world));
             Box::pin(async move {
                 if let Some(peers) = peers {
-                    let _ = within(&*world, deadline, peers.until_gone(&process)).await;
+                    let lost =
+                        select(peers.until_silent(&process), peers.until_gone(&process, true));
+                    drop(within(&*world, deadline, lost).await);
                 }
                 process
             })
@@ -107,6 +112,11 @@ impl Dispatcher {
         if let Some(process) = survivor.process().or(self.start.shared.own()) {
             self.adoption.stop_awaiting(process);
         }
+        // It may be back before the end of its last connection has been noticed here.
+        for earlier in self.consumers.earlier_of(subscriber) {
+            self.consumers.leave(&earlier, None, self.ledger.verdict_count());
+            self.take_back(|one| Arc::ptr_eq(one, &earlier));
+        }
         let offer = survivor.offer();
         self.consumers.pause(subscriber, offer.is_some());
         match offer.filter(|it| it.reads_since == self.reads_since && !it.attempts.is_empty()) {
@@ -144,15 +154,17 @@ impl Dispatcher {
         }
         let is_reading = self.reading.is_some() || self.loading.is_some();
         let is_overtaking = self.searching.is_some() || self.ledger.is_overtaking();
-        if is_reading || is_overtaking || self.retry_read_at.is_some() {
+        let is_taking_back = self.in_flight.values().any(|delivery| delivery.task.is_none());
+        if is_reading || is_overtaking || is_taking_back || self.retry_read_at.is_some() {
             return;
         }
         let mut offered = BTreeMap::new();
         for (index, (_, offer)) in self.adoption.offers.iter().enumerate() {
             offered.extend(offer.attempts.iter().map(|attempt| (*attempt, index)));
         }
-        let parked =
-            self.ledger.take_parked(|stamp, attempt| offered.contains_key(&(stamp, attempt)));
+        let parked = self
+            .ledger
+            .take_parked(LOAD_MAX, |stamp, attempt| offered.contains_key(&(stamp, attempt)));
         let is_unread =
             offered.last_key_value().is_some_and(|(last, _)| last.0 > self.ledger.unread().0);
         // The last dispatcher had no more than this in flight.

@@ -119,7 +119,7 @@ impl Dispatcher {
     }
 
     /// Cancels deliveries; each still reports its end with a command.
-    fn take_back(&mut self, of: impl Fn(&Arc<Subscriber>) -> bool) {
+    pub(super) fn take_back(&mut self, of: impl Fn(&Arc<Subscriber>) -> bool) {
         self.drop_offers(&of);
         for delivered in self.in_flight.values_mut().filter(|delivered| of(&delivered.subscriber)) {
             delivered.task.take().into_iter().for_each(TaskHandle::abort);

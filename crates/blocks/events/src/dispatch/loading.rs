@@ -7,7 +7,7 @@ use outrigger_kernel::Mono;
 use outrigger_keyspace::{Level, Space, Stamp};
 
 /// Most messages loaded at once.
-const LOAD_MAX: usize = 256;
+pub(super) const LOAD_MAX: usize = 256;
 /// After a load of fewer messages, the next load waits for [`COMMIT_INTERVAL`] to form a larger batch.
 const SMALL_LOAD: usize = 32;
 

@@ -139,11 +139,15 @@ impl Ledger {
     }
 
     /// Like [`Ledger::take_due`], for the parked messages whose next attempt `is_wanted`, whether it is due or not.
-    pub(crate) fn take_parked(&mut self, is_wanted: impl Fn(Stamp, u32) -> bool) -> Vec<Stamp> {
+    pub(crate) fn take_parked(
+        &mut self,
+        limit: usize,
+        is_wanted: impl Fn(Stamp, u32) -> bool,
+    ) -> Vec<Stamp> {
         let is_taken = |&(_, stamp): &(Mono, Stamp)| {
             self.parked.get(&stamp).is_some_and(|it| is_wanted(stamp, it.failed.saturating_add(1)))
         };
-        self.parked_until.extract_if(.., is_taken).map(|(_, stamp)| stamp).collect()
+        self.parked_until.extract_if(.., is_taken).take(limit).map(|(_, stamp)| stamp).collect()
     }
 
     /// Whether a message that is to be loaded is still in the log; it is parked otherwise.

@@ -2,15 +2,15 @@
 
 use super::{
     Connection, until_lost,
-    wire::{Adopt, Deliver, Forget, Frame, Verdicts, framed},
+    wire::{Adopt, Deliver, Forget, Frame, Join, Verdicts, framed},
 };
 use crate::{
     broker::Broker,
     consumers::{Consumer, Delivery, Verdict},
-    dispatch::adoption::{Offer, Survivor},
+    dispatch::adoption::{Offer, RETURN_WITHIN, Survivor},
     subscription::{Left, SubscriptionHandle},
 };
-use futures_util::{FutureExt, SinkExt, Stream, StreamExt};
+use futures_util::{FutureExt, SinkExt, Stream, StreamExt, future::select};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use outrigger_keyspace::Stamp;
 use std::{
@@ -45,25 +45,26 @@ pub async fn serve_member(
     let Ok(Some(Ok(Frame::Join(mut join)))) = within(&*world, soon(), frames.next()).await else {
         return;
     };
-    let (member, mut outbox) = Member::new(join.process.clone(), join.take_offer(), &world);
-    let (broker, process) = (find(&join.broker), join.process.clone());
+    let (member, mut outbox) = Member::new(&mut join, &world);
+    let (broker, process, survives) =
+        (find(&join.broker), &member.process, join.survivor.is_some());
     let others =
         broker.as_ref().and_then(|it| Some((it.shared.peers.clone()?, it.shared.space.clone())));
     // It would lose its messages in a moment. Without an answer it does not take the group over either.
     if others
         .as_ref()
-        .is_some_and(|(peers, _)| peers.until_silent(&process).now_or_never().is_some())
+        .is_some_and(|(peers, _)| peers.until_silent(process).now_or_never().is_some())
     {
         return;
     }
     let lost = async {
-        let Some((peers, space)) = others else { return pending().await };
-        until_lost(&*peers, &space, &process).await;
+        let Some((peers, space)) = &others else { return pending().await };
+        until_lost(&**peers, space, process).await;
     };
     let joined = match broker {
         None => Err(format!("there is no broker {} here", join.broker)),
         Some(broker) => {
-            let survivor = join.survives.then(|| Arc::clone(&member) as _);
+            let survivor = survives.then(|| Arc::clone(&member) as _);
             let subscriber =
                 broker.shared.subscriber(join.options(), Arc::clone(&member) as _, survivor);
             broker.shared.join_here(subscriber).await.map_err(|error| error.to_string())
@@ -84,13 +85,19 @@ pub async fn serve_member(
             biased;
             () = writing => None,
             left = handle_frames(&mut frames, &handle.0, &member) => left,
-            () = lost => None,
+            () = lost => return,
         }
     };
     if let Some(Left { abandoned, .. }) = left {
         let last = Frame::Left(u64::try_from(abandoned).unwrap_or(u64::MAX));
         // The other process may be gone too.
         drop(within(&*world, Deadline::after(&*world, LEFT_WITHIN), sink.send(last)).await);
+    } else if let Some((peers, _)) = others.as_ref().filter(|_| survives) {
+        // Only the connection may have failed. The consumer's next one ends this subscription, and takes over its deliveries.
+        drop((sink, frames));
+        handle.0.pause();
+        let over = select(Box::pin(handle.0.ended()), peers.until_gone(process, false));
+        drop(within(&*world, Deadline::after(&*world, RETURN_WITHIN), over).await);
     }
 }
 
@@ -147,6 +154,7 @@ type Queued = (Frame, Option<OwnedSemaphorePermit>);
 
 /// A consumer in another process.
 struct Member {
+    id: u64,
     process: String,
     offer: Option<Offer>,
     send: mpsc::UnboundedSender<Queued>,
@@ -158,15 +166,16 @@ struct Member {
 
 impl Member {
     fn new(
-        process: String,
-        offer: Option<Offer>,
+        join: &mut Join,
         world: &Arc<dyn World>,
     ) -> (Arc<Self>, mpsc::UnboundedReceiver<Queued>) {
         #[expect(clippy::disallowed_methods, reason = "other frames only follow deliveries")]
         let (send, outbox) = mpsc::unbounded_channel();
         let (places, world) = (Arc::new(Semaphore::new(QUEUED_MAX)), Arc::clone(world));
         let (number, pending) = Default::default();
-        (Arc::new(Self { process, offer, send, places, world, number, pending }), outbox)
+        let (id, process, offer) =
+            (join.survivor.unwrap_or_default(), join.process.clone(), join.take_offer());
+        (Arc::new(Self { id, process, offer, send, places, world, number, pending }), outbox)
     }
 
     /// The number of a new delivery, and its verdicts. They never come once the connection is lost, which is not a failed
@@ -208,6 +217,10 @@ impl Consumer for Member {
 }
 
 impl Survivor for Member {
+    fn id(&self) -> u64 {
+        self.id
+    }
+
     fn process(&self) -> Option<&str> {
         Some(&self.process)
     }

@@ -69,7 +69,7 @@ pub(crate) async fn join(
         };
         let mut frames = framed(connection);
         let (options, timeout) = (&subscriber.options, subscriber.delivery_timeout);
-        let join = Join::new((peers.own(), broker), options, timeout, unsettled.offer());
+        let join = Join::new((peers.own(), broker), options, timeout, &*unsettled);
         frames.send(Frame::Join(join)).await.map_err(unclear)?;
         match frames.next().await.transpose().map_err(unclear)? {
             Some(Frame::Joined(refused)) if refused.is_empty() => Ok(frames),

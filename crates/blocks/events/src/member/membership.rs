@@ -21,8 +21,8 @@ use tokio_util::sync::CancellationToken;
 const MOVE_WITHIN: Duration = Duration::from_secs(15);
 /// The pause before a move, which prevents a busy loop if subscriptions end at once.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The pause after the store has failed.
-const STORE_PAUSE: Duration = Duration::from_millis(500);
+/// The pause after a failed attempt.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 struct Membership {
     shared: Arc<Shared>,
@@ -147,7 +147,8 @@ impl Membership {
         let (shared, world) = (&self.shared, &**self.shared.space.world());
         let SubscribeOptions { topic, group, .. } = options;
         let keys = GroupKeys::new(&shared.name, topic, group);
-        while !shared.is_closed() {
+        let mut deadline = Deadline::after(world, MOVE_WITHIN);
+        while !shared.is_closed() && !deadline.expired(world.mono()) {
             let moved = async {
                 if read_claim(&shared.space, &keys).await?.is_none() {
                     return Err(SubscribeError::Closed);
@@ -155,16 +156,19 @@ impl Membership {
                 world.sleep(PAUSE).await;
                 shared.subscribe_anywhere(options, &self.unsettled).await
             };
-            match within(world, Deadline::after(world, MOVE_WITHIN), moved).await {
+            let has_store_failed = match within(world, deadline, moved).await {
                 Ok(Ok(next)) => {
                     tracing::info!(topic, group, "the subscription has rejoined its group");
                     return Some(next);
                 }
-                Ok(Err(SubscribeError::Store(error))) if !matches!(error, StoreError::Held(_)) => {}
-                _ if shared.space.is_away() => {}
-                _ => break,
+                Ok(Err(SubscribeError::Store(error))) => !matches!(error, StoreError::Held(_)),
+                Ok(Err(_)) => break,
+                Err(_) => false,
+            };
+            if has_store_failed || shared.space.is_away() {
+                deadline = Deadline::after(world, MOVE_WITHIN);
             }
-            world.sleep(STORE_PAUSE).await;
+            world.sleep(RETRY_PAUSE).await;
         }
         None
     }

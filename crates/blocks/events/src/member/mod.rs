@@ -7,8 +7,8 @@
 //! ```
 //!
 //! The process that holds the group's claim distributes the messages, so each goes to one consumer and the store sees
-//! no more writes than with one process. A connection is one subscription: when it breaks, the dispatcher requeues the
-//! consumer's messages without counting the attempt, and the other process reads the claim again. If the holder is
+//! no more writes than with one process. A connection is one subscription: when it breaks, the other process reads the
+//! claim again, and unless it soon returns, the dispatcher requeues its messages without counting the attempt. If the holder is
 //! gone, that process writes its own claim and dispatches. A process that stays silent counts as gone, at both ends;
 //! but it keeps its claim as long as it answers through the store (`challenge.rs`).
 //!
@@ -64,9 +64,9 @@ pub trait Peers: Send + Sync + 'static {
         Box::pin(pending())
     }
 
-    /// Completes when the process `name` is silent, or no longer exists.
-    fn until_gone<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
-        self.until_silent(name)
+    /// Completes when the process `name` no longer exists. With `may_move`, not while it may be changing its host of the store.
+    fn until_gone<'a>(&'a self, _name: &'a str, _may_move: bool) -> BoxFuture<'a, ()> {
+        Box::pin(pending())
     }
 }
 

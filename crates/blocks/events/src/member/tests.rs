@@ -279,13 +279,12 @@ async fn a_member_whose_process_was_paused_leaves_its_connection() {
     let machine = Machine::new();
     let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
     let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
-    let hangs = reader("b", &log, |_| Box::pin(std::future::pending()));
-    let _two = b.subscribe(options(), hangs).await.unwrap();
-    machine.publish(&a, 0..2).await;
-    machine.world.sleep(Duration::from_secs(60)).await;
-    assert_eq!(log.count("a"), 1);
-    tokio::time::advance(Duration::from_secs(7)).await;
-    log.until(|_| log.count("a") == 2).await;
+    let _two = b.subscribe(options(), acks("b", &log)).await.unwrap();
+    for connections in [1, 2] {
+        machine.world.sleep(Duration::from_secs(60)).await;
+        assert_eq!(machine.connections_to("a"), connections);
+        tokio::time::advance(Duration::from_secs(7)).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -24,6 +24,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Wraps a consumer. A delivery is cancelled when neither its dispatcher nor this has it any more.
 pub(crate) struct Unsettled {
+    id: u64,
     consumer: Arc<dyn Consumer>,
     timeout: Duration,
     world: Arc<dyn World>,
@@ -54,7 +55,7 @@ impl Unsettled {
         timeout: Duration,
         world: Arc<dyn World>,
     ) -> Self {
-        Self { consumer, timeout, world, state: Mutex::default() }
+        Self { id: world.random(), consumer, timeout, world, state: Mutex::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -111,6 +112,10 @@ impl Consumer for Unsettled {
 }
 
 impl Survivor for Unsettled {
+    fn id(&self) -> u64 {
+        self.id
+    }
+
     fn process(&self) -> Option<&str> {
         None
     }

@@ -2,7 +2,7 @@
 
 use crate::{
     consumers::{Delivery, Verdict},
-    dispatch::adoption::Offer,
+    dispatch::adoption::{Offer, Survivor},
     limits::MESSAGE_BYTES_MAX,
     subscription::{Batch, SubscribeOptions},
     tables::{Message, StoredStamp},
@@ -53,7 +53,7 @@ pub(super) enum Frame {
     /// The consumer's new in-flight limit.
     #[prost(uint32, tag = "9")]
     SetInFlightLimit(u32),
-    /// The answer to the offer of a consumer that [survives](Join::survives).
+    /// The answer to the offer of a consumer that [survives](Join::survivor).
     #[prost(message, tag = "10")]
     Adopt(Adopt),
     /// The messages whose deliveries such a consumer need not keep.
@@ -118,9 +118,9 @@ pub(super) struct Join {
     /// The name of the consumer's process.
     #[prost(string, tag = "12")]
     pub(super) process: String,
-    /// Whether the consumer's deliveries outlive the connection, as those of not every release do.
-    #[prost(bool, tag = "13")]
-    pub(super) survives: bool,
+    /// The consumer's id, if its deliveries outlive the connection, as those of not every release do.
+    #[prost(fixed64, optional, tag = "13")]
+    pub(super) survivor: Option<u64>,
     #[prost(message, optional, boxed, tag = "14")]
     offer: Option<Box<Offered>>,
 }
@@ -169,9 +169,9 @@ impl Join {
         (process, broker): (&str, &str),
         options: &SubscribeOptions,
         timeout: Duration,
-        offer: Option<Offer>,
+        survivor: &dyn Survivor,
     ) -> Self {
-        let offer = offer.map(|Offer { reads_since, attempts }| {
+        let offer = survivor.offer().map(|Offer { reads_since, attempts }| {
             let stored = attempts.into_iter().map(|(at, number)| (StoredStamp::from(at), number));
             let (stamps, attempts) = stored.unzip();
             Box::new(Offered { reads_since_ms: reads_since.0, stamps, attempts })
@@ -199,7 +199,7 @@ impl Join {
             backoff_numbers,
             dead_letter_topic: options.dead_letter_topic.clone(),
             delivery_timeout_ns: nanos(timeout),
-            survives: true,
+            survivor: Some(survivor.id()),
             offer,
         }
     }

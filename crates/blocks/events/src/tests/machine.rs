@@ -85,6 +85,11 @@ impl Machine {
         self.frozen.send_replace(name);
     }
 
+    /// How many connections were ever made to `name`.
+    pub(crate) fn connections_to(&self, name: &str) -> usize {
+        self.processes.lock().unwrap()[name].connections.len()
+    }
+
     /// Breaks every connection to `name`, at both ends.
     pub(crate) fn cut(&self, name: &str) {
         let mut processes = self.processes.lock().unwrap();
@@ -113,10 +118,10 @@ impl Peers for MachinePeers {
         Box::pin(async move { drop(frozen.wait_for(|frozen| *frozen == name).await) })
     }
 
-    fn until_gone<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
+    fn until_gone<'a>(&'a self, name: &'a str, _: bool) -> BoxFuture<'a, ()> {
         let exists = |it: Arc<Machine>| it.processes.lock().unwrap().contains_key(name);
         match self.machine.upgrade().is_some_and(exists) {
-            true => self.until_silent(name),
+            true => Box::pin(std::future::pending()),
             false => Box::pin(async {}),
         }
     }

@@ -489,7 +489,7 @@ impl App {
     }
 }
 
-fn report(left: Left) {
+pub(super) fn report(left: Left) {
     if left.abandoned > 0 {
         let messages = left.abandoned;
         tracing::warn!(messages, "messages that the app did not finish will be delivered again");

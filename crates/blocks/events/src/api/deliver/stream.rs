@@ -19,6 +19,7 @@
 use super::{
     delivery::{Context, DeliveryTarget, TopicConsumer},
     listeners::Listeners,
+    reconciler::report,
     stream_channel::{Events, StreamChannel, Verdicts},
     subscription::{Key, Kind, Subscription, change_grace, in_flight, is_alike, is_same},
 };
@@ -368,7 +369,7 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
         topic.opened.send_replace(Some(Ok(())));
         let grace = tokio::select! {
             () = until_replaced(&mut routes, &key, &mut components) => {
-                handle.stop(change_grace(&component)).await;
+                report(handle.stop(change_grace(&component)).await);
                 continue;
             }
             grace = until_ended(&guard, &topic) => grace,
@@ -380,7 +381,7 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
             }
         };
         // In this order: the dispatcher must know that we leave before any delivery is cancelled.
-        futures_util::join!(handle.stop(grace), async { listeners.stop_sending() });
+        report(futures_util::join!(handle.stop(grace), async { listeners.stop_sending() }).0);
         break;
     }
     listeners.end();

@@ -175,3 +175,25 @@ async fn a_member_that_does_not_return_is_awaited_for_seconds_unless_it_is_gone(
         assert_eq!(machine.world.mono().since(since).as_secs(), seconds);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_returns_to_its_dispatcher_keeps_its_deliveries() {
+    // Both ends notice that the connection has failed, or only the member does.
+    for is_noticed in [true, false] {
+        let machine = Machine::new();
+        let ([a, b], log) = (["a", "b"].map(|it| machine.start(it)), Log::new(&machine));
+        let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
+        let _two = b.subscribe(options(), slow("b", &log, 3)).await.unwrap();
+        publish(&machine, &b, 40, 10).await;
+        machine.world.sleep(SECOND).await;
+        if is_noticed {
+            machine.cut("a")
+        } else {
+            machine.isolate("a")
+        }
+        machine.world.sleep(10 * SECOND).await;
+        machine.isolate("");
+        machine.world.sleep(60 * SECOND).await;
+        assert_eq!((texts(&log).len(), lag(&b).await), (40, 0), "{is_noticed}");
+    }
+}
