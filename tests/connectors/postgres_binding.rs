@@ -144,7 +144,7 @@ async fn no_session_state_outlives_a_request() {
 #[tokio::test]
 async fn floats_that_json_lacks_are_text() {
     let (_, url) = Postgres::shared().unwrap().database().unwrap();
-    let sql = "SELECT 'Infinity'::float8, 'NaN'::float4, '{-Infinity, 1.5, NULL}'::float8[]";
+    let sql = "SELECT 'Infinity'::float8, 'NaN'::float4, '{-Infinity, 0.1, NULL}'::float4[]";
     let rows = query(&open(&url, ""), sql, "").await;
-    assert_eq!(rows, json!([["Infinity", "NaN", ["-Infinity", 1.5, null]]]));
+    assert_eq!(rows, json!([["Infinity", "NaN", ["-Infinity", 0.1, null]]]));
 }

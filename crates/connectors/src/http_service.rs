@@ -90,7 +90,7 @@ impl HttpService {
         };
         let url = match request.entry("path").map(|path| path.trim_start_matches('/')) {
             None | Some("") => self.url.clone(),
-            Some(path) => format!("{}/{path}", self.url.trim_end_matches('/')),
+            Some(path) => with_path(&self.url, path),
         };
         let (mut base, mut target) = address(&url).map_err(|error| invalid(error.to_string()))?;
         let mut method = method(&request.operation);
@@ -276,6 +276,25 @@ fn tls(settings: &Settings<'_>) -> Result<Option<Arc<ClientTls>>, Issue> {
     let name = if certificate.is_some() || key.is_some() { "mtlsClientCert" } else { "mtlsRootCA" };
     tls.map(Some)
         .map_err(|error| settings.malformed(name, &format!("a usable certificate: {error}")))
+}
+
+/// `url` with `path` appended to its path. Both may have a query.
+fn with_path(url: &str, path: &str) -> String {
+    let (url, query) = url.split_once('?').unwrap_or((url, ""));
+    let separator = match query {
+        "" => "",
+        _ if path.contains('?') => "&",
+        _ => "?",
+    };
+    format!("{}/{path}{separator}{query}", url.trim_end_matches('/'))
+}
+
+#[cfg(test)]
+#[test]
+fn a_path_goes_before_the_query_of_the_url() {
+    assert_eq!(with_path("http://h/v/", "x?n=1"), "http://h/v/x?n=1");
+    assert_eq!(with_path("http://h/v?k=a", "x"), "http://h/v/x?k=a");
+    assert_eq!(with_path("http://h/v?k=a", "x?n=1"), "http://h/v/x?n=1&k=a");
 }
 
 #[cfg(test)]

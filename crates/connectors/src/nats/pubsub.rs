@@ -159,6 +159,11 @@ impl JetStream {
         }
         match found {
             None => {}
+            Some(found) if found.config.filter_subject.is_empty() => {
+                return Err(format!(
+                    "{which} must have the one filter subject {topic:?}: set that, or choose another durableName"
+                ));
+            }
             Some(found) if found.config.filter_subject != topic => {
                 let reads = &found.config.filter_subject;
                 return Err(format!(

@@ -120,7 +120,8 @@ fn scalar(kind: &Type, raw: &[u8]) -> Result<Json, Failure> {
         Type::INT4 => i32::from_sql(kind, raw)?.into(),
         Type::INT8 => i64::from_sql(kind, raw)?.into(),
         Type::OID | Type::XID | Type::CID => u32::from_sql(kind, raw)?.into(),
-        Type::FLOAT4 => finite(f32::from_sql(kind, raw)?.into())?,
+        // With the digits of a float, not those of the nearest double.
+        Type::FLOAT4 => finite(f32::from_sql(kind, raw)?.to_string().parse()?)?,
         Type::FLOAT8 => finite(f64::from_sql(kind, raw)?.into())?,
         Type::NUMERIC => return Ok(numeric(raw).ok_or(MALFORMED)?),
         Type::JSON | Type::JSONB => return Ok(types::Json::from_sql(kind, raw)?.0),
