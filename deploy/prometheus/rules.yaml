@@ -17,11 +17,12 @@ groups:
         for: 30m
         labels: {severity: ticket}
         annotations: {summary: "At this rate the disk of {{ $labels.instance }} is full within four hours"}
+      # The gauges of an app move to another process when it restarts. The ranges bridge that gap.
       - alert: OutriggerProblem
-        expr: max by (app_id, kind) (outrigger_problems{severity="error", kind!~"slo-alert|store-.*"}) > 0
-        for: 5m
+        expr: max by (app_id, kind) (max_over_time(outrigger_problems{severity="error", kind!~"slo-alert|store-.*"}[2m])) > 0
+        for: 7m
         labels: {severity: ticket}
-        annotations: {summary: "{{ $labels.app_id }} has a problem of the kind {{ $labels.kind }}; run outrigger doctor"}
+        annotations: {summary: "{{ or $labels.app_id `The system` }} has a problem of the kind {{ $labels.kind }}; run outrigger doctor"}
       - alert: OutriggerSloBurn
-        expr: max by (app_id, slo, severity) (outrigger_slo_alert) == 1
+        expr: max by (app_id, slo, severity) (max_over_time(outrigger_slo_alert[2m])) == 1
         annotations: {summary: "The SLO {{ $labels.slo }} is at risk; run outrigger slo show {{ $labels.slo }}"}

@@ -164,7 +164,7 @@ fn alert_rules() -> Result<()> {
     let program = tools::promtool()?;
     let promtool = |arguments| shell::run(&mut shell::command(&program, arguments));
     promtool(&["check", "rules", "deploy/prometheus/rules.yaml"])?;
-    promtool(&["test", "rules", "tests/prometheus/burn.json"])
+    promtool(&["test", "rules", "tests/prometheus/burn.json", "tests/prometheus/restart.yaml"])
 }
 
 fn doc_tests() -> Result<Tally> {

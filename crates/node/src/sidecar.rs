@@ -300,6 +300,7 @@ impl Sidecar {
         let mut profile = self.host.metadata.profile().borrow().clone();
         profile.ready &= state.is_app_healthy();
         Some(App {
+            lacks_metrics: self.ports().metrics.is_none(),
             profile,
             id: self.settings.id.clone(),
             namespace: self.settings.namespace.clone(),

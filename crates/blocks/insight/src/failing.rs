@@ -58,7 +58,8 @@ pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedPro
         let problem = ListedProblem::new(severity, "edge-failing", app, what)
             .since(Wall(since_ms))
             .cause(format!("{figures} have failed; the last: {}", last.cause));
-        Some(problem.next("outrigger trace --failed").about("target", target))
+        let trace = if last.trace_id.is_empty() { "--failed" } else { &last.trace_id };
+        Some(problem.next(format!("outrigger trace {trace}")).about("target", target))
     });
     Ok(most_urgent(found.collect()))
 }

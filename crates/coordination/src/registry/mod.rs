@@ -52,6 +52,8 @@ pub struct App {
     pub protocol: Option<String>,
     /// The metadata that it publishes.
     pub profile: Profile,
+    /// Whether it has no metrics port, so that other processes have to export its problems.
+    pub lacks_metrics: bool,
 }
 
 /// A registered process with its apps.

@@ -73,6 +73,9 @@ pub(super) struct AppRow {
     /// The capabilities that are unavailable at the moment.
     #[prost(string, repeated, tag = "7")]
     pub(super) unready: Vec<String>,
+    /// Whether it has no metrics port.
+    #[prost(bool, tag = "8")]
+    pub(super) lacks_metrics: bool,
 }
 
 impl From<&App> for AppRow {
@@ -86,6 +89,7 @@ impl From<&App> for AppRow {
             not_ready: !ready,
             metadata: metadata.clone(),
             unready: unready.iter().cloned().collect(),
+            lacks_metrics: app.lacks_metrics,
         }
     }
 }
@@ -102,7 +106,7 @@ impl AppRow {
             metadata: self.metadata,
         };
         let protocol = (!self.protocol.is_empty()).then_some(self.protocol);
-        App { id, namespace, protocol, profile }
+        App { id, namespace, protocol, profile, lacks_metrics: self.lacks_metrics }
     }
 }
 

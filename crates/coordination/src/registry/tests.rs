@@ -26,7 +26,13 @@ fn instance(id: &str, pid: u32) -> Instance {
 fn app(id: &str, protocol: Option<&str>) -> App {
     let protocol = protocol.map(ToOwned::to_owned);
     let profile = Profile::default();
-    App { id: id.to_owned(), namespace: "default".to_owned(), protocol, profile }
+    App {
+        id: id.to_owned(),
+        namespace: "default".to_owned(),
+        protocol,
+        profile,
+        lacks_metrics: true,
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -265,7 +265,7 @@ impl Members {
         let mut channels = HashMap::new();
         let mut apps = Vec::new();
         for RegisteredProcess { instance, apps: hosted, .. } in &processes {
-            for App { id, namespace, protocol, profile } in hosted {
+            for App { id, namespace, protocol, profile, .. } in hosted {
                 let channel = protocol.as_ref().and_then(|protocol| {
                     let known = ChannelKey {
                         process: instance.id.clone(),

@@ -6,14 +6,24 @@ use crate::{
     observation::{CallFacts, EdgeKind, Observation, Outcome},
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
-use http::{Method, Response, StatusCode};
+use http::{HeaderMap, Method, Response, StatusCode};
 use outrigger_calls::{Body, CallError, Target};
 use outrigger_kernel::TraceContext;
 use outrigger_work::Tracked;
+use percent_encoding::percent_decode;
 use std::{sync::Arc, time::Duration};
+use tonic::Code;
 
 /// The cause of the failure of a call that was cancelled.
 pub(super) const CALLER_LEFT: &str = "the caller stopped waiting for the response";
+
+/// The gRPC status in `headers`, with its message.
+pub(super) fn grpc_cause(headers: &HeaderMap) -> Option<String> {
+    let code = Code::from_bytes(headers.get("grpc-status")?.as_bytes());
+    let message = headers.get("grpc-message").map(|it| percent_decode(it.as_bytes()));
+    let message = message.map(|it| format!(": {}", it.decode_utf8_lossy())).unwrap_or_default();
+    Some(format!("gRPC status {code:?}{message}"))
+}
 
 /// What is known about the end of a call, besides its status.
 #[derive(Debug)]
@@ -71,8 +81,11 @@ impl<'a> ObservedCall<'a> {
     ) {
         self.has_ended = true;
         let listed = self.listed.take();
+        let refusal = response.as_ref().filter(|_| is_failure(status));
+        let refusal = refusal.and_then(|it| grpc_cause(it.headers()));
         let outcome = match callee.ending.get() {
             Some(Ending::Failed { cause, .. }) => Outcome::Failed(cause),
+            _ if refusal.is_some() => Outcome::of(refusal.as_ref()),
             _ if is_failure(status) => Outcome::Failed(&status),
             Some(Ending::Degraded(how)) => Outcome::Degraded(how),
             None => Outcome::Ok,

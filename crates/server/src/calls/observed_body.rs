@@ -2,7 +2,7 @@
 
 use super::{
     hanging,
-    observed::{CALLER_LEFT, abandoned, is_failure},
+    observed::{CALLER_LEFT, abandoned, grpc_cause, is_failure},
 };
 use crate::{
     errors::http_of,
@@ -84,7 +84,8 @@ impl ObservedBody {
         let Some(code) = frame.trailers_ref().and_then(|it| it.get("grpc-status")) else { return };
         let code = Code::from_bytes(code.as_bytes());
         self.status = http_of(code);
-        self.failure = is_failure(self.status).then(|| format!("gRPC status {code:?}"));
+        self.failure =
+            frame.trailers_ref().filter(|_| is_failure(self.status)).and_then(grpc_cause);
     }
 }
 

@@ -33,11 +33,13 @@ pub struct Apps {
 }
 
 impl Apps {
-    /// All apps but those that only other processes run, since these report on them.
+    /// All apps but those that only other processes with a metrics port run, since these report on them.
     #[must_use]
     pub fn not_elsewhere(host: &Arc<Host>) -> Self {
         let others = other_processes(host);
-        let answering = others.iter().filter(|node| !node.is_silent());
+        let answering = others
+            .iter()
+            .filter(|node| !node.is_silent() && node.apps.iter().any(|app| !app.lacks_metrics));
         let mut except: BTreeSet<_> = answering.flat_map(|node| node.app_names()).collect();
         for host in local_hosts(host) {
             except.remove(&host.storage_name());

@@ -52,6 +52,12 @@ function Dialog(props: Question & { onClosed: () => void }) {
   const [error, setError] = useState("");
   const [isBusy, setBusy] = useState(false);
   useEffect(() => dialog.current?.showModal(), []);
+  // The question belongs to the screen on which it was asked.
+  useEffect(() => {
+    const mounted = new AbortController();
+    if (!isBusy) addEventListener("hashchange", () => dialog.current?.close(), { signal: mounted.signal });
+    return () => mounted.abort();
+  }, [isBusy]);
   const submit = async (event: SubmitEvent) => {
     event.preventDefault();
     if (isBusy) return;
