@@ -260,6 +260,20 @@ struct FailedCall<'a> {
     retry: Option<(Invocation<'a>, ReplayableBody)>,
 }
 
+/// An extension of a fallback's response: how the call itself has failed.
+#[derive(Clone, Debug)]
+pub struct ReplacedFailure(pub String);
+
+impl ReplacedFailure {
+    fn of(result: &Result<Response<Body>, CallError>) -> Self {
+        Self(match result.as_ref().map(|it| (it.headers().get("grpc-status"), it.status())) {
+            Ok((Some(code), _)) => format!("gRPC status {}", code.to_str().unwrap_or_default()),
+            Ok((None, status)) => status.to_string(),
+            Err(error) => error.to_string(),
+        })
+    }
+}
+
 /// The error for a call that `flag` switches off; `Err` if the access list denies the call.
 fn switched_off(
     policy: &CallPolicy,
@@ -322,8 +336,10 @@ impl Invoker {
         }
         let may_resend = is_repeatable || result.as_ref().is_err_and(CallError::nothing_sent);
         let retry = retry.filter(|_| may_resend);
+        let cause = ReplacedFailure::of(&result);
         let failed = FailedCall { result, deadline, key, retry };
         let mut response = self.run_steps(policy, fallback, kind, failed).await?;
+        response.extensions_mut().insert(cause);
         if let Some((flag, how)) = flag.zip(response.headers().get(DEGRADED)) {
             let how = format!("{}; flag=\"{flag}\"", how.to_str().unwrap_or_default());
             mark(&mut response, &how);

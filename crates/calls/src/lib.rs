@@ -64,7 +64,8 @@ pub use directory::{
 pub use error::{CallError, Phase};
 pub use external::{External, ServiceLocation};
 pub use fallback::{
-    Alternate, Alternates, CallFallback, FallbackSettings, GrpcFallback, StaticAnswer,
+    Alternate, Alternates, CallFallback, FallbackSettings, GrpcFallback, ReplacedFailure,
+    StaticAnswer,
 };
 pub use fault_injection::{FaultInjection, FaultSettings};
 pub use http_client::{

@@ -74,6 +74,7 @@ impl Counts {
             .min()
             .unwrap_or_default();
         keep_later(&mut self.last_failure, other.last_failure.as_ref());
+        keep_later(&mut self.last_degraded, other.last_degraded.as_ref());
         keep_later(&mut self.last_resent, other.last_resent.as_ref());
     }
 
@@ -165,6 +166,7 @@ pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge], naming: Naming<'
         });
         edges[place].counts.merge(&edge.counts);
         edges[place].shared_prefix.clone_from(&edge.shared_prefix);
+        edges[place].location.clone_from(&edge.location);
     }
 }
 

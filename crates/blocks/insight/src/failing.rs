@@ -1,8 +1,8 @@
-//! The edges whose operations keep failing, as problems. They need no SLO.
+//! The edges whose operations keep failing, openly or behind a fallback, as problems. They need no SLO.
 
 use crate::{
     history::{self, HOURS, MINUTES, Resolution},
-    tables::{Counts, Edge},
+    tables::{Counts, Edge, Example},
     traces::title,
 };
 use outrigger_kernel::Wall;
@@ -23,8 +23,9 @@ const WINDOW_MS: u64 = 5 * 60_000;
 const ONE_IN: u64 = 4;
 const RECENT_MS: u64 = 30_000;
 
-/// Counts by app, kind, target and operation.
-type Sums = BTreeMap<(String, EdgeKind, String, String), Counts>;
+/// App, kind, target and operation.
+type Name = (String, EdgeKind, String, String);
+type Sums = BTreeMap<Name, Counts>;
 
 pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedProblem>, StoreFault> {
     let (snapshot, Wall(now_ms)) = (space.snapshot(Level::Linearizable).await?, space.now());
@@ -33,6 +34,7 @@ pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedPro
         return Ok(Vec::new());
     }
     let mut recent = sums(&*snapshot, apps, MINUTES, now_ms.saturating_sub(WINDOW_MS)).await?;
+    let degraded: Vec<_> = recent.iter().filter_map(|edge| degraded(edge, now_ms)).collect();
     let found = long.iter().filter_map(|(key @ (app, kind, target, operation), long)| {
         let (recent, last) = (recent.remove(key).unwrap_or_default(), long.last_failure.as_ref()?);
         let (failed, total, in_a_row) =
@@ -58,10 +60,28 @@ pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedPro
         let problem = ListedProblem::new(severity, "edge-failing", app, what)
             .since(Wall(since_ms))
             .cause(format!("{figures} have failed; the last: {}", last.cause));
-        let trace = if last.trace_id.is_empty() { "--failed" } else { &last.trace_id };
-        Some(problem.next(format!("outrigger trace {trace}")).about("target", target))
+        Some(problem.next(trace_command(last)).about("target", target))
     });
-    Ok(most_urgent(found.collect()))
+    Ok(most_urgent(found.chain(degraded).collect()))
+}
+
+/// The problem of an edge whose calls often get a substitute.
+fn degraded((name, recent): (&Name, &Counts), now_ms: u64) -> Option<ListedProblem> {
+    let ((app, kind, target, operation), last) = (name, recent.last_degraded.as_ref()?);
+    let (count, total) = (recent.degraded.iter().sum::<u64>(), recent.total());
+    let goes_on = count == total || now_ms.saturating_sub(last.time_ms) <= RECENT_MS;
+    (count >= FAILURES_MIN && count * ONE_IN >= total && goes_on).then(|| {
+        let what = format!("{}, and gets substitutes", title(app, *kind, target, operation));
+        ListedProblem::new(Severity::Warning, "edge-degraded", app, what)
+            .since(Wall(recent.first_ms))
+            .cause(format!("{count} of {total} responses are degraded; the last: {}", last.cause))
+            .next(trace_command(last))
+            .about("target", target)
+    })
+}
+
+fn trace_command(of: &Example) -> String {
+    format!("outrigger trace {}", if of.trace_id.is_empty() { "--failed" } else { &of.trace_id })
 }
 
 /// The counts since `from_ms`. Those of an edge begin with its first interval that has a failure.
@@ -76,7 +96,10 @@ async fn sums(
         // Jobs and input bindings report their failures themselves.
         if apps.contains(app) && !matches!(edge.kind(), EdgeKind::Job | EdgeKind::Trigger) {
             let key = (app.to_owned(), edge.kind(), edge.target.clone(), edge.operation.clone());
-            if edge.counts.last_failure.is_some() || sums.contains_key(&key) {
+            if edge.counts.last_failure.is_some()
+                || edge.counts.last_degraded.is_some()
+                || sums.contains_key(&key)
+            {
                 sums.entry(key).or_default().merge(&edge.counts);
             }
         }

@@ -259,6 +259,7 @@ impl Observer for AppObserver {
                     target,
                     operation,
                     shared_prefix,
+                    location: seen.location.map(ToOwned::to_owned),
                     ..Edge::default()
                 };
                 edge.counts.first_ms = recorder.space.now().0;
@@ -306,7 +307,12 @@ fn count(edge: &mut Edge, seen: &Observation<'_>, has_span: bool, space: &Space)
     // An event is handled when it is acknowledged, so its latency includes its wait.
     let (histogram, latency) = match seen.outcome {
         Outcome::Ok => (&mut counts.ok, seen.took.saturating_add(seen.waited)),
-        Outcome::Degraded(_) => (&mut counts.degraded, seen.took),
+        Outcome::Degraded(_) => {
+            if has_span || counts.last_degraded.is_none() {
+                counts.last_degraded = Some(example()).filter(|it| !it.cause.contains("; flag="));
+            }
+            (&mut counts.degraded, seen.took)
+        }
         Outcome::Failed(_) => {
             // An example is of most use if its trace can be opened.
             if has_span || counts.last_failure.is_none() {

@@ -183,7 +183,8 @@ fn shared_stores(edges: &[(String, Edge)], findings: &mut Findings) {
     for (app, edge) in edges {
         if let Some(prefix) = &edge.shared_prefix {
             let writes = !matches!(&*edge.operation, "get" | "bulk_get");
-            *users.entry((&edge.target, prefix)).or_default().entry(app).or_default() |= writes;
+            let store = edge.location.as_ref().unwrap_or(&edge.target);
+            *users.entry((store, prefix)).or_default().entry(app).or_default() |= writes;
         }
     }
     for ((store, prefix), apps) in users.into_iter().filter(|(_, apps)| apps.len() > 1) {
@@ -204,13 +205,16 @@ fn shared_stores(edges: &[(String, Edge)], findings: &mut Findings) {
 
 /// The rules about single calls.
 fn calls(edges: &[(String, Edge)], findings: &mut Findings) {
-    // The SDKs give activities their trace in other ways.
     let is_request = |edge: &Edge| matches!(edge.kind(), EdgeKind::Call | EdgeKind::Delivery);
-    let served: BTreeSet<_> = edges
+    let mut served: BTreeSet<_> = edges
         .iter()
         .filter(|(_, edge)| is_request(edge))
         .filter_map(|(app, edge)| serving_app(app, edge.kind(), &edge.target))
         .collect();
+    // The calls may all be those of activities, and not every SDK gives these their trace.
+    for (app, _) in edges.iter().filter(|(_, edge)| edge.kind() == EdgeKind::Activity) {
+        served.remove(app.as_str());
+    }
     let (mut untimed, mut traced) = (BTreeMap::<_, u64>::new(), BTreeMap::<_, (u64, u64)>::new());
     for (app, Edge { target, operation, counts, .. }) in
         edges.iter().filter(|(_, it)| it.kind() == EdgeKind::Call)

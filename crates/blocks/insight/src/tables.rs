@@ -41,6 +41,9 @@ pub(crate) struct Edge {
     /// The key prefix of a state store, if other apps can have the same.
     #[prost(string, optional, tag = "5")]
     pub(crate) shared_prefix: Option<String>,
+    /// Where a state store of another system has its keys.
+    #[prost(string, optional, tag = "6")]
+    pub(crate) location: Option<String>,
 }
 
 /// The counts of an edge. Each outcome has a histogram of latencies, whose bounds are in `counts.rs`.
@@ -79,6 +82,9 @@ pub(crate) struct Counts {
     /// When the first of those happened.
     #[prost(uint64, tag = "13")]
     pub(crate) failing_since_ms: u64,
+    /// The last call that got a substitute, other than by a feature flag.
+    #[prost(message, optional, tag = "14")]
+    pub(crate) last_degraded: Option<Example>,
 }
 
 /// One operation that stands for others.

@@ -65,6 +65,11 @@ pub trait ExternalStore: Send + Sync + 'static {
         None
     }
 
+    /// Where its keys are, without credentials. Two components with the same location have the same keys.
+    fn location(&self) -> Option<&str> {
+        None
+    }
+
     /// Its capabilities, as the metadata API names them, such as `ETAG` and `TRANSACTIONAL`.
     fn capabilities(&self) -> &'static [&'static str];
 }

@@ -48,6 +48,7 @@ const LIFETIME_MAX: i64 = 7_000 * 365 * 24 * 3_600_000;
 /// A state store.
 pub struct StateStore {
     inner: Arc<StateStoreInner>,
+    location: String,
     maintain: Option<TaskHandle>,
 }
 
@@ -119,7 +120,9 @@ impl StateStore {
         });
         let maintain = maintain(Arc::clone(&inner), interval);
         let maintain = context.world.spawn("PostgreSQL upkeep", Box::pin(maintain));
-        Ok(Self { inner, maintain: Some(maintain) })
+        let (table, target) = (&inner.tables.state, inner.client.target());
+        let location = format!("{table} in {} of PostgreSQL at {}", target.database, target.place);
+        Ok(Self { inner, location, maintain: Some(maintain) })
     }
 }
 
@@ -436,6 +439,10 @@ impl ExternalStore for StateStore {
             let next = rows.last().filter(|_| full).map(|row| row.get::<_, i64>(5).to_string());
             Ok(Listing { entries: rows.iter().map(item).collect(), next })
         })
+    }
+
+    fn location(&self) -> Option<&str> {
+        Some(&self.location)
     }
 
     fn capabilities(&self) -> &'static [&'static str] {

@@ -134,13 +134,20 @@ return 0
 /// A state store in Redis.
 pub(crate) struct RedisState {
     client: RedisClient,
+    location: String,
     replicated: ReplicatedWrites,
     world: Arc<dyn World>,
 }
 
 impl RedisState {
     pub(crate) fn new(client: RedisClient, world: Arc<dyn World>) -> Self {
-        Self { replicated: ReplicatedWrites::new(&client, Arc::clone(&world)), client, world }
+        let location = format!("database {} of Redis at {}", client.database(), client.place());
+        Self {
+            location,
+            replicated: ReplicatedWrites::new(&client, Arc::clone(&world)),
+            client,
+            world,
+        }
     }
 
     async fn get(&self, key: &str) -> Result<Option<Item>, RedisFault> {
@@ -304,6 +311,10 @@ impl ExternalStore for RedisState {
         limit: usize,
     ) -> BoxFuture<'a, Result<Listing, GetError>> {
         Box::pin(self.list_from(prefix, after, limit))
+    }
+
+    fn location(&self) -> Option<&str> {
+        Some(&self.location)
     }
 
     fn capabilities(&self) -> &'static [&'static str] {

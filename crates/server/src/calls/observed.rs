@@ -30,7 +30,7 @@ pub(super) fn grpc_cause(headers: &HeaderMap) -> Option<String> {
 pub(super) enum Ending {
     /// There was no response.
     Failed { cause: String, nothing_sent: bool },
-    /// The response is a substitute, as this value of its header says.
+    /// The response is a substitute, as this value of its header says; the cause follows, if it is known.
     Degraded(String),
 }
 

@@ -13,7 +13,7 @@ use crate::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
 use outrigger_calls::{
     Alternate, Alternates, AppProtocol, AttemptLog, Body, CallError, CallPolicy, Caller,
-    CanonicalPath, Forwarding, HeaderEdits, Invocation, Target, Timeouts, body,
+    CanonicalPath, Forwarding, HeaderEdits, Invocation, ReplacedFailure, Target, Timeouts, body,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Kind, within};
 use outrigger_resilience::Retry;
@@ -257,10 +257,11 @@ pub(crate) fn record_result(
         Err(error) => {
             Some(Ending::Failed { cause: error.to_string(), nothing_sent: error.nothing_sent() })
         }
-        Ok(response) => response
-            .headers()
-            .get(&DEGRADED)
-            .map(|how| Ending::Degraded(String::from_utf8_lossy(how.as_bytes()).into_owned())),
+        Ok(response) => response.headers().get(&DEGRADED).map(|how| {
+            let cause = response.extensions().get::<ReplacedFailure>();
+            let cause = cause.map(|it| format!(", after: {}", it.0)).unwrap_or_default();
+            Ending::Degraded(format!("{}{cause}", String::from_utf8_lossy(how.as_bytes())))
+        }),
     };
     drop(ending.map(|ending| callee.ending.set(ending)));
     match &callee.target {

@@ -100,6 +100,8 @@ pub struct Observation<'a> {
     pub call: CallFacts,
     /// The key prefix of a state store, if other apps can have the same.
     pub shared_prefix: Option<&'a str>,
+    /// Where a state store of another system has its keys.
+    pub location: Option<&'a str>,
 }
 
 /// What the policy of a call allows, and what it did.
@@ -149,6 +151,7 @@ impl<'a> Observation<'a> {
             attempts: 1,
             call: CallFacts::default(),
             shared_prefix: None,
+            location: None,
         }
     }
 }

@@ -44,3 +44,23 @@ async fn an_edge_is_a_problem_while_it_keeps_failing() {
     assert_eq!(after("x", 1_800).await, Some(Error));
     assert_eq!(after("", 1_800).await, None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn substitutes_are_a_problem_unless_a_flag_asks_for_them() {
+    let space = space();
+    let recorder = Recorder::new(space.clone(), 1 << 20);
+    let observer = recorder.observer("web".to_owned());
+    let call = |target, outcome| {
+        observer.observe(&Observation::new(EdgeKind::Call, ("", target), Duration::ZERO, outcome));
+    };
+    for _ in 0..5 {
+        call("prices", Outcome::Degraded(&"static, after: 500"));
+        call("ads", Outcome::Degraded(&"static; flag=\"off\""));
+    }
+    call("prices", Outcome::Ok);
+    recorder.flush().await;
+    let found = problems(&space, &Apps::default()).await.unwrap();
+    assert!(matches!(&found[..], [one] if one.cause.ends_with("500")), "{found:?}");
+    space.world().sleep(Duration::from_secs(31)).await;
+    assert!(problems(&space, &Apps::default()).await.unwrap().is_empty());
+}

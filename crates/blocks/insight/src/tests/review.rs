@@ -148,7 +148,14 @@ fn shared_stores() {
         found(&[("a", uses("set", Some(""))), ("b", uses("get", Some("")))], &[]),
         ["shared-store:a"]
     );
+    let at = |name: &str, location: &str| Edge {
+        target: name.into(),
+        location: Some(location.into()),
+        ..uses("set", Some(""))
+    };
+    assert_eq!(found(&[("a", at("x", "db")), ("b", at("y", "db"))], &[]).len(), 2);
     for (a, b) in [
+        (at("x", "one"), at("x", "other")),
         (uses("get", Some("")), uses("get", Some(""))),
         (uses("set", None), uses("set", None)),
         (uses("set", Some("x")), uses("set", Some("y"))),

@@ -1,7 +1,7 @@
 //! Records an operation on a state store in metrics, counts and traces.
 
 use super::StateComponent;
-use crate::{KeyPrefix, metrics};
+use crate::{AnyStore, KeyPrefix, metrics};
 use outrigger_kernel::Wall;
 use outrigger_server::{
     Host,
@@ -32,6 +32,10 @@ pub(super) fn record(
             KeyPrefix::Name => Some(name),
             KeyPrefix::None => Some(""),
             KeyPrefix::Literal(prefix) => Some(prefix),
+        },
+        location: match &store.store {
+            AnyStore::External(store) => store.location(),
+            AnyStore::Embedded(_) => None,
         },
         ..Observation::new(EdgeKind::State, ("", name), took, outcome)
     });

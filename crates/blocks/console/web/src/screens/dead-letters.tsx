@@ -82,7 +82,7 @@ function Message({ of, letter }: { of: TopicName; letter: Letter }) {
       {payload !== undefined && (
         <Action
           label="Edit and redrive"
-          question={`Redrive ${letter.event} with another payload?`}
+          question={`Redrive ${letter.id} with another payload?`}
           run={redrive}
           fields={[
             {
@@ -101,11 +101,12 @@ function Message({ of, letter }: { of: TopicName; letter: Letter }) {
   );
   return (
     <div ref={holder}>
-      <Card title={`Event ${letter.event}`} tools={tools}>
+      <Card title={`Dead letter ${letter.id}`} tools={tools}>
         <Facts
           facts={[
             ["Last reason", letter.reason],
             ["First reason", letter.firstReason || letter.reason],
+            [`Id in ${letter.topic}`, letter.event],
             ["Attempts", letter.attempts],
             ["Trace", trace ? <a href={link("trace", { id: trace })}>Open trace</a> : "none"],
           ]}
@@ -138,7 +139,7 @@ function Reason({ of, letters }: { of: TopicName; letters: Letter[] }) {
           id={(it) => it.id}
           empty=""
           columns={[
-            ["Event", (it) => <a href={here({ list: of.topic, letter: it.id })}>{it.event}</a>, "text"],
+            ["Dead letter", (it) => <a href={here({ list: of.topic, letter: it.id })}>{it.id}</a>, "text"],
             ["Cause", (it) => it.cause],
             ["Attempts", (it) => count(it.attempts), "number"],
             ["Given up", (it) => <Time at={it.time} />, "number"],

@@ -180,10 +180,9 @@ function Story({ app, it, act, only }: { app: string; it: Instance; act: Act; on
     route(app, ["workflows", COMPONENT, it.instanceID, "history"]),
     hasEnded(it) ? 60_000 : 2_000,
   );
-  const all = useMemo(
-    () => fold(history.data?.events ?? [], hasEnded(it) ? Date.parse(it.lastUpdatedAt) : now(), hasEnded(it)),
-    [history.data, it],
-  );
+  // In whole seconds, so that a long history is not folded for every click.
+  const end = hasEnded(it) ? Date.parse(it.lastUpdatedAt) : now() - (now() % 1_000);
+  const all = useMemo(() => fold(history.data?.events ?? [], end, hasEnded(it)), [history.data, it, end]);
   const steps = only ? all.filter((step) => step.error) : all;
   const [chosen, choose] = useState<{ at: number; only?: string }>();
   const selected =
