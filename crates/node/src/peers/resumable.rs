@@ -91,6 +91,11 @@ impl Resumable {
         };
         let confirmed = promptly(world, greeting).await?;
         self.progress.send_modify(|progress| progress.confirmed = confirmed);
+        // What a user wrote before it gave up on a broken stream is outdated: its events have gone to others.
+        if self.incoming.heard_at.is_some() && self.incoming.user.write(&[]).await.is_err() {
+            to.write_all(&[&received.to_be_bytes()[..], &END.to_be_bytes()].concat()).await?;
+            return to.shutdown().await;
+        }
         tokio::select! {
             biased;
             ended = self.incoming.receive(from, &self.progress, world) => ended,
@@ -199,6 +204,26 @@ mod tests {
         let ((mut from, mut to), mut received) = (split(stream), vec![0; bytes.len()]);
         tokio::try_join!(to.write_all(bytes), from.read_exact(&mut received)).unwrap();
         assert!(received == bytes);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_that_was_given_up_while_it_was_broken_delivers_no_more() {
+        let world = SimWorld::new(7);
+        let ((mut north, mut one), (mut south, mut other)) = (Resumable::new(), Resumable::new());
+        let mut connect = async || {
+            let (near, far) = duplex(5_000);
+            tokio::join!(north.carry(near, &*world), south.carry(far, &*world))
+        };
+        tokio::select! {
+            biased;
+            _ = connect() => unreachable!(),
+            () = world.sleep(Duration::from_secs(1)) => {}
+        }
+        one.write_all(b"outdated").await.unwrap();
+        drop(one);
+        assert!(matches!(connect().await, (Ok(()), Ok(()))));
+        drop(south);
+        assert_eq!(other.read_to_end(&mut Vec::new()).await.unwrap(), 0);
     }
 
     #[tokio::test(start_paused = true)]
