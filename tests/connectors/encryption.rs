@@ -73,5 +73,7 @@ fn reencrypt_fails_while_an_event_of_the_outbox_needs_the_old_key() -> Result<()
     ensure!(!refused.status.success() && said.contains("outbox"), "{said}");
     server.cli(&["DEL", "outbox||sealed||1"])?;
     ensure!(reencrypt()?.status.success());
+    let saved = node.post("/v1.0/state/a", &json!([{ "key": "order", "value": 2 }]))?;
+    ensure!(saved.status == 204, "a rewritten key needs no etag: {saved:?}");
     Ok(())
 }

@@ -176,7 +176,7 @@ fn expected(change: &Change) -> Result<Option<Expected>, ApplyError> {
                 etag: given.to_owned(),
             }),
         },
-        (None, Concurrency::FirstWrite) => Ok(Some(Expected::Absent)),
+        (None, Concurrency::FirstWrite | Concurrency::IfAbsent) => Ok(Some(Expected::Absent)),
         (None, Concurrency::LastWrite) => Ok(None),
     }
 }

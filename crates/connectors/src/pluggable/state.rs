@@ -235,9 +235,9 @@ fn key_and_etag(change: &Change) -> (String, String) {
 /// The key and etag that an etag error of a transaction is about. The protocol does not name them, so they are known
 /// only if one change alone has a condition.
 fn only_suspect(changes: &[Change]) -> Option<(String, String)> {
-    let mut conditional = changes.iter().filter(|change| {
-        change.etag().is_some() || change.concurrency() == Concurrency::FirstWrite
-    });
+    let mut conditional = changes
+        .iter()
+        .filter(|change| change.etag().is_some() || change.concurrency() != Concurrency::LastWrite);
     match (conditional.next(), conditional.next()) {
         (Some(only), None) => Some(key_and_etag(only)),
         _ => None,
@@ -308,7 +308,7 @@ fn options(
     is_strong: bool,
 ) -> Option<pb::StateOptions> {
     let concurrency = match concurrency {
-        Concurrency::FirstWrite => StateConcurrency::ConcurrencyFirstWrite,
+        Concurrency::FirstWrite | Concurrency::IfAbsent => StateConcurrency::ConcurrencyFirstWrite,
         // Dapr's stores check an etag in either concurrency mode.
         Concurrency::LastWrite if etag.is_some() => StateConcurrency::ConcurrencyUnspecified,
         Concurrency::LastWrite => StateConcurrency::ConcurrencyLastWrite,

@@ -245,7 +245,7 @@ impl<'a> Step<'a> {
         }
         let condition = match concurrency {
             _ if !etag.is_empty() => Condition::Etag(etag),
-            Concurrency::FirstWrite => Condition::Absent,
+            Concurrency::FirstWrite | Concurrency::IfAbsent => Condition::Absent,
             Concurrency::LastWrite => Condition::Nothing,
         };
         let mut step =

@@ -359,7 +359,7 @@ fn script(changes: &[Change]) -> ScriptInvocation<'static> {
     for change in changes {
         let wanted = match (change.etag(), change.concurrency()) {
             (Some(etag), _) => etag,
-            (None, Concurrency::FirstWrite) => "absent",
+            (None, Concurrency::FirstWrite | Concurrency::IfAbsent) => "absent",
             (None, Concurrency::LastWrite) => "any",
         };
         let first = change.concurrency() == Concurrency::FirstWrite;

@@ -108,7 +108,7 @@ impl Model {
             let present = self.items.get(change.key()).map(|item| item.etag.clone());
             let holds = match given(change) {
                 (Some(etag), _) => present == Some(etag),
-                (None, Concurrency::FirstWrite) => present.is_none(),
+                (None, Concurrency::FirstWrite | Concurrency::IfAbsent) => present.is_none(),
                 (None, Concurrency::LastWrite) => true,
             };
             (!holds).then(|| ApplyError::EtagMismatch { key: change.key().to_owned() })

@@ -56,7 +56,7 @@ pub(super) fn rewrite(entry: &Listed, found: Option<&Item>, world: &dyn World) -
         data: data.clone(),
         content_type: content_type.clone(),
         etag: found.map(|found| found.etag.clone()),
-        concurrency: Concurrency::FirstWrite,
+        concurrency: Concurrency::IfAbsent,
         ttl: left.map_or(Ttl::Never, Ttl::After),
         ..Set::default()
     }))
