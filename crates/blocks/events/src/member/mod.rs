@@ -76,7 +76,10 @@ async fn until_lost(peers: &dyn Peers, space: &Space, name: &str) {
     loop {
         peers.until_silent(name).await;
         was_away |= space.is_away();
+        let asked_at = space.world().mono();
         let has_store = space.ping().await.is_ok();
+        // One request may have waited through the whole outage.
+        was_away |= !has_store || space.world().mono().since(asked_at) > RETURNS_WITHIN;
         space.world().sleep(RETURNS_WITHIN).await;
         // After an outage it gets a second round, since it has to attach and register again.
         if has_store

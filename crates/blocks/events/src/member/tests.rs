@@ -338,6 +338,23 @@ async fn a_dispatcher_keeps_its_group_when_the_store_returns() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn after_an_outage_that_one_read_has_outlasted_a_member_has_time_to_return() {
+    let machine = Machine::new();
+    let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
+    let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
+    let hangs = reader("b", &log, |_| Box::pin(std::future::pending()));
+    let _two = b.subscribe(options(), hangs).await.unwrap();
+    machine.publish(&a, 0..2).await;
+    log.until(|seen| seen.len() == 2).await;
+    machine.stall("a", Duration::from_secs(10));
+    machine.isolate("b");
+    for (seconds, count) in [(15, 1), (2, 2)] {
+        machine.world.sleep(Duration::from_secs(seconds)).await;
+        assert_eq!(log.count("a"), count);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn handled_messages_stay_while_any_app_keeps_them() {
     let machine = Machine::new();
     let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));

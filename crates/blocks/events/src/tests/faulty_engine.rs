@@ -27,6 +27,8 @@ pub(super) enum Fault {
     Unreadable,
     /// Commits take a while.
     Slow(Duration),
+    /// Reads wait until then.
+    Stalled(outrigger_kernel::Mono),
 }
 
 /// The memory engine, with faults.
@@ -68,6 +70,10 @@ impl KeySpace for FaultyEngine {
             Fault::Unreadable => {
                 Box::pin(async { Err(ReadError::Unavailable("unreadable".to_owned())) })
             }
+            Fault::Stalled(until) => Box::pin(async move {
+                self.world.sleep(until.since(self.world.mono())).await;
+                self.engine.snapshot(level).await
+            }),
             _ => self.engine.snapshot(level),
         }
     }
@@ -86,7 +92,9 @@ impl KeySpace for FaultyEngine {
                 self.world.sleep(time).await;
                 self.engine.commit(transaction).await
             }),
-            Fault::None | Fault::NoRoom | Fault::Unreadable => self.engine.commit(transaction),
+            Fault::None | Fault::NoRoom | Fault::Unreadable | Fault::Stalled(_) => {
+                self.engine.commit(transaction)
+            }
         }
     }
 

@@ -73,6 +73,12 @@ impl Machine {
         self.isolate(name);
     }
 
+    /// Makes the reads of a process wait until `time` has passed.
+    pub(crate) fn stall(&self, name: &str, time: Duration) {
+        let fault = Fault::Stalled(self.world.mono().plus(time));
+        self.processes.lock().unwrap()[name].engine.set(fault);
+    }
+
     /// Makes the store refuse the commits of a process, or take them again.
     pub(crate) fn set_refused(&self, name: &str, is_refused: bool) {
         let refusing = Fault::Refusing(CommitError::Unavailable("away".to_owned()));
