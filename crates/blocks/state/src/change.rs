@@ -142,7 +142,7 @@ impl Delete {
 /// The condition of a change without an etag. A given etag is checked in either mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Concurrency {
-    /// The key must be absent: the first write wins. As in Dapr, Redis then refuses writes to it without an etag.
+    /// The key must be absent: the first write wins. Redis then refuses writes to it without an etag.
     FirstWrite,
     /// The key must be absent, and later writes are not affected.
     IfAbsent,

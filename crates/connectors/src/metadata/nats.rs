@@ -24,8 +24,11 @@ const KEYS: &[MetadataKey] = &[
     used("replicas memoryStorage", "how the server keeps the consumer"),
     used("rateLimit", "the bits a second that each instance reads at most"),
     used("concurrency", "`single`, which keeps the order during retries, or `parallel`"),
-    no_effect("ackPolicy", "each event is acknowledged by itself, after it was handled")
-        .unless("explicit"),
+    no_effect(
+        "ackPolicy",
+        "a new consumer acknowledges each event by itself, after it was handled",
+    )
+    .unless("explicit"),
     no_effect(
         "queueGroupName",
         "the instances of an app share a pull consumer, which needs no queue group",

@@ -171,6 +171,11 @@ impl JetStream {
                 ));
             }
             Some(found) if found.config.deliver_subject.is_some() => {
+                if found.config.ack_policy != AckPolicy::Explicit || found.config.headers_only {
+                    tracing::warn!(
+                        "{which} loses data: it does not acknowledge each event by itself, or delivers only headers; delete it, or choose another durableName"
+                    );
+                }
                 let pushed: Consumer<push::Config> =
                     handle.get_consumer(&name).await.map_err(|error| error_text(&*error))?;
                 let messages = pushed.messages().await.map_err(|error| error_text(&error))?;

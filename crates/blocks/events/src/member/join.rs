@@ -2,7 +2,7 @@
 //! back.
 
 use super::{
-    Connection, Held, Peers, Unsettled,
+    Connection, Held, PAUSE_MAX, Peers, TICK, Unsettled,
     challenge::challenge,
     until_lost,
     wire::{Adopt, Deliver, Frame, Frames, Join, Verdicts, framed},
@@ -25,10 +25,6 @@ use tokio_util::codec::Framed;
 
 /// The timeout of a join; long, because opening a group takes a commit.
 const JOINED_WITHIN: Duration = Duration::from_secs(10);
-/// After a pause of this process of this length, the dispatcher may have given its messages to others.
-const PAUSE_MAX: Duration = Duration::from_secs(6);
-/// How often the clock is read to notice such a pause.
-const TICK: Duration = Duration::from_secs(1);
 
 /// Why the process that holds the claim was not joined.
 #[derive(Clone, Debug, PartialEq, Eq)]

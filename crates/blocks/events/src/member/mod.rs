@@ -44,6 +44,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// How soon a process is heard again once the store is back.
 const RETURNS_WITHIN: Duration = Duration::from_secs(3);
+/// After a pause of this process of this length, its messages may have gone to others.
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(6);
+/// How often the clock is read to notice such a pause.
+pub(crate) const TICK: Duration = Duration::from_secs(1);
 
 /// A connection to another process.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}

@@ -1,6 +1,7 @@
 //! The guarantees of a subscription to an external broker, tested with a broker in memory that fails on purpose.
 
 mod fairness;
+mod pauses;
 mod problems;
 
 use super::{LONG, Recorder, Setup, message, numbers, options};

@@ -21,6 +21,7 @@ use crate::{
         elapsed, finished,
     },
     error::SubscribeError,
+    member::{PAUSE_MAX, TICK},
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle, Wall, World, within};
@@ -37,6 +38,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The timeout for releasing unhandled messages at the end.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+/// After a pause of the process, how soon a reader knows whether its lanes have gone to others. No delivery starts until then.
+const LOSS_NOTICED_WITHIN: Duration = Duration::from_secs(3);
 /// Most messages, and most bytes, in memory; may be exceeded by one read.
 const HELD_MAX: (usize, usize) = (10_000, 32 * 1024 * 1024);
 /// Most messages asked for at once.
@@ -142,6 +145,7 @@ impl Driver {
     }
 
     pub(super) async fn run(mut self) {
+        let mut tick = self.world.sleep(TICK);
         loop {
             while let Ok(command) = self.inbox.try_recv() {
                 self.handle_command(command);
@@ -156,6 +160,8 @@ impl Driver {
             self.read_or_leave(now);
             self.start_heartbeat(now);
             self.set_timer(now);
+            let owns_lanes = self.reader.as_ref().is_some_and(|reader| reader.limits_lanes());
+            let may_go_stale = owns_lanes && self.messages.held().0 > 0;
             tokio::select! {
                 biased;
                 (ids, result) = finished(&mut self.settling) => match result {
@@ -172,6 +178,10 @@ impl Driver {
                 result = finished(&mut self.connecting) => self.on_connected(result),
                 result = finished(&mut self.reading) => self.on_read(result),
                 () = elapsed(&mut self.timer) => self.timer = None,
+                () = &mut tick, if may_go_stale => tick = self.world.sleep(TICK),
+            }
+            if may_go_stale && self.world.mono().since(now) >= PAUSE_MAX {
+                self.world.sleep(LOSS_NOTICED_WITHIN).await;
             }
         }
         self.end().await;
