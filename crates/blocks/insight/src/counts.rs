@@ -19,6 +19,8 @@ pub(crate) const BOUNDS_US: [u64; 32] = {
 };
 /// The most edges of an app that keep their operations, and the most that keep their targets.
 pub(crate) const EDGES_MAX: (usize, usize) = (200, 300);
+/// Up to this many edges, one with a failure keeps its operation too, so that it can be listed as a problem.
+pub(crate) const FAILING_EDGES_MAX: usize = 250;
 /// The most edges of an app, with those that keep their names for an SLO.
 const WATCHED_EDGES_MAX: usize = 1_000;
 /// The name of the operations and targets beyond those limits.
@@ -76,6 +78,11 @@ impl Counts {
         keep_later(&mut self.last_failure, other.last_failure.as_ref());
         keep_later(&mut self.last_degraded, other.last_degraded.as_ref());
         keep_later(&mut self.last_resent, other.last_resent.as_ref());
+    }
+
+    /// Whether an operation has failed, openly or behind a fallback.
+    pub(crate) fn has_trouble(&self) -> bool {
+        self.last_failure.is_some() || self.last_degraded.is_some()
     }
 
     pub(crate) fn total(&self) -> u64 {
@@ -149,7 +156,7 @@ pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge], naming: Naming<'
                 || edges.len() < limit
                 || naming.keeps(edges.len(), edge.kind(), &name.1, &name.2)
         };
-        if !fits(&name, EDGES_MAX.0) {
+        if !fits(&name, if edge.counts.has_trouble() { FAILING_EDGES_MAX } else { EDGES_MAX.0 }) {
             name.2 = OTHER.to_owned();
             if !fits(&name, EDGES_MAX.1) {
                 name.1 = OTHER.to_owned();

@@ -29,22 +29,29 @@ type Sums = BTreeMap<Name, Counts>;
 
 pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedProblem>, StoreFault> {
     let (snapshot, Wall(now_ms)) = (space.snapshot(Level::Linearizable).await?, space.now());
-    let long = sums(&*snapshot, apps, HOURS, now_ms.saturating_sub(IN_A_ROW_MS)).await?;
+    let (long, _) = sums(&*snapshot, apps, HOURS, now_ms.saturating_sub(IN_A_ROW_MS)).await?;
     if long.is_empty() {
         return Ok(Vec::new());
     }
-    let mut recent = sums(&*snapshot, apps, MINUTES, now_ms.saturating_sub(WINDOW_MS)).await?;
+    let (mut recent, totals) =
+        sums(&*snapshot, apps, MINUTES, now_ms.saturating_sub(WINDOW_MS)).await?;
+    let scattered = scattered(&recent, &totals);
+    recent.extend(scattered.clone());
     let degraded: Vec<_> = recent.iter().filter_map(|edge| degraded(edge, now_ms)).collect();
-    let found = long.iter().filter_map(|(key @ (app, kind, target, operation), long)| {
-        let (recent, last) = (recent.remove(key).unwrap_or_default(), long.last_failure.as_ref()?);
-        let (failed, total, in_a_row) =
-            (recent.failed.iter().sum::<u64>(), recent.total(), long.failed_in_a_row);
-        let quiet_ms = now_ms.saturating_sub(last.time_ms);
-        let usual_pause_ms = last.time_ms.saturating_sub(long.failing_since_ms) / in_a_row.max(1);
-        // Where failures and successes alternate, a few failures in a row are chance.
-        let is_down = in_a_row >= failed.saturating_sub(in_a_row).clamp(FAILURES_MIN, 100);
-        let (severity, how, since_ms, figures) =
-            if is_down && quiet_ms <= WINDOW_MS.max(2 * usual_pause_ms) {
+    let found =
+        long.iter().chain(&scattered).filter_map(|(key @ (app, kind, target, operation), long)| {
+            let (recent, last) =
+                (recent.remove(key).unwrap_or_default(), long.last_failure.as_ref()?);
+            let (failed, total, in_a_row) =
+                (recent.failed.iter().sum::<u64>(), recent.total(), long.failed_in_a_row);
+            let quiet_ms = now_ms.saturating_sub(last.time_ms);
+            let usual_pause_ms =
+                last.time_ms.saturating_sub(long.failing_since_ms) / in_a_row.max(1);
+            // Where failures and successes alternate, a few failures in a row are chance.
+            let is_down = in_a_row >= failed.saturating_sub(in_a_row).clamp(FAILURES_MIN, 100);
+            let (severity, how, since_ms, figures) = if is_down
+                && quiet_ms <= WINDOW_MS.max(2 * usual_pause_ms)
+            {
                 (
                     Severity::Error,
                     "keeps failing",
@@ -56,13 +63,37 @@ pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedPro
             } else {
                 return None;
             };
-        let what = format!("{}, which {how}", title(app, *kind, target, operation));
-        let problem = ListedProblem::new(severity, "edge-failing", app, what)
-            .since(Wall(since_ms))
-            .cause(format!("{figures} have failed; the last: {}", last.cause));
-        Some(problem.next(trace_command(last)).about("target", target))
-    });
+            let what = format!("{}, which {how}", title(app, *kind, target, operation));
+            let problem = ListedProblem::new(severity, "edge-failing", app, what)
+                .since(Wall(since_ms))
+                .cause(format!("{figures} have failed; the last: {}", last.cause));
+            Some(problem.next(trace_command(last)).about("target", target))
+        });
     Ok(most_urgent(found.chain(degraded).collect()))
+}
+
+/// By callee: the sum of the paths that have too few failures to be listed, as when each has the name of a user. All other
+/// calls in `totals` count as successes.
+fn scattered(recent: &Sums, totals: &BTreeMap<Name, u64>) -> Sums {
+    let bad = |counts: &Counts| counts.failed.iter().chain(&counts.degraded).sum::<u64>();
+    let mut sums = Sums::new();
+    for ((app, kind, target, _), counts) in recent {
+        if *kind == EdgeKind::Call && bad(counts) < FAILURES_MIN {
+            sums.entry(whole(app, *kind, target)).or_default().merge(counts);
+        }
+    }
+    for (name, sum) in &mut sums {
+        let total = totals.get(name).copied().unwrap_or_default();
+        sum.ok = vec![total.saturating_sub(bad(sum))];
+        sum.failed_in_a_row = if sum.failed.iter().sum::<u64>() == total { total } else { 0 };
+        sum.failing_since_ms = sum.first_ms;
+    }
+    sums.retain(|_, sum| bad(sum) >= FAILURES_MIN);
+    sums
+}
+
+fn whole(app: &str, kind: EdgeKind, target: &str) -> Name {
+    (app.to_owned(), kind, target.to_owned(), "on many paths".to_owned())
 }
 
 /// The problem of an edge whose calls often get a substitute.
@@ -84,26 +115,26 @@ fn trace_command(of: &Example) -> String {
     format!("outrigger trace {}", if of.trace_id.is_empty() { "--failed" } else { &of.trace_id })
 }
 
-/// The counts since `from_ms`. Those of an edge begin with its first interval that has a failure.
+/// The counts since `from_ms`. Those of an edge begin with its first interval that has a failure. Also the number of
+/// operations on each [`whole`] target.
 async fn sums(
     snapshot: &dyn Snapshot,
     apps: &Apps,
     step: Resolution,
     from_ms: u64,
-) -> Result<Sums, StoreFault> {
-    let mut sums = Sums::new();
+) -> Result<(Sums, BTreeMap<Name, u64>), StoreFault> {
+    let (mut sums, mut totals) = (Sums::new(), BTreeMap::new());
     let add = |_, app: &str, edge: &Edge| {
         // Jobs and input bindings report their failures themselves.
         if apps.contains(app) && !matches!(edge.kind(), EdgeKind::Job | EdgeKind::Trigger) {
+            *totals.entry(whole(app, edge.kind(), &edge.target)).or_default() +=
+                edge.counts.total();
             let key = (app.to_owned(), edge.kind(), edge.target.clone(), edge.operation.clone());
-            if edge.counts.last_failure.is_some()
-                || edge.counts.last_degraded.is_some()
-                || sums.contains_key(&key)
-            {
+            if edge.counts.has_trouble() || sums.contains_key(&key) {
                 sums.entry(key).or_default().merge(&edge.counts);
             }
         }
     };
     history::read(snapshot, step, (step.start_of(from_ms), u64::MAX), add).await?;
-    Ok(sums)
+    Ok((sums, totals))
 }

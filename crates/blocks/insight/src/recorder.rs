@@ -5,7 +5,8 @@
 use crate::{
     api::messages::{Span, SpanOutcome},
     counts::{
-        EDGES_MAX, Naming, OTHER, add_latency, merge_edges, micros, push_name, push_without_ids,
+        EDGES_MAX, FAILING_EDGES_MAX, Naming, OTHER, add_latency, merge_edges, micros, push_name,
+        push_without_ids,
     },
     history::{self, FINEST, Increments},
     slo::{objective::Objective, status},
@@ -236,7 +237,9 @@ impl Observer for AppObserver {
         }
         // Beyond the limits, first the operation and then the target lose their names.
         let mut names = *seen;
-        for limit in [EDGES_MAX.0, EDGES_MAX.1, usize::MAX] {
+        let named_max =
+            if matches!(seen.outcome, Outcome::Ok) { EDGES_MAX.0 } else { FAILING_EDGES_MAX };
+        for limit in [named_max, EDGES_MAX.1, usize::MAX] {
             key.clear();
             key.push(char::from(b'0' + names.kind as u8));
             push_target(key, &names);
@@ -270,7 +273,7 @@ impl Observer for AppObserver {
                     &recorder.space,
                 );
             }
-            let target = if limit == EDGES_MAX.0 { names.target } else { ("", OTHER) };
+            let target = if limit == named_max { names.target } else { ("", OTHER) };
             names = Observation { target, method: "", operation: OTHER, ..names };
         }
     }

@@ -64,3 +64,27 @@ async fn substitutes_are_a_problem_unless_a_flag_asks_for_them() {
     space.world().sleep(Duration::from_secs(31)).await;
     assert!(problems(&space, &Apps::default()).await.unwrap().is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn paths_with_names_in_them_hide_no_failures() {
+    let space = space();
+    let recorder = Recorder::new(space.clone(), 1 << 20);
+    let observer = recorder.observer("web".to_owned());
+    let call = |target, path: &str, outcome| {
+        let call = Observation::new(EdgeKind::Call, ("", target), Duration::ZERO, outcome);
+        observer.observe(&Observation { operation: path, ..call });
+    };
+    (0..400).for_each(|n| call("shop", &format!("/hat{n}"), Outcome::Ok));
+    for n in 0..5 {
+        call("shop", "/checkout", Outcome::Failed(&"500"));
+        call("shop", &format!("/rare{n}"), Outcome::Failed(&"500"));
+        call("users", &format!("/ann{n}"), Outcome::Failed(&"500"));
+        recorder.flush().await;
+    }
+    let found = problems(&space, &Apps::default()).await.unwrap();
+    let expected = ["shop /checkout", "users on many paths"];
+    assert_eq!(
+        found.into_iter().map(|one| one.what).collect::<Vec<_>>(),
+        expected.map(|callee| format!("web calls {callee}, which keeps failing"))
+    );
+}

@@ -19,7 +19,12 @@ type Letter = {
   attempts: number;
   time: string;
 };
-type Details = Letter & { contentType: string; message?: unknown; messageBase64?: string };
+type Details = Letter & {
+  contentType: string;
+  message?: unknown;
+  messageBase64?: string;
+  metadata?: Record<string, string>;
+};
 const PAGE = 500;
 
 const path = (of: TopicName, ...more: string[]) => ["dead-letters", of.pubsub, of.topic, ...more];
@@ -108,6 +113,7 @@ function Message({ of, letter }: { of: TopicName; letter: Letter }) {
             ["First reason", letter.firstReason || letter.reason],
             [`Id in ${letter.topic}`, letter.event],
             ["Attempts", letter.attempts],
+            ...Object.entries(details.data?.metadata ?? {}),
             ["Trace", trace ? <a href={link("trace", { id: trace })}>Open trace</a> : "none"],
           ]}
         />
