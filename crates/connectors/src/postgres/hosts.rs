@@ -143,7 +143,21 @@ fn of_host(params: &BTreeMap<String, String>, at: usize) -> BTreeMap<String, Str
             *list = list.split(',').nth(at).unwrap_or(list).to_owned();
         }
     }
+    // With another host to turn to, one that has vanished is given up after six seconds, also on idle connections.
+    for (key, seconds) in [("keepalives_idle", "3"), ("keepalives_interval", "1")] {
+        params.entry(key.to_owned()).or_insert_with(|| seconds.to_owned());
+    }
     params
+}
+
+#[cfg(test)]
+#[test]
+fn one_of_several_hosts_may_be_silent_for_seconds_only() {
+    for (text, seconds) in [("host=a", 30), ("host=a,b", 6), ("host=a,b keepalives_idle=9", 18)] {
+        let params = super::target::pairs(text).unwrap();
+        let hosts = Hosts::of(&driver(&mut params.clone()).unwrap().0, &params).unwrap();
+        assert_eq!(hosts.configs[0].get_tcp_user_timeout(), Some(&Duration::from_secs(seconds)));
+    }
 }
 
 #[cfg(test)]
