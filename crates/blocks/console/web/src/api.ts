@@ -107,7 +107,7 @@ export function usePoll<T>(path: string | null, everyMs = 2_000, parse: (text: s
         if (mine !== turn) return;
         last = undefined;
         const error = cause instanceof ApiError ? cause : new ApiError(0, String(cause));
-        setState((old) => ({ path, error, data: old.path === path && error.status !== 404 ? old.data : undefined }));
+        setState((old) => ({ path, error, data: old.path === path ? old.data : undefined }));
       }
       timer = setTimeout(read, everyMs);
     };

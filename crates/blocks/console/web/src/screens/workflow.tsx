@@ -257,7 +257,9 @@ function Story({ app, it, act, only }: { app: string; it: Instance; act: Act; on
 }
 
 export function Workflow({ at: { app = "-", id = "", only } }: { at: Parameters }) {
-  const instance = usePoll<Instance>(route(app, ["workflows", COMPONENT, id], { waits: true }));
+  const polled = usePoll<Instance>(route(app, ["workflows", COMPONENT, id], { waits: true }));
+  // The last answer about a purged instance would offer actions on it.
+  const instance = polled.error?.status === 404 ? { error: polled.error } : polled;
   const act: Act = (segments, body) => post(route(app, ["workflows", COMPONENT, id, ...segments]), body);
   return (
     <Page
