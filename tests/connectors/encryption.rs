@@ -68,6 +68,7 @@ fn reencrypt_fails_while_an_event_of_the_outbox_needs_the_old_key() -> Result<()
     for key in ["sealed||order", "outbox||sealed||1"] {
         server.cli(&["HSET", key, "data", THEIRS, "version", "1"])?;
     }
+    server.cli(&["XADD", "sealed||topic", "*", "data", "no state"])?;
     let refused = reencrypt()?;
     let said = String::from_utf8_lossy(&refused.stderr);
     ensure!(!refused.status.success() && said.contains("outbox"), "{said}");

@@ -195,3 +195,26 @@ async fn a_new_node_serves_keys_while_its_first_slot_migrates() {
     set(&store, Set::new("order", "1")).await.unwrap();
     assert_eq!(new.cli(&["KEYS", "*"]).unwrap(), "order");
 }
+
+#[tokio::test]
+async fn the_keys_of_a_cluster_are_not_listed_without_one_of_its_primaries() {
+    let mut servers = Redis::cluster().unwrap();
+    let host = servers[0].address();
+    let count = async || {
+        let store = open("state.redis", &[("redisHost", &*host), ("redisType", "cluster")]);
+        // Its slot is at the first server.
+        set(&store, Set::new("b", "1")).await.unwrap();
+        let (mut count, mut after) = (0, None);
+        loop {
+            let page = store.list("", after.as_deref(), 100).await.ok()?;
+            (count, after) = (count + page.entries.len(), page.next);
+            if after.is_none() {
+                return Some(count);
+            }
+        }
+    };
+    assert_eq!(count().await, Some(1));
+    servers[0].cli(&["CONFIG", "SET", "cluster-require-full-coverage", "no"]).unwrap();
+    servers[2].kill();
+    assert_eq!(count().await, None);
+}

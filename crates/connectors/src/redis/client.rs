@@ -195,21 +195,28 @@ impl RedisClient {
         }
     }
 
-    /// Runs a read-only command; in a cluster, on the primary that owns `slot`.
-    ///
-    /// # Errors
-    /// If the connection fails or the server returns an error.
-    pub async fn read_at<T: FromRedisValue>(
+    /// Runs a command on the primary of a cluster whose first slot is `slot`, and returns that server's `CLUSTER NODES` too. Fails if another
+    /// server has answered: the library turns to any other when that one is away.
+    pub(super) async fn at_primary<T: FromRedisValue>(
         &self,
         slot: u16,
         command: &Cmd,
-    ) -> Result<T, RedisFault> {
-        if !self.is_cluster() {
-            return self.read(command).await;
-        }
-        self.write_at(Route::new(slot, SlotAddr::Master), command)
-            .await
-            .map_err(RedisFault::for_read)
+    ) -> Result<(T, String), RedisFault> {
+        let shared = self.shared().await?;
+        let Connection::Cluster(cluster) = &shared.connection else {
+            return Ok((self.read(command).await?, String::new()));
+        };
+        let mut both = Pipeline::new();
+        both.add_command(command.clone()).cmd("CLUSTER").arg("NODES");
+        let route = SingleNodeRoutingInfo::SpecificNode(Route::new(slot, SlotAddr::Master));
+        let replies = cluster.clone().route_pipeline(both, 0, 2, route).await;
+        let replies = replies.and_then(|all| {
+            Ok(redis::from_redis_value(redis::Value::Array(all).extract_error()?)?)
+        });
+        let (reply, nodes): (T, String) = replies.map_err(|error| self.failed(&shared, &error))?;
+        let is_primary =
+            super::topology::primaries(&nodes).any(|it| it.is_myself && it.first_slot == slot);
+        if is_primary { Ok((reply, nodes)) } else { Err(self.lost()) }
     }
 
     /// Runs a command, without a retry; in a cluster, on the server of `route`.

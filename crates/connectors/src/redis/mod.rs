@@ -14,6 +14,7 @@ mod replication;
 mod sentinel;
 mod state;
 mod target;
+mod topology;
 mod trimming;
 
 pub(crate) use binding::RedisBinding;

@@ -9,7 +9,7 @@
 //! The lifetime is that of the key. A plain string is read too, and replaced by a hash when it is written. A document that
 //! Dapr wrote with the JSON module has the same fields, and stays a document as long as its values are JSON.
 
-use super::{RedisClient, RedisFault, replication::ReplicatedWrites};
+use super::{RedisClient, RedisFault, replication::ReplicatedWrites, topology};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, logical::HybridStamp, within};
@@ -239,33 +239,53 @@ impl RedisState {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Listing, GetError> {
-        // Each server of a cluster lists its own keys. `after` holds the server's first slot and its scan cursor.
-        let (slot, cursor) = after.and_then(|after| after.split_once(' ')).unwrap_or(("0", "0"));
-        let slot = slot.parse().unwrap_or_default();
+        // Each server of a cluster lists its own keys. `after` holds its first slot, its scan cursor, and the topology so far.
+        let mut after = after.unwrap_or_default().split(' ');
+        let slot = after.next().and_then(|slot| slot.parse().ok()).unwrap_or_default();
+        let cursor = after.next().unwrap_or("0");
         let mut scan = cmd("SCAN");
         scan.arg(cursor).arg("MATCH").arg(format!("{}*", escape_glob(prefix)));
         scan.arg("COUNT").arg(limit.clamp(1, SCAN_MAX));
-        let (cursor, keys): (String, Vec<String>) = self.client.read_at(slot, &scan).await?;
-        let next = match &*cursor {
-            "0" => self.next_server(slot).await?.map(|slot| format!("{slot} 0")),
-            cursor => Some(format!("{slot} {cursor}")),
-        };
-        let items = self.get_many(&keys).await?;
+        let scanned = self.client.at_primary::<(String, Vec<String>)>(slot, &scan).await;
+        let ((cursor, keys), nodes) = scanned.map_err(RedisFault::for_read)?;
+        let topology = topology::fingerprint(&nodes);
+        if after.next().is_some_and(|earlier| earlier != topology) {
+            let why = "slots of the Redis Cluster have moved while its keys were listed";
+            return Err(StoreFault::Unavailable(why.to_owned()).into());
+        }
+        let later = topology::primaries(&nodes).map(|it| it.first_slot).filter(|it| *it > slot);
+        let slot = if cursor == "0" { later.min() } else { Some(slot) };
+        let next = slot.map(|slot| format!("{slot} {cursor} {topology}"));
+        let items = all_of(keys.len(), |at| self.get_listed(&keys[at])).await?;
         let entries = keys.into_iter().zip(items);
         let entries = entries.filter_map(|(key, item)| Some(Listed { key, item: item? }));
         Ok(Listing { entries: entries.collect(), next })
     }
 
-    /// The first slot of the primary after the one whose first slot is `slot`.
-    async fn next_server(&self, slot: u16) -> Result<Option<u16>, RedisFault> {
-        if !self.client.is_cluster() {
-            return Ok(None);
-        }
-        let nodes: String = self.client.read(cmd("CLUSTER").arg("NODES")).await?;
-        // Slots start at the ninth field, and only primaries have any.
-        let first = |line: &str| line.split(' ').nth(8)?.split('-').next()?.parse().ok();
-        Ok(nodes.lines().filter_map(first).filter(|first| *first > slot).min())
+    /// Skips the keys of other components, such as the stream of a topic.
+    async fn get_listed(&self, key: &str) -> Result<Option<Item>, RedisFault> {
+        let fault = match self.get(key).await {
+            Err(fault) if fault.code().is_some() => fault,
+            found => return found,
+        };
+        let kind: String = self.client.read(cmd("TYPE").arg(key)).await?;
+        if ["hash", "string", "ReJSON-RL"].contains(&&*kind) { Err(fault) } else { Ok(None) }
     }
+}
+
+/// The items that `read` returns for `0..count`, within the limit of one answer.
+async fn all_of<F: Future<Output = Result<Option<Item>, RedisFault>>>(
+    count: usize,
+    read: impl Fn(usize) -> F,
+) -> Result<Vec<Option<Item>>, GetError> {
+    let reading = stream::iter(0..count).map(read).buffered(READS_AT_ONCE);
+    let mut bytes = 0;
+    let sized = reading.map_err(GetError::from).and_then(|item| {
+        bytes += item.as_ref().map_or(0, |item| item.data.len());
+        let fits = bytes <= ANSWER_BYTES_MAX;
+        std::future::ready(fits.then_some(item).ok_or(GetError::AnswerTooLarge))
+    });
+    sized.try_collect().await
 }
 
 impl ExternalStore for RedisState {
@@ -280,15 +300,7 @@ impl ExternalStore for RedisState {
             if keys.len() > KEYS_PER_READ_MAX {
                 return Err(GetError::TooManyKeys { count: keys.len() });
             }
-            let reading =
-                stream::iter(0..keys.len()).map(|at| self.get(&keys[at])).buffered(READS_AT_ONCE);
-            let mut bytes = 0;
-            let sized = reading.map_err(GetError::from).and_then(|item| {
-                bytes += item.as_ref().map_or(0, |item| item.data.len());
-                let fits = bytes <= ANSWER_BYTES_MAX;
-                std::future::ready(fits.then_some(item).ok_or(GetError::AnswerTooLarge))
-            });
-            sized.try_collect().await
+            all_of(keys.len(), |at| self.get(&keys[at])).await
         })
     }
 

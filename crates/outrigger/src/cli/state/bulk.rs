@@ -15,11 +15,11 @@ use outrigger_node::{
     },
     state_stores::OpenStateStore,
 };
-use outrigger_state::{ApplyError, Change, Concurrency, Item, Listed, Set, Ttl};
+use outrigger_state::{ApplyError, Change, Concurrency, GetError, Item, Listed, Listing, Set, Ttl};
 use std::{sync::Arc, time::Duration};
 
 /// Number of entries that are compared and written together.
-pub(super) const PAGE: usize = 200;
+const PAGE: usize = 200;
 /// Maximum attempts for a page whose entries apps keep changing.
 pub(super) const ATTEMPTS_MAX: u32 = 20;
 /// How often progress is reported.
@@ -42,6 +42,22 @@ pub(super) async fn with_node<T>(
     let done = work(&node, &launch.apps[0].settings).await;
     node.close_store(GRACE).await;
     done
+}
+
+/// The page of the store called `name` that follows `after`. It is smaller where values are large.
+pub(super) async fn list(
+    store: &OpenStateStore,
+    name: &str,
+    prefix: &str,
+    after: Option<&str>,
+) -> Result<Listing, Failure> {
+    let mut limit = PAGE;
+    loop {
+        match store.store.list(prefix, after, limit).await {
+            Err(GetError::AnswerTooLarge) if limit > 1 => limit = limit.div_ceil(4),
+            page => return page.map_err(|error| failed(name, "read", &error)),
+        }
+    }
 }
 
 /// The write that replaces `found` with `entry`, unless an app has changed it; `None` if the entry has expired meanwhile.

@@ -4,7 +4,7 @@
 //! changes. Each write is conditional on the etag read from the target: if an app changes the entry meanwhile, it is
 //! compared again. Values are decrypted with the keys of the source, and encrypted with those of the target.
 
-use super::bulk::{ATTEMPTS_MAX, PAGE, PROGRESS_EVERY, decrypt, failed, rewrite, with_node, write};
+use super::bulk::{ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, list, rewrite, with_node, write};
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},
@@ -58,6 +58,12 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         if source.encryption.primary.is_some() && target.encryption.primary.is_none() {
             output::note(&format!("{from} is encrypted, and its copy in {to} is not."));
         }
+        if source.prefix != target.prefix && ![from, to].iter().any(|it| it.starts_with(EMBEDDED)) {
+            let (old, new) = (&source.prefix, &target.prefix);
+            output::note(&format!(
+                "Keys keep their prefix, which is {old:?} in {from}, but {to} uses {new:?}. Apps find the copies only with a keyPrefix that gives the same."
+            ));
+        }
         let mut copy = Copy { args: &args, source, target, world, counts: Counts::default() };
         copy.all().await?;
         Ok(copy.counts)
@@ -110,8 +116,7 @@ impl Copy<'_> {
         let mut after = None;
         let mut last_report = self.world.mono();
         loop {
-            let page = self.source.store.list("", after.as_deref(), PAGE).await;
-            let mut page = page.map_err(|error| failed(&self.args.from, "read", &error))?;
+            let mut page = list(&self.source, &self.args.from, "", after.as_deref()).await?;
             let of_outbox = page.entries.extract_if(.., |entry| OutboxPublisher::owns(&entry.key));
             self.counts.waiting += of_outbox.filter(|it| !it.item.data.starts_with(b"{")).count();
             let entries = page.entries.into_iter().map(|Listed { key, item }| {

@@ -2,7 +2,7 @@
 //!
 //! Each write is conditional on the etag that was read with the value, so no change or deletion of an app is undone.
 
-use super::bulk::{ATTEMPTS_MAX, PAGE, PROGRESS_EVERY, decrypt, failed, rewrite, with_node, write};
+use super::bulk::{ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, list, rewrite, with_node, write};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_command::{
     Context, Outcome,
@@ -91,8 +91,7 @@ async fn page(
     let name = &args.name;
     let mut written = 0;
     for _ in 0..ATTEMPTS_MAX {
-        let page = store.store.list(&store.prefix, after, PAGE).await;
-        let mut page = page.map_err(|error| failed(name, "read", &error))?;
+        let mut page = list(store, name, &store.prefix, after).await?;
         page.entries.retain(|entry| !OutboxPublisher::owns(&entry.key));
         let mut changes = Vec::new();
         for Listed { key, item } in &page.entries {
@@ -125,8 +124,7 @@ async fn check_outbox(name: &str, store: &OpenStateStore) -> Result<(), Failure>
     };
     let mut after = None;
     loop {
-        let page = store.store.list("outbox||", after.as_deref(), PAGE).await;
-        let page = page.map_err(|error| failed(name, "read", &error))?;
+        let page = list(store, name, "outbox||", after.as_deref()).await?;
         if page.entries.iter().filter(|it| OutboxPublisher::owns(&it.key)).any(needs_old_key) {
             let why = "events that wait in its outbox still need the secondary key";
             return Err(failed(name, "encrypted anew", &why)
