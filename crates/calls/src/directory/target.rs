@@ -307,7 +307,7 @@ impl Instances {
         let untried =
             |channel: &&Arc<AppChannel>| !tried.iter().any(|other| Arc::ptr_eq(channel, other));
         let count = self.channels.len();
-        let turn = if count > 1 { self.turn.fetch_add(1, Ordering::Relaxed) } else { 0 };
+        let turn = if count > 1 { self.next_turn(|it| takes(&it) && !it.is_away()) } else { 0 };
         let near_first = || self.near_first(turn);
         let fresh = || near_first().filter(takes).filter(untried);
         let picked = fresh()
@@ -329,6 +329,18 @@ impl Instances {
                 None => CallError::Unhealthy { app },
             }
         })
+    }
+
+    /// The next turn. Those of instances that are not available are passed over, or one neighbour would get all their calls.
+    fn next_turn(&self, is_available: impl Fn(&Arc<AppChannel>) -> bool) -> usize {
+        let draw = || self.turn.fetch_add(1, Ordering::Relaxed);
+        let starts = iter::once(0).chain(self.ends.iter().copied());
+        let mut groups = starts.zip(&self.ends).map(|(start, end)| start..*end);
+        let nearest = groups.find(|group| self.channels[group.clone()].iter().any(&is_available));
+        let Some(group) = nearest else { return draw() };
+        let (channels, members) = (&self.channels[group.clone()], &self.members[group]);
+        let mut turns = iter::repeat_with(draw).take(channels.len());
+        turns.find(|turn| is_available(&channels[first_of(members, *turn)])).unwrap_or_else(draw)
     }
 
     /// All instances, group by group, each group rotated to the instance whose turn it is.

@@ -326,8 +326,12 @@ pub(crate) async fn any_instance(
             Some(preferred) => Arc::clone(&preferred.channel),
             None => instances.pick(&tried, &required)?,
         };
-        let result = channel.send_invocation(request, timeouts).await;
         let world = &*channel.world;
+        // Another runtime refuses a call only once it has been sent, and the next instance then needs the body.
+        if channel.is_peer() && instances.channels().len() > 1 && !request.upload.replayable() {
+            Box::pin(request.buffer_if_small(timeouts, world)).await?;
+        }
+        let result = channel.send_invocation(request, timeouts).await;
         // The host has vanished, unless it is the call's time that has run out.
         let is_silent =
             matches!(result, Err(CallError::Timeout { waiting_for: crate::Phase::Connection, .. }))

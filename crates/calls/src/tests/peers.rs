@@ -24,6 +24,7 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
+    task::Poll,
     time::Duration,
 };
 use tokio::net::UnixListener;
@@ -434,4 +435,41 @@ async fn logical_clocks_order_a_call_before_its_effects_despite_skew() {
     front.call(Call::default()).await.unwrap();
     assert_eq!(slow.hybrid().unwrap().refused(), 1);
     assert!(stamp(&slow) < stamp(&fast));
+}
+
+/// A body of one byte, which has not arrived at the first look.
+struct Late(u8);
+
+impl http_body::Body for Late {
+    type Data = Bytes;
+    type Error = body::BoxError;
+
+    fn poll_frame(
+        mut self: std::pin::Pin<&mut Self>,
+        context: &mut std::task::Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        self.0 += 1;
+        if self.0 == 1 {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        Poll::Ready((self.0 == 2).then(|| Ok(Frame::data("1".into()))))
+    }
+
+    fn size_hint(&self) -> http_body::SizeHint {
+        http_body::SizeHint::with_exact((self.0 < 2).into())
+    }
+}
+
+#[tokio::test]
+async fn a_call_whose_body_comes_late_moves_on_from_a_runtime_that_refuses_it() {
+    let world = SimWorld::new(1);
+    let (server, front) = (echo(&world, "app").await, CallerProcess::new(&world));
+    let mut owners = [Owner::new(&world, Http), Owner::new(&world, Http)];
+    owners[1].host("app", &server, Http);
+    front.knows("app", owners.iter().map(|it| Some(front.way("app", Http, it.socket()))).collect());
+    for _ in 0..4 {
+        let call = Call { method: Method::POST, body: Body::new(Late(0)), ..Call::default() };
+        assert_eq!(front.call(call).await.unwrap().status(), 200);
+    }
 }

@@ -158,3 +158,10 @@ async fn an_instance_that_lacks_a_requirement_is_skipped() {
     unready(0, &[]);
     assert_eq!(others.turns_for(&needs("pay")), BTreeMap::from([("0", 60)]));
 }
+
+#[tokio::test]
+async fn the_calls_of_skipped_instances_are_shared_evenly() {
+    let others = Others::new(None, &[("", 1); 5]);
+    others.silent[..2].iter().for_each(|silent| silent.store(true, Ordering::Relaxed));
+    assert_eq!(others.turns(), BTreeMap::from([("2", 20), ("3", 20), ("4", 20)]));
+}
