@@ -372,7 +372,7 @@ impl Ledger {
         self.cursor_dirty = true;
     }
 
-    /// Has the group's members committed.
+    /// Queues the list of the group's members for the next commit.
     pub(crate) fn set_members(&mut self, members: &Members) {
         let (key, value) = (self.keys.members.clone(), members.encode_record());
         self.push_light(vec![Write::Put { key, value, expires_at: None }], None);

@@ -142,6 +142,15 @@ impl Naming<'_> {
     }
 }
 
+impl Edge {
+    /// Adds the counts of `later`, and takes what it says about its store.
+    pub(crate) fn merge(&mut self, later: &Self) {
+        self.counts.merge(&later.counts);
+        self.shared_prefix.clone_from(&later.shared_prefix);
+        self.location.clone_from(&later.location);
+    }
+}
+
 /// Adds `more` to the edges of one app, within [`EDGES_MAX`].
 pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge], naming: Naming<'_>) {
     let key = |edge: &Edge| (edge.kind, edge.target.clone(), edge.operation.clone());
@@ -171,9 +180,7 @@ pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge], naming: Naming<'
             });
             edges.len() - 1
         });
-        edges[place].counts.merge(&edge.counts);
-        edges[place].shared_prefix.clone_from(&edge.shared_prefix);
-        edges[place].location.clone_from(&edge.location);
+        edges[place].merge(edge);
     }
 }
 

@@ -19,7 +19,7 @@ use outrigger_keyspace::Stamp;
 use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
 
 /// How long a dispatcher waits for a member that has lost its connection, to this dispatcher or the last.
-pub(crate) const RETURN_WITHIN: Duration = Duration::from_secs(4);
+pub(crate) const REJOIN_WITHIN: Duration = Duration::from_secs(4);
 /// Most messages read at once in the search for offered ones.
 const PAGE: usize = 1_024;
 
@@ -66,7 +66,7 @@ impl Adoption {
         peers: Option<&Arc<dyn Peers>>,
         world: &Arc<dyn World>,
     ) -> Self {
-        let deadline = Deadline::after(&**world, RETURN_WITHIN);
+        let deadline = Deadline::after(&**world, REJOIN_WITHIN);
         let wait = |process: &String| -> BoxFuture<'static, String> {
             let (process, peers, world) = (process.clone(), peers.cloned(), Arc::clone(world));
             Box::pin(async move {
@@ -87,8 +87,8 @@ impl Adoption {
         !self.awaited.is_empty() || !self.offers.is_empty()
     }
 
-    /// Waits until a member is given up.
-    pub(super) async fn give_one_up(&mut self) {
+    /// Waits until an awaited member is gone or too late, and stops awaiting it.
+    pub(super) async fn until_member_is_lost(&mut self) {
         match self.waits.next().await {
             Some(process) => self.stop_awaiting(&process),
             None => pending().await,
@@ -137,7 +137,7 @@ impl Dispatcher {
         }
     }
 
-    /// Has the members committed if they have changed.
+    /// Queues the list of members for the next commit, if it has changed.
     pub(super) fn store_members(&mut self) {
         let Adoption { stored, awaited, .. } = &mut self.adoption;
         let now = || self.consumers.processes().chain(awaited.iter().map(String::as_str));

@@ -204,7 +204,7 @@ impl Dispatcher {
                 loaded = finished(&mut self.loading) => self.on_loaded(loaded),
                 notices = finished(&mut self.reading_notices) => self.on_notices(notices),
                 found = finished(&mut self.searching) => self.on_found(found),
-                () = self.adoption.give_one_up() => {}
+                () = self.adoption.until_member_is_lost() => {}
                 Some(command) = self.inbox.recv() => self.handle_command(command),
                 revision = self.watch.changed(), if self.caught_up => {
                     self.seen = self.seen.max(revision);

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     broker::Broker,
     consumers::{Consumer, Delivery, Verdict},
-    dispatch::adoption::{Offer, RETURN_WITHIN, Survivor},
+    dispatch::adoption::{Offer, REJOIN_WITHIN, Survivor},
     subscription::{Left, SubscriptionHandle},
 };
 use futures_util::{FutureExt, SinkExt, Stream, StreamExt, future::select};
@@ -97,7 +97,7 @@ pub async fn serve_member(
         drop((sink, frames));
         handle.0.pause();
         let over = select(Box::pin(handle.0.ended()), peers.until_gone(process, false));
-        drop(within(&*world, Deadline::after(&*world, RETURN_WITHIN), over).await);
+        drop(within(&*world, Deadline::after(&*world, REJOIN_WITHIN), over).await);
     }
 }
 
@@ -180,7 +180,7 @@ impl Member {
 
     /// The number of a new delivery, and its verdicts. They never come once the connection is lost, which is not a failed
     /// attempt: the delivery is about to be cancelled.
-    fn expect(&self) -> (u64, impl Future<Output = Vec<Verdict>> + use<>) {
+    fn register_delivery(&self) -> (u64, impl Future<Output = Vec<Verdict>> + use<>) {
         let number = self.number.fetch_add(1, Ordering::Relaxed);
         let (judge, verdicts) = oneshot::channel();
         self.pending().insert(number, judge);
@@ -206,7 +206,7 @@ impl Member {
 impl Consumer for Member {
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         Box::pin(async move {
-            let (number, verdicts) = self.expect();
+            let (number, verdicts) = self.register_delivery();
             let _guard = PendingGuard { member: self, number };
             let place = Arc::clone(&self.places).acquire_owned().await.ok();
             let deliver = Deliver::new(number, batch, &*self.world);
@@ -230,11 +230,11 @@ impl Survivor for Member {
     }
 
     fn adopt(&self, reads_since: Wall, stamps: Vec<Stamp>) -> Vec<BoxFuture<'static, Verdict>> {
-        let expect = |_| {
-            let (number, verdicts) = self.expect();
+        let register = |_| {
+            let (number, verdicts) = self.register_delivery();
             (number, verdicts.map(|mut all| all.pop().unwrap_or(Verdict::Release)).boxed())
         };
-        let (numbers, verdicts) = stamps.iter().map(expect).unzip();
+        let (numbers, verdicts) = stamps.iter().map(register).unzip();
         let stamps = stamps.into_iter().map(Into::into).collect();
         let adopt = Adopt { reads_since_ms: reads_since.0, stamps, numbers };
         drop(self.send.send((Frame::Adopt(adopt), None)));

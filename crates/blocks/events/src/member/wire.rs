@@ -118,7 +118,7 @@ pub(super) struct Join {
     /// The name of the consumer's process.
     #[prost(string, tag = "12")]
     pub(super) process: String,
-    /// The consumer's id, if its deliveries outlive the connection, as those of not every release do.
+    /// The consumer's id, if its deliveries outlive the connection. Not every release sends one.
     #[prost(fixed64, optional, tag = "13")]
     pub(super) survivor: Option<u64>,
     #[prost(message, optional, boxed, tag = "14")]

@@ -45,9 +45,7 @@ impl Sums {
         let new =
             || Edge { operation: operation.to_owned(), counts: Counts::default(), ..edge.clone() };
         let sum = self.0.entry(key).or_insert_with(new);
-        sum.counts.merge(&edge.counts);
-        sum.shared_prefix.clone_from(&edge.shared_prefix);
-        sum.location.clone_from(&edge.location);
+        sum.merge(edge);
     }
 }
 

@@ -197,3 +197,21 @@ async fn a_member_that_returns_to_its_dispatcher_keeps_its_deliveries() {
         assert_eq!((texts(&log).len(), lag(&b).await), (40, 0), "{is_noticed}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_subscription_that_cannot_rejoin_ends_unless_the_store_is_failing() {
+    for is_store_failing in [false, true] {
+        let machine = Machine::new();
+        let ([a, b], log) = (["a", "b"].map(|it| machine.start(it)), Log::new(&machine));
+        let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
+        let two = b.subscribe(options(), acks("b", &log)).await.unwrap();
+        machine.set_refused("b", is_store_failing);
+        if is_store_failing {
+            machine.kill("a");
+        } else {
+            machine.isolate("a");
+        }
+        machine.world.sleep(60 * SECOND).await;
+        assert_eq!(two.has_ended(), !is_store_failing);
+    }
+}
