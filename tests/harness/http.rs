@@ -6,7 +6,7 @@
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 use std::{
-    io::{BufRead, BufReader, Read, Write},
+    io::{self, BufRead, BufReader, Read, Write},
     net::{Shutdown, TcpStream},
     time::Duration,
 };
@@ -117,6 +117,19 @@ impl Connection {
     /// When the connection is broken.
     pub fn raw(&mut self, bytes: &[u8]) -> Result<()> {
         Ok(self.stream.get_mut().write_all(bytes)?)
+    }
+
+    /// Sends up to `bytes` zeros, and stops when the server has taken none for a moment.
+    ///
+    /// # Errors
+    /// When the connection is broken.
+    pub fn send_until_stalled(&mut self, bytes: usize) -> Result<()> {
+        let stream = self.stream.get_mut();
+        stream.set_write_timeout(Some(Duration::from_millis(200)))?;
+        match io::copy(&mut io::repeat(0).take(bytes as u64), stream) {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error.into()),
+            _ => Ok(stream.set_write_timeout(Some(TIMEOUT))?),
+        }
     }
 
     /// Closes the sending direction; reading still works.

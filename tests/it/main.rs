@@ -18,6 +18,7 @@ mod handover;
 mod history;
 mod hosts;
 mod jobs;
+mod large_calls;
 mod limits;
 mod locks;
 mod nodes;

@@ -46,7 +46,7 @@ pub(super) fn app(name: &'static str) -> Result<App> {
 }
 
 /// The runtime of the host that has the data.
-fn lender(host: &Host, app: &App) -> Result<Node> {
+pub(super) fn lender(host: &Host, app: &App) -> Result<Node> {
     let start =
         Start::sidecar("north").resource("components.yaml", COMPONENTS).data(host.data.path());
     start

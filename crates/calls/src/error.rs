@@ -297,6 +297,19 @@ impl CallError {
         }
     }
 
+    /// Whether the error concerns one instance only, so that another may succeed. An error that a peer runtime reports
+    /// about its app applies to that instance only.
+    pub(crate) fn is_of_one_instance(&self) -> bool {
+        let kinds = [Kind::Unavailable, Kind::NotFound, Kind::NotConfigured];
+        match self {
+            Self::Away { .. } | Self::Connect { .. } | Self::Broken { .. } => true,
+            // A rejected certificate belongs to one endpoint.
+            Self::Tls { .. } => true,
+            Self::Relayed { kind, .. } => kinds.contains(kind),
+            _ => false,
+        }
+    }
+
     /// Whether the callee has certainly received nothing of the request, so that it is safe to send elsewhere, whatever
     /// its method.
     #[must_use]

@@ -3,7 +3,9 @@
 use super::Requirements;
 use crate::{
     AccessList, Body, CallError, Caller, ClientTls, Inbound, Phase, Timeouts, body,
-    http_client::{Address, Admission, Host, Outgoing, Pool, PoolSettings, Protocol, Security},
+    http_client::{
+        Address, Admission, Host, Outgoing, Pool, PoolSettings, Protocol, Security, Spare,
+    },
     invoke::{NoRetryTraces, grpc::GRPC_STATUS},
     opaque::Opaque,
     peers::{
@@ -517,12 +519,15 @@ impl AppChannel {
             return pool.exchange(request, timeouts, Some(permit)).await;
         };
         // The peer may consume the request and report that the app received nothing; keep a copy for failover.
-        let spare = request.replay();
+        let spare = Spare::of(request, &peer.retry_memory);
         peer.address(request, timeouts, &*self.world);
         let refused = match pool.exchange(request, timeouts, Some(permit)).await {
             Ok(response) => match peers::read(response, &*self.world) {
                 Ok(response) => return Ok(response),
-                Err(refused) => refused,
+                Err(refused) => {
+                    peer.record_refusal(&refused, self.world.mono());
+                    refused
+                }
             },
             Err(mut error) => {
                 // A remote host that does not respond may recover soon, and discovery tracks its endpoints.
@@ -535,10 +540,10 @@ impl AppChannel {
                 error
             }
         };
-        match spare.filter(|_| refused.nothing_sent()) {
-            Some(spare) => *request = spare,
-            // Restore the headers for the next instance; a streamed body cannot be restored.
-            None => peers::strip(request.headers_mut()),
+        if refused.nothing_sent() {
+            *request = spare.restore();
+        } else {
+            peers::strip(request.headers_mut());
         }
         Err(refused)
     }
@@ -584,11 +589,11 @@ impl AppChannel {
         self.is_peer() && !self.healthy.load(Ordering::Acquire)
     }
 
-    /// Whether connecting failed recently, or the app's process is suspected to be down. Other instances are then
-    /// preferred.
+    /// Whether connecting failed recently, or the app's process is suspected to be down or has just refused a call. Other
+    /// instances are then preferred.
     pub(crate) fn is_away(&self) -> bool {
         match &self.remote {
-            _ if self.peer.as_ref().is_some_and(PeerApp::is_away) => true,
+            _ if self.peer.as_ref().is_some_and(|peer| peer.is_away(&*self.world)) => true,
             Some(remote) => remote.is_away(),
             None => self.route.load().pool.is_away(),
         }
@@ -604,6 +609,11 @@ impl AppChannel {
     /// tells those apart that are there.
     pub(crate) fn is_reached_directly(&self) -> bool {
         self.peer.iter().flat_map(|peer| &peer.direct).any(|direct| direct.is_open())
+    }
+
+    /// Whether the app's runtime has just refused a call because the app cannot take any.
+    pub(crate) fn is_refusing(&self) -> bool {
+        self.peer.as_ref().is_some_and(|peer| peer.is_refusing(&*self.world))
     }
 
     fn add_headers(&self, request: &mut Outgoing) {

@@ -312,6 +312,7 @@ impl Instances {
         let fresh = || near_first().filter(takes).filter(untried);
         let picked = fresh()
             .find(|channel| count == 1 || !channel.is_away())
+            .or_else(|| fresh().find(|it| it.is_reached_directly() && !it.is_refusing()))
             .or_else(|| fresh().find(|channel| channel.is_reached_directly()))
             .or_else(|| fresh().next())
             .or_else(|| near_first().filter(untried).find(|channel| channel.may_be_ready()))

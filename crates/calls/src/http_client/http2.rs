@@ -29,9 +29,10 @@ use std::{
 };
 use tokio::sync::{Notify, oneshot};
 
-/// The receive windows of a stream and of the whole connection.
+/// The receive window of a stream.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
-const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+/// The most streams on one connection. Its window is the sum of theirs, so that those whose readers stall hold up no other.
+const STREAMS_MAX: u16 = 1_024;
 const FRAME_BYTES_MAX: u32 = 64 * 1024;
 const HEAD_BYTES_MAX: u32 = 64 * 1024;
 
@@ -84,7 +85,7 @@ impl Http2Connection {
         let mut builder = h2::client::Builder::new();
         builder
             .initial_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .initial_connection_window_size(u32::from(STREAMS_MAX) * STREAM_WINDOW_BYTES)
             .max_frame_size(FRAME_BYTES_MAX)
             .max_header_list_size(HEAD_BYTES_MAX)
             .enable_push(false);
@@ -124,6 +125,7 @@ impl Http2Connection {
 
     /// Whether a new stream can start at once, within the peer's limit and `streams_max`.
     pub(super) fn has_room(&self, streams_max: usize) -> bool {
+        let streams_max = streams_max.min(STREAMS_MAX.into());
         !self.is_gone() && self.streams() < self.sender.current_max_send_streams().min(streams_max)
     }
 

@@ -193,7 +193,7 @@ impl Upload {
 }
 
 /// A body of this one frame.
-fn single_frame(frame: Result<Frame<Bytes>, BoxError>) -> Body {
+pub(super) fn single_frame(frame: Result<Frame<Bytes>, BoxError>) -> Body {
     body::streamed(http_body_util::StreamBody::new(futures_util::stream::iter([frame])))
 }
 

@@ -4,6 +4,9 @@
 //! progress?), and whether an idle connection is still open *now*. The async runtime notices a close only when it next
 //! polls the kernel's events; a request written in between would be lost. So a connection that was idle is checked
 //! once, directly.
+//!
+//! A server may respond before it has read the request, and close the connection. The write that fails then must not end the
+//! exchange, or the response would be lost: the rest of the request is discarded, and the reader finds the response or the end.
 
 use super::tls::Security;
 use outrigger_kernel::BoxFuture;
@@ -15,7 +18,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -64,21 +67,27 @@ impl Traffic {
 
 pub(crate) type Socket = Either<TcpStream, UnixStream>;
 
+type Stream = Either<Socket, Box<TlsStream<Socket>>>;
+
 /// A connection.
 #[derive(Debug)]
 pub(crate) struct CountedStream {
-    stream: Either<Socket, Box<TlsStream<Socket>>>,
+    stream: Stream,
     security: Security,
     traffic: Arc<Traffic>,
+    /// The error with which a write found the connection closed.
+    closed: Option<io::ErrorKind>,
 }
 
 impl CountedStream {
     pub(crate) fn plain(socket: Socket) -> Self {
-        Self { stream: Either::Left(socket), security: Security::Plain, traffic: Arc::default() }
+        let (stream, security) = (Either::Left(socket), Security::Plain);
+        Self { stream, security, traffic: Arc::default(), closed: None }
     }
 
     pub(crate) fn tls(stream: TlsStream<Socket>, security: Security) -> Self {
-        Self { stream: Either::Right(Box::new(stream)), security, traffic: Arc::default() }
+        let stream = Either::Right(Box::new(stream));
+        Self { stream, security, traffic: Arc::default(), closed: None }
     }
 
     /// Waits until the peer is no longer trusted, and says why.
@@ -98,12 +107,9 @@ impl CountedStream {
     /// Fails if the peer has closed the connection, or has sent data on an idle plain connection: such data (a 408, for
     /// instance) is not the response to the request about to be sent. Under TLS, data may be session tickets.
     fn still_idle(&self) -> io::Result<()> {
-        let (socket, plain) = match &self.stream {
-            Either::Left(socket) => (socket, true),
-            Either::Right(stream) => (stream.get_ref().0, false),
-        };
+        let plain = matches!(self.stream, Either::Left(_));
         let mut byte = [MaybeUninit::uninit()];
-        let seen = match socket {
+        let seen = match self.socket() {
             Either::Left(tcp) => socket2::SockRef::from(tcp).peek(&mut byte),
             Either::Right(unix) => socket2::SockRef::from(unix).peek(&mut byte),
         };
@@ -116,11 +122,37 @@ impl CountedStream {
         }
     }
 
-    fn count(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        if let Poll::Ready(Ok(bytes)) = &written {
-            self.traffic.count_written(*bytes);
+    fn socket(&self) -> &Socket {
+        match &self.stream {
+            Either::Left(socket) => socket,
+            Either::Right(stream) => stream.get_ref().0,
         }
-        written
+    }
+
+    /// Runs `write` and counts its bytes. Once the peer has closed the connection, `length` bytes are discarded instead.
+    fn write(
+        &mut self,
+        cx: &mut Context<'_>,
+        length: usize,
+        write: impl FnOnce(Pin<&mut Stream>, &mut Context<'_>) -> Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset};
+        if self.closed.is_none() {
+            match ready!(write(Pin::new(&mut self.stream), cx)) {
+                Err(error) if matches!(error.kind(), BrokenPipe | ConnectionReset) => {
+                    self.closed = Some(error.kind());
+                }
+                written => {
+                    return Poll::Ready(written.inspect(|sent| self.traffic.count_written(*sent)));
+                }
+            }
+        }
+        // The response comes first, since it may say that the body is needed elsewhere.
+        ready!(match self.socket() {
+            Either::Left(tcp) => tcp.poll_read_ready(cx),
+            Either::Right(unix) => unix.poll_read_ready(cx),
+        })?;
+        Poll::Ready(Ok(length))
     }
 }
 
@@ -135,9 +167,16 @@ impl AsyncRead for CountedStream {
             self.still_idle()?;
         }
         let before = buf.filled().len();
-        let polled = Pin::new(&mut self.stream).poll_read(cx, buf);
-        self.traffic.count_read(buf.filled().len().saturating_sub(before));
-        polled
+        ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+        let read = buf.filled().len().saturating_sub(before);
+        self.traffic.count_read(read);
+        match self.closed {
+            // The kernel reports a reset only once, and a response that it has cut short must not look complete.
+            Some(reset @ io::ErrorKind::ConnectionReset) if read == 0 => {
+                Poll::Ready(Err(reset.into()))
+            }
+            _ => Poll::Ready(Ok(())),
+        }
     }
 }
 
@@ -147,8 +186,7 @@ impl AsyncWrite for CountedStream {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write(cx, buf);
-        self.count(written)
+        self.write(cx, buf.len(), |stream, cx| stream.poll_write(cx, buf))
     }
 
     fn poll_write_vectored(
@@ -160,8 +198,8 @@ impl AsyncWrite for CountedStream {
         if let [only] = bufs {
             return self.poll_write(cx, only);
         }
-        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
-        self.count(written)
+        let length = bufs.iter().map(|buf| buf.len()).sum();
+        self.write(cx, length, |stream, cx| stream.poll_write_vectored(cx, bufs))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -169,7 +207,7 @@ impl AsyncWrite for CountedStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        self.write(cx, 0, |stream, cx| stream.poll_flush(cx).map_ok(|()| 0)).map_ok(drop)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -16,7 +16,7 @@
 //! Each attempt after the first looks up the target's instances again: an app that restarts comes back as another one.
 //!
 //! A body of known length up to [`REPLAY_BYTES_MAX`](crate::REPLAY_BYTES_MAX) is read into memory where a policy may send it
-//! again. A stream is sent once.
+//! again. A stream reaches an app once; until another runtime has passed it on, it is kept in a retry buffer.
 
 use super::{
     AccessQuery, AttemptLog, CallKind, Classify, Invocation, Invoker,
@@ -34,7 +34,7 @@ use crate::{
     peers::CallInfo,
 };
 use http::{Method, Response};
-use outrigger_kernel::{Deadline, Kind, Mono};
+use outrigger_kernel::{Deadline, Mono};
 use outrigger_resilience::{
     Attempt, BudgetSettings, CallContext, Class, FaultPlan, Idempotency, Policy, Retry, Stack,
 };
@@ -327,17 +327,13 @@ pub(crate) async fn any_instance(
             None => instances.pick(&tried, &required)?,
         };
         let world = &*channel.world;
-        // Another runtime refuses a call only once it has been sent, and the next instance then needs the body.
-        if channel.is_peer() && instances.channels().len() > 1 && !request.upload.replayable() {
-            Box::pin(request.buffer_if_small(timeouts, world)).await?;
-        }
         let result = channel.send_invocation(request, timeouts).await;
         // The host has vanished, unless it is the call's time that has run out.
         let is_silent =
             matches!(result, Err(CallError::Timeout { waiting_for: crate::Phase::Connection, .. }))
                 && timeouts.ends(world).is_none_or(|end| !end.expired(world.mono()));
         if !result.as_ref().is_err_and(|error| {
-            (is_silent || is_instance_error(error)) && is_unsent(error, request)
+            (is_silent || error.is_of_one_instance()) && is_unsent(error, request)
         }) {
             return result;
         }
@@ -364,23 +360,10 @@ fn is_unsent(error: &CallError, request: &Outgoing) -> bool {
     error.nothing_sent() && !matches!(request.upload, Upload::Gone)
 }
 
-/// Whether the error concerns one instance only, so that another may succeed. An error that a peer runtime reports
-/// about its app applies to that instance only.
-fn is_instance_error(error: &CallError) -> bool {
-    let kinds = [Kind::Unavailable, Kind::NotFound, Kind::NotConfigured];
-    match error {
-        CallError::Away { .. } | CallError::Connect { .. } | CallError::Broken { .. } => true,
-        // A rejected certificate belongs to one endpoint.
-        CallError::Tls { .. } => true,
-        CallError::Relayed { kind, .. } => kinds.contains(kind),
-        _ => false,
-    }
-}
-
 /// Whether no instance was reachable, though one may be a moment later.
 fn is_unreachable(result: &Result<Response<Body>, CallError>, request: &Outgoing) -> bool {
     result.as_ref().is_err_and(|error| {
-        is_instance_error(error)
+        error.is_of_one_instance()
             && !matches!(error, CallError::Tls { .. })
             && is_unsent(error, request)
     })

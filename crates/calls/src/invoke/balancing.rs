@@ -217,8 +217,9 @@ impl Target for Balancing<'_> {
         let random = world.random();
         let takes = |channel: &Arc<AppChannel>| channel.takes(&self.required);
         // An instance that is suspected or was recently unreachable is used only when there is no other.
-        let is_reached =
-            |channel: &Arc<AppChannel>| takes(channel) && channel.is_reached_directly();
+        let is_reached = |channel: &Arc<AppChannel>| {
+            takes(channel) && channel.is_reached_directly() && !channel.is_refusing()
+        };
         let pick = balancer
             .pick_where(constraints, now, random, |channel| takes(channel) && !channel.is_away())
             .or_else(|_| balancer.pick_where(constraints, now, random, is_reached))

@@ -30,12 +30,12 @@ use crate::{
     caller_limits::{RATE_LIMIT, RATE_LIMIT_POLICY},
     directory::key,
     grpc::{self, Code},
-    http_client::{Outgoing, is_grpc},
+    http_client::{Outgoing, RetryMemory, is_grpc},
     invoke::AccessQuery,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use outrigger_kernel::{
-    Deadline, Kind, Wall, World,
+    Deadline, Kind, Mono, Wall, World,
     logical::{self, HybridStamp},
 };
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
@@ -43,7 +43,7 @@ use std::{
     fmt, io,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -67,6 +67,8 @@ static ADVICE: [HeaderName; 4] = [header::RETRY_AFTER, RETRY, RATE_LIMIT, RATE_L
 const VALUE_ESCAPES: &AsciiSet = &CONTROLS.add(b'%').add(b'/').add(b' ');
 /// The maximum length of a relayed error message.
 const REASON_BYTES_MAX: usize = 1024;
+/// How long other instances are preferred after a runtime has said that its app cannot take calls.
+const REFUSING_FOR: Duration = Duration::from_secs(1);
 
 /// An app of another process, with a callback for when that process turns out to be gone.
 pub struct PeerApp {
@@ -75,7 +77,10 @@ pub struct PeerApp {
     on_gone: Box<dyn Fn() + Send + Sync>,
     suspected: Arc<AtomicBool>,
     is_registry_away: Box<dyn Fn() -> bool + Send + Sync>,
+    /// Until when it counts as refusing calls, in nanoseconds of the monotonic clock.
+    refusing_until: AtomicU64,
     pub(crate) direct: Option<Arc<DirectRoute>>,
+    pub(crate) retry_memory: RetryMemory,
 }
 
 impl PeerApp {
@@ -90,7 +95,9 @@ impl PeerApp {
             on_gone,
             suspected,
             is_registry_away,
+            refusing_until: AtomicU64::new(0),
             direct: None,
+            retry_memory: RetryMemory::default(),
         }
     }
 
@@ -126,9 +133,24 @@ impl PeerApp {
         self.direct.as_deref().filter(|direct| direct.is_preferred(self.is_suspected()))
     }
 
-    /// Whether its process is suspected, or has just stopped answering directly.
-    pub(crate) fn is_away(&self) -> bool {
-        self.is_suspected() || self.direct.as_ref().is_some_and(|direct| direct.is_away())
+    /// Whether its process is suspected, has just stopped answering directly, or has just refused a call.
+    pub(crate) fn is_away(&self, world: &dyn World) -> bool {
+        self.is_suspected()
+            || self.direct.as_ref().is_some_and(|direct| direct.is_away())
+            || self.is_refusing(world)
+    }
+
+    /// Whether its process has just said that the app cannot take calls.
+    pub(crate) fn is_refusing(&self, world: &dyn World) -> bool {
+        let until = self.refusing_until.load(Ordering::Relaxed);
+        until > 0 && world.mono().0 < until
+    }
+
+    /// Notes an error that its process has reported. The registry does not know of an app that does not listen, and may be away.
+    pub(crate) fn record_refusal(&self, error: &CallError, now: Mono) {
+        if error.nothing_sent() && error.is_of_one_instance() {
+            self.refusing_until.store(now.plus(REFUSING_FOR).0, Ordering::Relaxed);
+        }
     }
 
     fn is_suspected(&self) -> bool {

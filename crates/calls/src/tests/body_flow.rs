@@ -1,7 +1,7 @@
 //! Bodies too large to buffer: the data in flight stays small, and the slower side sets the pace. Measured in bytes,
 //! not in resident memory, which says more about the allocator.
 
-use super::servers::{LONG, SHORT, Server, soon, streaming};
+use super::servers::{LONG, SHORT, Server, get, send, soon, streaming};
 use crate::{
     AppChannel,
     AppProtocol::{self, H2c, Http},
@@ -15,6 +15,7 @@ use hyper::body::Incoming;
 use outrigger_kernel::{Deadline, World};
 use outrigger_sim::SimWorld;
 use std::{
+    future::ready,
     pin::Pin,
     sync::{
         Arc,
@@ -246,4 +247,21 @@ async fn an_upload_does_not_wait_for_an_unread_answer_over_http1() {
 #[tokio::test]
 async fn an_upload_does_not_wait_for_an_unread_answer_over_http2() {
     upload_beside_unread_answer(H2c).await;
+}
+
+#[tokio::test]
+async fn unread_responses_hold_up_no_other_call_on_their_connection() {
+    let world = SimWorld::new(1);
+    let flow = Arc::<Flow>::default();
+    let sent = flow.clone();
+    let server = Server::http2(&world, move |_| ready(Response::new(Source::body(&sent)))).await;
+    let channel = server.channel(&world, H2c);
+    let mut unread = Vec::new();
+    for _ in 0..12 {
+        unread.push(send(&world, &channel, get("/")).await.unwrap());
+    }
+    stalled(&world, &flow).await;
+    let mut next = send(&world, &channel, get("/")).await.unwrap().into_body();
+    soon(&world, next.frame()).await.unwrap().unwrap();
+    assert_eq!(server.accepted(), 1);
 }

@@ -10,6 +10,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Status
 use http_body::Frame;
 use http_body_util::BodyExt;
 use outrigger_sim::SimWorld;
+use std::time::Duration;
 use tokio::{io::AsyncWriteExt, sync::mpsc};
 
 const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
@@ -348,6 +349,34 @@ async fn a_refusal_ends_an_unread_upload() {
     // Eventually the request body is no longer read.
     let stopped = async { while feed.send_data(Bytes::from(vec![0; 65_536])).await.is_ok() {} };
     soon(&world, stopped).await;
+}
+
+#[tokio::test]
+async fn an_early_answer_outlasts_the_reset_of_its_connection() {
+    let world = SimWorld::new(1);
+    for (length, is_whole) in [("content-length: 2\r\n", true), ("", false)] {
+        let (feed, content) = fed();
+        let feed = std::sync::Mutex::new(Some(feed));
+        let server = Server::raw(&world, move |mut socket, _| {
+            let mut feed = feed.lock().unwrap().take().unwrap();
+            async move {
+                feed.send_data(Bytes::from("unread")).await.unwrap();
+                read_until(&mut socket, "unr").await;
+                write(&mut socket, &format!("HTTP/1.1 404 Not Found\r\n{length}\r\nno")).await;
+                // As after a close with unread data, but without the half-close of a tokio socket.
+                socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO)).unwrap();
+                drop(socket);
+                // The client writes this before it has been told that there is something to read.
+                feed.send_data(Bytes::from("more")).await.unwrap();
+            }
+        })
+        .await;
+        let channel = server.channel(&world, Http);
+        let answer = send(&world, &channel, streaming("/", content)).await.unwrap();
+        assert_eq!(answer.status(), StatusCode::NOT_FOUND);
+        // A body that ends with its connection may have been cut short by the reset.
+        assert_eq!(soon(&world, answer.into_body().collect()).await.is_ok(), is_whole);
+    }
 }
 
 #[tokio::test]

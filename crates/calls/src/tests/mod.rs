@@ -3,7 +3,7 @@
 mod caller_limits;
 mod response_cache;
 mod restart;
-mod servers;
+pub(crate) mod servers;
 mod spread;
 
 mod body_flow;

@@ -3,7 +3,7 @@
 use super::servers::{LONG, Server, Spawner, fed, hangs, pieces, soon, text, within_long};
 use crate::{
     AccessList, AppChannel, AppProtocol,
-    AppProtocol::{Grpc, Http},
+    AppProtocol::{Grpc, H2c, Http},
     Body, CallError, Caller, CanonicalPath, Directory, HeaderEdits, Invocation, Invoker,
     OutboundClient, OutboundSettings, PeerApp, PeerInstance, Registration, Relay, Timeouts,
     access::{Action, CallerPolicy, Operation},
@@ -349,16 +349,6 @@ async fn a_call_fails_over_from_unavailable_instances() {
         }
     }
     drop(here);
-    // A streamed body that one instance has consumed is not sent to another.
-    front.knows("app", vec![ways[1].clone(), ways[0].clone()]);
-    let stream = || pieces([Frame::data(Bytes::from("x")), Frame::data(Bytes::new())]);
-    let mut outcomes = Vec::new();
-    for _ in 0..2 {
-        let call = Call { method: Method::POST, body: stream(), ..Call::default() };
-        outcomes.push(front.call(call).await.is_ok());
-    }
-    outcomes.sort_unstable();
-    assert_eq!(outcomes, [false, true]);
     // Without a healthy instance, the error of the last one is returned.
     front.knows("app", vec![ways[1].clone()]);
     let refused = front.call(Call::default()).await.unwrap_err();
@@ -472,4 +462,46 @@ async fn a_call_whose_body_comes_late_moves_on_from_a_runtime_that_refuses_it() 
         let call = Call { method: Method::POST, body: Body::new(Late(0)), ..Call::default() };
         assert_eq!(front.call(call).await.unwrap().status(), 200);
     }
+}
+
+#[tokio::test]
+async fn a_streamed_body_moves_on_whole_from_a_runtime_that_refuses_it() {
+    let world = SimWorld::new(1);
+    let checks = |request: http::Request<hyper::body::Incoming>| async {
+        let whole = request.into_body().collect().await.unwrap().to_bytes();
+        assert!(whole.chunks(1_000).zip(0..).all(|(piece, n)| piece == [n as u8; 1_000]));
+        Response::new(body::full(whole.len().to_string()))
+    };
+    for (protocol, server) in
+        [(Http, Server::http1(&world, checks).await), (H2c, Server::http2(&world, checks).await)]
+    {
+        let mut owners = [Owner::new(&world, protocol), Owner::new(&world, protocol)];
+        owners[1].host("app", &server, protocol);
+        for count in [2, 100, 3_000, 9_000] {
+            let front = CallerProcess::new(&world);
+            let way = |owner: &Owner| Some(front.way("app", protocol, owner.socket()));
+            front.knows("app", owners.iter().map(way).collect());
+            let body = pieces((0..count).map(|n: u32| Frame::data(vec![n as u8; 1_000].into())));
+            let answer = front.call(Call { method: Method::POST, body, ..Call::default() }).await;
+            assert_eq!(text(answer.unwrap().into_body()).await, format!("{count}000"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_instance_that_has_refused_a_call_is_passed_over_for_a_while() {
+    let world = SimWorld::new(1);
+    let (one, two) = (echo(&world, "one").await, echo(&world, "two").await);
+    let mut owners = [Owner::new(&world, Http), Owner::new(&world, Http)];
+    let starting = owners[0].host("app", &one, Http);
+    owners[1].host("app", &two, Http);
+    let front = CallerProcess::new(&world);
+    let ways: Vec<_> = owners.iter().map(|it| front.way("app", Http, it.socket())).collect();
+    front.knows("app", ways.iter().cloned().map(Some).collect());
+    let called = async || text(front.call(Call::default()).await.unwrap().into_body()).await;
+    starting.set_healthy(false);
+    assert!(called().await.starts_with("two"));
+    assert!(ways[0].is_away() && !ways[1].is_away());
+    starting.set_healthy(true);
+    soon(&world, async { while !called().await.starts_with("one") {} }).await;
 }

@@ -254,7 +254,7 @@ pub(super) fn fed() -> (http_body_util::channel::Sender<Bytes, BoxError>, Body) 
     (feed, body::streamed(body))
 }
 
-pub(super) fn pieces<I>(pieces: I) -> Body
+pub(crate) fn pieces<I>(pieces: I) -> Body
 where
     I: IntoIterator<Item = Frame<Bytes>>,
     I::IntoIter: Send + 'static,

@@ -39,8 +39,9 @@ pub(super) const PING: (Duration, Duration) = (Duration::from_secs(60), Duration
 pub const HOST_PING: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(10));
 /// The receive window of an HTTP/2 stream.
 const STREAM_WINDOW: u32 = 1024 * 1024;
-/// The receive window of an HTTP/2 connection.
-const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
+/// The largest receive window of a connection. Up to that it is the sum of those of its streams, so that requests whose bodies are
+/// not being read hold up no other.
+const CONNECTION_WINDOW_MAX: u32 = 1024 * STREAM_WINDOW;
 
 /// The limits of a listener.
 #[derive(Clone, Copy, Debug)]
@@ -88,7 +89,9 @@ pub(super) fn builder(world: &Arc<dyn World>, limits: Limits) -> Builder {
         .max_concurrent_streams(limits.streams)
         .max_header_list_size(u32::try_from(limits.header_bytes).unwrap_or(u32::MAX))
         .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_connection_window_size(
+            limits.streams.saturating_mul(STREAM_WINDOW).min(CONNECTION_WINDOW_MAX),
+        )
         .keep_alive_interval(limits.ping.0)
         .keep_alive_timeout(limits.ping.1);
     builder

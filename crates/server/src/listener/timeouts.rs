@@ -7,18 +7,22 @@
 //! waiting for its response. Only timing tells the two apart. A client that half-closes does so with its request or
 //! right after it; that EOF is held back while the request is in flight, for as long as most responses take. A later
 //! EOF means that the client is gone: its request is cancelled, including any wait for a lock.
+//!
+//! A connection that is closed with unread data is reset, and a client that is still sending would lose its response. So that data is
+//! read and discarded for a while (a lingering close, RFC 9112 section 9.6).
 
 use super::refused_head::replace_bare_error;
 use outrigger_calls::LazyTimer;
 use outrigger_kernel::{Mono, World};
 use std::{
     io,
+    mem::MaybeUninit,
     pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -36,6 +40,10 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 const DONE_WITHIN: Duration = Duration::from_millis(250);
 /// How long a half-closed client is served.
 const HALF_CLOSED_MAX: Duration = Duration::from_secs(2);
+
+/// How long a closing connection waits for more data to discard, and how long it lingers in all.
+const LINGER_IDLE: Duration = Duration::from_secs(1);
+const LINGER_MAX: Duration = Duration::from_secs(10);
 
 /// The start of the HTTP/2 connection preface.
 const HTTP2_START: &[u8] = b"PRI";
@@ -88,6 +96,9 @@ pub(super) struct TimeoutStream<S> {
     gone_timer: LazyTimer,
     /// The unwritten rest of the error response for a rejected request head.
     refusal: Option<Vec<u8>>,
+    /// When the first data was discarded after the connection's shutdown.
+    lingers_since: Option<Mono>,
+    linger_timer: LazyTimer,
 }
 
 impl<S> TimeoutStream<S> {
@@ -108,6 +119,8 @@ impl<S> TimeoutStream<S> {
             gone_at: None,
             gone_timer: LazyTimer::default(),
             refusal: None,
+            lingers_since: None,
+            linger_timer: LazyTimer::default(),
         }
     }
 
@@ -222,6 +235,28 @@ impl<S: AsyncWrite + Unpin> TimeoutStream<S> {
     }
 }
 
+impl<S: AsyncRead + Unpin> TimeoutStream<S> {
+    /// Discards what the client is still sending. Ready at once if nothing is unread.
+    fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut bytes = [MaybeUninit::uninit(); 16 * 1024];
+        loop {
+            let (now, mut buffer) = (self.world.mono(), ReadBuf::uninit(&mut bytes));
+            match Pin::new(&mut self.socket).poll_read(cx, &mut buffer) {
+                Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
+                    self.active = now;
+                    if now.since(*self.lingers_since.get_or_insert(now)) >= LINGER_MAX {
+                        return Poll::Ready(());
+                    }
+                }
+                Poll::Pending if self.lingers_since.is_some() => {
+                    return self.linger_timer.poll(self.active.plus(LINGER_IDLE), &*self.world, cx);
+                }
+                _ => return Poll::Ready(()),
+            }
+        }
+    }
+}
+
 impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
     fn poll_read(
         self: Pin<&mut Self>,
@@ -254,7 +289,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -295,7 +330,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().socket).poll_shutdown(cx)
+        let this = self.get_mut();
+        if this.lingers_since.is_none() {
+            ready!(Pin::new(&mut this.socket).poll_shutdown(cx))?;
+        }
+        if this.is_http2() { Poll::Ready(Ok(())) } else { this.poll_linger(cx).map(Ok) }
     }
 }
 

@@ -413,13 +413,19 @@ impl RemoteStore {
                     continue;
                 }
             };
-            let socket = own.http_of(&own.own);
+            let (socket, world) = (own.http_of(&own.own), Arc::clone(&self.world));
             self.spawn("connection from another host", &self.stop, async move {
                 let joined = async {
                     let (out, into) =
                         streams::split_if_same_user(UnixStream::connect(socket?).await?)?;
                     drop(give.send(out));
-                    streams::write(accepted.into_body(), into, Ok).await
+                    let mut from = accepted.into_body();
+                    let written = streams::write(&mut from, into, Ok).await;
+                    if written.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::BrokenPipe) {
+                        // Dropping the body would cancel the other direction too.
+                        world.sleep(streams::LINGER).await;
+                    }
+                    written
                 };
                 if let Err(error) = joined.await {
                     tracing::debug!(%error, "a connection from another host has ended");

@@ -7,13 +7,13 @@
 //! A record without a heartbeat is a keep-alive of the host.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures_util::{Stream, TryStreamExt, stream};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use outrigger_calls::{Body, body};
 use outrigger_coordination::nodes::HEARTBEAT_BYTES_MAX;
 use outrigger_kernel::World;
-use std::{io, time::Duration};
+use std::{borrow::BorrowMut, future::ready, io, time::Duration};
 use tokio::{
     io::{AsyncWrite, AsyncWriteExt},
     net::{UnixDatagram, UnixStream, unix::OwnedReadHalf},
@@ -32,19 +32,24 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this much silence a runtime goes to another host, if it knows one: before it loses its claims on background work.
 pub(super) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a tunnel stays open for the last bytes of a process that no longer reads.
+pub(super) const LINGER: Duration = Duration::from_secs(5);
 
 /// Whether `name` is a valid process name, and so safe to use in a socket path.
 pub(crate) fn is_process(name: &str) -> bool {
     name.len() == NAME_BYTES && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// The bytes read from `socket`, until `stop`.
+/// The bytes read from `socket`, until `stop`. A reset, which says that the peer has left data unread, is a plain end: an error
+/// would overtake the peer's last bytes on their way to the other host.
 pub(super) fn read(
     socket: OwnedReadHalf,
     stop: &CancellationToken,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static + use<> {
     let stop = stop.clone().cancelled_owned();
-    futures_util::StreamExt::take_until(ReaderStream::with_capacity(socket, READ_BYTES), stop)
+    let is_reset = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionReset;
+    let read = ReaderStream::with_capacity(socket, READ_BYTES);
+    read.take_while(move |piece| ready(!piece.as_ref().is_err_and(is_reset))).take_until(stop)
 }
 
 /// A body that streams `pieces`.
@@ -59,11 +64,11 @@ pub(super) fn queued(records: mpsc::Receiver<Bytes>) -> Body {
 
 /// Writes the body `from` to `to`, passing each piece through `admit`, and then shuts down the writer.
 pub(super) async fn write(
-    mut from: Body,
+    mut from: impl BorrowMut<Body>,
     mut to: impl AsyncWrite + Unpin,
     mut admit: impl FnMut(Bytes) -> io::Result<Bytes>,
 ) -> io::Result<()> {
-    while let Some(piece) = from.frame().await {
+    while let Some(piece) = from.borrow_mut().frame().await {
         if let Ok(data) = piece.map_err(io::Error::other)?.into_data() {
             to.write_all(&admit(data)?).await?;
         }

@@ -1,8 +1,8 @@
 //! Connection timeouts, on a simulated clock.
 
 use super::{
-    DONE_WITHIN, FIRST_MAX, HALF_CLOSED_MAX, HEAD_MAX, IDLE_MAX, InFlight, RequestCount, STALL_MAX,
-    TimeoutStream,
+    DONE_WITHIN, FIRST_MAX, HALF_CLOSED_MAX, HEAD_MAX, IDLE_MAX, InFlight, LINGER_IDLE, LINGER_MAX,
+    RequestCount, STALL_MAX, TimeoutStream,
 };
 use outrigger_kernel::World;
 use outrigger_sim::SimWorld;
@@ -177,4 +177,26 @@ async fn an_eof_between_requests_is_passed_on_at_once() {
     fixture.client.shutdown().await.unwrap();
     assert_eq!(fixture.server.read(&mut [0; 64]).await.unwrap(), 0);
     assert_about(Duration::ZERO, fixture.world.mono().since(began));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closing_connection_discards_what_the_client_is_still_sending() {
+    let pause = LINGER_IDLE / 2;
+    for (pieces, lingers) in [(0, Duration::ZERO), (3, 2 * pause + LINGER_IDLE), (99, LINGER_MAX)] {
+        let Fixture { world, mut client, mut server, .. } = fixture();
+        let began = world.mono();
+        let sending = async {
+            for _ in 0..pieces {
+                client.write_all(&[b'x'; 64]).await.unwrap();
+                world.sleep(pause).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            () = sending => {}
+            closed = server.shutdown() => closed.unwrap(),
+        }
+        assert_about(lingers, world.mono().since(began));
+    }
 }
