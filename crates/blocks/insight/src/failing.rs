@@ -29,29 +29,31 @@ type Sums = BTreeMap<Name, Counts>;
 
 pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedProblem>, StoreFault> {
     let (snapshot, Wall(now_ms)) = (space.snapshot(Level::Linearizable).await?, space.now());
-    let (long, _) = sums(&*snapshot, apps, HOURS, now_ms.saturating_sub(IN_A_ROW_MS)).await?;
+    let (mut long, _) = sums(&*snapshot, apps, HOURS, now_ms.saturating_sub(IN_A_ROW_MS)).await?;
     if long.is_empty() {
         return Ok(Vec::new());
     }
     let (mut recent, totals) =
         sums(&*snapshot, apps, MINUTES, now_ms.saturating_sub(WINDOW_MS)).await?;
-    let scattered = scattered(&recent, &totals);
-    recent.extend(scattered.clone());
+    recent.extend(scattered(&recent, &totals));
+    // An hour runs out of names for its edges before a minute does.
+    let last_ms = |counts: &Counts| counts.last_failure.as_ref().map(|last| last.time_ms);
+    for (name, counts) in &recent {
+        if last_ms(counts) > long.get(name).and_then(last_ms) {
+            long.insert(name.clone(), counts.clone());
+        }
+    }
     let degraded: Vec<_> = recent.iter().filter_map(|edge| degraded(edge, now_ms)).collect();
-    let found =
-        long.iter().chain(&scattered).filter_map(|(key @ (app, kind, target, operation), long)| {
-            let (recent, last) =
-                (recent.remove(key).unwrap_or_default(), long.last_failure.as_ref()?);
-            let (failed, total, in_a_row) =
-                (recent.failed.iter().sum::<u64>(), recent.total(), long.failed_in_a_row);
-            let quiet_ms = now_ms.saturating_sub(last.time_ms);
-            let usual_pause_ms =
-                last.time_ms.saturating_sub(long.failing_since_ms) / in_a_row.max(1);
-            // Where failures and successes alternate, a few failures in a row are chance.
-            let is_down = in_a_row >= failed.saturating_sub(in_a_row).clamp(FAILURES_MIN, 100);
-            let (severity, how, since_ms, figures) = if is_down
-                && quiet_ms <= WINDOW_MS.max(2 * usual_pause_ms)
-            {
+    let found = long.iter().filter_map(|(key @ (app, kind, target, operation), long)| {
+        let (recent, last) = (recent.remove(key).unwrap_or_default(), long.last_failure.as_ref()?);
+        let (failed, total, in_a_row) =
+            (recent.failed.iter().sum::<u64>(), recent.total(), long.failed_in_a_row);
+        let quiet_ms = now_ms.saturating_sub(last.time_ms);
+        let usual_pause_ms = last.time_ms.saturating_sub(long.failing_since_ms) / in_a_row.max(1);
+        // Where failures and successes alternate, a few failures in a row are chance.
+        let is_down = in_a_row >= failed.saturating_sub(in_a_row).clamp(FAILURES_MIN, 100);
+        let (severity, how, since_ms, figures) =
+            if is_down && quiet_ms <= WINDOW_MS.max(2 * usual_pause_ms) {
                 (
                     Severity::Error,
                     "keeps failing",
@@ -63,12 +65,12 @@ pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedPro
             } else {
                 return None;
             };
-            let what = format!("{}, which {how}", title(app, *kind, target, operation));
-            let problem = ListedProblem::new(severity, "edge-failing", app, what)
-                .since(Wall(since_ms))
-                .cause(format!("{figures} have failed; the last: {}", last.cause));
-            Some(problem.next(trace_command(last)).about("target", target))
-        });
+        let what = format!("{}, which {how}", title(app, *kind, target, operation));
+        let problem = ListedProblem::new(severity, "edge-failing", app, what)
+            .since(Wall(since_ms))
+            .cause(format!("{figures} have failed; the last: {}", last.cause));
+        Some(problem.next(trace_command(last)).about("target", target))
+    });
     Ok(most_urgent(found.chain(degraded).collect()))
 }
 

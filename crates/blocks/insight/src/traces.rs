@@ -59,6 +59,10 @@ pub(crate) fn own(recorder: &Recorder, query: &SpanQuery) -> Result<Vec<Span>, F
     let (selection, is_failed) = (query.selection()?, query.failed.get() == Some("true"));
     let mut found = recorder.spans.select(|span| {
         selection.has(&span.app, span.kind, &span.target, &span.operation)
+            && query
+                .involving
+                .get()
+                .is_none_or(|app| app == span.app || span.serving_app() == Some(app))
             && query.subject.get().is_none_or(|subject| subject == span.subject)
             && span.duration_us as f64 >= least_us
             && (!is_failed || span.outcome == SpanOutcome::Failed)

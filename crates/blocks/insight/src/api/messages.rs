@@ -44,6 +44,8 @@ parameters! {
         traces: Vec<String> = "trace",
         /// The app of the span.
         app: Parameter = "app",
+        /// An app that is the app of the span, or whose code runs for it.
+        involving: Parameter = "involving",
         /// The app whose code runs for the span.
         served_by: Parameter = "servedBy",
         /// Its kind.

@@ -167,6 +167,17 @@ async fn a_sample_keeps_a_chatty_trace_behind_ordinary_ones() {
     assert_eq!(ids.collect::<BTreeSet<_>>(), [1, 17, 18, 19].into());
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_app_is_involved_in_the_calls_that_it_makes_and_serves() {
+    let (recorder, observer, _task) = process(&space());
+    let trace = Some(TraceContext { trace_id: 1, span_id: 1, sampled: false });
+    observer.observe(&Observation { trace, ..call("till", "/") });
+    for (app, count) in [("shop", 1), ("till", 1), ("other", 0)] {
+        let query = SpanQuery { involving: Some(app.to_owned()).into(), ..SpanQuery::default() };
+        assert_eq!(traces::own(&recorder, &query).unwrap().len(), count, "{app}");
+    }
+}
+
 #[test]
 fn ids_are_no_part_of_an_operation() {
     for (path, name) in [

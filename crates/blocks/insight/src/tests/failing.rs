@@ -88,3 +88,26 @@ async fn paths_with_names_in_them_hide_no_failures() {
         expected.map(|callee| format!("web calls {callee}, which keeps failing"))
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_route_is_listed_when_the_hour_has_no_name_left_for_it() {
+    let space = space();
+    let recorder = Recorder::new(space.clone(), 1 << 20);
+    let observer = recorder.observer("web".to_owned());
+    let call = |path: &str, outcome| {
+        let call = Observation::new(EdgeKind::Call, ("", "shop"), Duration::ZERO, outcome);
+        observer.observe(&Observation { operation: path, ..call });
+    };
+    let into_hour_ms = space.now().0 % 3_600_000;
+    space.world().sleep(Duration::from_millis(3_600_000 - into_hour_ms)).await;
+    (0..300).for_each(|n| call(&format!("/hat{n}"), Outcome::Failed(&"500")));
+    recorder.flush().await;
+    space.world().sleep(Duration::from_secs(600)).await;
+    (0..5).for_each(|_| call("/checkout", Outcome::Failed(&"500")));
+    recorder.flush().await;
+    (0..900).for_each(|n| call(&format!("/cap{n}"), Outcome::Ok));
+    recorder.flush().await;
+    let found = problems(&space, &Apps::default()).await.unwrap();
+    let found: Vec<_> = found.into_iter().map(|one| one.what).collect();
+    assert_eq!(found, ["web calls shop /checkout, which keeps failing"]);
+}

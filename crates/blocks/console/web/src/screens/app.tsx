@@ -125,7 +125,7 @@ export function App({ at }: { at: Parameters }) {
   const tools = (
     <>
       <a href={link("map", { near: app })}>Map</a>
-      <a href={link("traces", { servedBy: app })}>Traces</a>
+      <a href={link("traces", { involving: app })}>Traces</a>
       <a href={link("events", { app })}>Events</a>
       {mayRead && <a href={link("workflows", { app })}>Workflows</a>}
     </>

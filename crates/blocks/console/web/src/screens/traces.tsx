@@ -86,16 +86,18 @@ export function TraceTable({ of, first }: { of: Query; first?: number }) {
 }
 
 export function Traces({ at }: { at: Parameters }) {
-  const { from, servedBy, kind, target, operation, subject, failed, minMs } = at;
+  const { involving, from, servedBy, kind, target, operation, subject, failed, minMs } = at;
   const apps = appsIn(useRegistry().data);
-  const narrowed = [from, kind, target, operation, subject].filter(Boolean).join(" · ");
+  const narrowed = [from, servedBy && `served by ${servedBy}`, kind, target, operation, subject]
+    .filter(Boolean)
+    .join(" · ");
   const find = (text: string) =>
     /^(\w\w-)?[0-9a-f]{32}(-|$)/i.test(text) ? link("trace", { id: text }) : here({ subject: text });
   const tools = (
     <>
       <Find label="Id of a trace, event or workflow" value={subject} to={find} />
       <Find label="Slower than, in ms" value={minMs} to={(text) => here({ minMs: Number.parseFloat(text) || "" })} />
-      <Choice label="App" name="servedBy" value={servedBy} options={apps} any="All apps" />
+      <Choice label="App" name="involving" value={involving} options={apps} any="All apps" />
       <Tabs
         name="failed"
         value={failed}
@@ -113,7 +115,7 @@ export function Traces({ at }: { at: Parameters }) {
       tools={tools}
     >
       <Card title={narrowed || "The newest"} tools={narrowed && <a href={link("traces")}>Show all</a>}>
-        <TraceTable of={{ app: from, servedBy, kind, target, operation, subject, failed, minMs }} />
+        <TraceTable of={{ involving, app: from, servedBy, kind, target, operation, subject, failed, minMs }} />
       </Card>
     </Page>
   );
