@@ -292,6 +292,7 @@ fn read_workflow(report: &mut Report, fields: &mut Fields<'_>, workflow: &mut Wo
     set(&mut workflow.all_turns_max, all_turns);
     set(&mut workflow.all_activities_max, all_activities);
     fields.string(report, "stateStore");
+    note_no_effect(report, fields, "stateStore", "workflows in other stores");
     for (key, named) in [
         ("workflowConcurrencyLimits", &mut workflow.named_turns_max),
         ("activityConcurrencyLimits", &mut workflow.named_activities_max),

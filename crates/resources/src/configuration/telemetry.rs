@@ -149,7 +149,15 @@ pub(super) fn read_metrics(report: &mut Report, fields: &mut Fields<'_>, metrics
         set(&mut metrics.exclude_verbs, fields.switch(report, "excludeVerbs"));
     });
     set(&mut metrics.latency_buckets_ms, read_buckets(report, fields));
-    for mut rule in fields.objects(report, "rules").unwrap_or_default() {
+    let rules = fields.objects(report, "rules").unwrap_or_default();
+    if !rules.is_empty() {
+        let message =
+            format!("{} has no effect: labels are not rewritten", fields.path_of("rules"));
+        let origin = report.origin(fields.position_of("rules"));
+        let issue = Issue::new(Severity::Warning, codes::NO_EFFECT, origin, message);
+        report.push(issue.remedy("Group paths with http.pathMatching."));
+    }
+    for mut rule in rules {
         rule.required(report, "name");
         for mut label in rule.objects(report, "labels").unwrap_or_default() {
             label.required(report, "name");

@@ -197,6 +197,19 @@ fn configuration_telemetry_and_other_fields() {
 }
 
 #[test]
+fn settings_of_dapr_without_effect_are_named() {
+    for (spec, field) in [
+        ("metrics: {rules: [{name: a, labels: [{name: b, regex: {c: d}}]}]}", "spec.metrics.rules"),
+        ("workflow: {stateStore: other}", "spec.workflow.stateStore"),
+    ] {
+        let source = format!("apiVersion: dapr.io/v1alpha1\nkind: Configuration\nspec: {{{spec}}}");
+        let issues =
+            Configuration::default().read_file(Path::new("c.yaml"), source.as_bytes(), &|_| None);
+        assert!(matches!(&issues[..], [only] if only.message.starts_with(field)), "{issues:?}");
+    }
+}
+
+#[test]
 fn later_configurations_win_field_by_field() {
     let mut configuration = Configuration::default();
     let mut read = |source: &str| {
