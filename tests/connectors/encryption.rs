@@ -76,5 +76,12 @@ fn reencrypt_fails_while_an_event_of_the_outbox_needs_the_old_key() -> Result<()
     ensure!(reencrypt()?.status.success());
     let saved = node.post("/v1.0/state/a", &json!([{ "key": "order", "value": 2 }]))?;
     ensure!(saved.status == 204, "a rewritten key needs no etag: {saved:?}");
+
+    let etag = server.cli(&["HGET", "sealed||order", "version"])?;
+    let mut edit = Command::new(tools::binary()?);
+    edit.args(["state", "set", "a", "order", "3", "--etag", &etag]);
+    ensure!(edit.env("DAPR_HTTP_PORT", node.ports.http.to_string()).status()?.success());
+    let saved = node.post("/v1.0/state/a", &json!([{ "key": "order", "value": 4 }]))?;
+    ensure!(saved.status == 204, "nor does a key that an operator has edited: {saved:?}");
     Ok(())
 }

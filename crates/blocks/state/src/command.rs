@@ -2,7 +2,7 @@
 
 use crate::api::{
     http::{DeleteState, GetState, SaveState},
-    messages::{StateItem, StateOptions},
+    messages::StateItem,
 };
 use outrigger_command::{
     Context, Outcome,
@@ -112,23 +112,14 @@ async fn set(
     let what = format!("setting {key:?} of {store}");
     let value = to_raw_value(&Json::or_text(&data(value)?))
         .map_err(|error| Failure::internal("a request cannot be written").why(error))?;
-    let options = etag.is_some().then(|| StateOptions {
-        concurrency: Some("first-write".to_owned()),
-        ..StateOptions::default()
-    });
     let metadata = ttl.map(|ttl| {
         // Round up to whole seconds, and never to 0, which means no expiry.
         let seconds = ttl.as_secs_f64().ceil().max(1.0);
         Metadata([(names::TTL_IN_SECONDS.to_owned(), seconds.to_string())].into())
     });
-    let item = StateItem {
-        key: Some(key),
-        value: Some(&value),
-        etag,
-        metadata,
-        options,
-        ..StateItem::default()
-    };
+    // The etag is checked without first-write concurrency, after which Redis would refuse the app's saves without an etag.
+    let item =
+        StateItem { key: Some(key), value: Some(&value), etag, metadata, ..StateItem::default() };
     let call = SaveState::call(client, [&store]).header("content-type", names::JSON);
     call.json(&vec![item]).send(&what).await
 }

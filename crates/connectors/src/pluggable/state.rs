@@ -308,9 +308,11 @@ fn options(
     is_strong: bool,
 ) -> Option<pb::StateOptions> {
     let concurrency = match concurrency {
-        Concurrency::FirstWrite | Concurrency::IfAbsent => StateConcurrency::ConcurrencyFirstWrite,
         // Dapr's stores check an etag in either concurrency mode.
-        Concurrency::LastWrite if etag.is_some() => StateConcurrency::ConcurrencyUnspecified,
+        Concurrency::LastWrite | Concurrency::IfAbsent if etag.is_some() => {
+            StateConcurrency::ConcurrencyUnspecified
+        }
+        Concurrency::FirstWrite | Concurrency::IfAbsent => StateConcurrency::ConcurrencyFirstWrite,
         Concurrency::LastWrite => StateConcurrency::ConcurrencyLastWrite,
     };
     Some(pb::StateOptions { concurrency: concurrency.into(), consistency: consistency(is_strong) })
