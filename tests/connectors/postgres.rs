@@ -228,6 +228,19 @@ async fn certificates_as_openssl_makes_them_by_default_are_accepted() {
     assert!(failure(&at("127.0.0.1")).await.contains("certificate for another name"));
 }
 
+#[tokio::test]
+async fn a_login_that_is_refused_with_tls_is_tried_without_unless_tls_is_required() {
+    let server = Postgres::shared().unwrap();
+    server.sql("postgres", "create role no_tls superuser login password 's3cret'").unwrap();
+    let database = server.database().unwrap().0;
+    let with = |options: &str| {
+        let url = format!("postgres://no_tls:s3cret@127.0.0.1:{}/{database}{options}", server.port);
+        opened("v2", &[("url", &url)]).unwrap()
+    };
+    set(&with(""), json("a", "1")).await.unwrap();
+    assert!(failure(&with("?sslmode=require")).await.contains("pg_hba.conf"));
+}
+
 #[test]
 fn invalid_settings_are_rejected_on_open() {
     for (entries, words) in [

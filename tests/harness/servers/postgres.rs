@@ -18,7 +18,7 @@ use std::{
 
 const PROGRAMS: &str = "/usr/lib/postgresql";
 const PGBOUNCER: &str = "/usr/sbin/pgbouncer";
-const ACCESS: &str = "host all postgres 127.0.0.1/32 trust\nhost replication postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n";
+const ACCESS: &str = "host all postgres 127.0.0.1/32 trust\nhost replication postgres 127.0.0.1/32 trust\nhostssl all no_tls 127.0.0.1/32 reject\nhost all all 127.0.0.1/32 scram-sha-256\n";
 
 /// A running server.
 #[derive(Debug)]

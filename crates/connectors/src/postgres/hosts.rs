@@ -16,7 +16,8 @@ use std::{
 use tokio::task::JoinHandle;
 use tokio_postgres::{
     Client, Config, Error,
-    config::{Host, TargetSessionAttrs},
+    config::{Host, SslMode, TargetSessionAttrs},
+    error::SqlState,
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
@@ -59,7 +60,7 @@ impl Hosts {
     ) -> Result<T, Error> {
         let attempt = |at: usize| {
             let connect = &connect;
-            Box::pin(async move { connect(resolved(&self.configs[at], world).await).await })
+            Box::pin(async move { log_in(resolved(&self.configs[at], world).await, connect).await })
         };
         if self.configs.len() == 1 {
             return attempt(0).await;
@@ -111,6 +112,22 @@ impl Connect for InTurn {
     fn connect(&self, _: &Config) -> BoxFuture<'_, Result<(Client, JoinHandle<()>), Error>> {
         let Self(hosts, one, world) = self;
         Box::pin(hosts.connect(&**world, move |config| one.connect(&config)))
+    }
+}
+
+/// With `sslmode=prefer`, a login that `pg_hba.conf` refuses with TLS is tried without, as by libpq and pgx.
+async fn log_in<T, F: Future<Output = Result<T, Error>>>(
+    mut config: Config,
+    connect: impl Fn(Config) -> F,
+) -> Result<T, Error> {
+    let is_refused =
+        |error: &Error| error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION);
+    match connect(config.clone()).await {
+        Err(first) if is_refused(&first) && config.get_ssl_mode() == SslMode::Prefer => {
+            config.ssl_mode(SslMode::Disable);
+            connect(config).await.map_err(|second| if is_refused(&second) { first } else { second })
+        }
+        outcome => outcome,
     }
 }
 
