@@ -56,6 +56,8 @@ async fn a_slot_is_served_while_it_migrates() {
         assert_eq!(existing(&store, key).await.unwrap().data, "1");
     }
     assert_eq!(store.get("{b}absent").await.unwrap(), None);
+    let overlapping = (0..50).map(|_| existing(&store, "{b}moved"));
+    futures_util::future::try_join_all(overlapping).await.unwrap();
     broker.publish("{b}topic", vec![message("x"), message("y")], due()).await.unwrap();
     assert_eq!(source.cli(&["-c", "XLEN", "{b}topic"]).unwrap(), "2");
 }

@@ -452,7 +452,7 @@ impl RedisClientInner {
         let primary = self.server().await?;
         if let (Kind::Cluster, Some(seed)) = (&self.target.kind, &primary) {
             let cluster = self.target.cluster(seed, response_timeout)?;
-            return Ok((Connection::Cluster(cluster.get_async_connection().await?), None));
+            return Ok((Connection::Cluster(cluster.get_async_generic_connection().await?), None));
         }
         let client = self.target.client(primary.as_ref())?;
         let config = AsyncConnectionConfig::new()

@@ -20,7 +20,7 @@ mod trimming;
 pub(crate) use binding::RedisBinding;
 pub use client::RedisClient;
 pub(crate) use configuration::RedisConfiguration;
-pub use connection::Connection;
+pub use connection::{ClusterNode, Connection};
 pub use fault::RedisFault;
 pub(crate) use locks::RedisLocks;
 pub(crate) use state::RedisState;
