@@ -79,6 +79,10 @@ impl Codec {
     fn write(&self, json: &[u8]) -> Result<Vec<u8>, String> {
         let json = serde_json::from_slice(json).map_err(text)?;
         let value = self.avro(&self.schema, &json, self.is_avro_json, 1, &mut 0)?;
+        // Confluent's serializers write a value that is nothing but bytes without its length.
+        if let (Schema::Bytes, Avro::Bytes(bytes)) = (&self.schema, &value) {
+            return Ok(bytes.clone());
+        }
         let writer = GenericDatumWriter::builder(&self.schema).build().map_err(text)?;
         writer.write_value_to_vec(value).map_err(text)
     }
@@ -95,8 +99,12 @@ impl Codec {
     }
 
     fn read(&self, datum: &mut &[u8]) -> Result<Vec<u8>, String> {
-        let reader = GenericDatumReader::builder(&self.schema).build().map_err(text)?;
-        let value = reader.read_value(datum).map_err(text)?;
+        let value = if matches!(self.schema, Schema::Bytes) {
+            Avro::Bytes(std::mem::take(datum).to_vec())
+        } else {
+            let reader = GenericDatumReader::builder(&self.schema).build().map_err(text)?;
+            reader.read_value(datum).map_err(text)?
+        };
         Ok(self.json(&self.schema, value).to_string().into_bytes())
     }
 
@@ -417,6 +425,15 @@ mod tests {
                 let datum = codec.encode(json.as_bytes()).unwrap();
                 assert_eq!(codec.decode(&datum).unwrap(), json.as_bytes());
             }
+        }
+    }
+
+    #[test]
+    fn bytes_alone_have_no_length() {
+        for schema in [r#""bytes""#, r#"{"type": "bytes"}"#] {
+            let codec = Codec::new(schema, &[], false).unwrap();
+            assert_eq!(codec.encode(br#""abc""#).unwrap(), b"abc");
+            assert_eq!(codec.decode(b"\x04ab").unwrap(), br#""\u0004ab""#);
         }
     }
 
