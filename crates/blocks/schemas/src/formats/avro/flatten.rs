@@ -10,7 +10,8 @@ const DEPTH_MAX: usize = 128;
 const NAMED: [&str; 4] = ["record", "error", "enum", "fixed"];
 
 /// The schema `text` with the types that it takes from `references`. Each named type is defined where it is used first, and has its
-/// full name everywhere; a type without attributes is its name. Other attributes, and unknown names, stay.
+/// full name everywhere; a type without attributes is its name. Attributes with their default
+/// value are left out; others, and unknown names, stay.
 ///
 /// # Errors
 /// If a text is not JSON, or the types are nested too deeply.
@@ -104,21 +105,43 @@ impl<'a> Types<'a> {
         definition.remove("namespace");
         let fields =
             definition.get_mut("fields").and_then(Value::as_array_mut).into_iter().flatten();
-        for kind in fields.filter_map(|field| field.get_mut("type")) {
-            *kind = self.flatten(kind, split(&name).0, depth + 1)?;
+        for field in fields.filter_map(Value::as_object_mut) {
+            if let Some(kind) = field.get_mut("type") {
+                *kind = self.flatten(kind, split(&name).0, depth + 1)?;
+            }
+            remove_defaults(field);
         }
+        for alias in
+            definition.get_mut("aliases").and_then(Value::as_array_mut).into_iter().flatten()
+        {
+            if let Value::String(alias) = alias {
+                *alias = full_name(alias, split(&name).0);
+            }
+        }
+        remove_defaults(&mut definition);
         definition.insert("name".to_owned(), name.into());
         Ok(definition.into())
     }
+}
+
+/// Removes the attributes of a field or a named type that Java's Avro does not print.
+fn remove_defaults(members: &mut Map<String, Value>) {
+    members.retain(|name, value| match &**name {
+        "order" => value != "ascending",
+        "aliases" => value.as_array().is_none_or(|all| !all.is_empty()),
+        "doc" => !value.is_null(),
+        _ => true,
+    });
 }
 
 #[cfg(test)]
 #[test]
 fn spellings_of_one_schema_are_equal_and_an_attribute_makes_a_difference() {
     let of = |text: &str| flatten_avro(text, &[]).unwrap();
-    let printed = r#"{"type":"record","name":"R","namespace":"c","fields":[{"name":"a","type":"string"},
+    let printed = r#"{"type":"record","name":"R","namespace":"c","aliases":["Q"],"fields":[{"name":"a","type":"string"},
         {"name":"b","type":{"type":"enum","name":"E","symbols":["X"]}},{"name":"c","type":["null","E"]}]}"#;
-    let typed = r#"{"type":"record","name":"c.R","fields":[{"name":"a","type":{"type":"string"}},
+    let typed = r#"{"type":"record","name":"c.R","doc":null,"aliases":["c.Q"],
+        "fields":[{"name":"a","type":{"type":"string"},"order":"ascending","aliases":[]},
         {"name":"b","type":{"type":"enum","name":"E","namespace":"c","symbols":["X"]}},{"name":"c","type":["null","c.E"]}]}"#;
     assert_eq!(of(printed), of(typed));
     assert_ne!(of(printed), of(&typed.replace(r#""string""#, r#""string","logicalType":"uuid""#)));
