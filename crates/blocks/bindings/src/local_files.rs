@@ -5,7 +5,6 @@
 //! links end at its top, and the operating system never follows a link that is created meanwhile.
 
 use crate::{BindingError, Metadata, Output, Request, Response};
-use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use nix::{
     dir::{Dir, Type},
@@ -15,6 +14,7 @@ use nix::{
     unistd::{UnlinkatFlags, unlinkat},
 };
 use outrigger_kernel::{BoxFuture, Deadline, World};
+use outrigger_resources::spellings;
 use std::{
     collections::VecDeque,
     ffi::{OsStr, OsString},
@@ -255,7 +255,7 @@ fn parts(path: &Path) -> impl Iterator<Item = OsString> {
 fn content(data: &Bytes) -> Bytes {
     let text = serde_json::from_slice::<String>(data).map(Bytes::from);
     let data = text.unwrap_or_else(|_| data.clone());
-    STANDARD.decode(&data).map_or(data, Bytes::from)
+    spellings::base64(&data).map_or(data, Bytes::from)
 }
 
 impl std::fmt::Debug for LocalFiles {
@@ -312,8 +312,10 @@ mod tests {
         let created = files.call("create", "a/b.txt", "\"hello, you\"").await.unwrap();
         assert_eq!(created, r#"{"fileName":"a/b.txt"}"#);
         assert_eq!(files.call("get", "a/b.txt", "").await.unwrap(), "hello, you");
-        files.call("create", "c", "\"aGVsbG8=\"").await.unwrap();
-        assert_eq!(files.call("get", "c", "").await.unwrap(), "hello");
+        for encoded in [r#""aGVsbG8=""#, r#""aGVs\r\nbG8=\n""#] {
+            files.call("create", "c", encoded).await.unwrap();
+            assert_eq!(files.call("get", "c", "").await.unwrap(), "hello");
+        }
         let created: serde_json::Value =
             serde_json::from_str(&files.call("create", "", "{}").await.unwrap()).unwrap();
         let created = created["fileName"].as_str().unwrap().to_owned();

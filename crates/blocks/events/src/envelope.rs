@@ -17,6 +17,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use outrigger_kernel::Wall;
 use outrigger_resources::json::without_bom;
+use outrigger_resources::spellings;
 use serde::{
     Deserialize, Serialize,
     de::{Deserializer, MapAccess, Visitor},
@@ -395,7 +396,7 @@ impl Envelope {
     /// When `data_base64` is not base64.
     pub fn payload(&self) -> Result<Bytes, EnvelopeError> {
         if let Some(encoded) = self.text("data_base64") {
-            let decoded = STANDARD.decode(encoded).map_err(|_| EnvelopeError::NotBase64)?;
+            let decoded = spellings::base64(encoded).ok_or(EnvelopeError::NotBase64)?;
             return Ok(decoded.into());
         }
         let Some(json) = self.raw("data").filter(|json| *json != "null") else {

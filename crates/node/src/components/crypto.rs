@@ -1,7 +1,6 @@
 //! Cryptography components and their key sources: a folder, or a key set inline, in a file or at a URL.
 
 use super::Builder;
-use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use http::{Request, StatusCode};
 use outrigger_calls::{ServiceUrl, body};
@@ -44,7 +43,7 @@ impl Builder<'_> {
             let fetch = self.document_at(Arc::new(url), timeout);
             return Ok(KeySet::new(fetch, fresh_for, world));
         }
-        let document = STANDARD.decode(text).unwrap_or_else(|_| text.as_bytes().to_vec());
+        let document = spellings::base64(text).unwrap_or_else(|| text.as_bytes().to_vec());
         if document.trim_ascii_start().starts_with(b"{") {
             let checked = KeySet::check(&document);
             checked.map_err(|why| unusable(component, &why))?;

@@ -3,8 +3,7 @@
 use super::setting::{
     ANY, COUNTS, Check, Given, HEADER, HEADERS_MAX, PERCENT, Setting, SettingsTable, Slot, settings,
 };
-use crate::{codes, fields::Report};
-use base64::{Engine, engine::general_purpose::STANDARD};
+use crate::{codes, fields::Report, spellings};
 use outrigger_resilience::{
     Abort, FAULTS_FOR_DEFAULT, FAULTS_FOR_MAX, Fault, FaultRule, HeaderIs,
     cache::{CacheSettings, Early},
@@ -244,9 +243,9 @@ impl SettingsTable for FallbackPolicy {
             let why = "needs a status: it is the message of an error; a response goes into data";
             given.refuse(report, "gRPCAnswer.message", why);
         }
-        match STANDARD.decode(answer.data.trim()) {
-            Ok(message) => answer.message = message,
-            Err(_) => {
+        match spellings::base64(answer.data.trim()) {
+            Some(message) => answer.message = message,
+            None => {
                 let why = "must be a message as its service encodes it, in base64";
                 given.refuse(report, "gRPCAnswer.data", why);
             }

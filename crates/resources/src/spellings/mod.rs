@@ -9,6 +9,7 @@
 //! | schedule | `*/15 * * * *`, `@every 5m`, `@daily` |
 //! | glob | `order-*`, `v[1-3]` |
 //! | share | `25`, `25%` |
+//! | base64 | on one line or several |
 //! | text | UTF-8 with or without a byte order mark, UTF-16 with one |
 
 mod duration;
@@ -19,6 +20,7 @@ mod size;
 mod typo;
 pub mod url;
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 pub use duration::{duration, duration_or};
 pub(crate) use encoding::hidden_character;
 pub use encoding::{NotText, text};
@@ -43,6 +45,15 @@ impl Misspelt {
     fn new(text: &str, wanted: &'static str, reason: &'static str) -> Self {
         Self { text: text.into(), wanted, reason }
     }
+}
+
+/// Decodes base64. Line breaks are skipped, as in Go: the usual encoders wrap their output and end it with one.
+#[must_use]
+pub fn base64(text: impl AsRef<[u8]>) -> Option<Vec<u8>> {
+    let text = text.as_ref();
+    let joined = || text.iter().copied().filter(|byte| !b"\r\n".contains(byte)).collect::<Vec<_>>();
+    let decoded = BASE64_STANDARD.decode(text).ok();
+    decoded.or_else(|| BASE64_STANDARD.decode(text.contains(&b'\n').then(joined)?).ok())
 }
 
 /// Reads `true` or `false` in the spellings that people use for them.

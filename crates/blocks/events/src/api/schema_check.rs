@@ -6,7 +6,7 @@ use crate::{
     NewMessage,
     envelope::{self, Envelope},
 };
-use base64::{Engine, prelude::BASE64_STANDARD};
+use outrigger_resources::spellings;
 use outrigger_schemas::{Mismatch, Subject};
 use outrigger_server::names::SCHEMA_VERSION;
 use std::borrow::Cow;
@@ -29,7 +29,7 @@ pub(crate) fn check(
         Some(event) => match (event.raw("data"), event.text("data_base64")) {
             (Some(data), _) => Cow::Borrowed(data.as_bytes()),
             // Invalid Base64 is validated as an empty payload.
-            (None, Some(data)) => Cow::Owned(BASE64_STANDARD.decode(data).unwrap_or_default()),
+            (None, Some(data)) => Cow::Owned(spellings::base64(data).unwrap_or_default()),
             (None, None) => Cow::Borrowed(&b"null"[..]),
         },
     };
