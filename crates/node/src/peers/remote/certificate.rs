@@ -13,8 +13,8 @@ use outrigger_identity::{Credentials, KeyRequest, STORE, Workload, fingerprint};
 use outrigger_kernel::{Deadline, World};
 use std::{fs, sync::Arc, time::Duration};
 
-/// The shortest time between two renewals.
-const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(60);
+/// The time between attempts to renew a certificate that is due, unless it expires soon.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The file with the hash of the token that was last tried.
 const TRIED_TOKEN: &str = "token.sha256";
@@ -119,7 +119,25 @@ async fn keep_renewed(host: StoreHost, workload: Arc<Workload>, world: Arc<dyn W
             }
             Err(error) => tracing::warn!(%error, "the certificate for the store was not renewed"),
         }
-        let due = workload.renew_at().since(world.wall());
-        world.sleep(due.max(RENEWAL_INTERVAL_MIN)).await;
+        let now = world.wall();
+        world.sleep(pause(workload.renew_at().since(now), workload.expires().since(now))).await;
+    }
+}
+
+/// The time until the next renewal of a certificate that is `due` for it, and has `left` until it expires.
+fn pause(due: Duration, left: Duration) -> Duration {
+    if left.is_zero() {
+        return RETRY_INTERVAL;
+    }
+    due.max((left / 4).clamp(Duration::from_secs(1), RETRY_INTERVAL))
+}
+
+#[cfg(test)]
+#[test]
+fn a_certificate_is_renewed_before_it_expires_however_short_its_life() {
+    for (due, left, expected) in
+        [(57_600, 86_400, 57_600), (0, 28_800, 60), (13, 20, 13), (0, 8, 2), (0, 2, 1), (0, 0, 60)]
+    {
+        assert_eq!(pause(Duration::from_secs(due), Duration::from_secs(left)).as_secs(), expected);
     }
 }
