@@ -4,7 +4,7 @@ use crate::hosts::Host;
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
 use outrigger_tests::{
-    App, Node, Reply, Start,
+    App, Folder, Node, Reply, Start,
     app::subscriptions,
     eventually,
     wait::{SOON, within},
@@ -120,6 +120,34 @@ fn a_host_is_evicted_when_it_is_revoked_or_its_root_is_retired() -> Result<()> {
     eventually("the cut", || thief.log().contains("connecting again").then_some(()));
     set(&uses, "k", &json!(2))?;
     ensure!(!thief.log().contains("answers again"), "{}", thief.log());
+    Ok(())
+}
+
+#[test]
+fn calls_leave_the_instance_on_the_host_of_the_store_when_that_is_gone() -> Result<()> {
+    let (north, apps) = (Host::new("gone-n")?, [app("there")?, app("elsewhere")?, app("south")?]);
+    let mut lender = lender(&north, &apps[0])?;
+    let folders = [Folder::new("gone-1")?, Folder::new("gone-2")?];
+    let joined = |id: &str, folder: &Folder, app: &App| {
+        let token = north.ca_output(&["token", "--store", "-o", "name"])?;
+        let start = Start::sidecar(id).data(folder.path()).app_port(app.port);
+        let store = format!("outrigger://127.0.0.1:{}", north.port);
+        start.flag("--store", &store).flag("--join-token", &token).ready()
+    };
+    let _second = joined("north", &folders[0], &apps[1])?;
+    let caller = joined("south", &folders[1], &apps[2])?;
+    let call = || caller.post("/v1.0/invoke/north/method/pay", &json!(1));
+    for name in ["there", "elsewhere"] {
+        eventually(name, || (call().ok()?.json() == name).then_some(()));
+    }
+    // The direct route opens with its first probe.
+    std::thread::sleep(Duration::from_secs(1));
+    lender.kill()?;
+    eventually("the loss is seen", || caller.log().find("the host of the store does not answer"));
+    for _ in 0..10 {
+        let answer = call()?;
+        assert_eq!(answer.text(), r#""elsewhere""#);
+    }
     Ok(())
 }
 

@@ -208,6 +208,7 @@ impl Route {
     fn new(
         target: AppTarget,
         tls: Option<Arc<ClientTls>>,
+        peer: Option<&PeerApp>,
         connections: &PoolSettings,
         world: &Arc<dyn World>,
     ) -> Arc<Self> {
@@ -216,6 +217,7 @@ impl Route {
             tls => (Protocol::Http2, Security::Checked(tls)),
         };
         let address = match &target.socket {
+            Some(path) if peer.is_some_and(|it| it.is_tunnelled) => Address::Tunnel(path.clone()),
             Some(path) => Address::Socket(path.clone()),
             None => Address::Host(Host::near(&target.host, target.port)),
         };
@@ -299,7 +301,7 @@ impl AppChannel {
         let connections = pool_settings(settings.connect_timeout, settings.idle_for);
         let limit = settings.max_concurrency.unwrap_or(ChannelSettings::CALLS_MAX);
         Arc::new(Self {
-            route: ArcSwap::new(Route::new(target, tls, &connections, &world)),
+            route: ArcSwap::new(Route::new(target, tls, peer.as_ref(), &connections, &world)),
             admission: Admission::new(limit, settings.queue),
             connections,
             headers: settings.headers,
@@ -338,7 +340,13 @@ impl AppChannel {
 
     fn set_target(&self, target: AppTarget) {
         if self.target() != target {
-            self.route.store(Route::new(target, None, &self.connections, &self.world));
+            self.route.store(Route::new(
+                target,
+                None,
+                self.peer.as_ref(),
+                &self.connections,
+                &self.world,
+            ));
         }
     }
 

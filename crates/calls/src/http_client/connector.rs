@@ -5,7 +5,7 @@ use super::{
     stream::{CountedStream, Socket},
     tls::Security,
 };
-use crate::{CallError, Phase};
+use crate::{CallError, PeerApp, Phase};
 use futures_util::FutureExt;
 use http::HeaderValue;
 use outrigger_kernel::{Deadline, World, within};
@@ -13,11 +13,14 @@ use rustls::{ClientConfig, pki_types::ServerName};
 use std::{
     io,
     net::SocketAddr,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use tokio::{io::AsyncBufReadExt, net::UnixStream};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt},
+    net::UnixStream,
+};
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
 
@@ -28,6 +31,8 @@ pub(crate) enum Address {
     Host(Arc<Host>),
     /// A Unix socket.
     Socket(PathBuf),
+    /// The Unix socket of a tunnel to another host, which confirms a connection once that host has accepted it.
+    Tunnel(PathBuf),
     /// An external service, which must be addressed by its own name.
     External {
         host: Arc<Host>,
@@ -79,7 +84,7 @@ impl Connector {
     ) -> Self {
         let name = match &address {
             Address::Host(host) => host.to_string(),
-            Address::Socket(path) => path.display().to_string(),
+            Address::Socket(path) | Address::Tunnel(path) => path.display().to_string(),
             Address::External { authority, host, server_name, .. } => {
                 let name = String::from_utf8_lossy(authority.as_bytes()).into_owned();
                 if host.name() == server_name { name } else { format!("{name} at {host}") }
@@ -96,7 +101,7 @@ impl Connector {
     pub(crate) fn home(&self) -> Option<(&Arc<Host>, Option<SocketAddr>)> {
         match &self.address {
             Address::External { host, .. } => Some((host, self.home.get().copied())),
-            Address::Host(_) | Address::Socket(_) => None,
+            Address::Host(_) | Address::Socket(_) | Address::Tunnel(_) => None,
         }
     }
 
@@ -115,7 +120,7 @@ impl Connector {
             Address::External { authority, .. } => authority.clone(),
             Address::Host(_) => HeaderValue::try_from(&*self.name)
                 .unwrap_or_else(|_| HeaderValue::from_static("localhost")),
-            Address::Socket(_) => HeaderValue::from_static("localhost"),
+            Address::Socket(_) | Address::Tunnel(_) => HeaderValue::from_static("localhost"),
         }
     }
 
@@ -152,6 +157,7 @@ impl Connector {
                     .await
                     .map(|socket| (Either::Right(socket), false));
             }
+            Address::Tunnel(path) => return Ok((Either::Right(tunnel(path).await?), false)),
             Address::Host(host) => (host, None),
             Address::External { host, .. } => (host, Some(&self.home)),
         };
@@ -169,7 +175,7 @@ impl Connector {
         let host = match &self.address {
             Address::Host(host) => host.name(),
             Address::External { server_name, .. } => server_name,
-            Address::Socket(_) => "localhost",
+            Address::Socket(_) | Address::Tunnel(_) => "localhost",
         };
         let peer = self.security.peer();
         let name = match peer {
@@ -215,6 +221,15 @@ impl Connector {
         let config = self.security.config(protocols)?;
         Ok(self.tls.get_or_init(|| config).clone())
     }
+}
+
+/// Connects to the tunnel at `path`, and waits for its confirmation.
+async fn tunnel(path: &Path) -> io::Result<UnixStream> {
+    let mut socket = UnixStream::connect(path).await?;
+    socket.write_u8(PeerApp::CONFIRM).await?;
+    let unreached = |_| io::Error::other("the host that relays it does not reach its runtime");
+    socket.read_u8().await.map_err(unreached)?;
+    Ok(socket)
 }
 
 #[cfg(test)]

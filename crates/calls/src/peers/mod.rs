@@ -80,10 +80,14 @@ pub struct PeerApp {
     /// Until when it counts as refusing calls, in nanoseconds of the monotonic clock.
     refusing_until: AtomicU64,
     pub(crate) direct: Option<Arc<DirectRoute>>,
+    pub(crate) is_tunnelled: bool,
     pub(crate) retry_memory: RetryMemory,
 }
 
 impl PeerApp {
+    /// The byte with which a connection to a [tunnel](Self::tunnelled) begins, and which that sends back once it is through.
+    pub const CONFIRM: u8 = 0;
+
     /// The app `app_id` of `namespace`. `on_gone` is run whenever a call finds that nothing listens at the socket.
     #[must_use]
     pub fn new(app_id: &str, namespace: &str, on_gone: impl Fn() + Send + Sync + 'static) -> Self {
@@ -97,6 +101,7 @@ impl PeerApp {
             is_registry_away,
             refusing_until: AtomicU64::new(0),
             direct: None,
+            is_tunnelled: false,
             retry_memory: RetryMemory::default(),
         }
     }
@@ -126,6 +131,13 @@ impl PeerApp {
     #[must_use]
     pub fn reached_by(self, direct: Option<Arc<DirectRoute>>) -> Self {
         Self { direct, ..self }
+    }
+
+    /// Sets whether its socket is a tunnel to another host. That accepts connections even while the host is gone, so no request
+    /// is sent before it has confirmed one, and the request can still go to another instance.
+    #[must_use]
+    pub fn tunnelled(self, is_tunnelled: bool) -> Self {
+        Self { is_tunnelled, ..self }
     }
 
     /// The direct route, if the next call takes it.

@@ -313,6 +313,7 @@ impl Members {
         let peer = PeerApp::new(app, namespace, move || refused_sockets.add(&name))
             .suspected_by(suspicion)
             .outdated_while(move || space.is_away())
+            .tunnelled(self.sockets.is_proxy(&socket))
             .reached_by(self.direct.route(process).cloned());
         Some(AppChannel::to_local_peer(protocol, socket, peer, Arc::clone(&self.world)))
     }

@@ -221,6 +221,11 @@ impl PeerSockets {
         }
     }
 
+    /// Whether `socket`, which is one of those paths, is a proxy.
+    pub(super) fn is_proxy(&self, socket: &Path) -> bool {
+        socket.parent().is_some_and(|folder| folder.ends_with(format!("{}/peers", self.own)))
+    }
+
     /// A path to the file `name` that is short enough for a socket.
     fn short(&self, name: &str) -> io::Result<PathBuf> {
         let path = self.folder.join(name);

@@ -44,7 +44,7 @@ use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, stream};
 use hosts::{OTHER_CLUSTER, StoreHosts};
 use http::Method;
-use outrigger_calls::{Body, ClientTls, Timeouts, body};
+use outrigger_calls::{Body, ClientTls, PeerApp, Timeouts, body};
 use outrigger_coordination::nodes::HEARTBEAT_BYTES_MAX;
 use outrigger_engine_raft::tls;
 use outrigger_engine_remote::SocketPath;
@@ -57,11 +57,13 @@ use std::{
     net::IpAddr,
     os::unix::net::UnixDatagram,
     path::{Path, PathBuf},
+    pin::Pin,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 use token::Refusal;
 use tokio::{
+    io::AsyncWriteExt,
     net::{UnixListener, UnixStream},
     sync::{mpsc, oneshot, watch},
 };
@@ -373,12 +375,19 @@ impl RemoteStore {
     }
 
     async fn tunnel(&self, connection: UnixStream, process: Option<&str>) -> io::Result<()> {
-        let (out, into) = streams::split_if_same_user(connection)?;
-        let out = streams::body_of(streams::read(out, &self.stop));
+        let (out, mut into) = streams::split_if_same_user(connection)?;
+        let mut out = streams::read(out, &self.stop).boxed().peekable();
         if let Some(process) = process {
-            let response = self.hosts.post_to(PROCESSES, process, out).await?;
+            let confirm = Pin::new(&mut out)
+                .next_if(|first| first.as_ref().is_ok_and(|it| **it == [PeerApp::CONFIRM]));
+            let wants_confirmation = confirm.await.is_some();
+            let response = self.hosts.post_to(PROCESSES, process, streams::body_of(out)).await?;
+            if wants_confirmation {
+                into.write_u8(PeerApp::CONFIRM).await?;
+            }
             return streams::write(response.into_body(), into, Ok).await;
         }
+        let out = streams::body_of(out);
         let attachment = self.attachment.load_full().ok_or(io::ErrorKind::NotConnected)?;
         let response = self.hosts.send(&attachment.host, Method::POST, "engine", out).await?;
         let written =
