@@ -69,6 +69,7 @@ impl Counts {
         self.untraced += other.untraced;
         self.untimed += other.untimed;
         self.resent += other.resent;
+        self.unresolved += other.unresolved;
         self.longest_us = self.longest_us.max(other.longest_us);
         self.first_ms = [self.first_ms, other.first_ms]
             .into_iter()

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `counts.rs` | what is counted for an edge, and its percentiles |
 //! | `recorder.rs` | takes observations, and writes their counts in the background |
+//! | `absent_callees.rs` | finds the namespace of a callee that is not running |
 //! | `history.rs` | the counts in the store: adding, reading, retention |
 //! | `failing.rs` | the edges that keep failing, as problems |
 //! | `spans.rs` | the recent spans of a process |
@@ -20,6 +21,7 @@
 //! never blocks or fails a request, and an idle runtime writes nothing unless there are SLOs to evaluate.
 #![forbid(unsafe_code)]
 
+mod absent_callees;
 pub mod api;
 mod block;
 mod busy;

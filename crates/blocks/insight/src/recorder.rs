@@ -3,6 +3,7 @@
 //! Counting is a look-up under the app's lock, and allocates only for an edge that is new in the interval.
 
 use crate::{
+    absent_callees,
     api::messages::{Span, SpanOutcome},
     counts::{
         EDGES_MAX, FAILING_EDGES_MAX, Naming, OTHER, add_latency, merge_edges, micros, push_name,
@@ -187,7 +188,8 @@ impl Recorder {
     /// Commits the collected counts. After a failure they wait for the next time, unless they may have been written.
     async fn write(&self) -> bool {
         let _writing = self.writing.lock().await;
-        let increments = std::mem::take(&mut *lock(&self.unwritten));
+        let mut increments = std::mem::take(&mut *lock(&self.unwritten));
+        absent_callees::attribute(&self.space, &mut increments).await;
         let objectives = &self.objectives();
         let Err(error) = history::add(&self.space, &increments, objectives).await else {
             return true;
@@ -332,6 +334,7 @@ fn count(edge: &mut Edge, seen: &Observation<'_>, has_span: bool, space: &Space)
     if seen.kind == EdgeKind::Call {
         counts.retries += u64::from(seen.attempts.saturating_sub(1));
         counts.untimed += u64::from(seen.call.has_no_timeout);
+        counts.unresolved += u64::from(seen.call.is_namespace_guessed);
     }
     if seen.call.was_resent_unsafely {
         counts.resent += 1;

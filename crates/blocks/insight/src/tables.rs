@@ -85,6 +85,9 @@ pub(crate) struct Counts {
     /// The last call that got a substitute, other than by a feature flag.
     #[prost(message, optional, tag = "14")]
     pub(crate) last_degraded: Option<Example>,
+    /// The calls to an id without a namespace that found no app.
+    #[prost(uint64, tag = "15")]
+    pub(crate) unresolved: u64,
 }
 
 /// One operation that stands for others.

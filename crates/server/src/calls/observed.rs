@@ -61,14 +61,15 @@ impl<'a> ObservedCall<'a> {
     /// Records that the callee was not found.
     pub(super) fn unresolved(&mut self, error: &CallError) {
         self.has_ended = true;
-        self.unanswered(StatusCode::INTERNAL_SERVER_ERROR, Outcome::Failed(error));
+        let mut call = self.observation(Outcome::Failed(error));
+        call.call.is_namespace_guessed = !self.address.contains(['.', ':', '%']);
+        self.unanswered(StatusCode::INTERNAL_SERVER_ERROR, &call);
     }
 
-    fn unanswered(&self, status: StatusCode, outcome: Outcome<'_>) {
-        let (call, method) =
-            (self.observation(outcome), self.operation.0.parse().unwrap_or(Method::POST));
+    fn unanswered(&self, status: StatusCode, call: &Observation<'_>) {
+        let method = self.operation.0.parse().unwrap_or(Method::POST);
         self.host.metrics.invoked(call.target.1, &method, status, call.took);
-        self.host.metrics.observe(&call);
+        self.host.metrics.observe(call);
     }
 
     /// Records that the call has ended with `status`. `method` is the label in metrics. If the body of a good `response` has yet to
@@ -145,6 +146,7 @@ impl<'a> ObservedCall<'a> {
             has_no_timeout: !has_timeout,
             unchecked_attempts: retries.map_or(0, |max| max.unwrap_or(u32::MAX).saturating_add(1)),
             was_resent_unsafely: callee.log.was_resent_unsafely(),
+            is_namespace_guessed: false,
         }
     }
 
@@ -181,7 +183,7 @@ impl<'a> ObservedCall<'a> {
 impl Drop for ObservedCall<'_> {
     fn drop(&mut self) {
         if !self.has_ended {
-            self.unanswered(abandoned(), Outcome::Failed(&CALLER_LEFT));
+            self.unanswered(abandoned(), &self.observation(Outcome::Failed(&CALLER_LEFT)));
         }
     }
 }

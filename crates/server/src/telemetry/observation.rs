@@ -115,6 +115,8 @@ pub struct CallFacts {
     pub unchecked_attempts: u32,
     /// Whether a `POST` without an idempotency key was sent more than once.
     pub was_resent_unsafely: bool,
+    /// Whether the callee was named by its id alone and was not found, so that its namespace is taken to be the caller's.
+    pub is_namespace_guessed: bool,
 }
 
 impl<'a> Observation<'a> {

@@ -7,7 +7,7 @@ use super::{
         SpanQuery, Trace, TraceList, TraceSummary,
     },
     selection::Range,
-    with_store,
+    slos, with_store,
 };
 use crate::{block::Insight, flow, review, tables::Edge, traces};
 use outrigger_kernel::Wall;
@@ -77,7 +77,9 @@ async fn list_edges(
     let (recorder, query) = (&Insight::of(x.host)?.recorder, request.query());
     let range = Range::parse(x.host, &query.since, &query.until)?;
     let by_operation = query.by_operation.get() == Some("true");
-    with_store(x, edges::list(recorder, range, query.selection()?, by_operation)).await.map(Json)
+    let slo = slos::named(x, query.slo.get()).await?;
+    let selection = query.selection(slo.as_ref())?;
+    with_store(x, edges::list(recorder, range, selection, by_operation)).await.map(Json)
 }
 
 async fn get_series(
@@ -86,7 +88,8 @@ async fn get_series(
 ) -> Result<Json<Series>, Fault> {
     let (space, query) = (&Insight::of(x.host)?.recorder.space, request.query());
     let range = Range::parse(x.host, &query.since, &query.until)?;
-    with_store(x, edges::series(space, range, query.selection()?)).await.map(Json)
+    let slo = slos::named(x, query.slo.get()).await?;
+    with_store(x, edges::series(space, range, query.selection(slo.as_ref())?)).await.map(Json)
 }
 
 async fn list_traces(

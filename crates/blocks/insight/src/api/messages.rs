@@ -22,6 +22,8 @@ parameters! {
         target: Parameter = "target",
         /// Only this operation.
         operation: Parameter = "operation",
+        /// Only the edges that this SLO counts.
+        slo: Parameter = "slo",
         /// Whether to list each operation of a target apart.
         by_operation: Parameter<bool> = "byOperation",
     }

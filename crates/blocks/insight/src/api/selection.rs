@@ -1,7 +1,7 @@
 //! The ranges of time and selections of edges that requests name.
 
 use super::messages::{EdgeQuery, SpanQuery};
-use crate::{history::Resolution, traces::serving_app};
+use crate::{history::Resolution, slo::objective::Objective, traces::serving_app};
 use outrigger_kernel::Wall;
 use outrigger_server::{
     Host,
@@ -19,6 +19,7 @@ pub(crate) struct Selection<'a> {
     kind: Option<EdgeKind>,
     target: Option<&'a str>,
     operation: Option<&'a str>,
+    slo: Option<&'a Objective>,
 }
 
 impl<'a> Selection<'a> {
@@ -26,7 +27,7 @@ impl<'a> Selection<'a> {
         let kind = kind.get().map(|word| serde_json::from_value(word.into())).transpose();
         let kind = kind.map_err(|error| malformed(&format!("kind: {error}")))?;
         let [app, served_by, target, operation] = texts.map(Parameter::get);
-        Ok(Self { app, served_by, kind, target, operation })
+        Ok(Self { app, served_by, kind, target, operation, slo: None })
     }
 
     pub(crate) fn has(&self, app: &str, kind: EdgeKind, target: &str, operation: &str) -> bool {
@@ -35,6 +36,7 @@ impl<'a> Selection<'a> {
             && self.kind.is_none_or(|it| it == kind)
             && self.target.is_none_or(|it| it == target)
             && self.operation.is_none_or(|it| it == operation)
+            && self.slo.is_none_or(|it| it.watches(app, kind, target, operation))
     }
 }
 
@@ -44,8 +46,13 @@ pub(super) fn server<'a>(app: &'a str, kind: EdgeKind, target: &'a str) -> Optio
 }
 
 impl EdgeQuery {
-    pub(super) fn selection(&self) -> Result<Selection<'_>, Fault> {
-        Selection::new(&self.kind, [&self.app, &self.served_by, &self.target, &self.operation])
+    /// `slo` is the one that the query names.
+    pub(super) fn selection<'a>(
+        &'a self,
+        slo: Option<&'a Objective>,
+    ) -> Result<Selection<'a>, Fault> {
+        let texts = [&self.app, &self.served_by, &self.target, &self.operation];
+        Ok(Selection { slo, ..Selection::new(&self.kind, texts)? })
     }
 }
 

@@ -4,8 +4,12 @@ use super::{codes, messages::LastFailure, with_store};
 use crate::slo::alerts;
 use crate::{
     block::Insight,
-    slo::{objective::Objective, status::SLOS_MAX},
+    slo::{
+        objective::Objective,
+        status::{SLOS_MAX, objectives},
+    },
 };
+use outrigger_keyspace::Level;
 use outrigger_server::{
     errors::Fault,
     http::{
@@ -186,6 +190,18 @@ pub struct SloFailure {
 async fn statuses(x: &Exchange<'_>) -> Result<impl Iterator<Item = SloStatus>, Fault> {
     let all = with_store(x, Insight::of(x.host)?.slos.evaluate(Some(x.host))).await?;
     Ok(all.into_iter().map(|one| one.status))
+}
+
+/// The SLO called `name`, if a request names one.
+pub(super) async fn named(
+    x: &Exchange<'_>,
+    name: Option<&str>,
+) -> Result<Option<Objective>, Fault> {
+    let Some(name) = name else { return Ok(None) };
+    let space = &Insight::of(x.host)?.recorder.space;
+    let reading = async { objectives(&*space.snapshot(Level::Linearizable).await?).await };
+    let found = with_store(x, reading).await?.into_iter().find(|it| it.name == name);
+    found.map(Some).ok_or_else(|| not_found(name))
 }
 
 fn not_found(name: &str) -> Fault {

@@ -178,6 +178,34 @@ async fn an_app_is_involved_in_the_calls_that_it_makes_and_serves() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn calls_that_find_no_app_count_for_the_one_that_their_id_named_last() {
+    let space = space();
+    let hours_later = async |hours: u64, calls: &[Observation<'_>]| {
+        space.world().sleep(Duration::from_secs(hours * 3_600)).await;
+        let (recorder, observer, _task) = process(&space);
+        calls.iter().for_each(|call| observer.observe(call));
+        recorder.flush().await;
+    };
+    let found = |target| Observation { target, ..call("", "/") };
+    let missing = |id| {
+        let mut missing = Observation { outcome: Outcome::Failed(&"no app"), ..call(id, "/") };
+        missing.call.is_namespace_guessed = true;
+        missing
+    };
+    hours_later(0, &[("a", "till"), ("a", "cart"), ("", "cart")].map(found)).await;
+    // The second time is beyond the hours that are searched for the first calls.
+    for _ in 0..2 {
+        hours_later(20, &["till", "typo"].map(missing)).await;
+        hours_later(0, &[missing("cart")]).await;
+    }
+    let failed = stored(&space, HOURS).await.into_iter().filter(|it| it.counts.has_trouble());
+    assert_eq!(
+        failed.map(|it| it.target).collect::<Vec<_>>(),
+        ["a/till", "typo", "cart", "a/till", "typo", "cart"]
+    );
+}
+
 #[test]
 fn ids_are_no_part_of_an_operation() {
     for (path, name) in [

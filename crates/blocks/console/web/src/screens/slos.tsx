@@ -10,9 +10,6 @@ import { Operations } from "./edges";
 type Slo = {
   name: string;
   app: string;
-  kind: string;
-  from: string | null;
-  target: string | null;
   operation: string | null;
   targetPercent: number;
   latencyMs: number | null;
@@ -49,12 +46,7 @@ function Budget({ left }: { left: number | null }) {
 }
 
 function Details({ it }: { it: Slo }) {
-  const of = { servedBy: it.app, kind: it.kind, app: it.from ?? undefined };
-  const exact = {
-    ...of,
-    target: it.kind === "delivery" && !it.target?.includes("/") ? undefined : (it.target ?? undefined),
-    operation: it.operation?.startsWith("/") ? undefined : (it.operation ?? undefined),
-  };
+  const of = { slo: it.name };
   return (
     <>
       {it.alert && <Notice tone="bad">{it.alert.reason}</Notice>}
@@ -78,13 +70,13 @@ function Details({ it }: { it: Slo }) {
           ]}
         />
         <Facts facts={it.burnRates.map(({ window, rate }) => [`Burn rate, ${window}`, burn(rate)])} />
-        <Charts of={exact} />
+        <Charts of={of} />
       </Card>
       <Card
         title="Its edges, the worst first"
         tools={it.latencyMs && <a href={link("traces", { servedBy: it.app, minMs: it.latencyMs })}>Slow traces</a>}
       >
-        <Operations of={exact} />
+        <Operations of={of} />
       </Card>
     </>
   );
