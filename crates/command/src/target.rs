@@ -180,7 +180,8 @@ pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
         Failure::new("OUTR-0022", Exit::NotFound, what).help(if known.is_empty() {
             "start one with `outrigger run`; `outrigger list` shows what runs".to_owned()
         } else {
-            format!("running: {}", known.join(", "))
+            let known = known.join(", ");
+            format!("running: {known}; for an app of another host, run the command there or use the console")
         })
     })
 }
