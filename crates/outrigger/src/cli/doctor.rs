@@ -81,7 +81,8 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
             resources(&layers, &mut findings);
             runtimes(context, &mut findings).await;
             cluster(&layers, context, &mut findings).await;
-            problems::check(context, &mut findings).await;
+            let folder = data_dir::choose(layers.text("data.dir"), &context.environment);
+            problems::check(context, folder.is_ok_and(|it| it.exists()), &mut findings).await;
             if let Some(app) = &args.resolve {
                 resolve(app, &layers, context, &mut findings).await;
             }

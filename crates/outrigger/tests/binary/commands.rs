@@ -193,6 +193,10 @@ fn doctor_reports_an_invalid_resource() {
     let ill = sandbox.output(&["doctor", "--data-dir", "data"]);
     assert_eq!(ill.status.code(), Some(10), "{}", stdout(&ill));
     assert!(stdout(&ill).contains("bad.yaml"), "{}", stdout(&ill));
+    assert!(!stdout(&ill).contains("were not checked"), "{}", stdout(&ill));
+    sandbox.file("data/earlier", "");
+    let idle = stdout(&sandbox.output(&["doctor", "--data-dir", "data"]));
+    assert!(idle.contains("were not checked"), "{idle}");
 }
 
 #[test]

@@ -21,8 +21,8 @@ const OWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for the problems of a store, for which a runtime reads it and asks the others.
 const STORE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Reports the problems of all apps that share a store with a runtime of this machine.
-pub(super) async fn check(context: &Context, findings: &mut Vec<Finding>) {
+/// Reports the problems of all apps that share a store with a runtime of this machine. `has_data` is whether one has run before.
+pub(super) async fn check(context: &Context, has_data: bool, findings: &mut Vec<Finding>) {
     let mut stores = BTreeMap::<_, Vec<Running>>::new();
     for runtime in context.running() {
         stores.entry(runtime.data_dir.clone().ok_or(runtime.pid)).or_default().push(runtime);
@@ -31,7 +31,10 @@ pub(super) async fn check(context: &Context, findings: &mut Vec<Finding>) {
     for runtimes in stores.values() {
         report.add_store(runtimes, context).await;
     }
-    if report.findings.is_empty() && !stores.is_empty() {
+    if stores.is_empty() && has_data {
+        let check = "events, workflows and jobs were not checked";
+        findings.push(warn_if_hint(GROUP, check, "no runtime is running here: start one"));
+    } else if report.findings.is_empty() && !stores.is_empty() {
         findings.push(passed(GROUP, "the running apps have no problems"));
     }
     findings.append(&mut report.findings);
