@@ -1,10 +1,15 @@
 //! [`Objective`]: an SLO that has been checked, and which operations are good and bad for it.
 
 use super::burn::Tally;
-use crate::{api::slos::SloSpec, counts::BOUNDS_US, tables::Edge};
+use crate::{
+    api::slos::SloSpec,
+    counts::{BOUNDS_US, push_without_ids},
+    tables::Edge,
+};
 use outrigger_calls::ServiceUrl;
 use outrigger_resources::spellings;
 use outrigger_server::{names, observation::EdgeKind, storage_name};
+use percent_encoding::{CONTROLS, utf8_percent_encode};
 use serde_json::Value;
 
 /// An SLO that has been checked.
@@ -150,7 +155,12 @@ fn app_name(given: &str) -> Result<String, String> {
 
 /// An operation as calls are counted: `POST /checkout`, or a path alone.
 fn call_name(given: &str) -> String {
-    let path = |path: &str| format!("/{}", path.trim().trim_start_matches('/'));
+    let path = |path: &str| {
+        let mut counted = "/".to_owned();
+        let encoded = utf8_percent_encode(path.trim().trim_start_matches('/'), CONTROLS);
+        push_without_ids(&mut counted, &encoded.to_string());
+        counted
+    };
     match given.trim().split_once(' ') {
         Some((method, rest)) => format!("{} {}", method.to_ascii_uppercase(), path(rest)),
         None => path(given),

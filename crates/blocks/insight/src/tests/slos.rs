@@ -201,6 +201,17 @@ fn a_placeholder_stands_for_any_segment_however_many_paths_there_are() {
 }
 
 #[test]
+fn a_path_may_be_written_as_callers_write_it() {
+    for (written, counted) in
+        [("/2024/report", "GET /{id}/report"), ("get caf\u{e9}", "GET /caf%C3%A9")]
+    {
+        let calls = json!({ "calls": { "app": "till", "operation": written } });
+        let objective = Objective::new("till", &spec(calls)).unwrap();
+        assert!(objective.watches("shop", EdgeKind::Call, "till", counted), "{written}");
+    }
+}
+
+#[test]
 fn the_default_type_stands_for_events_without_their_own() {
     let events = json!({ "app": "shop", "type": outrigger_server::names::EVENT_TYPE });
     let objective = Objective::new("e", &spec(json!({ "calls": null, "events": events }))).unwrap();
