@@ -132,8 +132,9 @@ fn a_standby_takes_over_and_the_runtimes_of_other_hosts_follow() -> Result<()> {
     ensure!(token.status.success(), "{token:?}");
     // The holder is not the first that it knows.
     let both = format!("outrigger://127.0.0.1:{},127.0.0.1:{}", peer_ports[1], peer_ports[0]);
-    let user = Start::sidecar("app").flag("--store", &both);
-    let user = user.flag("--join-token", String::from_utf8(token.stdout)?.trim()).ready()?;
+    let own = Folder::new("user")?;
+    let user = Start::sidecar("app").flag("--store", &both).data(own.path());
+    let mut user = user.flag("--join-token", String::from_utf8(token.stdout)?.trim()).ready()?;
     set(&user, "before")?;
     holder.kill()?;
     eventually("a refusal", || standby.log().contains("does not take over").then_some(()));
@@ -143,6 +144,27 @@ fn a_standby_takes_over_and_the_runtimes_of_other_hosts_follow() -> Result<()> {
     for key in ["before", "after"] {
         assert_eq!(get(&standby, key)?.status, 200);
     }
+    // Its certificate is also found under the second address alone.
+    user.stop()?;
+    let second = format!("outrigger://127.0.0.1:{}", peer_ports[0]);
+    Start::sidecar("app").flag("--store", &second).data(own.path()).ready().map(drop)
+}
+
+#[test]
+fn a_standby_reports_that_it_has_lost_the_database() -> Result<()> {
+    let mut server = Postgres::start()?;
+    let (_, url) = server.database()?;
+    let _holder = start(&url)?;
+    let standby = Start::sidecar("app").flag("--store", &url).launch()?;
+    eventually("a standby", || standby.log().contains("waits as a standby").then_some(()));
+    let is_away =
+        || Some(standby.get("/v1.0/healthz?components=true").ok()?.text().contains("is away"));
+    std::thread::sleep(Duration::from_secs(3));
+    assert_eq!(is_away(), Some(false));
+    server.kill();
+    eventually("an outage", || is_away()?.then_some(()));
+    server.restart()?;
+    eventually("its end", || (!is_away()?).then_some(()));
     Ok(())
 }
 

@@ -70,7 +70,7 @@ use outrigger_server::{
     metrics::{Metrics, NodesReport, StoreReport},
     registry::forward::ForwardError,
     trace::{NoTelemetry, TelemetrySink},
-    watch_store,
+    watch_standby, watch_store,
 };
 use outrigger_state::{
     AnyStore,
@@ -232,7 +232,19 @@ impl Node {
         }
         // Other hosts know this port, and a standby connects to the database again and again.
         let held = ports::hold(self.settings.identity.address, self.settings.identity.port.number);
-        self.engines.stand_by().await;
+        let trouble =
+            || self.engines.shared()?.missing().filter(|why| !why.contains(logging::STANDBY));
+        let watching = async {
+            match self.metrics.get() {
+                Some(metrics) => watch_standby(metrics, &*self.world, trouble).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.engines.stand_by() => {}
+            () = watching => {}
+        }
         held
     }
 

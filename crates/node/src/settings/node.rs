@@ -239,10 +239,7 @@ impl StoreHost {
         let addresses =
             text.strip_prefix("outrigger://").and_then(cluster::addresses).ok_or_else(unusable)?;
         let stores = data_dir::choose(layers.text("data.dir"), environment)?.join("stores");
-        let folder_of = |address: &String| {
-            let (host, port) = cluster::host_and_port(address);
-            stores.join(format!("{}_{port}", host.replace(':', "-")))
-        };
+        let folder_of = |address: &String| stores.join(folder_name(address));
         // The certificate is found again if the list has changed.
         let known = addresses.iter().map(folder_of).find(|folder| folder.exists());
         Ok(Self {
@@ -253,6 +250,21 @@ impl StoreHost {
             skew: layers.duration("identity.clock-skew").unwrap_or_default(),
         })
     }
+
+    /// Links the names of the other addresses to the folder, so that it is found after its own address has left the list.
+    pub(crate) fn link_folder(&self) {
+        let Some(own) = self.folder.file_name() else { return };
+        for address in &self.addresses {
+            // A name that exists stays as it is.
+            drop(std::os::unix::fs::symlink(own, self.folder.with_file_name(folder_name(address))));
+        }
+    }
+}
+
+/// The name of the local folder for the store at `address`.
+fn folder_name(address: &str) -> String {
+    let (host, port) = cluster::host_and_port(address);
+    format!("{}_{port}", host.replace(':', "-"))
 }
 
 impl fmt::Display for StoreHost {

@@ -18,7 +18,7 @@ pub use app::watch_app;
 pub(crate) use grpc::GrpcHealth;
 pub(crate) use http::ROUTES;
 pub(crate) use outages::Outages;
-pub use probes::{Probe, watch_store};
+pub use probes::{Probe, watch_standby, watch_store};
 pub(crate) use problems::problems;
 pub(crate) use traffic::{called, not_reached};
 

@@ -134,6 +134,19 @@ pub fn watch_store(
     }
 }
 
+/// Reports that the store is away while `trouble` says why a standby could not take it over. Never returns.
+pub async fn watch_standby(
+    metrics: &Metrics,
+    world: &dyn World,
+    trouble: impl Fn() -> Option<String>,
+) {
+    let ping = || std::future::ready(trouble().map_or(Ok(()), Err));
+    loop {
+        world.sleep(INTERVAL).await;
+        probe(world, &metrics.outages, STORE, ping, |why| why).await;
+    }
+}
+
 /// Reads from the store. Also fails if it takes no writes, or is slow again and again, which `slow_answers` counts.
 async fn ping_store(space: &Space, slow_answers: &AtomicU32) -> Result<(), String> {
     let (began, before) = (space.world().mono(), slow_answers.swap(0, Relaxed));

@@ -192,6 +192,7 @@ impl RemoteStore {
             (StoreHosts::cluster(given, secret, Arc::clone(&world))?, cluster_tls(secret)?)
         } else {
             let workload = certificate::obtain(host, &world).await.map_err(io::Error::other)?;
+            host.link_folder();
             let direct = store_tls(&workload)?;
             renewing = Some(certificate::renew(host.clone(), workload, Arc::clone(&world)));
             (StoreHosts::one(given, Arc::clone(&direct.client), Arc::clone(&world)), direct)
