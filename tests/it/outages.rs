@@ -2,7 +2,7 @@
 //! Nothing acknowledged is lost, and every block works again within 15 seconds.
 //!
 //! `OUTRIGGER_OUTAGES` selects a long form: all faults of the `leader`, a `follower` or an `app`'s host, ten minutes without the
-//! `store`, or a rolling `restart`. That is an upgrade if `OUTRIGGER_OLD_BIN` names the binary to begin with.
+//! `store`, a `bystander` that reaches one follower only, or a rolling `restart`. That is an upgrade if `OUTRIGGER_OLD_BIN` names the binary to begin with.
 //! `OUTRIGGER_FAULTS` lists the faults of a role, as in `Deaf,Unreachable`.
 
 mod workload;
@@ -298,6 +298,21 @@ impl System<'_> {
         self.repair()
     }
 
+    /// A host that reaches only one follower must not remove the runtimes that it misses from the registry.
+    fn leave_one_follower(&mut self) -> Result<()> {
+        let (follower, host) = (self.find(Role::Follower), &self.hosts[3]);
+        let removals =
+            || host.runtime.as_ref().map(|it| it.log().matches("folder is gone").count());
+        let before = removals();
+        for other in (0..7).filter(|other| ![3, follower].contains(other)) {
+            self.network.drop_from(&host.machine, &self.hosts[other].machine)?;
+            self.network.drop_from(&self.hosts[other].machine, &host.machine)?;
+        }
+        self.wait_until_all_works("a host's cut from most", Some(3), Duration::from_secs(30))?;
+        ensure!(removals() == before, "{}", self.logs());
+        self.repair()
+    }
+
     /// No call may fail while the store is away for `time`, or returns.
     fn lose_store(&mut self, time: Duration) -> Result<()> {
         let begun = self.ledger.now();
@@ -338,6 +353,7 @@ fn every_block_outlasts_faults_of_machines_and_networks() -> Result<()> {
             "follower" => Role::Follower,
             "app" => Role::App,
             "store" => return system.lose_store(Duration::from_secs(600)),
+            "bystander" => return system.leave_one_follower(),
             "restart" => return system.restart_all(),
             _ => {
                 system.outlast(Role::Leader, Fault::CutFromNodes, Duration::ZERO)?;

@@ -280,20 +280,25 @@ impl StoreHosts {
             }
         }
         for (host, error) in silent {
-            if !self.is_cluster {
+            if !self.is_cluster || !self.is_down(&host, &reachable).await {
                 return Err(error);
-            }
-            for other in &reachable {
-                if self
-                    .send(other, Method::GET, &format!("leads/{host}"), body::empty())
-                    .await
-                    .is_ok()
-                {
-                    return Err(error);
-                }
             }
         }
         Err(io::ErrorKind::NotFound.into())
+    }
+
+    /// Whether the leader is among the `reachable` nodes, and says that `node` does not answer it. Without the leader's word,
+    /// it may be this process that is cut off.
+    async fn is_down(&self, node: &str, reachable: &[String]) -> bool {
+        for other in reachable {
+            let leads = async |node: &str| {
+                self.send(other, Method::GET, &format!("leads/{node}"), body::empty()).await
+            };
+            if leads(other).await.is_ok() {
+                return leads(node).await.is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
+            }
+        }
+        false
     }
 
     /// Posts `body` to the route `what` for `process`, on the host that runs the process.
