@@ -292,7 +292,7 @@ impl Instances {
 
     /// Picks the next instance in round-robin order, nearest group first. Skips unhealthy instances and, while there is
     /// another, those in `tried` and those that were recently unreachable. An instance whose health is outdated comes
-    /// last: its own runtime refuses the call if it is still unhealthy.
+    /// before those that are unreachable: its own runtime refuses the call if it is still unhealthy.
     ///
     /// # Errors
     /// [`CallError::Away`] when the last instance has just gone, [`CallError::NoEndpoint`] when there is no instance
@@ -314,8 +314,8 @@ impl Instances {
             .find(|channel| count == 1 || !channel.is_away())
             .or_else(|| fresh().find(|it| it.is_reached_directly() && !it.is_refusing()))
             .or_else(|| fresh().find(|channel| channel.is_reached_directly()))
-            .or_else(|| fresh().next())
             .or_else(|| near_first().filter(untried).find(|channel| channel.may_be_ready()))
+            .or_else(|| fresh().next())
             .or_else(|| near_first().find(takes));
         picked.cloned().ok_or_else(|| {
             let app = self.app_id.clone();

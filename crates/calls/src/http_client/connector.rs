@@ -84,7 +84,8 @@ impl Connector {
     ) -> Self {
         let name = match &address {
             Address::Host(host) => host.to_string(),
-            Address::Socket(path) | Address::Tunnel(path) => path.display().to_string(),
+            Address::Socket(path) => path.display().to_string(),
+            Address::Tunnel(_) => "the relay to another host".to_owned(),
             Address::External { authority, host, server_name, .. } => {
                 let name = String::from_utf8_lossy(authority.as_bytes()).into_owned();
                 if host.name() == server_name { name } else { format!("{name} at {host}") }
@@ -227,7 +228,7 @@ impl Connector {
 async fn tunnel(path: &Path) -> io::Result<UnixStream> {
     let mut socket = UnixStream::connect(path).await?;
     socket.write_u8(PeerApp::CONFIRM).await?;
-    let unreached = |_| io::Error::other("the host that relays it does not reach its runtime");
+    let unreached = |_| io::Error::other("the store's host is away, or does not reach the runtime");
     socket.read_u8().await.map_err(unreached)?;
     Ok(socket)
 }

@@ -223,6 +223,7 @@ impl Target for Balancing<'_> {
         let pick = balancer
             .pick_where(constraints, now, random, |channel| takes(channel) && !channel.is_away())
             .or_else(|_| balancer.pick_where(constraints, now, random, is_reached))
+            .or_else(|_| balancer.pick_where(constraints, now, random, |it| it.may_be_ready()))
             .or_else(|_| balancer.pick_where(constraints, now, random, takes));
         // If no instance qualifies, `Instances::pick` produces the error.
         Some(pick.ok().map(|pick| Chosen { pick, verdict: Arc::default() }))

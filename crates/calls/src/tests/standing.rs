@@ -94,6 +94,9 @@ async fn without_the_registry_an_unready_instance_is_tried_if_there_is_no_other(
     // A silent one would only let the call hang.
     others.silent[1].store(true, Ordering::Relaxed);
     assert_eq!(others.turns(), BTreeMap::from([("0", 60)]));
+    others.names[1].1.set_ready(true);
+    assert_eq!(others.turns(), BTreeMap::from([("0", 60)]));
+    others.names[1].1.set_ready(false);
 
     others.is_registry_away.store(false, Ordering::Relaxed);
     let Ok(Target::App(instances)) = others.directory.resolve("a", "default") else { panic!() };
