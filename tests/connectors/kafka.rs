@@ -16,7 +16,7 @@ use outrigger_events::{
 };
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_tests::{
-    App as HttpApp, Start, eventually,
+    App as HttpApp, Node, Start, eventually,
     servers::{Kafka, kafka::Listener},
     wait::SOON,
 };
@@ -607,6 +607,19 @@ async fn a_binding_writes_and_reads() {
     assert_eq!((&*events[1].data, &*events[1].metadata["__key"]), (&b"hello"[..], "a"));
 }
 
+/// The topic's schema is also in the runtime's own registry, which validates the event first.
+fn wrapped_unions_pass_the_own_registry(registry: &Node, node: &Node) -> anyhow::Result<()> {
+    let optional = json!({"schema": r#"["null", "string"]"#});
+    for one in [registry, node] {
+        one.post("/v1.0-alpha1/schema-registry/subjects/avro-json-value/versions", &optional)?;
+    }
+    let raw = "/v1.0/publish/bus/avro-json?metadata.rawPayload=true";
+    let wrapped = json!({"string": "x"});
+    assert_eq!(node.post(raw, &wrapped)?.status, 400);
+    assert_eq!(node.post(&format!("{raw}&metadata.valueSchemaType=Avro"), &wrapped)?.status, 204);
+    Ok(())
+}
+
 #[tokio::test]
 async fn values_are_avro_in_the_topic_and_json_in_the_app() -> anyhow::Result<()> {
     let server = server();
@@ -642,16 +655,8 @@ async fn values_are_avro_in_the_topic_and_json_in_the_app() -> anyhow::Result<()
         .resource("bus.yaml", &crate::postgres_node::component("bus", "pubsub.kafka", &entries))
         .resource("subscription.yaml", &subscription.to_string())
         .ready()?;
-    // This topic's schema is also in the runtime's own registry, which validates the event first.
     server.topic("avro-json", 1).await?;
-    let optional = json!({"schema": r#"["null", "string"]"#});
-    for one in [&registry, &node] {
-        one.post("/v1.0-alpha1/schema-registry/subjects/avro-json-value/versions", &optional)?;
-    }
-    let raw = "/v1.0/publish/bus/avro-json?metadata.rawPayload=true";
-    let wrapped = json!({"string": "x"});
-    assert_eq!(node.post(raw, &wrapped)?.status, 400);
-    assert_eq!(node.post(&format!("{raw}&metadata.valueSchemaType=Avro"), &wrapped)?.status, 204);
+    wrapped_unions_pass_the_own_registry(&registry, &node)?;
 
     let raw = "/v1.0/publish/bus/avro?metadata.rawPayload=true";
     let avro = format!("{raw}&metadata.valueSchemaType=Avro");
@@ -666,17 +671,26 @@ async fn values_are_avro_in_the_topic_and_json_in_the_app() -> anyhow::Result<()
         Some(node.get(dead).ok()?.json()["deadLetters"].take()).filter(|all| all[1].is_object())
     });
     assert_eq!([&letters[0]["cause"], &letters[1]["cause"]], ["damaged", "dropped"]);
-    // A redrive keeps the schema of its record, though the latest one lacks a field.
+    let delayed = format!("{avro}&metadata.deliverAfter=2s");
+    assert_eq!(node.post(&delayed, &json!({"a": 27, "b": "foo"}))?.status, 204);
+    // That event and a redrive keep their schema, though the latest one lacks a field.
     let fewer = json!({"type": "record", "name": "test", "fields": [fields[0]]}).to_string();
     assert_eq!(registry.post(versions, &json!({"schema": fewer}))?.status, 200);
     let redrive = |body| node.post(&format!("{dead}/redrive"), &body);
     assert_eq!(redrive(json!({"ids": [letters[1]["id"]], "data": {}}))?.status, 400);
     assert_eq!(redrive(json!({"ids": [letters[1]["id"]]}))?.json()["redriven"], 1);
-    for event in app.wait_for("/in", 2) {
+    assert_eq!(node.post(&avro, &json!({"a": 27, "b": "foo"}))?.status, 400);
+    for event in app.wait_for("/in", 3) {
         // {"a":27,"b":"foo"}
         assert_eq!(event["data_base64"], "eyJhIjoyNywiYiI6ImZvbyJ9");
     }
-    for record in &seen(server, "avro", 3)[1..] {
+    // With the runtime's own registry, a publisher may declare the old version.
+    node.send("PUT", "/v1.0-alpha1/schema-registry/config", &[], br#"{"compatibility": "NONE"}"#)?;
+    node.post(versions, &json!({"schema": schema}))?;
+    node.post(versions, &json!({"schema": fewer, "upcast": r#"{"b": null}"#}))?;
+    let declared = format!("{avro}&metadata.outriggerschema=1");
+    assert_eq!(node.post(&declared, &json!({"a": 27, "b": "foo"}))?.status, 204);
+    for record in &seen(server, "avro", 5)[1..] {
         assert_eq!(record.payload(), Some(&b"\0\0\0\0\x01\x36\x06foo"[..]));
     }
     Ok(())

@@ -38,6 +38,20 @@ pub trait ExternalBroker: Send + Sync + 'static {
         due: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>>;
 
+    /// Publishes messages that have waited in the store since they were [checked](ExternalBroker::check). What has changed
+    /// meanwhile, such as the topic's schema, should not refuse them.
+    ///
+    /// # Errors
+    /// As [`ExternalBroker::publish`].
+    fn publish_stored<'a>(
+        &'a self,
+        topic: &'a str,
+        messages: Vec<NewMessage>,
+        due: Deadline,
+    ) -> BoxFuture<'a, Result<(), PublishError>> {
+        self.publish(topic, messages, due)
+    }
+
     /// Validates a message that is published later, while an error can still be returned to its publisher.
     ///
     /// # Errors

@@ -4,7 +4,7 @@ use super::{
     cluster::Cluster,
     options::time,
     reader, record,
-    registry::{Registry, SCHEMA_TYPE},
+    registry::{Registry, SCHEMA_TYPE, Versions},
 };
 use crate::ConnectorContext;
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
@@ -76,7 +76,8 @@ impl Output for Writer {
             let Request { data, metadata, .. } = request;
             let message = NewMessage { data, metadata, ..NewMessage::default() };
             let sending = async {
-                let record = record::outgoing(&self.cluster, &self.topic, message).await?;
+                let record =
+                    record::outgoing(&self.cluster, &self.topic, message, Versions::Latest).await?;
                 self.cluster.send(&self.topic, &[record]).await
             };
             match within(&*self.cluster.context.world, due, sending).await {

@@ -3,7 +3,7 @@
 use super::{
     cluster::Cluster,
     reader, record,
-    registry::{Registry, SCHEMA_TYPE},
+    registry::{Registry, SCHEMA_TYPE, Versions},
 };
 use crate::ConnectorContext;
 use outrigger_events::{ExternalBroker, NewMessage, PublishError, Reader, SubscribeError};
@@ -26,6 +26,24 @@ impl KafkaBroker {
     pub fn new(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
         Ok(Self { cluster: Cluster::open(settings, context)?, registry: None })
     }
+
+    async fn send(
+        &self,
+        topic: &str,
+        messages: Vec<NewMessage>,
+        versions: Versions,
+        due: Deadline,
+    ) -> Result<(), PublishError> {
+        let mut records = Vec::with_capacity(messages.len());
+        for message in messages {
+            records.push(record::outgoing(&self.cluster, topic, message, versions).await?);
+        }
+        let sending = self.cluster.send(topic, &records);
+        match within(&*self.cluster.context.world, due, sending).await {
+            Ok(sent) => sent,
+            Err(elapsed) => Err(PublishError::Unknown(elapsed.to_string())),
+        }
+    }
 }
 
 impl std::fmt::Debug for KafkaBroker {
@@ -41,17 +59,16 @@ impl ExternalBroker for KafkaBroker {
         messages: Vec<NewMessage>,
         due: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
-        Box::pin(async move {
-            let mut records = Vec::with_capacity(messages.len());
-            for message in messages {
-                records.push(record::outgoing(&self.cluster, topic, message).await?);
-            }
-            let sending = self.cluster.send(topic, &records);
-            match within(&*self.cluster.context.world, due, sending).await {
-                Ok(sent) => sent,
-                Err(elapsed) => Err(PublishError::Unknown(elapsed.to_string())),
-            }
-        })
+        Box::pin(self.send(topic, messages, Versions::Latest, due))
+    }
+
+    fn publish_stored<'a>(
+        &'a self,
+        topic: &'a str,
+        messages: Vec<NewMessage>,
+        due: Deadline,
+    ) -> BoxFuture<'a, Result<(), PublishError>> {
+        Box::pin(self.send(topic, messages, Versions::Recent, due))
     }
 
     fn check<'a>(
@@ -59,7 +76,11 @@ impl ExternalBroker for KafkaBroker {
         topic: &'a str,
         message: &'a NewMessage,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
-        Box::pin(async { record::outgoing(&self.cluster, topic, message.clone()).await.map(drop) })
+        Box::pin(async {
+            record::outgoing(&self.cluster, topic, message.clone(), Versions::Latest)
+                .await
+                .map(drop)
+        })
     }
 
     fn for_subscription(

@@ -6,7 +6,7 @@ use super::{
     offsets::PartitionId,
     options::Options,
     original::{Nullable, Original},
-    registry::SCHEMA_TYPE,
+    registry::{SCHEMA_TYPE, SCHEMA_VERSION, Versions},
 };
 use bytes::Bytes;
 use outrigger_events::{
@@ -97,6 +97,7 @@ pub(super) async fn outgoing(
     cluster: &Cluster,
     topic: &str,
     message: NewMessage,
+    versions: Versions,
 ) -> Result<Record, PublishError> {
     let NewMessage { data, content_type, mut metadata, expires_at, .. } = message;
     metadata.extend(expires_at.map(|at| (EXPIRES.to_owned(), at.0.to_string())));
@@ -113,7 +114,11 @@ pub(super) async fn outgoing(
     let original = Original::parse(metadata.remove(ORIGINAL).as_ref());
     let value =
         match cluster.registry(entry(&metadata, SCHEMA_TYPE)).map_err(PublishError::Invalid)? {
-            Some(registry) => Box::pin(registry.encode(topic, &data, original.as_ref())).await?,
+            Some(registry) => {
+                let declared = entry(&metadata, SCHEMA_VERSION).and_then(|it| it.parse().ok());
+                let versions = (declared, versions);
+                Box::pin(registry.encode(topic, &data, original.as_ref(), versions)).await?
+            }
             None => Some(data).filter(|data| {
                 data != TOMBSTONE || original.as_ref().is_some_and(|it| it.is_text_null)
             }),

@@ -24,12 +24,18 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Metadata of a publish or a subscription: how values are encoded.
 pub(super) const SCHEMA_TYPE: &str = "valueSchemaType";
+/// Metadata of a publish: the version of the subject that its payload has.
+pub(super) const SCHEMA_VERSION: &str = "outriggerschema";
 /// Capacity of the schema cache.
 const CACHED_MAX: usize = 1_000;
 /// How long an id may be unknown to a registry that lags behind its leader, or is starting.
 const LAG_MAX: Duration = Duration::from_secs(30);
 /// The most schemas that one may refer to, directly or not.
 const REFERENCES_MAX: usize = 200;
+/// The age from which the cached latest schema is fetched again for a value that does not match it.
+const REFETCH_AFTER: Duration = Duration::from_secs(1);
+/// How many versions before the latest one are [recent](Versions::Recent).
+const RECENT_MAX: usize = 50;
 /// The registry's error codes for an unknown subject, version and schema.
 const NOT_FOUND: [u32; 3] = [40_401, 40_402, 40_403];
 
@@ -44,6 +50,14 @@ pub(super) struct Registry {
     cache: Cache<String, Arc<Cached>>,
     missing: MissingIds,
     context: ConnectorContext,
+}
+
+/// The versions of its subject that a value may have, besides one that it declares.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Versions {
+    Latest,
+    /// Also earlier ones, for a value that was accepted when one of them was the latest.
+    Recent,
 }
 
 /// Why the registry has given no schema.
@@ -76,6 +90,8 @@ impl MissingIds {
 
 struct Cached {
     id: u32,
+    /// Its number in its subject; 0 if it was fetched by its id.
+    version: u32,
     codec: Codec,
     fetched: Mono,
 }
@@ -84,6 +100,7 @@ struct Cached {
 #[serde(default)]
 struct SchemaResponse {
     id: u32,
+    version: u32,
     schema: String,
     references: Option<Vec<Reference>>,
     error_code: u32,
@@ -123,13 +140,14 @@ impl Registry {
         }))
     }
 
-    /// `json` encoded with the latest schema of `topic`; `None` for a tombstone. A redriven value is its `original`.
+    /// `json` encoded with the latest schema of `topic`, or else with the `declared` or another of `versions`; `None` for a tombstone. A redriven value is its `original`.
     /// If it has been edited, it keeps that schema where it matches.
     pub(super) async fn encode(
         &self,
         topic: &str,
         json: &[u8],
         original: Option<&Original>,
+        (declared, versions): (Option<u32>, Versions),
     ) -> Result<Option<Bytes>, PublishError> {
         if let Some(value) = original.and_then(|original| original.value_of(json)) {
             return Ok(Some(value.into()));
@@ -145,14 +163,33 @@ impl Registry {
             }
         }
         let subject = in_path(&format!("{topic}-value"));
-        let schema =
-            self.schema(format!("/subjects/{subject}/versions/latest"), self.latest_ttl).await?;
-        let datum = schema.codec.encode(json).map_err(|why| {
-            PublishError::Invalid(format!(
-                "the message does not match the schema of {subject} (without rawPayload, it is a whole CloudEvent): {why}"
-            ))
-        })?;
-        Ok(Some(framed(schema.id, &datum)))
+        let path = |version: &str| format!("/subjects/{subject}/versions/{version}");
+        let mut latest = self.schema(path("latest"), self.latest_ttl).await?;
+        let mut datum = latest.codec.encode(json);
+        if datum.is_err() && self.latest_ttl > REFETCH_AFTER {
+            // Without the registry, the cached one decides.
+            latest = self.schema(path("latest"), REFETCH_AFTER).await.unwrap_or(latest);
+            datum = latest.codec.encode(json);
+        }
+        let why = match datum {
+            Ok(datum) => return Ok(Some(framed(latest.id, &datum))),
+            Err(why) => why,
+        };
+        let recent = (1..latest.version).rev().take(RECENT_MAX);
+        for version in declared.into_iter().chain(recent.filter(|_| versions == Versions::Recent)) {
+            match self.schema(path(&version.to_string()), self.latest_ttl).await {
+                Ok(schema) => {
+                    if let Ok(datum) = schema.codec.encode(json) {
+                        return Ok(Some(framed(schema.id, &datum)));
+                    }
+                }
+                Err(NoSchema::Missing(_) | NoSchema::Unusable(_)) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err(PublishError::Invalid(format!(
+            "the message does not match the schema of {subject} (without rawPayload, it is a whole CloudEvent): {why}"
+        )))
     }
 
     /// Replaces the value of `message` by JSON, or marks the message as damaged. Fails if the registry is unavailable, or
@@ -201,14 +238,14 @@ impl Registry {
         if let Some(cached) = self.cache.get(&target).filter(|one| now.since(one.fetched) < ttl) {
             return Ok(cached);
         }
-        let SchemaResponse { id, schema, references, .. } = self.fetch(&target).await?;
+        let SchemaResponse { id, version, schema, references, .. } = self.fetch(&target).await?;
         let mut referenced = Vec::new();
         self.follow(references, &mut BTreeSet::new(), &mut referenced).await?;
         let codec = Codec::new(&schema, &referenced, self.is_avro_json);
         let codec = codec.map_err(|why| {
             NoSchema::Unusable(self.message(&format!("has no Avro schema at {target}: {why}")))
         })?;
-        let cached = Arc::new(Cached { id, codec, fetched: now });
+        let cached = Arc::new(Cached { id, version, codec, fetched: now });
         self.cache.insert(target, Arc::clone(&cached));
         Ok(cached)
     }

@@ -254,7 +254,8 @@ impl Outgoing {
         let (mut left, mut outcome) = (self.queues_of(topic), Ok(()));
         let send = async |messages| {
             let due = Deadline::after(self.world(), PUBLISHED_WITHIN);
-            let answer = within(self.world(), due, self.broker.publish(topic, messages, due)).await;
+            let answer =
+                within(self.world(), due, self.broker.publish_stored(topic, messages, due)).await;
             answer.unwrap_or_else(|elapsed| Err(PublishError::Unknown(elapsed.to_string())))
         };
         loop {
