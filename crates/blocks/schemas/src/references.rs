@@ -125,6 +125,9 @@ impl Registry {
 }
 
 impl Reference {
+    /// The version that stands for the newest one when the schema is registered.
+    pub(crate) const LATEST: u32 = u32::MAX;
+
     /// The key of the version that it refers to.
     pub(crate) fn key(&self) -> (String, u32) {
         (self.subject.clone(), self.version)

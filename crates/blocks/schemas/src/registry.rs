@@ -137,7 +137,10 @@ impl Registry {
         if text.trim().is_empty() {
             return Err(SchemaError::Invalid("it is empty".to_owned()));
         }
-        let new = NewSchema { text, ..new.clone() };
+        let mut new = NewSchema { text, ..new.clone() };
+        for reference in new.references.iter_mut().filter(|it| it.version == Reference::LATEST) {
+            reference.version = self.version(&reference.subject, "latest").await?.version;
+        }
         let parsed = self.parse(&new.stored()).await?;
         self.refuse_ambiguous(&new.stored(), &parsed).await?;
         let source = is_descriptor(&new.text).then(|| parsed.source()).flatten();

@@ -46,7 +46,10 @@ fn read(asked: SchemaBody<'_>) -> Result<NewSchema, String> {
     let kind = asked.kind.as_deref().map_or(Ok(Kind::Avro), Kind::named)?;
     let reference = |one: &Value| {
         let text = |name: &str| Some(one[name].as_str()?.to_owned());
-        let version = one["version"].as_u64().and_then(|number| u32::try_from(number).ok())?;
+        let version = match one["version"].as_i64()? {
+            -1 => Reference::LATEST,
+            number => u32::try_from(number).ok()?,
+        };
         Some(Reference { name: text("name")?, subject: text("subject")?, version })
     };
     let references = match &asked.references {

@@ -193,3 +193,13 @@ fn messages_may_change_places_and_the_first_validates() {
     let event = serde_json::json!({ "a": 1 });
     assert!(file([a, b]).check(&event).is_ok() && file([b, a]).check(&event).is_err());
 }
+
+#[test]
+fn an_any_holds_a_well_known_type_without_its_import() {
+    let text = "syntax = 'proto3'; import 'google/protobuf/any.proto'; message A { google.protobuf.Any x = 1; }";
+    let parsed = Parsed::parse(Kind::Protobuf, text, &[]).unwrap();
+    for (value, is_valid) in [("1s", true), ("soon", false)] {
+        let any = serde_json::json!({ "@type": "type.googleapis.com/google.protobuf.Duration", "value": value });
+        assert_eq!(parsed.check(&serde_json::json!({ "x": any })).is_ok(), is_valid, "{value}");
+    }
+}

@@ -52,6 +52,17 @@ async fn a_version_stays_while_another_refers_to_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_reference_to_the_latest_version_is_stored_with_its_number() {
+    let (registry, mut latest) = (registry(), orders());
+    latest.references[0].version = Reference::LATEST;
+    registry.register("t-value", &latest).await.unwrap_err();
+    registry.register("order", &avro("")).await.unwrap();
+    registry.register("t-value", &latest).await.unwrap();
+    let stored = registry.version("t-value", "1").await.unwrap();
+    assert_eq!(stored.schema.references, orders().references);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_topic_is_checked_though_its_reference_is_stored_as_deleted() {
     let registry = registry();
     let id = registry.register("order", &avro("")).await.unwrap();

@@ -10,8 +10,8 @@ use super::Referenced;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use prost::Message;
 use prost_reflect::{
-    Cardinality, DynamicMessage, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor,
-    ReflectMessage, prost_types::FileDescriptorProto,
+    Cardinality, DescriptorPool, DynamicMessage, FieldDescriptor, FileDescriptor, Kind,
+    MessageDescriptor, ReflectMessage, prost_types::FileDescriptorProto,
 };
 use protox::{
     Compiler, Error,
@@ -54,7 +54,13 @@ impl Protobuf {
                 None => text,
             }
         })?;
-        let pool = compiler.descriptor_pool();
+        let mut pool = compiler.descriptor_pool();
+        if pool.get_message_by_name("google.protobuf.Any").is_some() {
+            // An `Any` may hold a well-known type without its import. A file that is there already, or conflicts, is left out.
+            for file in DescriptorPool::global().files() {
+                drop(pool.add_file_descriptor_proto(file.file_descriptor_proto().clone()));
+            }
+        }
         if let Some(map) = pool.all_messages().find(is_malformed_map) {
             return Err(format!("{} is not the entry of a map", map.full_name()));
         }
