@@ -212,7 +212,10 @@ pub(crate) fn push_without_ids(out: &mut String, path: &str) {
 
 /// Whether a word is a number, or a long mix of letters and digits such as a hash or the start of a UUID. `v2` and `oauth2` are not.
 fn is_id(word: &str) -> bool {
-    let digits = word.bytes().filter(u8::is_ascii_digit).count();
+    // The two characters after a percent sign are part of another character.
+    let unescaped =
+        word.split('%').enumerate().flat_map(|(at, part)| part.bytes().skip(at.min(1) * 2));
+    let digits = unescaped.filter(u8::is_ascii_digit).count();
     let is_hex = word.len() >= 8 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_hex
         || digits > 0 && digits == word.len()

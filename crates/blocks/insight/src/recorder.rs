@@ -295,6 +295,8 @@ fn push_operation(out: &mut String, seen: &Observation<'_>) {
         out.push_str(if seen.operation.starts_with('/') { " " } else { " /" });
     }
     match seen.kind {
+        // The name of a gRPC method has no ids.
+        EdgeKind::Call if seen.method.is_empty() => push_name(out, seen.operation),
         EdgeKind::Call | EdgeKind::Job => push_without_ids(out, seen.operation),
         _ => push_name(out, seen.operation),
     }

@@ -150,6 +150,11 @@ fn trouble_in_one_process_shows_in_the_console_and_commands_of_another() {
         &sandbox,
         &["slo", "apply", "-a", "app", "-f", sandbox.file("slo.yaml", slo).to_str().unwrap()],
     );
+    let edges = get("-/v1.0-alpha1/insight/edges?slo=pay")["edges"].take();
+    assert!(
+        matches!(&edges.as_array().unwrap()[..], [only] if only["target"] == "till"),
+        "{edges}"
+    );
     let problems = get("-/v1.0-alpha1/problems").to_string();
     let doctor = command(&sandbox, &["doctor"]);
     for what in ["the callee till is away", "the SLO pay is at risk"] {

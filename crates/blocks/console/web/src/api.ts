@@ -45,6 +45,9 @@ export const insight = (name: string, query?: Query) => route("-", ["insight", n
 export const metadataOf = (app: string) => route(app, ["metadata"], {}, "v1.0");
 
 async function request(method: string, path: string, body?: string): Promise<string> {
+  // The browser would resolve such a segment, however it is escaped, and ask another route.
+  if (/^[^?]*\/\.\.?(\/|\?|$)/.test(path))
+    throw new ApiError(400, 'A browser cannot ask for the name "." or "..". Use the command line.');
   // A header cannot hold other characters. With them replaced, the token is refused like any wrong one.
   const headers = { authorization: `Bearer ${token()?.replace(/[^ -~]/g, "?")}`, "content-type": "application/json" };
   const sent = Date.now();

@@ -125,19 +125,28 @@ impl Objective {
     }
 }
 
-/// Whether a counted operation is the one that an SLO names. A path alone stands for all its methods, and `{name}` for any segment.
+/// Whether a counted operation is the one that an SLO names. A path alone stands for all its methods, `{name}` for any segment,
+/// `{name...}` for all that follow, and an id for all ids.
 fn is_operation(kind: EdgeKind, named: &str, counted: &str) -> bool {
     if kind != EdgeKind::Call {
         // Events of the default type are counted without one.
         return named == counted || named == names::EVENT_TYPE && counted.is_empty();
     }
+    let has_rest = named.ends_with("...}");
     let mut counted = counted.split('/');
     let all_match = named.split('/').enumerate().all(|(at, named)| {
         let is_any =
             if at == 0 { named.is_empty() } else { named.starts_with('{') && named.ends_with('}') };
-        counted.next().is_some_and(|counted| is_any || named == counted)
+        let is_its_id = |counted: &str| {
+            let mut without_id = String::new();
+            push_without_ids(&mut without_id, named);
+            without_id == counted
+        };
+        counted.next().is_some_and(|counted| {
+            is_any || named == counted || counted.ends_with("{id}") && is_its_id(counted)
+        })
     });
-    all_match && counted.next().is_none()
+    all_match && (has_rest || counted.next().is_none())
 }
 
 /// The storage name of an app that is given as `id`, `namespace/id` or, as in calls, `id.namespace`.
@@ -156,10 +165,7 @@ fn app_name(given: &str) -> Result<String, String> {
 /// An operation as calls are counted: `POST /checkout`, or a path alone.
 fn call_name(given: &str) -> String {
     let path = |path: &str| {
-        let mut counted = "/".to_owned();
-        let encoded = utf8_percent_encode(path.trim().trim_start_matches('/'), CONTROLS);
-        push_without_ids(&mut counted, &encoded.to_string());
-        counted
+        format!("/{}", utf8_percent_encode(path.trim().trim_start_matches('/'), CONTROLS))
     };
     match given.trim().split_once(' ') {
         Some((method, rest)) => format!("{} {}", method.to_ascii_uppercase(), path(rest)),

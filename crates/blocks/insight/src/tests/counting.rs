@@ -206,6 +206,15 @@ async fn calls_that_find_no_app_count_for_the_one_that_their_id_named_last() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_name_of_a_grpc_method_is_no_id() {
+    let (space, name) = (space(), "/shop.Orders/ParseIso8583");
+    let (recorder, observer, _task) = process(&space);
+    observer.observe(&Observation { method: "", ..call("till", name) });
+    recorder.flush().await;
+    assert_eq!(stored(&space, HOURS).await[0].operation, name);
+}
+
 #[test]
 fn ids_are_no_part_of_an_operation() {
     for (path, name) in [
@@ -215,6 +224,7 @@ fn ids_are_no_part_of_an_operation() {
         ("remind-order-17", "remind-order-{id}"),
         ("/charges/ch_3MmlLrLkdIwHu7ix0snN0B15", "/charges/ch_{id}"),
         ("/shop.v1beta1.Orders2024/Get", "/shop.v1beta1.Orders2024/Get"),
+        ("/gr%C3%B6%C3%9Fe/%E8%AE%A2%E5%8D%95", "/gr%C3%B6%C3%9Fe/%E8%AE%A2%E5%8D%95"),
         ("/caf\u{e9}/1", "/caf\u{e9}/{id}"),
     ] {
         let mut out = String::new();

@@ -202,12 +202,15 @@ fn a_placeholder_stands_for_any_segment_however_many_paths_there_are() {
 
 #[test]
 fn a_path_may_be_written_as_callers_write_it() {
-    for (written, counted) in
-        [("/2024/report", "GET /{id}/report"), ("get caf\u{e9}", "GET /caf%C3%A9")]
-    {
+    for (written, counted) in [
+        ("/2024/report", "GET /{id}/report"),
+        ("/files/{rest...}", "GET /files/a/b"),
+        ("get caf\u{e9}", "GET /caf%C3%A9"),
+    ] {
         let calls = json!({ "calls": { "app": "till", "operation": written } });
         let objective = Objective::new("till", &spec(calls)).unwrap();
         assert!(objective.watches("shop", EdgeKind::Call, "till", counted), "{written}");
+        assert!(!objective.watches("shop", EdgeKind::Call, "till", "GET /last/report"));
     }
 }
 

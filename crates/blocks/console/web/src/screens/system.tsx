@@ -92,7 +92,8 @@ function Findings() {
                   "Evidence and remedy",
                   (it) => (
                     <>
-                      {it.evidence} {it.traceId && <a href={link("trace", { id: it.traceId })}>Open trace</a>}
+                      <span>{it.evidence}</span>{" "}
+                      {it.traceId && <a href={link("trace", { id: it.traceId })}>Open trace</a>}
                       <div class="muted">{it.remedy}</div>
                     </>
                   ),
