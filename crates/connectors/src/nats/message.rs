@@ -55,7 +55,9 @@ pub(super) fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
         }
     }
     if let Some(event) = event
-        && let Ok(id) = format!("{} {topic} {}", event.id(), event.source()).parse::<HeaderValue>()
+        && let id = format!("{} {topic} {}", event.id(), event.source())
+        // The server trims the value of a header.
+        && let Ok(id) = if id == id.trim() { id } else { format!("{id:?}") }.parse::<HeaderValue>()
     {
         headers.insert(async_nats::header::NATS_MESSAGE_ID, id);
     }
@@ -85,5 +87,9 @@ fn only_cloud_events_of_one_source_are_duplicates_by_their_id() {
     assert_eq!(
         id_of(r#"{"specversion": "1.0", "id": "7", "source": "shop"}"#).as_deref(),
         Some("7 t shop")
+    );
+    assert_eq!(
+        id_of(r#"{"specversion": "1.0", "id": " 7", "source": "shop"}"#).as_deref(),
+        Some(r#"" 7 t shop""#)
     );
 }

@@ -6,6 +6,7 @@ mod message;
 mod permissions;
 mod publisher;
 mod pubsub;
+mod pull_size;
 mod reader;
 mod server;
 

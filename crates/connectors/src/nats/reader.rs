@@ -6,6 +6,7 @@ use super::{
     message::{EXPIRES, repeated},
     permissions::{Permissions, concerns_consumer},
     pubsub::error_text,
+    pull_size::PullSize,
     server::NatsServer,
 };
 use crate::sharing::Membership;
@@ -156,6 +157,7 @@ pub(super) struct JetStreamReader {
     ackers: Mutex<HashMap<Receipt, (Arc<Acker>, bool)>>,
     /// Messages of a pull request that arrived when the subscription had no room for them.
     ahead: Mutex<VecDeque<Received>>,
+    pull_size: Mutex<PullSize>,
     terms: Terms,
     /// The consumer's name.
     name: String,
@@ -180,11 +182,12 @@ impl JetStreamReader {
         _membership: Arc<Membership>,
     ) -> Self {
         let source = tokio::sync::Mutex::new((source, disconnects, Mono(0)));
-        let (ackers, ahead, followed, noted) = Default::default();
+        let (ackers, ahead, pull_size, followed, noted) = Default::default();
         Self {
             source,
             ackers,
             ahead,
+            pull_size,
             terms,
             name,
             permissions,
@@ -230,6 +233,10 @@ impl JetStreamReader {
         self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn pull_size(&self) -> MutexGuard<'_, PullSize> {
+        self.pull_size.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Takes in what a pull request has brought since the last read, and returns the receipts of all messages read ahead.
     /// The server counts them as delivered, and would deliver them again if it heard nothing of them.
     fn read_ahead(&self) -> Vec<Receipt> {
@@ -246,6 +253,7 @@ impl JetStreamReader {
 
     fn track(&self, message: jetstream::Message) -> Result<Received, String> {
         let info = message.info().map_err(|error| error_text(&*error))?;
+        self.pull_size().record_message(self.server.world.mono());
         let receipt = Receipt { group: 0, number: info.stream_sequence };
         let (published, redelivery) =
             (info.published.unix_timestamp_nanos(), self.terms.redelivery(info.delivered));
@@ -316,11 +324,15 @@ impl Reader for JetStreamReader {
             }
             self.note_progress().await;
             let is_pushed = matches!(source, Source::Push(_));
+            let asked = match source {
+                Source::Pull { batch: None, .. } => max.min(self.pull_size().next()),
+                _ => max,
+            };
             let first = tokio::select! {
                 biased;
                 // The server drops pull requests with the connection.
                 _ = disconnects.changed() => return Err("the connection was lost".to_owned()),
-                next = self.permitted(source.next(max)) => next?,
+                next = self.permitted(source.next(asked)) => next?,
                 () = world.sleep(PULL_EXPIRY), if is_pushed => None,
             };
             if first.is_none()
