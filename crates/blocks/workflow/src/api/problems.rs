@@ -272,7 +272,7 @@ fn is_failure(event: &HistoryEvent) -> bool {
     matches!(event.event_type, Some(EventType::TaskFailed(_)))
 }
 
-/// The instances of `app` that have work for a worker, or work in flight. Suspended ones are left out.
+/// The instances of `app` that have work for a worker, or work in flight. A suspended one counts only while an activity runs.
 pub(crate) async fn backlog(workflows: &Workflows, app: &str) -> Result<u64, StoreFault> {
     let snapshot = workflows.0.space.snapshot(Level::Linearizable).await?;
     let (snapshot, now_us, mut instances) = (&*snapshot, workflows.0.now_us(), BTreeSet::new());
@@ -282,9 +282,15 @@ pub(crate) async fn backlog(workflows: &Workflows, app: &str) -> Result<u64, Sto
         instances.extend(due.into_iter().map(|(id, _)| id));
     }
     if !instances.is_empty() {
-        for id in with_status(snapshot, app, OrchestrationStatus::Suspended).await? {
-            instances.remove(&id);
-        }
+        let mut suspended = with_status(snapshot, app, OrchestrationStatus::Suspended).await?;
+        suspended.retain(|id| instances.remove(id));
+        let keys: Vec<_> =
+            suspended.iter().take(OF_SLOT_MAX).map(|id| Keys::new(app, id)).collect();
+        let records = try_join_all(keys.iter().map(|keys| current_record(snapshot, keys))).await?;
+        let runs =
+            |record: &Option<Instance>| record.as_ref().is_some_and(|it| !it.claims.is_empty());
+        instances
+            .extend(suspended.into_iter().zip(records).filter(|it| runs(&it.1)).map(|it| it.0));
     }
     Ok(instances.len() as u64)
 }

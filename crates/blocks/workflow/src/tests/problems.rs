@@ -45,6 +45,11 @@ async fn another_app_sees_a_missing_worker_and_an_activity_that_hangs() {
     assert_eq!(hangs.what, "the workflow a (sequence) has an activity, pay, that does not end");
     assert_eq!(hangs.next, "outrigger workflow history a -a shop");
 
+    workflows.suspend("a", None).await.unwrap();
+    setup.pass(1).await;
+    assert_eq!(backlog(&other, "shop").await, Ok(1));
+    workflows.resume("a", None).await.unwrap();
+
     drop(items);
     setup.pass(100).await;
     let stuck = found().await.remove(0);
