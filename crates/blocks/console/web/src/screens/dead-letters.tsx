@@ -76,7 +76,8 @@ function Message({ of, letter }: { of: TopicName; letter: Letter }) {
   const isEnvelope = contentType.includes("cloudevents") && typeof message === "object";
   const envelope = isEnvelope ? (message as { data?: unknown; traceparent?: unknown } | null) : null;
   const payload = isEnvelope ? envelope?.data : message;
-  const trace = typeof envelope?.traceparent === "string" && envelope.traceparent.split("-")[1];
+  const parent = envelope?.traceparent ?? details.data?.metadata?.traceparent;
+  const trace = typeof parent === "string" && parent.split("-")[1];
   const redrive = ({ data = "" }: Record<string, string>) => {
     const edited = parseExactly(data);
     if (edited === null) throw new Error("The payload cannot be null.");

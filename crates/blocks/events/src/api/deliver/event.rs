@@ -81,6 +81,23 @@ pub(crate) fn ids(events: &[Event]) -> Vec<String> {
     events.iter().map(|event| event.delivery.id.clone()).collect()
 }
 
+/// Gives `envelope` the trace context that a raw payload has in its `metadata`.
+fn add_trace(envelope: &mut Envelope, metadata: &BTreeMap<String, String>) {
+    let parent = metadata.get(names::TRACEPARENT);
+    let state = metadata.get(names::TRACESTATE);
+    let baggage = metadata.get(names::BAGGAGE);
+    for (name, text) in [
+        ("traceid", parent),
+        (names::TRACEPARENT, parent),
+        (names::TRACESTATE, state),
+        (names::BAGGAGE, baggage),
+    ] {
+        if let Some(text) = text {
+            envelope.set_text(name, text);
+        }
+    }
+}
+
 impl EventReader {
     /// A reader for the messages of `subscription`. With `http`, its paths must be valid URL paths.
     pub(crate) fn new(subscription: &Subscription, http: bool) -> Result<Self, String> {
@@ -111,7 +128,11 @@ impl EventReader {
 
     /// Decodes a message and chooses its path. The error is the verdict for an undeliverable message.
     pub(crate) fn open(&self, delivery: Delivery, now: Wall) -> Result<Event, Verdict> {
-        let (json, envelope) = if self.raw { self.wrap(&delivery) } else { parse(&delivery.data) }?;
+        let (json, mut envelope) =
+            if self.raw { self.wrap(&delivery) } else { parse(&delivery.data) }?;
+        if delivery.metadata.contains_key(names::TRACEPARENT) && envelope.trace_parent().is_none() {
+            add_trace(&mut envelope, &delivery.metadata);
+        }
         if has_expired(&envelope, &delivery, now) {
             return Err(Verdict::drop("its expiration has passed"));
         }
@@ -130,19 +151,7 @@ impl EventReader {
     fn wrap(&self, delivery: &Delivery) -> Result<(Bytes, Envelope), Verdict> {
         let Delivery { id, topic, data, metadata, .. } = delivery;
         let (_, mut envelope) = parse(&self.names.wrap_raw(id, topic, &self.pubsub, data))?;
-        let parent = metadata.get(names::TRACEPARENT);
-        let state = metadata.get(names::TRACESTATE);
-        let baggage = metadata.get(names::BAGGAGE);
-        for (name, text) in [
-            ("traceid", parent),
-            (names::TRACEPARENT, parent),
-            (names::TRACESTATE, state),
-            (names::BAGGAGE, baggage),
-        ] {
-            if let Some(text) = text {
-                envelope.set_text(name, text);
-            }
-        }
+        add_trace(&mut envelope, metadata);
         Ok((envelope.to_json(), envelope))
     }
 
@@ -309,6 +318,10 @@ mod tests {
         let mut letter = delivery(late);
         letter.metadata.insert("dead-letter.cause".to_owned(), "dropped".to_owned());
         assert_eq!(reader.open(letter, Wall(1_767_225_600_000)).unwrap().id, "1");
+        let mut raw = delivery("{}");
+        raw.metadata.insert("traceparent".to_owned(), "00-1-2-01".to_owned());
+        let super::Event { envelope, json, .. } = reader.open(raw, Wall(0)).unwrap();
+        assert_eq!((envelope.trace_parent().as_deref(), &*json), (Some("00-1-2-01"), &b"{}"[..]));
     }
 
     #[test]
