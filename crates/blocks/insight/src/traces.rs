@@ -196,6 +196,12 @@ fn distance(parent: &Span, span: &Span) -> Option<(bool, u64, u64)> {
         (EdgeKind::Activity, EdgeKind::Workflow) => parent.subject == span.subject,
         (EdgeKind::Delivery | EdgeKind::Activity | EdgeKind::Job | EdgeKind::Trigger, _) => false,
         (EdgeKind::Workflow, EdgeKind::Workflow) => parent.duration_us > span.duration_us,
+        // An activity may start a workflow, but none that it is part of.
+        (EdgeKind::Workflow, EdgeKind::Activity) => {
+            parent.app == span.app
+                && parent.subject != span.subject
+                && parent.start_us <= span.start_us
+        }
         // A workflow reaches other apps only through its activities.
         (_, EdgeKind::Workflow) => false,
         _ => parent.serving_app() == Some(&span.app),

@@ -103,7 +103,10 @@ async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), 
             has_new_webhook: false,
             ..state.clone()
         };
-        changed.unsent.push(json);
+        // A new webhook gets what the old one has not taken, which ends with this state.
+        if state.severity != severity || state.unsent.is_empty() {
+            changed.unsent.push(json);
+        }
         changed.unsent.drain(..changed.unsent.len().saturating_sub(UNSENT_MAX));
         replace(slos, &objective.name, &mut state, changed).await?;
     }

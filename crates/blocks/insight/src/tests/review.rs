@@ -68,6 +68,9 @@ fn a_span_is_drawn_below_the_request_that_was_open_in_its_app() {
         "-----mail smtp",
     ];
     assert_eq!(outline(spans), expected);
+    let alone =
+        [span("mail", Workflow, "greet", 0, 9_000), span("mail", Activity, "send", 400, 500)];
+    assert_eq!(outline(alone.into()), ["mail greet", "-mail send"]);
     // The clock of `till` is behind.
     assert_eq!(
         outline(vec![

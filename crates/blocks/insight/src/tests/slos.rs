@@ -172,12 +172,16 @@ async fn a_new_webhook_is_told_of_an_alert_that_has_begun() {
     let space = space();
     let (slos, posted) = (slos(&space).await, Mutex::new(Vec::new()));
     let post: alerts::Post<'_> = &|url, _| {
-        posted.lock().unwrap().push(url.to_string().contains("second"));
+        let url = url.to_string();
+        if url.contains("broken") {
+            return Box::pin(async { Err("500".to_owned()) });
+        }
+        posted.lock().unwrap().push(url.contains("second"));
         Box::pin(async { Ok(()) })
     };
     minutes(&space, 1, 0, 10).await;
     let name = status(&slos).await.name;
-    for hook in ["first", "first", "second", "second"] {
+    for hook in ["broken", "first", "first", "second", "second"] {
         let spec = spec(json!({ "webhook": format!("http://{hook}.test/") }));
         slos.put(&name, &spec, Deadline::after(&**space.world(), Duration::from_secs(1)))
             .await
