@@ -197,7 +197,9 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
         )),
     }
     let used = context.running();
-    let used = used.iter().find(|runtime| runtime.data_dir.as_deref() == Some(&folder));
+    let is_folder =
+        |other: &Path| other.canonicalize().is_ok_and(|it| Some(it) == folder.canonicalize().ok());
+    let used = used.iter().find(|runtime| runtime.data_dir.as_deref().is_some_and(is_folder));
     match used {
         // The holder of a database keeps only its keys and sockets there.
         None if StoreDatabase::of(layers, &context.environment).is_some() => {}
