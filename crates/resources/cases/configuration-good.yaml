@@ -56,8 +56,10 @@ spec:
     stateStore: flows
   actors: {stateStores: [{name: wallets, actorTypes: [Wallet]}]}
 #= 1:1 Configuration appconfig
+#= 43:12 warning OUTR-0135 spec.metrics.rules has no effect: labels are not rewritten -> Group paths with http.pathMatching.
 #= 44:85 note OUTR-0135 spec.mtls.sentryAddress has no effect: this build has no control plane -> Remove it.
 #= 44:117 note OUTR-0135 spec.mtls.controlPlaneTrustDomain has no effect: this build has no control plane -> Remove it.
 #= 44:142 note OUTR-0135 spec.mtls.tokenValidators has no effect: this build has no control plane -> Remove it.
 #= 47:9 note OUTR-0135 spec.wasm has no effect: this build has no WebAssembly -> Remove it.
+#= 56:17 note OUTR-0135 spec.workflow.stateStore has no effect: this build has no workflows in other stores -> Remove it.
 #= 57:11 note OUTR-0135 spec.actors has no effect: this build has no actors -> Remove it.
