@@ -1,6 +1,6 @@
 //! The channel to one app instance: a connection pool with a concurrency limit.
 
-use super::Requirements;
+use super::{Requirements, target::REQUIREMENTS};
 use crate::{
     AccessList, Body, CallError, Caller, ClientTls, Inbound, Phase, Timeouts, body,
     http_client::{
@@ -528,12 +528,16 @@ impl AppChannel {
         };
         // The peer may consume the request and report that the app received nothing; keep a copy for failover.
         let spare = Spare::of(request, &peer.retry_memory);
+        // An instance that refuses a call for its requirements may still take all others.
+        let is_plain = !request.head.headers.contains_key(REQUIREMENTS);
         peer.address(request, timeouts, &*self.world);
         let refused = match pool.exchange(request, timeouts, Some(permit)).await {
             Ok(response) => match peers::read(response, &*self.world) {
                 Ok(response) => return Ok(response),
                 Err(refused) => {
-                    peer.record_refusal(&refused, self.world.mono());
+                    if is_plain {
+                        peer.record_refusal(&refused, self.world.mono());
+                    }
                     refused
                 }
             },

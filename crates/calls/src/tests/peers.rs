@@ -505,3 +505,17 @@ async fn an_instance_that_has_refused_a_call_is_passed_over_for_a_while() {
     starting.set_healthy(true);
     soon(&world, async { while !called().await.starts_with("one") {} }).await;
 }
+
+#[tokio::test]
+async fn an_instance_that_lacks_one_capability_keeps_its_other_calls() {
+    let world = SimWorld::new(1);
+    let (server, mut owner) = (echo(&world, "one").await, Owner::new(&world, Http));
+    owner.host("app", &server, Http).set_unready(&["pay".to_owned()].into());
+    let front = CallerProcess::new(&world);
+    let way = front.way("app", Http, owner.socket());
+    front.knows("app", vec![Some(way.clone())]);
+    let mut call = Call::default();
+    call.headers.insert("outrigger-needs", HeaderValue::from_static("pay"));
+    assert_eq!(front.call(call).await.unwrap_err().kind(), Kind::Unavailable);
+    assert!(!way.is_away());
+}
