@@ -44,6 +44,8 @@ const HALF_CLOSED_MAX: Duration = Duration::from_secs(2);
 /// How long a closing connection waits for more data to discard, and how long it lingers in all.
 const LINGER_IDLE: Duration = Duration::from_secs(1);
 const LINGER_MAX: Duration = Duration::from_secs(10);
+/// How much a closing connection discards at most.
+const LINGER_BYTES_MAX: usize = 32 << 20;
 
 /// The start of the HTTP/2 connection preface.
 const HTTP2_START: &[u8] = b"PRI";
@@ -98,6 +100,7 @@ pub(super) struct TimeoutStream<S> {
     refusal: Option<Vec<u8>>,
     /// When the first data was discarded after the connection's shutdown.
     lingers_since: Option<Mono>,
+    discarded: usize,
     linger_timer: LazyTimer,
 }
 
@@ -120,6 +123,7 @@ impl<S> TimeoutStream<S> {
             gone_timer: LazyTimer::default(),
             refusal: None,
             lingers_since: None,
+            discarded: 0,
             linger_timer: LazyTimer::default(),
         }
     }
@@ -244,7 +248,9 @@ impl<S: AsyncRead + Unpin> TimeoutStream<S> {
             match Pin::new(&mut self.socket).poll_read(cx, &mut buffer) {
                 Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
                     self.active = now;
-                    if now.since(*self.lingers_since.get_or_insert(now)) >= LINGER_MAX {
+                    self.discarded += buffer.filled().len();
+                    let lingered = now.since(*self.lingers_since.get_or_insert(now));
+                    if lingered >= LINGER_MAX || self.discarded >= LINGER_BYTES_MAX {
                         return Poll::Ready(());
                     }
                 }
