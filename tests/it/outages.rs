@@ -2,7 +2,7 @@
 //! Nothing acknowledged is lost, and every block works again within 15 seconds.
 //!
 //! `OUTRIGGER_OUTAGES` selects a long form: all faults of the `leader`, a `follower` or an `app`'s host, ten minutes without the
-//! `store`, a `bystander` that reaches one follower only, or a rolling `restart`. That is an upgrade if `OUTRIGGER_OLD_BIN` names the binary to begin with.
+//! `store`, a `bystander` that reaches one follower only, hosts that need a `detour` through two nodes, or a rolling `restart`. That is an upgrade if `OUTRIGGER_OLD_BIN` names the binary to begin with.
 //! `OUTRIGGER_FAULTS` lists the faults of a role, as in `Deaf,Unreachable`.
 
 mod workload;
@@ -313,6 +313,18 @@ impl System<'_> {
         self.repair()
     }
 
+    /// The app hosts reach neither each other nor the same nodes, so whatever passes between two of them needs two nodes.
+    fn leave_detours(&mut self) -> Result<()> {
+        for at in 3..7 {
+            for other in (0..at).filter(|other| *other != at % 3) {
+                self.network.drop_from(&self.hosts[at].machine, &self.hosts[other].machine)?;
+                self.network.drop_from(&self.hosts[other].machine, &self.hosts[at].machine)?;
+            }
+        }
+        self.wait_until_all_works("a cut from all but one node", None, Duration::from_secs(30))?;
+        self.repair()
+    }
+
     /// No call may fail while the store is away for `time`, or returns.
     fn lose_store(&mut self, time: Duration) -> Result<()> {
         let begun = self.ledger.now();
@@ -354,6 +366,7 @@ fn every_block_outlasts_faults_of_machines_and_networks() -> Result<()> {
             "app" => Role::App,
             "store" => return system.lose_store(Duration::from_secs(600)),
             "bystander" => return system.leave_one_follower(),
+            "detour" => return system.leave_detours(),
             "restart" => return system.restart_all(),
             _ => {
                 system.outlast(Role::Leader, Fault::CutFromNodes, Duration::ZERO)?;

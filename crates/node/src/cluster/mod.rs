@@ -13,7 +13,7 @@ pub(crate) use file::own_ip;
 pub use file::{ClusterFile, resolve};
 pub use finding::is_listed_at;
 
-use super::peers::{Served, StoreServer};
+use super::peers::{Served, StoreHosts, StoreServer};
 use crate::settings::cluster::ClusterSettings;
 use finding::{Search, wait_for_data};
 use outrigger_engine_raft::{self as raft, Blocking, Cluster, NodeStatus, Options, tls};
@@ -61,6 +61,7 @@ pub(super) async fn open(
     let port = ClusterPort::open(&file, settings.listen, has_data, Arc::clone(world)).await?;
     let closes_port = port.stop.clone().drop_guard();
     let client = file.client(Arc::clone(world))?;
+    let others = Box::new(StoreHosts::cluster(Vec::new(), &file.credentials(), Arc::clone(world))?);
     let has_list = !settings.join.is_empty() && !settings.has_token;
     let until = Deadline::after(&**world, if has_list { JOIN_TIMEOUTS.1 } else { JOIN_TIMEOUTS.0 });
     if raft::is_new(&replica)? {
@@ -100,7 +101,7 @@ pub(super) async fn open(
     };
     let store = StoreServer::new(
         folder,
-        Served::Node(Arc::clone(&node)),
+        Served::Node(Arc::clone(&node), others),
         Arc::clone(world),
         port.stop.clone(),
     );

@@ -21,7 +21,7 @@ mod resumable;
 mod sockets;
 mod subscriptions;
 
-pub(super) use remote::{Served, StoreServer};
+pub(super) use remote::{Served, StoreHosts, StoreServer};
 pub use sockets::connect;
 
 use super::{Node, cluster::ClusterFile};

@@ -16,7 +16,7 @@
 //!
 //! In a cluster every node is such a host, and the cluster's secret replaces the identity. A runtime without data
 //! attaches to one node, and to another when that one fails or cannot serve. Every runtime, including a node's, reaches a process
-//! through that process's node. Calls take this way only if there is no [direct](super::direct) one.
+//! through that process's node, if need be by way of a second node. Calls take this way only if there is no [direct](super::direct) one.
 
 mod absence;
 mod certificate;
@@ -26,6 +26,7 @@ mod server;
 mod streams;
 mod token;
 
+pub(crate) use hosts::StoreHosts;
 pub(crate) use server::{Served, StoreServer};
 pub(super) use streams::is_process;
 
@@ -42,7 +43,7 @@ use absence::Absence;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, stream};
-use hosts::{OTHER_CLUSTER, StoreHosts};
+use hosts::OTHER_CLUSTER;
 use http::Method;
 use outrigger_calls::{Body, ClientTls, PeerApp, Timeouts, body};
 use outrigger_coordination::nodes::HEARTBEAT_BYTES_MAX;

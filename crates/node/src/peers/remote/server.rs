@@ -10,11 +10,12 @@
 //! | `POST heartbeat/<process>` | one heartbeat for a process |
 //! | `GET nodes` | the store's [`Nodes`] |
 //! | `GET leads/<address>` | 204 from the leader, if the node there answers it |
+//! | `via/<address>/<request>` | the node there, for a runtime that does not reach it; only `processes` and `heartbeat` |
 
 use super::{
     super::sockets::{Open, PeerSockets},
     BASE,
-    hosts::Nodes,
+    hosts::{Nodes, StoreHosts},
     streams,
 };
 use bytes::Bytes;
@@ -62,7 +63,8 @@ pub(crate) struct StoreServer {
 
 /// The store behind a data folder.
 pub(crate) enum Served {
-    Node(Arc<Cluster>),
+    /// A cluster node, with a client of the other nodes.
+    Node(Arc<Cluster>, Box<StoreHosts>),
     Single(Space),
 }
 
@@ -95,8 +97,11 @@ impl StoreServer {
                 let nodes = json!(self.nodes().await);
                 return Response::new(body::full(Bytes::from(nodes.to_string())));
             }
-            ("leads", Served::Node(node)) if node.leads(process).await => {
+            ("leads", Served::Node(node, _)) if node.leads(process).await => {
                 return status(StatusCode::NO_CONTENT);
+            }
+            ("via", Served::Node(node, others)) => {
+                return pass_on(node, others, process, request).await.unwrap_or_else(failed);
             }
             _ => {}
         }
@@ -127,18 +132,12 @@ impl StoreServer {
             }
             _ => Ok(status(StatusCode::NOT_FOUND)),
         };
-        result.unwrap_or_else(|error| {
-            tracing::debug!(%error, what, "a runtime of another host was not served");
-            // The errors that the kernel returns for the socket of a dead process.
-            let gone = [io::ErrorKind::NotFound, io::ErrorKind::ConnectionRefused];
-            let gone = gone.contains(&error.kind());
-            status(if gone { StatusCode::NOT_FOUND } else { StatusCode::BAD_GATEWAY })
-        })
+        result.unwrap_or_else(failed)
     }
 
     async fn nodes(&self) -> Nodes {
         match &self.store {
-            Served::Node(node) => {
+            Served::Node(node, _) => {
                 let NodeStatus { cluster, members, .. } = node.node_status();
                 let addresses = members.into_iter().map(|member| member.address).collect();
                 Nodes { cluster, can_serve: node.can_serve(), addresses }
@@ -251,6 +250,29 @@ impl StoreServer {
     fn attached(&self) -> MutexGuard<'_, HashMap<String, Attached>> {
         self.attached.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Passes `request` on to another member of the cluster. `target` is the member's address, followed by the path there.
+async fn pass_on(
+    node: &Cluster,
+    others: &StoreHosts,
+    target: &str,
+    request: Request<Incoming>,
+) -> io::Result<Response<Body>> {
+    let (address, path) = target.split_once('/').unwrap_or_default();
+    let is_member = node.node_status().members.iter().any(|member| member.address == address);
+    if !is_member || !matches!(path.split_once('/'), Some(("processes" | "heartbeat", _))) {
+        return Err(io::ErrorKind::NotFound.into());
+    }
+    let (head, body) = request.into_parts();
+    Box::pin(others.send(address, head.method, path, body::streamed(body))).await
+}
+
+fn failed(error: io::Error) -> Response<Body> {
+    tracing::debug!(%error, "a runtime of another host was not served");
+    // The errors that the kernel returns for the socket of a dead process.
+    let gone = [io::ErrorKind::NotFound, io::ErrorKind::ConnectionRefused].contains(&error.kind());
+    status(if gone { StatusCode::NOT_FOUND } else { StatusCode::BAD_GATEWAY })
 }
 
 fn status(status: StatusCode) -> Response<Body> {

@@ -1,7 +1,8 @@
-//! Finds the hosts of a remote store (the one with its data folder, the holder of its database, or the nodes of a cluster),
-//! and the host that a process runs on.
+//! Finds the hosts of a remote store: the one with its data folder, the holder of its database, or the nodes of a cluster.
 
-use super::{BASE, PROCESSES, choice::Choice, token::Refusal};
+mod locate;
+
+use super::{BASE, choice::Choice, token::Refusal};
 use crate::settings::cluster::host_and_port;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream::FuturesUnordered};
@@ -22,8 +23,6 @@ use std::{
 const RESPONSE_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(3));
 /// How often a host is asked whether it can serve, if there are others.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the other hosts are asked for a process while one is silent.
-const LOCATE_INTERVAL: Duration = Duration::from_millis(400);
 /// The kind of the error when the nodes have other data than before, or than each other.
 pub(super) const OTHER_CLUSTER: io::ErrorKind = io::ErrorKind::StaleNetworkFileHandle;
 /// Maximum size of a list of nodes.
@@ -40,7 +39,8 @@ pub(super) struct Nodes {
     pub(super) addresses: Vec<String>,
 }
 
-pub(super) struct StoreHosts {
+/// The client of the hosts of a store.
+pub(crate) struct StoreHosts {
     pub(super) is_cluster: bool,
     tls: Arc<ClientTls>,
     /// The configured addresses. They are used even if the cluster does not list them, since one may be a load
@@ -58,8 +58,8 @@ struct HostCache {
     cluster: Option<u64>,
     members: Vec<String>,
     channels: HashMap<String, Arc<AppChannel>>,
-    /// By process: the address of its node.
-    process_hosts: HashMap<String, String>,
+    /// By process: how its host is reached.
+    routes: HashMap<String, locate::Route>,
 }
 
 impl StoreHosts {
@@ -67,7 +67,7 @@ impl StoreHosts {
         Self { is_cluster: false, tls, given, folder: None, known: Mutex::default(), world }
     }
 
-    pub(super) fn cluster(
+    pub(crate) fn cluster(
         given: Vec<String>,
         secret: &tls::Credentials,
         world: Arc<dyn World>,
@@ -247,79 +247,6 @@ impl StoreHosts {
             }
         }
         std::future::pending().await
-    }
-
-    /// Finds the host of `process`; [`io::ErrorKind::NotFound`] if the process is gone. In a cluster, a process also
-    /// counts as gone if neither this process nor the leader can reach its node.
-    pub(super) async fn locate(&self, process: &str) -> io::Result<String> {
-        self.forget(process);
-        let holder = self.any().await?;
-        let hosts = if self.is_cluster { self.addresses() } else { vec![holder] };
-        let (path, mut silent, mut reachable) =
-            (format!("{PROCESSES}{process}"), Vec::new(), Vec::new());
-        let mut responses = self.get_from(hosts, &path);
-        loop {
-            let again = Deadline::after(&*self.world, LOCATE_INTERVAL);
-            let (host, response) = match within(&*self.world, again, responses.next()).await {
-                Ok(Some(next)) => next,
-                Ok(None) => break,
-                // The process may be moving from the host that is silent to one that has answered.
-                Err(_) => {
-                    let all: Vec<_> = self.get_from(reachable.clone(), &path).collect().await;
-                    let Some(found) = all.into_iter().find(|(_, it)| it.is_ok()) else { continue };
-                    found
-                }
-            };
-            match response {
-                Ok(_) => {
-                    self.known().process_hosts.insert(process.to_owned(), host.clone());
-                    return Ok(host);
-                }
-                Err(error) if error.kind() == io::ErrorKind::NotFound => reachable.push(host),
-                Err(error) => silent.push((host, error)),
-            }
-        }
-        for (host, error) in silent {
-            if !self.is_cluster || !self.is_down(&host, &reachable).await {
-                return Err(error);
-            }
-        }
-        Err(io::ErrorKind::NotFound.into())
-    }
-
-    /// Whether the leader is among the `reachable` nodes, and says that `node` does not answer it. Without the leader's word,
-    /// it may be this process that is cut off.
-    async fn is_down(&self, node: &str, reachable: &[String]) -> bool {
-        for other in reachable {
-            let leads = async |node: &str| {
-                self.send(other, Method::GET, &format!("leads/{node}"), body::empty()).await
-            };
-            if leads(other).await.is_ok() {
-                return leads(node).await.is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
-            }
-        }
-        false
-    }
-
-    /// Posts `body` to the route `what` for `process`, on the host that runs the process.
-    pub(super) async fn post_to(
-        &self,
-        what: &str,
-        process: &str,
-        body: Body,
-    ) -> io::Result<Response<Body>> {
-        let place = self.known().process_hosts.get(process).cloned();
-        let host = match place {
-            Some(host) => host,
-            None => self.locate(process).await?,
-        };
-        self.send(&host, Method::POST, &format!("{what}{process}"), body)
-            .await
-            .inspect_err(|_| self.forget(process))
-    }
-
-    pub(super) fn forget(&self, process: &str) {
-        self.known().process_hosts.remove(process);
     }
 }
 
