@@ -155,7 +155,7 @@ fn a_standby_reports_that_it_has_lost_the_database() -> Result<()> {
     let mut server = Postgres::start()?;
     let (_, url) = server.database()?;
     let _holder = start(&url)?;
-    let standby = Start::sidecar("app").flag("--store", &url).launch()?;
+    let mut standby = Start::sidecar("app").flag("--store", &url).launch()?;
     eventually("a standby", || standby.log().contains("waits as a standby").then_some(()));
     let is_away =
         || Some(standby.get("/v1.0/healthz?components=true").ok()?.text().contains("is away"));
@@ -165,6 +165,7 @@ fn a_standby_reports_that_it_has_lost_the_database() -> Result<()> {
     eventually("an outage", || is_away()?.then_some(()));
     server.restart()?;
     eventually("its end", || (!is_away()?).then_some(()));
+    ensure!(standby.stop()?.success());
     Ok(())
 }
 

@@ -71,7 +71,11 @@ pub(crate) async fn run(
     }
     let mut runtime = tokio::select! {
         started = start(&launch, options, &world) => started?,
-        signal = signals.end() => return Ok(signal.exit().into()),
+        signal = signals.end() => {
+            // A standby waits here for as long as all is well, so its stop is no failure.
+            let may_stand_by = matches!(launch.node.data, DataLocation::Database(_));
+            return Ok(if may_stand_by { ExitCode::SUCCESS } else { signal.exit().into() });
+        }
     };
     let reason = runtime.until_shutdown(Some(&mut signals)).await;
     tokio::select! {
