@@ -79,7 +79,24 @@ impl AnyBroker {
     ) -> Result<(), PublishError> {
         match self {
             Self::Embedded(broker) => broker.publish(topic, messages, due).await.map(drop),
-            Self::External(external) => Box::pin(external.publish(topic, messages, due)).await,
+            Self::External(it) => Box::pin(it.publish(topic, messages, due, false)).await,
+        }
+    }
+
+    /// Publishes messages that have waited in a store since they were [checked](AnyBroker::check): see
+    /// [`ExternalBroker::publish_stored`].
+    ///
+    /// # Errors
+    /// See [`PublishError`].
+    pub async fn publish_stored(
+        &self,
+        topic: &str,
+        messages: Vec<NewMessage>,
+        due: Deadline,
+    ) -> Result<(), PublishError> {
+        match self {
+            Self::Embedded(_) => self.publish(topic, messages, due).await,
+            Self::External(it) => Box::pin(it.publish(topic, messages, due, true)).await,
         }
     }
 
@@ -118,7 +135,7 @@ impl AnyBroker {
         messages: Vec<NewMessage>,
         (world, timeout): (&dyn World, Duration),
     ) -> Vec<Result<(), PublishError>> {
-        let send = |batch| self.publish(topic, batch, Deadline::after(world, timeout));
+        let send = |batch| self.publish_stored(topic, batch, Deadline::after(world, timeout));
         let Self::External(External { stored: Some(stored), .. }) = self else {
             return forward(&messages, send).await;
         };
@@ -279,6 +296,7 @@ impl External {
         topic: &str,
         messages: Vec<NewMessage>,
         due: Deadline,
+        was_stored: bool,
     ) -> Result<(), PublishError> {
         check_name("topic", topic)?;
         if messages.len() > BULK_MESSAGES_MAX {
@@ -293,9 +311,10 @@ impl External {
         match &self.stored {
             Some(stored) if messages.iter().any(|message| message.once.is_some()) => {
                 self.check_store()?;
-                self.send_once(Arc::clone(&stored.outgoing), topic.to_owned(), messages, due).await
+                let outgoing = Arc::clone(&stored.outgoing);
+                self.send_once(outgoing, topic.to_owned(), messages, due, was_stored).await
             }
-            _ => self.send(topic, messages, due).await,
+            _ => self.send(topic, messages, due, was_stored).await,
         }
     }
 
@@ -315,10 +334,11 @@ impl External {
         topic: String,
         messages: Vec<NewMessage>,
         due: Deadline,
+        was_stored: bool,
     ) -> Result<(), PublishError> {
         let (this, (answer, answered)) = (self.clone(), oneshot::channel());
         let sending = async move {
-            let send = |messages, due| this.send(&topic, messages, due);
+            let send = |messages, due| this.send(&topic, messages, due, was_stored);
             let delayed = &outgoing.delayed;
             send_new(&delayed.space, (&delayed.name, &topic), messages, due, send).await
         };
@@ -335,8 +355,14 @@ impl External {
         topic: &str,
         mut messages: Vec<NewMessage>,
         due: Deadline,
+        was_stored: bool,
     ) -> Result<(), PublishError> {
         let now = self.world.wall();
+        let send_now = async |messages: Vec<NewMessage>| match was_stored {
+            _ if messages.is_empty() => Ok(()),
+            true => self.broker.publish_stored(topic, messages, due).await,
+            false => self.broker.publish(topic, messages, due).await,
+        };
         let publishing = async {
             let is_behind = match self.stored.as_ref().map(|stored| &stored.outgoing.delayed) {
                 Some(delayed) if delayed.may_overtake(&messages, now) => {
@@ -352,7 +378,7 @@ impl External {
             });
             let later: Vec<_> = later.map(|one| (topic, one)).collect();
             if later.is_empty() {
-                return self.send_now(topic, messages, due).await;
+                return send_now(messages).await;
             }
             let Some(stored) = &self.stored else {
                 let why = "it does not support delayed messages".to_owned();
@@ -363,7 +389,7 @@ impl External {
                 self.broker.check(topic, message).await?;
             }
             let count = messages.len();
-            let mut sent = match self.send_now(topic, messages, due).await {
+            let mut sent = match send_now(messages).await {
                 Err(error) if !matches!(error, PublishError::Partly(_)) && !error.is_refusal() => {
                     return Err(error);
                 }
@@ -375,15 +401,6 @@ impl External {
         };
         let published = within(&*self.world, due, publishing).await;
         published.unwrap_or_else(|elapsed| Err(PublishError::Unknown(elapsed.to_string())))
-    }
-
-    async fn send_now(
-        &self,
-        topic: &str,
-        messages: Vec<NewMessage>,
-        due: Deadline,
-    ) -> Result<(), PublishError> {
-        if messages.is_empty() { Ok(()) } else { self.broker.publish(topic, messages, due).await }
     }
 
     async fn subscribe(

@@ -257,7 +257,7 @@ impl Task<'_> {
                 !is_blocked
             });
             let events: Vec<_> = batch.iter().flat_map(|record| record.events.clone()).collect();
-            let send = |events| self.broker.publish(&self.topic, events, self.deadline());
+            let send = |events| self.broker.publish_stored(&self.topic, events, self.deadline());
             let mut results = forward(&events, send).await.into_iter();
             let (mut changes, mut failure) = (Vec::new(), None);
             batch.retain_mut(|record| {
