@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
-use outrigger_tests::{Folder, Node, Start, eventually};
+use outrigger_tests::{Folder, Node, Start, eventually, http};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -54,5 +54,16 @@ fn a_runtime_whose_app_has_exited_waits_for_none_of_its_work() -> Result<()> {
     lease(&node)?;
     folder.write("exit", "")?;
     ensure!(node.wait(Duration::from_secs(30))?.success());
+    Ok(())
+}
+
+#[test]
+fn a_worker_that_pulls_counts_as_busy() -> Result<()> {
+    let worker = Start::sidecar("worker").components().ready()?;
+    worker.post(&format!("{TOPIC}/settle"), &lease(&worker)?)?;
+    eventually("the worker to be busy", || {
+        let scale = http::send(worker.ports.metrics, "GET", "/scale/worker", &[], b"").ok()?.json();
+        (scale["busy"] == 1 && scale["backlog"] == 0).then_some(())
+    });
     Ok(())
 }

@@ -13,12 +13,13 @@ use crate::{
     AnyBroker, Consumer, Delivery, SubscribeError, SubscribeOptions, SubscriptionHandle, Verdict,
     error::StoreError,
 };
+use bytes::Bytes;
 use futures_util::future::join_all;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use std::{
     collections::{HashMap, VecDeque},
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
     time::Duration,
 };
 use tokio::sync::{mpsc, oneshot};
@@ -47,9 +48,19 @@ pub struct Pulled {
     pub delivery: Delivery,
 }
 
+/// Is told what becomes of the messages of a [`Puller`].
+pub(crate) trait PullObserver: Send + Sync {
+    /// A lease has ended with `verdict`, after `took`.
+    fn ended(&self, delivery: &Delivery, verdict: &Verdict, took: Duration);
+
+    /// A message has expired before it was pulled.
+    fn expired(&self, data: &Bytes);
+}
+
 /// Leases messages to receivers, and waits for their verdicts.
 struct Leases {
     world: Arc<dyn World>,
+    observer: OnceLock<Box<dyn PullObserver>>,
     state: Mutex<LeaseState>,
 }
 
@@ -84,8 +95,13 @@ impl Puller {
         // The lease replaces the delivery timeout.
         let options = SubscribeOptions { delivery_timeout: Some(Duration::MAX), ..options };
         let (id, joined) = (world.random(), tokio::sync::Mutex::default());
-        let leases = Arc::new(Leases { world, state: Mutex::default() });
+        let leases = Arc::new(Leases { world, observer: OnceLock::new(), state: Mutex::default() });
         Arc::new(Self { broker, options, id, leases, joined })
+    }
+
+    /// Sets the observer. Only the first call has an effect.
+    pub(crate) fn set_observer(&self, observer: impl PullObserver + 'static) {
+        drop(self.leases.observer.set(Box::new(observer)));
     }
 
     /// Receives up to `max_messages` messages, each leased for `lease`. Waits for the first until `due`.
@@ -260,7 +276,19 @@ impl Leases {
 
 impl Consumer for Leases {
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
-        Box::pin(join_all(batch.into_iter().map(|delivery| self.verdict_of(delivery))))
+        let observed = |delivery: Delivery| async move {
+            let began = self.world.mono();
+            let verdict = self.verdict_of(delivery.clone()).await;
+            if let Some(observer) = self.observer.get().filter(|_| verdict != Verdict::Release) {
+                observer.ended(&delivery, &verdict, self.world.mono().since(began));
+            }
+            verdict
+        };
+        Box::pin(join_all(batch.into_iter().map(observed)))
+    }
+
+    fn record_expired(&self, data: &Bytes) -> bool {
+        self.observer.get().inspect(|observer| observer.expired(data)).is_some()
     }
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod external_problems;
 mod grpc;
 pub mod http;
 pub mod messages;
+mod observed;
 mod operation;
 pub(crate) mod problems;
 pub mod pull;

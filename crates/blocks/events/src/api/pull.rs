@@ -3,6 +3,7 @@
 use super::{
     deliver::retry,
     messages::pull::{ExtendBody, ReceiptOutcome, ReceiveBody, ReceivedEvents, SettleBody},
+    observed::PulledTopic,
     operation::PubsubComponent,
     topics::subscribable,
 };
@@ -174,7 +175,11 @@ async fn receive(
             app: component.app.clone(),
             ..SubscribeOptions::new(&source.topic, &source.group)
         };
-        Puller::new(source.broker.clone(), options, Arc::clone(&x.host.world))
+        let (metrics, world) = (x.host.metrics.clone(), Arc::clone(&x.host.world));
+        let puller = Puller::new(source.broker.clone(), options, Arc::clone(&world));
+        let (pubsub, topic) = (pubsub.into_owned(), source.topic.clone());
+        puller.set_observer(PulledTopic { pubsub, topic, metrics, world });
+        puller
     });
     let wait = wait.max(WAIT_MIN);
     let until = x.deadline_after(Some(wait)).earliest(Deadline::after(&*x.host.world, wait));

@@ -25,12 +25,11 @@ use super::{
 use crate::{
     Consumer, Delivery, StartOrder, Verdict,
     api::{
-        PubsubComponent, event_types,
+        PubsubComponent, event_types, observed,
         upcast::{has_version, upcast},
     },
     consumers::BULK_BYTES_MAX,
     deliver_until,
-    envelope::Envelope,
     metrics::{self, Outcome},
 };
 use bytes::Bytes;
@@ -88,20 +87,6 @@ pub struct DeliveryTarget {
     pub schemas: Option<Arc<outrigger_schemas::Checker>>,
 }
 
-impl DeliveryTarget {
-    /// Reports a message that is given up without reaching the app as a failed delivery.
-    fn observe_undelivered(&self, topic: (&str, &str), data: &Bytes, reason: &str) {
-        let envelope = Envelope::parse(data).ok();
-        let (envelope, outcome) = (envelope.as_ref(), observation::Outcome::Failed(&reason));
-        self.metrics.observe(&Observation {
-            operation: &envelope.map(event_types::of_envelope).unwrap_or_default(),
-            trace: envelope.and_then(|it| TraceContext::parse(&it.trace_parent()?)),
-            subject: &envelope.map(Envelope::id).unwrap_or_default(),
-            ..Observation::new(EdgeKind::Delivery, topic, Duration::ZERO, outcome)
-        });
-    }
-}
-
 impl fmt::Debug for DeliveryTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "DeliveryTarget({})", self.app_id)
@@ -147,7 +132,7 @@ impl Consumer for TopicConsumer {
 
     fn record_expired(&self, data: &Bytes) -> bool {
         let topic = (&*self.key.0, &*self.key.1);
-        self.target.observe_undelivered(topic, data, "its time to live ran out");
+        observed::undelivered(&self.target.metrics, topic, data, observed::EXPIRED);
         true
     }
 }
@@ -290,7 +275,7 @@ impl Context {
                     // The app never sees an invalid or unrouted event.
                     if let Some(reason) = verdict.reason() {
                         let topic = (&*self.pubsub, &*self.topic);
-                        self.target.observe_undelivered(topic, &data, reason);
+                        observed::undelivered(&self.target.metrics, topic, &data, reason);
                     }
                     let (metrics, none) = (&self.target.metrics, Duration::ZERO);
                     metrics::delivered(metrics, &self.pubsub, &self.topic, Outcome::Drop, none);
