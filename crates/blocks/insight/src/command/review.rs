@@ -35,7 +35,8 @@ fn allowed(text: &str) -> Result<(String, Option<String>), String> {
     let (rule, app) =
         text.trim().split_once(':').map_or((text.trim(), None), |(rule, app)| (rule, Some(app)));
     if RULES.iter().any(|(name, _)| *name == rule) {
-        return Ok((rule.to_owned(), app.map(ToOwned::to_owned)));
+        let app = app.map(|app| app.strip_prefix("default/").unwrap_or(app).to_owned());
+        return Ok((rule.to_owned(), app));
     }
     Err(format!("the rules are {}", RULES.map(|(name, _)| name).join(", ")))
 }

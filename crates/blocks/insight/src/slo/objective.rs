@@ -9,7 +9,7 @@ use crate::{
 use outrigger_calls::ServiceUrl;
 use outrigger_resources::spellings;
 use outrigger_server::{names, observation::EdgeKind, storage_name};
-use percent_encoding::{CONTROLS, utf8_percent_encode};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::Value;
 
 /// An SLO that has been checked.
@@ -162,12 +162,19 @@ fn app_name(given: &str) -> Result<String, String> {
     }
 }
 
-/// An operation as calls are counted: `POST /checkout`, or a path alone.
+/// An operation as calls are counted: `POST /checkout`, or a path alone. The wildcards are those of access lists.
 fn call_name(given: &str) -> String {
-    let path = |path: &str| {
-        format!("/{}", utf8_percent_encode(path.trim().trim_start_matches('/'), CONTROLS))
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b' ');
+    let path = |given: &str| {
+        let (path, _query) = given.split_once('?').unwrap_or((given, ""));
+        let segment = |segment| match segment {
+            "*" => "/{any}".to_owned(),
+            "**" => "/{rest...}".to_owned(),
+            _ => format!("/{}", utf8_percent_encode(segment, ESCAPED)),
+        };
+        path.trim().trim_start_matches('/').split('/').map(segment).collect::<String>()
     };
-    match given.trim().split_once(' ') {
+    match given.trim().split_once(' ').filter(|(method, _)| !method.contains('/')) {
         Some((method, rest)) => format!("{} {}", method.to_ascii_uppercase(), path(rest)),
         None => path(given),
     }

@@ -137,6 +137,18 @@ fn slow_and_degraded_operations_are_bad_if_the_slo_says_so() {
 }
 
 #[test]
+fn an_operation_may_be_written_as_in_a_request_or_an_access_list() {
+    let calls = edge(EdgeKind::Call, "till", "GET /k/a%20b", 1, 0);
+    for (operation, is_watched) in
+        [("/k/a b", true), ("GET /k/a b?x=1", true), ("/k/*", true), ("/**", true), ("/*", false)]
+    {
+        let spec = spec(json!({ "calls": { "app": "till", "operation": operation } }));
+        let tally = Objective::new("a", &spec).unwrap().tally("shop", &calls);
+        assert_eq!(tally.is_some(), is_watched, "{operation}");
+    }
+}
+
+#[test]
 fn mistakes_name_their_field_and_the_remedy() {
     for (more, message) in [
         (json!({ "target": 0.999 }), "write 99.9%"),
