@@ -72,6 +72,13 @@ impl Link {
             );
             return;
         }
+        if facility == "REQTMOUT" && line.contains("FetchRequest") {
+            tracing::warn!(
+                component,
+                line,
+                "a fetch from Kafka did not end in time, and is repeated: the broker is away, or the link to it is too slow"
+            );
+        }
         tracing::debug!(component, facility, line, "librdkafka");
         if facility == "FAIL" {
             let (now, new) = (self.world.mono(), Trouble::of(line));

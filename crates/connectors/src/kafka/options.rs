@@ -148,7 +148,8 @@ impl Options {
             .set("check.crcs", "true")
             .set("fetch.min.bytes", self.fetch_bytes_min.to_string())
             .set("max.partition.fetch.bytes", self.partition_bytes_max.to_string())
-            .set("fetch.max.bytes", self.partition_bytes_max.max(8 * MIB).to_string())
+            // A fetch that takes longer than the socket's timeout is repeated, so slow links need small ones.
+            .set("fetch.max.bytes", self.partition_bytes_max.max(2 * MIB).to_string())
             .set("receive.message.max.bytes", RECEIVED_BYTES_MAX.to_string())
             .set("queued.min.messages", "20000")
             .set("queued.max.messages.kbytes", "8192")

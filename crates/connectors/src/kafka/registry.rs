@@ -188,7 +188,7 @@ impl Registry {
             }
         }
         Err(PublishError::Invalid(format!(
-            "the message does not match the schema of {subject} (without rawPayload, it is a whole CloudEvent): {why}"
+            "the message does not match the schema of {subject} (the payload with rawPayload, otherwise the whole CloudEvent): {why}"
         )))
     }
 

@@ -308,7 +308,8 @@ impl ExternalBroker for JetStream {
             self.known().insert(name.clone(), known.clone());
             let addresses =
                 server.addresses.iter().map(|at| format!("{}:{} ", at.host(), at.port()));
-            let (system, topic) = (addresses.collect(), topic.to_owned());
+            let system = addresses.chain([info.stream_name.clone()]).collect();
+            let topic = topic.to_owned();
             let shared = sharing::Source { system, topic, group: name.clone() };
             let membership = Membership::join(&self.context, shared, group);
             let member = JetStreamReader::new(
