@@ -20,6 +20,8 @@ use std::{
     sync::{Arc, MutexGuard, PoisonError, atomic::Ordering},
 };
 
+/// What a node says that the cluster no longer lists.
+const REMOVED: &str = "this node was removed from it; delete its folder, or let it join again with `outrigger cluster rejoin`";
 /// The length of a round in ticks. A probe may take one election timeout, which is less.
 const ROUND_TICKS: u32 = 5;
 /// What is seen in this many rounds in a row counts as lasting. Reports of one event differ for up to two rounds.
@@ -224,14 +226,17 @@ impl Cluster {
     /// What the `replies` of the `others` say about why this node is left out, if they are not merely away.
     fn exclusion(&self, others: &[Member], replies: &[io::Result<NodeStatus>]) -> Option<String> {
         let last = self.machine.log.state().contents.last().map(|id| (id.term, id.index));
-        let has_removed = |status: &NodeStatus| {
-            status.leader.is_some()
-                && Some(status.last_entry) >= last
-                && status.members.iter().all(|member| member.node != self.id)
-        };
-        if replies.iter().flatten().any(has_removed) {
-            let removed = "this node was removed from it; delete its folder, or let it join again with `outrigger cluster rejoin`";
-            return Some(removed.to_owned());
+        let is_current = |it: &&NodeStatus| it.leader.is_some() && Some(it.last_entry) >= last;
+        for status in replies.iter().flatten().filter(is_current) {
+            match status.members.iter().find(|member| member.node == self.id) {
+                None => return Some(REMOVED.to_owned()),
+                Some(Member { address, .. }) if *address != self.options.address => {
+                    return Some(format!(
+                        "it has this node at {address}; if this folder is a copy of the one there, or older than that, let it join as a new node with `outrigger cluster rejoin`, and remove {address} unless that runs"
+                    ));
+                }
+                Some(_) => {}
+            }
         }
         others.iter().zip(replies).find_map(|(Member { address, .. }, reply)| {
             let error = reply.as_ref().err()?.to_string();

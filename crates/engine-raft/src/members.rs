@@ -3,7 +3,7 @@
 use crate::{
     Cluster,
     leadership::Route,
-    messages::{ANY, Command, Request},
+    messages::{ANY, Command, Reply, Request},
     planted::{self, Bug},
     runtime::in_world,
 };
@@ -172,10 +172,13 @@ impl Cluster {
             Command::Join { node, address } => {
                 let reached =
                     self.network.call(&address, node, COMMAND_TIMEOUTS / 2, Request::Status).await;
-                reached.map_err(|error| {
+                let reply = reached.map_err(|error| {
                     refused(&format!("the leader does not reach it at {address}: {error}"))
                 })?;
                 let is_new = self.metrics().membership_config.get_node(&node) != Some(&address);
+                if is_new && self.has_forgotten(node, &reply) {
+                    return Err(refused("its data folder is an outdated copy of a member's"));
+                }
                 // A copy of a member's folder has that member's id.
                 if is_new && node != self.id && self.membership().ready.contains(&node) {
                     return Err(refused(
@@ -193,6 +196,14 @@ impl Cluster {
                 .await
             }
         }
+    }
+
+    /// On the leader: whether the status in `reply` lacks entries that the member `node` has acknowledged. Such a node could
+    /// help to elect a leader without them.
+    fn has_forgotten(&self, node: u64, reply: &Reply) -> bool {
+        let Reply::Status { status: Some(status) } = reply else { return false };
+        let matched = self.metrics().replication.and_then(|all| *all.get(&node)?);
+        matched.is_some_and(|matched| status.last_entry.1 < matched.index)
     }
 
     /// The address with which this node is listed, as far as that is committed.

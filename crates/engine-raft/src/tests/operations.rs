@@ -150,6 +150,27 @@ fn a_node_may_move_to_another_address() {
 }
 
 #[test]
+fn an_outdated_copy_of_a_node_stays_out_and_says_why() {
+    // The node itself goes on at its address or at another one, and the copy is started at the remaining one.
+    for (original, copy) in [(2, 3), (3, 2)] {
+        let mut hosts = three_voters();
+        hosts.crash(2, Survivors::Everything);
+        let disk = hosts.host(2).disk;
+        hosts.all()[original].disk = disk.kill();
+        hosts.all()[copy].disk = disk.kill();
+        hosts.start(original);
+        hosts.wait("the node is back", || hosts.is_formed(3));
+        hosts.put(original, "a").unwrap();
+        hosts.simulation.run_for(Duration::from_secs(2));
+        hosts.crash(original, Survivors::Everything);
+        hosts.start(copy);
+        hosts.simulation.run_for(Duration::from_secs(10));
+        let refusal = hosts.put(copy, "b").unwrap_err().to_string();
+        assert!(refusal.contains(&format!("it has this node at {original};")), "{refusal}");
+    }
+}
+
+#[test]
 fn a_recovered_cluster_keeps_acknowledged_commits_and_rejects_old_members() {
     let mut hosts = three_voters();
     hosts.crash(2, Survivors::Nothing);
