@@ -212,3 +212,19 @@ async fn all_of_a_stream_that_is_created_again_is_new() {
     server.make_stream("anew").unwrap();
     assert_eq!(pending_after_read().await, 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn headers_of_nats_are_passed_on_and_markers_are_not() {
+    let broker = connector_with(&[("natsURL", &address("marked"))]);
+    let with = |data, name: &str| {
+        let metadata = [(name.to_owned(), "MaxAge".to_owned())].into();
+        outrigger_events::NewMessage { metadata, ..message(data) }
+    };
+    let messages = vec![with("", "Nats-Marker-Reason"), with("x", "Nats-Msg-Id")];
+    broker.publish("marked.a", messages, due()).await.unwrap();
+    let (reader, mut read) = (broker.read("marked.a", "app", "m").await.unwrap(), Vec::new());
+    while read.is_empty() {
+        read = reader.next(2).await.unwrap();
+    }
+    assert_eq!((&*read[0].data, &*read[0].metadata["Nats-Msg-Id"]), (&b"x"[..], "MaxAge"));
+}

@@ -1,6 +1,6 @@
 //! An event as a message of NATS: its payload and headers.
 
-use async_nats::{HeaderMap, HeaderName, HeaderValue, jetstream::message::PublishMessage};
+use async_nats::{HeaderMap, HeaderName, HeaderValue, Message, jetstream::message::PublishMessage};
 use outrigger_events::{NewMessage, dead_letter::ORIGINAL, envelope::Envelope};
 use std::collections::BTreeMap;
 
@@ -11,6 +11,12 @@ pub(super) fn outbound(topic: &str, message: &NewMessage) -> PublishMessage {
     let headers = headers(topic, message);
     let published = PublishMessage::build().payload(message.data.clone());
     if headers.is_empty() { published } else { published.headers(headers) }
+}
+
+/// Whether the server has written `message` to say that the earlier ones of its subject are gone.
+pub(super) fn is_marker(message: &Message) -> bool {
+    let reason = message.headers.as_ref().and_then(|headers| headers.get("Nats-Marker-Reason"));
+    reason.is_some() && message.payload.is_empty()
 }
 
 /// The size of `headers` on the wire.
@@ -31,7 +37,7 @@ pub(super) fn repeated(headers: &HeaderMap) -> Option<String> {
 
 /// The headers of a message. The deduplication id of a CloudEvent is its id and source plus the topic's
 /// name, since an event may be passed on to another topic of the same stream. A dead letter and its redrive repeat an event on
-/// purpose, and get no id.
+/// purpose, and get no id, nor any other header that the server acts on.
 pub(super) fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
     let repeats = message.metadata.keys().any(|name| name.starts_with("dead-letter."));
     let may_have_id = !repeats && message.data.trim_ascii_start().starts_with(b"{");
@@ -43,6 +49,7 @@ pub(super) fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
     let mut metadata = message.metadata.clone();
     let several = metadata.remove(ORIGINAL).and_then(|json| serde_json::from_str(&json).ok());
     let mut several: BTreeMap<String, Vec<String>> = several.unwrap_or_default();
+    metadata.retain(|name, _| !repeats || !name.starts_with("Nats-"));
     metadata.extend(expires);
     for (name, value) in metadata {
         let values = several.remove(&name).filter(|all| all.first() == Some(&value));
@@ -74,6 +81,14 @@ fn a_dead_letter_repeats_the_headers_that_its_message_repeats() {
     let metadata = [("via", "a".to_owned()), (ORIGINAL, repeated(&read).unwrap())];
     let metadata = metadata.map(|(name, value)| (name.to_owned(), value)).into();
     assert_eq!(headers("t", &NewMessage { metadata, ..NewMessage::default() }), read);
+}
+
+#[cfg(test)]
+#[test]
+fn a_dead_letter_has_no_header_that_the_server_acts_on() {
+    let names = ["dead-letter.cause", "Nats-Msg-Id", "Nats-Expected-Stream"];
+    let metadata = names.map(|name| (name.to_owned(), "x".to_owned())).into();
+    assert_eq!(headers("t", &NewMessage { metadata, ..NewMessage::default() }).len(), 1);
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use super::{
     attempts::{attempts_max, deliveries_max},
     consumer::Known,
-    message::{EXPIRES, repeated},
+    message::{EXPIRES, is_marker, repeated},
     permissions::{Permissions, concerns_consumer},
     pubsub::error_text,
     pull_size::PullSize,
@@ -245,13 +245,19 @@ impl JetStreamReader {
         {
             while let Some(message) = source.0.try_next_buffered() {
                 let received = self.track(message);
-                self.ahead().extend(received);
+                self.ahead().extend(received.into_iter().flatten());
             }
         }
         self.ahead().iter().map(|message| message.receipt).collect()
     }
 
-    fn track(&self, message: jetstream::Message) -> Result<Received, String> {
+    /// Takes in a message. `None` for a marker that the server has left in place of removed messages.
+    fn track(&self, message: jetstream::Message) -> Result<Option<Received>, String> {
+        if is_marker(&message) {
+            let acknowledging = async move { drop(message.ack().await) };
+            drop(self.server.world.spawn("NATS marker", Box::pin(acknowledging)));
+            return Ok(None);
+        }
         let info = message.info().map_err(|error| error_text(&*error))?;
         self.pull_size().record_message(self.server.world.mono());
         let receipt = Receipt { group: 0, number: info.stream_sequence };
@@ -263,14 +269,11 @@ impl JetStreamReader {
         let mut metadata = BTreeMap::from([("Topic".to_owned(), message.subject.to_string())]);
         let headers = message.headers.unwrap_or_default();
         for (name, values) in headers.iter() {
-            let name = name.to_string();
-            if let Some(value) = values.first().filter(|_| !name.starts_with("Nats-")) {
-                metadata.insert(name, value.to_string());
-            }
+            metadata.extend(values.first().map(|value| (name.to_string(), value.to_string())));
         }
         metadata.remove(ORIGINAL);
         let expires = metadata.remove(EXPIRES).and_then(|at| at.parse().ok());
-        Ok(Received {
+        Ok(Some(Received {
             receipt,
             // A stream that is created again repeats its sequence numbers.
             id: format!("{}-{published}", receipt.number),
@@ -281,7 +284,7 @@ impl JetStreamReader {
             published_at: u64::try_from(published / 1_000_000).ok().map(Wall),
             expires_at: expires.map(Wall),
             ..Received::default()
-        })
+        }))
     }
 
     /// Sends an acknowledgement of `kind` for each message.
@@ -344,7 +347,7 @@ impl Reader for JetStreamReader {
             let mut received = Vec::new();
             let mut next = first;
             while let Some(message) = next {
-                received.push(self.track(message?)?);
+                received.extend(self.track(message?)?);
                 next = if received.len() < max {
                     source.next(max).now_or_never().flatten()
                 } else {
@@ -377,7 +380,7 @@ impl Reader for JetStreamReader {
             let (mut receipts, source) = (receipts, &mut self.source.lock().await.0);
             receipts.extend(self.ahead().drain(..).map(|message| message.receipt));
             while let Some(message) = source.try_next_buffered() {
-                receipts.extend(self.track(message).map(|message| message.receipt));
+                receipts.extend(self.track(message).ok().flatten().map(|message| message.receipt));
             }
             let is_last = |one: &&Receipt| self.ackers().get(one).is_some_and(|(_, last)| *last);
             let lost: Vec<u64> = receipts.iter().filter(is_last).map(|one| one.number).collect();
