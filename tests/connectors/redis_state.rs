@@ -9,6 +9,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
+use outrigger_kernel::World;
 use outrigger_state::{AnyStore, ApplyError, Change, Delete, Set, Ttl};
 use outrigger_tests::{
     eventually, ports,
@@ -90,6 +91,27 @@ async fn sentinels_that_are_gone_or_stale_are_passed_over() {
     drop((stale, sentinel));
     set(&store, Set::new("a", "2")).await.unwrap();
     assert_eq!(primary.cli(&["HGET", "a", "data"]).unwrap(), "2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_that_waits_for_a_silent_primary_moves_to_its_successor() {
+    let (primary, replica, sentinel) = Sentinel::with_servers().unwrap();
+    eventually("it is online", || primary.cli(&["INFO", "replication"]).ok()?.find("state=online"));
+    let entries = sentinel.entries();
+    let entries = entries.each_ref().map(|(key, value)| (*key, &**value));
+    let store = open("state.redis", &[&entries[..], &[("dialTimeout", "20s")]].concat());
+    let info = primary.cli(&["INFO", "server"]).unwrap();
+    let id = info.lines().find_map(|line| line.strip_prefix("process_id:")).unwrap();
+    kill(Pid::from_raw(id.trim().parse().unwrap()), Signal::SIGSTOP).unwrap();
+    let failover = async {
+        crate::component::world().sleep(Duration::from_millis(300)).await;
+        let is_accepted = |answer: &String| answer == "OK" || answer.contains("INPROG");
+        eventually("the failover", || {
+            sentinel.cli(&["SENTINEL", "FAILOVER", "main"]).ok().filter(is_accepted)
+        });
+    };
+    tokio::join!(set(&store, Set::new("a", "1")), failover).0.unwrap();
+    assert_eq!(replica.cli(&["HGET", "a", "data"]).unwrap(), "1");
 }
 
 #[tokio::test(flavor = "multi_thread")]

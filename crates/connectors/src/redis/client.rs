@@ -280,7 +280,7 @@ impl RedisClient {
     /// If connecting fails.
     pub async fn dedicated(&self, block: Duration) -> Result<Connection, RedisFault> {
         let limit = self.0.target.response_timeout.map(|limit| limit + block);
-        Ok(self.connect_until(self.due(), self.0.connect(limit, None)).await?.0)
+        Ok(self.connect_until(self.due(), || self.0.connect(limit, None)).await?.0)
     }
 
     /// Opens a subscriber connection, which does not reconnect. In a cluster it goes to one server, which receives
@@ -289,7 +289,7 @@ impl RedisClient {
     /// # Errors
     /// If connecting fails.
     pub async fn pubsub(&self) -> Result<PubSub, RedisFault> {
-        let connecting = async {
+        let connecting = || async {
             let client = self.0.target.client(self.0.server().await?.as_ref())?;
             with_resp2(&client)?.get_async_pubsub().await
         };
@@ -349,7 +349,7 @@ impl RedisClient {
         let mut delay = target.backoff.0;
         let (mut retries, due) = (0, self.due());
         loop {
-            let connecting = self.0.connect(target.response_timeout, Some((self, number)));
+            let connecting = || self.0.connect(target.response_timeout, Some((self, number)));
             let outcome = self.connect_until(due, connecting).await;
             if outcome.is_err() {
                 self.0.sentinels.iter().for_each(|all| all.doubt());
@@ -372,13 +372,20 @@ impl RedisClient {
         Deadline::after(&*self.0.context.world, self.0.target.connect_timeout)
     }
 
-    async fn connect_until<T>(
+    /// Connects until `due`, and begins anew whenever the sentinels name another primary.
+    async fn connect_until<T, F: Future<Output = RedisResult<T>>>(
         &self,
-        due: Deadline,
-        connecting: impl Future<Output = RedisResult<T>>,
+        mut due: Deadline,
+        connecting: impl Fn() -> F,
     ) -> Result<T, RedisFault> {
         let RedisClientInner { target, context, .. } = &*self.0;
-        let outcome = within(&*context.world, due, connecting).await;
+        let outcome = loop {
+            tokio::select! {
+                biased;
+                () = self.switched() => due = self.due(),
+                outcome = within(&*context.world, due, connecting()) => break outcome,
+            }
+        };
         let outcome = outcome
             .unwrap_or_else(|_| Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into()));
         outcome.map_err(|error| RedisFault::connecting(target, &error))
@@ -409,7 +416,7 @@ impl RedisClient {
         let client = self.clone();
         let replacing = async move {
             let inner = &*client.0;
-            let connecting = inner.connect(inner.target.response_timeout, None);
+            let connecting = || inner.connect(inner.target.response_timeout, None);
             if let Ok((connection, primary)) = client.connect_until(client.due(), connecting).await
             {
                 let number = inner.connections.fetch_add(1, Ordering::Relaxed);
