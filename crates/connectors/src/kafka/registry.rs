@@ -32,7 +32,7 @@ const CACHED_MAX: usize = 1_000;
 const LAG_MAX: Duration = Duration::from_secs(30);
 /// The most schemas that one may refer to, directly or not.
 const REFERENCES_MAX: usize = 200;
-/// The age from which the cached latest schema is fetched again for a value that does not match it.
+/// The age from which the cached latest schema is fetched again for a value that may well have an earlier version.
 const REFETCH_AFTER: Duration = Duration::from_secs(1);
 /// How many versions before the latest one are [recent](Versions::Recent).
 const RECENT_MAX: usize = 50;
@@ -166,9 +166,11 @@ impl Registry {
         let path = |version: &str| format!("/subjects/{subject}/versions/{version}");
         let mut latest = self.schema(path("latest"), self.latest_ttl).await?;
         let mut datum = latest.codec.encode(json);
-        if datum.is_err() && self.latest_ttl > REFETCH_AFTER {
+        let must_match = declared.is_none() && versions == Versions::Latest;
+        let age_max = if must_match { Duration::ZERO } else { REFETCH_AFTER };
+        if datum.is_err() && self.latest_ttl > age_max {
             // Without the registry, the cached one decides.
-            latest = self.schema(path("latest"), REFETCH_AFTER).await.unwrap_or(latest);
+            latest = self.schema(path("latest"), age_max).await.unwrap_or(latest);
             datum = latest.codec.encode(json);
         }
         let why = match datum {
