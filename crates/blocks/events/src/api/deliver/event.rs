@@ -194,7 +194,10 @@ fn url_path(path: &str) -> Result<String, String> {
 /// as headers, or beyond the size limit are skipped.
 pub fn attach(headers: &mut HeaderMap, metadata: &BTreeMap<String, String>) {
     let mut room = METADATA_BYTES_MAX;
-    for (name, value) in metadata {
+    // What the broker and the runtime say about the message comes first.
+    let is_note = |name: &str| name.starts_with("__") || name.starts_with("dead-letter.");
+    let notes = metadata.iter().filter(|(name, _)| is_note(name));
+    for (name, value) in notes.chain(metadata.iter().filter(|(name, _)| !is_note(name))) {
         let bytes = name.len() + value.len();
         if bytes > room || headers.len() >= METADATA_ENTRIES_MAX {
             continue;

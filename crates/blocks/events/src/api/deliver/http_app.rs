@@ -220,7 +220,9 @@ pub(super) fn clip(text: &str) -> &str {
 /// The beginning of a response body as one line of text, without HTML tags.
 pub(super) fn summarize(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
-    let is_page = text.trim_start().starts_with('<');
+    // Python's errors begin with `<` too, but close no tag.
+    let start = text.trim_start();
+    let is_page = start.starts_with("<!") || start.starts_with('<') && text.contains("</");
     let (mut plain, mut in_tag) = (String::new(), false);
     for character in text.chars() {
         match character {
@@ -301,6 +303,7 @@ mod tests {
             (&b""[..], "500 Internal Server Error"),
             (b"no id\r\n", "500 Internal Server Error: no id"),
             (b"\xff\0a < b", "500 Internal Server Error: \u{fffd} a < b"),
+            (b"<urlopen error x>", "500 Internal Server Error: <urlopen error x>"),
             (page, "500 Internal Server Error: Error TypeError: no id at /app.js"),
         ] {
             let verdict = of_http(StatusCode::INTERNAL_SERVER_ERROR, body, None);
