@@ -11,6 +11,7 @@ use crate::{
 use http::{HeaderName, HeaderValue};
 use outrigger_kernel::Kind;
 use outrigger_resilience::{Open, Quota};
+use percent_encoding::percent_decode_str;
 use std::{fmt, io, sync::Arc, time::Duration};
 
 /// Why a call got no response.
@@ -57,7 +58,7 @@ pub enum CallError {
         reason: String,
     },
     /// The target is not an app id, an endpoint's name or a URL.
-    #[error("{target:?} cannot be called: {reason}")]
+    #[error("{:?} cannot be called: {reason}", without_secrets(target))]
     BadTarget {
         /// The target as given.
         target: String,
@@ -210,6 +211,15 @@ impl fmt::Display for Phase {
     }
 }
 
+/// `target` without the login and the query, if it is a URL. Errors are logged and stored.
+fn without_secrets(target: &str) -> String {
+    let decoded = percent_decode_str(target).decode_utf8_lossy();
+    let Some((scheme, rest)) = decoded.split_once(":/") else { return target.to_owned() };
+    let (login, rest) = rest.rsplit_once('@').map_or(("", rest), |(_, rest)| ("/***@", rest));
+    let (rest, query) = rest.split_once('?').map_or((rest, ""), |(rest, _)| (rest, "?***"));
+    format!("{scheme}:/{login}{rest}{query}")
+}
+
 impl CallError {
     /// The error's kind, which says who has to act.
     #[must_use]
@@ -322,5 +332,19 @@ impl CallError {
             Self::Shared(error) => error.nothing_sent(),
             _ => true,
         }
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_refused_url_is_quoted_without_its_secrets() {
+    for (target, quoted) in [
+        ("http://ann:hunter2@host/a?key=k", "http://***@host/a?***"),
+        ("http%3A%2F%2Fann%3Ap%40ss%40host", "http://***@host"),
+        ("http://host:port", "http://host:port"),
+        ("a%20b", "a%20b"),
+    ] {
+        let error = CallError::BadTarget { target: target.to_owned(), reason: "why" };
+        assert_eq!(error.to_string(), format!("{quoted:?} cannot be called: why"));
     }
 }
