@@ -3,7 +3,7 @@
 use crate::curl::curl;
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
-    App, Node, Reply, Start, eventually,
+    App, Folder, Node, Reply, Start, eventually,
     http::{self, Connection, Response},
     tools,
 };
@@ -371,5 +371,39 @@ fn an_edited_file_drops_no_call_and_is_explained() -> Result<()> {
         ensure!(does.contains(says) && origin.contains(from), "{target}: {does} [{origin}]");
     }
     node.assert_no_panic();
+    Ok(())
+}
+
+#[test]
+fn a_command_reaches_every_instance_and_takes_names_with_their_namespace() -> Result<()> {
+    let (app, shared) = (App::start(|_| Reply::status(200))?, Folder::new("instances")?);
+    let start = |id: &str, namespace: &str| {
+        Start::sidecar(id)
+            .app_port(app.port)
+            .data(&shared.join("data"))
+            .flag("--namespace", namespace)
+            .environment("XDG_RUNTIME_DIR", shared.path())
+            .resource("rules.yaml", FILE)
+            .ready()
+    };
+    let _callees = [start("dead", "team-b")?, start("dead", "default")?];
+    let callers = [start("web", "team-b")?, start("web", "team-b")?];
+    let works = |caller, callee| call(caller, callee, &[]).is_ok_and(|it| it.status == 200);
+    let all_work = |callee| callers.iter().all(|caller| works(caller, callee));
+    eventually("both callees", || (all_work("dead") && all_work("dead.default")).then_some(()));
+    for (named, cut, other) in
+        [("team-b/dead", "dead", "dead.default"), ("default/dead", "dead.default", "dead")]
+    {
+        let set = |verb| {
+            let mut command = Command::new(tools::binary()?);
+            command.args(["policy", verb, named, "-a", "team-b/web"]).env_clear();
+            let output = command.env("XDG_RUNTIME_DIR", shared.path()).output()?;
+            ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            Ok(())
+        };
+        set("open")?;
+        ensure!(!callers.iter().any(|caller| works(caller, cut)) && all_work(other), "{named}");
+        set("auto")?;
+    }
     Ok(())
 }

@@ -80,6 +80,21 @@ pub struct RunningApp {
 }
 
 impl RunningApp {
+    /// Whether `name` is its id, or its `namespace/id`.
+    #[must_use]
+    pub fn is_called(&self, name: &str) -> bool {
+        match name.split_once('/') {
+            Some((namespace, id)) => self.app_id == id && self.is_in(namespace),
+            None => self.app_id == name,
+        }
+    }
+
+    /// Whether it is in `namespace`, or may be.
+    pub(crate) fn is_in(&self, namespace: &str) -> bool {
+        let own = self.namespace.as_deref();
+        own.is_none_or(|own| own == namespace || (own.is_empty() && namespace == "default"))
+    }
+
     /// Where its HTTP API is served.
     pub fn address(&self) -> Address {
         self.http_socket.clone().map_or(Address::Port(self.http_port), Address::Socket)

@@ -72,6 +72,24 @@ impl TargetArgs {
         self.port.client(self.app_id.as_deref(), context)
     }
 
+    /// A client for each instance of the named app on this machine, or else for the selected runtime.
+    ///
+    /// # Errors
+    /// As [`TargetArgs::client`].
+    pub fn clients(&self, context: &Context) -> Result<Vec<Client>, Failure> {
+        let Some(id) = self.app_id.as_deref().filter(|_| self.port.sockets.is_none()) else {
+            return Ok(vec![self.client(context)?]);
+        };
+        let first = find(context, id)?;
+        let is_further = |app: &RunningApp| {
+            (&app.app_id, &app.namespace) == (&first.app_id, &first.namespace)
+                && !app.stopped
+                && *app != first
+        };
+        let all = [first.clone()].into_iter().chain(context.running_apps().filter(is_further));
+        Ok(all.map(|app| client_at(app.address(), self.port.timeout, context)).collect())
+    }
+
     /// A client for the configuration store `name`, or without a name for the store of the feature flags. If no runtime
     /// is running and none was selected, the client works directly on the data folder.
     ///
@@ -157,17 +175,10 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
 /// The running app called `id`, which may be `namespace/id`. Without a namespace, one of the default namespace is preferred.
 pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
     let apps: Vec<RunningApp> = context.running_apps().collect();
-    let (namespace, bare) =
-        id.split_once('/').map_or((None, id), |(namespace, id)| (Some(namespace), id));
-    let is_in = |app: &RunningApp, wanted: &str| {
-        app.namespace
-            .as_deref()
-            .is_none_or(|own| own == wanted || (own.is_empty() && wanted == "default"))
-    };
-    let named = || apps.iter().filter(|app| app.app_id == bare);
-    let found = named().find(|app| is_in(app, namespace.unwrap_or("default")));
+    let named = || apps.iter().filter(|app| app.is_called(id));
+    let found = named().find(|app| id.contains('/') || app.is_in("default"));
     let other = || {
-        let first = named().next().filter(|_| namespace.is_none())?;
+        let first = named().next()?;
         if named().any(|app| app.namespace != first.namespace) {
             let namespace = first.namespace.as_deref().unwrap_or_default();
             output::note(&format!("{id} runs in several namespaces: using {namespace}/{id}"));

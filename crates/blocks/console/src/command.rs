@@ -140,7 +140,7 @@ async fn open(app_id: Option<&str>, print: bool, context: &Context) -> Result<()
         let app = runtime
             .apps
             .into_iter()
-            .find(|app| !app.stopped && app_id.is_none_or(|id| app.app_id == id))?;
+            .find(|app| !app.stopped && app_id.is_none_or(|id| app.is_called(id)))?;
         Some((runtime.console?, app))
     });
     let (url, app) = found.ok_or_else(|| {

@@ -5,7 +5,7 @@ use outrigger_command::{
     Context, Outcome,
     output::{self, Column, OutputArgs, OutputFormat},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use std::process::ExitCode;
 
 /// List running apps.
@@ -15,7 +15,7 @@ pub(super) struct ListArgs {
     output: OutputArgs,
 }
 
-const COLUMNS: [Column; 9] = [
+const COLUMNS: [Column; 10] = [
     Column("APP ID", "appId"),
     Column("HTTP", "httpPort"),
     Column("GRPC", "grpcPort"),
@@ -25,6 +25,7 @@ const COLUMNS: [Column; 9] = [
     Column("CREATED", "created"),
     Column("PID", "daprdPid"),
     Column("APP PID", "app"),
+    Column("NAMESPACE", "namespace"),
 ];
 
 pub(super) async fn run(args: ListArgs, context: Context) -> Outcome {
@@ -43,6 +44,7 @@ pub(super) async fn run(args: ListArgs, context: Context) -> Outcome {
                 "incarnation": reported.map(|it| it.incarnation),
                 "suspicions": reported.and_then(|it| it.heartbeats.as_ref()).map(|it| it.suspicions),
                 "appId": app.app_id,
+                "namespace": app.namespace,
                 "httpPort": app.http_port,
                 "grpcPort": app.grpc_port,
                 "appPort": app.app_port,
@@ -62,7 +64,10 @@ pub(super) async fn run(args: ListArgs, context: Context) -> Outcome {
     if rows.is_empty() && args.output.format() == OutputFormat::Table {
         output::note("nothing is running; start something with `outrigger run`");
     } else {
-        output::rows(args.output.format(), &COLUMNS, &rows);
+        let is_default =
+            |row: &Value| matches!(row["namespace"].as_str(), None | Some("" | "default"));
+        let count = COLUMNS.len() - usize::from(rows.iter().all(is_default));
+        output::rows(args.output.format(), &COLUMNS[..count], &rows);
     }
     Ok(ExitCode::SUCCESS)
 }

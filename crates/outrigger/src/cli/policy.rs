@@ -104,18 +104,29 @@ pub(super) async fn run(args: PolicyArgs, context: Context) -> Outcome {
         PolicyCommand::StopFaults(live) => (Some("stop-faults"), live),
         PolicyCommand::ClearCache(live) => (Some("clear-cache"), live),
     };
-    let (client, what) = (live.runtime.client(&context)?, format!("the policy of {}", live.target));
-    let reply = match action {
-        None => GetPolicy::call(&client, [&live.target]).send(&what).await?,
-        Some(action) => SetPolicy::call(&client, [&live.target, action]).send(&what).await?,
-    };
-    output::rows(live.output.format(), &STATUS_COLUMNS, &status_rows(&reply));
-    if action.is_some() {
-        output::note(
-            "this holds for one instance of the app, until it restarts; the console reaches each",
-        );
+    let (clients, what) =
+        (live.runtime.clients(&context)?, format!("the policy of {}", live.target));
+    let (mut rows, mut failure) = (Vec::new(), None);
+    for (client, number) in clients.iter().zip(1..) {
+        let reply = match action {
+            None => GetPolicy::call(client, [&live.target]).send(&what).await,
+            Some(action) => SetPolicy::call(client, [&live.target, action]).send(&what).await,
+        };
+        match reply {
+            Ok(reply) => rows.extend(status_rows(&reply, (clients.len() > 1).then_some(number))),
+            Err(error) => failure = Some(error),
+        }
     }
-    Ok(ExitCode::SUCCESS)
+    if failure.is_none() || !rows.is_empty() {
+        let columns = &STATUS_COLUMNS[..STATUS_COLUMNS.len() - usize::from(clients.len() == 1)];
+        output::rows(live.output.format(), columns, &rows);
+        let until = if action.is_some() { ", until a restart" } else { "" };
+        let count = if clients.len() == 1 { "one instance" } else { "the instances" };
+        output::note(&format!(
+            "this holds for {count} on this host{until}; the console reaches those of all hosts"
+        ));
+    }
+    failure.map_or(Ok(ExitCode::SUCCESS), Err)
 }
 
 fn settings(args: &SettingsArgs) -> Outcome {
@@ -145,19 +156,21 @@ fn settings(args: &SettingsArgs) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-const STATUS_COLUMNS: [Column; 4] = [
+const STATUS_COLUMNS: [Column; 5] = [
     Column("PART", "part"),
     Column("OPERATION", "operation"),
     Column("STATE", "stands"),
     Column("DETAIL", "detail"),
+    Column("INSTANCE", "instance"),
 ];
 
-/// The state of a policy, one row for each part.
-fn status_rows(reply: &PolicyStatus) -> Vec<Value> {
+/// The state of a policy, one row for each part. `instance` is its number, if there are several.
+fn status_rows(reply: &PolicyStatus, instance: Option<usize>) -> Vec<Value> {
     let mut rows = Vec::new();
     let mut add = |part: &str, operation: &str, state: &str, detail: String| {
-        let row =
+        let mut row =
             json!({ "part": part, "operation": operation, "stands": state, "detail": detail });
+        instance.into_iter().for_each(|number| row["instance"] = number.into());
         rows.push(row);
     };
     if let Some(breakers) = &reply.breakers {

@@ -79,7 +79,7 @@ pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
     let mut targets = Vec::new();
     for runtime in &running {
         let whole = args.all || (file.is_some() && runtime.run_file == file);
-        let named = |app: &&RunningApp| whole || names.contains(&&app.app_id);
+        let named = |app: &&RunningApp| whole || names.iter().any(|name| app.is_called(name));
         let apps: Vec<&RunningApp> = runtime.apps.iter().filter(named).collect();
         if !apps.is_empty() {
             targets.push(StopTarget { runtime, apps });

@@ -62,7 +62,7 @@ fn selected(args: &TargetArgs, context: &Context) -> Result<(Running, RunningApp
     let socket = socket.transpose()?.map(|path| path.canonicalize().unwrap_or(path));
     let is_selected = |app: &&RunningApp| match (&socket, app_id) {
         (Some(_), _) => app.http_socket == socket,
-        (None, Some(id)) => app.app_id == *id,
+        (None, Some(id)) => app.is_called(id),
         (None, None) => port.http_port.is_none_or(|port| app.http_port == port),
     };
     for runtime in context.running() {

@@ -3,12 +3,13 @@
 
 use super::messages::{BreakerStatus, BreakersStatus, CacheStatus, FaultsStatus, PolicyStatus};
 use crate::{
-    calls,
+    Host, calls,
     errors::{Fault, catalogue},
     http::{Exchange, Request, answer::Json},
     metrics::policies::word,
+    storage_name,
 };
-use outrigger_calls::CallPolicy;
+use outrigger_calls::{CallPolicy, Target};
 use outrigger_kernel::{Kind, Mono};
 use outrigger_resilience::{Breaker, Forced};
 use std::sync::Arc;
@@ -90,7 +91,18 @@ enum TargetPolicy {
     Component(Option<Breaker>),
 }
 
+/// `target` as the app of `host` calls it. The console and other commands write an app as `namespace/id`.
+fn as_called(host: &Host, target: &str) -> String {
+    let Some((namespace, id)) = target.split_once('/').filter(|_| !target.contains(':')) else {
+        return target.to_owned();
+    };
+    let is_own = storage_name(namespace, id) == storage_name(&host.namespace, id);
+    let is_endpoint = matches!(host.directory.resolve(id, namespace), Ok(Target::Endpoint(_)));
+    if is_own || is_endpoint { id.to_owned() } else { format!("{id}.{namespace}") }
+}
+
 async fn find(x: &Exchange<'_>, target: &str) -> Result<TargetPolicy, Fault> {
+    let target = &as_called(x.host, target);
     let none = |message| Fault::new(&catalogue::POLICY_NOT_FOUND, message);
     let components = x.host.components.load_full();
     if components.calls.known(target).is_none()

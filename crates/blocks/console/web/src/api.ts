@@ -9,6 +9,8 @@ export type Polled<T> = { data?: T; error?: ApiError };
 
 const TOKEN = "outrigger.token";
 const TIMEOUT_MS = 30_000;
+/** After this long without a new answer, the last one is marked as old. */
+const LATE_MS = 8_000;
 
 /** A request that failed. The status is 0 if there was no response. */
 export class ApiError extends Error {
@@ -99,6 +101,11 @@ export function usePoll<T>(path: string | null, everyMs = 2_000, parse: (text: s
     const read = async () => {
       clearTimeout(timer);
       const mine = ++turn;
+      const late = setTimeout(() => {
+        if (mine !== turn || last === undefined) return;
+        last = undefined;
+        setState((old) => ({ ...old, error: new ApiError(0, "The runtime is slow to answer.") }));
+      }, LATE_MS);
       try {
         if (mine === 1 || !document.hidden) {
           const text = await request("GET", path);
@@ -111,6 +118,8 @@ export function usePoll<T>(path: string | null, everyMs = 2_000, parse: (text: s
         last = undefined;
         const error = cause instanceof ApiError ? cause : new ApiError(0, String(cause));
         setState((old) => ({ path, error, data: old.path === path ? old.data : undefined }));
+      } finally {
+        clearTimeout(late);
       }
       timer = setTimeout(read, everyMs);
     };

@@ -213,8 +213,15 @@ export function Choice(props: { label: string; name: string; value?: string; opt
   );
 }
 
-/** A line of text that leads somewhere on Enter. */
-export function Find(props: { label: string; value?: string; suggestions?: string[]; to: (text: string) => string }) {
+/** A line of text that leads somewhere on Enter. Spaces around it are dropped, unless it `isExact`. */
+export function Find(props: {
+  label: string;
+  value?: string;
+  suggestions?: string[];
+  isExact?: boolean;
+  to: (text: string) => string;
+}) {
+  const submit = (text: string) => go(props.to(props.isExact ? text : text.trim()));
   const list = props.suggestions && props.label.replaceAll(" ", "-");
   return (
     <>
@@ -225,7 +232,7 @@ export function Find(props: { label: string; value?: string; suggestions?: strin
         aria-label={props.label}
         placeholder={props.label}
         defaultValue={props.value}
-        onKeyDown={(event) => event.key === "Enter" && go(props.to(event.currentTarget.value.trim()))}
+        onKeyDown={(event) => event.key === "Enter" && submit(event.currentTarget.value)}
       />
       {list && (
         <datalist id={list}>

@@ -32,14 +32,16 @@ const VERBS = [
 
 function Breakers({ app, process, target }: { app: string; process: string; target: string }) {
   const runtime = `${app}@${process}`;
-  const policy = usePoll<Policy>(route(runtime, ["policies", target]));
+  // To a runtime, an id alone is an app of its own namespace.
+  const callee = app.includes("/") && !target.includes("/") ? `default/${target}` : target;
+  const policy = usePoll<Policy>(route(runtime, ["policies", callee]));
   const actions = VERBS.map(([verb, label, detail]) => (
     <Action
       label={label}
       isDestructive={verb === "open"}
       question={`Set the breaker from ${app} to ${target} to ${verb}, in ${process}?`}
       detail={detail}
-      run={() => post(route(runtime, ["policies", target, verb])).then(() => `The breaker is set to ${verb}.`)}
+      run={() => post(route(runtime, ["policies", callee, verb])).then(() => `The breaker is set to ${verb}.`)}
     />
   ));
   return (

@@ -189,7 +189,7 @@ function State({ app, store, at }: { app: string; store: string; at: Parameters 
   return (
     <Card
       title={`State in ${store}`}
-      tools={<Find label="Key" value={key} to={(item) => here({ state: store, item })} />}
+      tools={<Find label="Key" isExact value={key} to={(item) => here({ state: store, item })} />}
     >
       {key ? (
         <Loaded from={value}>

@@ -61,7 +61,7 @@ export function Locks({ app, store, at }: Place & { at: Parameters }) {
   return (
     <Card
       title={`Locks in ${store}`}
-      tools={<Find label="Name of a lock" value={name} to={(lock) => here({ locks: store, lock })} />}
+      tools={<Find label="Name of a lock" isExact value={name} to={(lock) => here({ locks: store, lock })} />}
     >
       {name ? (
         <Loaded from={one}>
