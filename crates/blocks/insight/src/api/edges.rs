@@ -19,20 +19,23 @@ const PARTS_MAX: u64 = 30;
 /// How long counts take to reach the store, on average. Rates leave that time out.
 const DELAY_MS: u64 = 1_200;
 
-/// Calls `visit` with the start of the interval, the app and the edge, for all selected counts.
+/// Calls `visit` with the start of the interval, the app and the edge, for all selected counts. Returns the time of the
+/// first count in `range`, selected or not.
 async fn read(
     space: &Space,
     range: Range,
     selection: Selection<'_>,
     mut visit: impl FnMut(u64, &str, &Edge) + Send,
-) -> Result<(), StoreFault> {
-    let snapshot = space.snapshot(Level::Linearizable).await?;
+) -> Result<Option<u64>, StoreFault> {
+    let (snapshot, mut first_ms) = (space.snapshot(Level::Linearizable).await?, None::<u64>);
     let selected = |start_ms, app: &str, edge: &Edge| {
+        first_ms = Some(first_ms.unwrap_or(u64::MAX).min(edge.counts.first_ms));
         if selection.has(app, edge.kind(), &edge.target, &edge.operation) {
             visit(start_ms, app, edge);
         }
     };
-    history::read(&*snapshot, range.step, (range.from_ms, range.to_ms), selected).await
+    history::read(&*snapshot, range.step, (range.from_ms, range.to_ms), selected).await?;
+    Ok(first_ms)
 }
 
 /// Sums of edges, by app, kind, target and operation.
@@ -76,9 +79,8 @@ pub(super) async fn list(
             *totals.entry(start_ms).or_default() += edge.counts.total();
         }
     };
-    read(&recorder.space, range, selection, add).await?;
     // A system that is younger than the range would otherwise show a fraction of its rates.
-    let first_ms = sums.0.values().map(|edge| edge.counts.first_ms).min().unwrap_or_default();
+    let first_ms = read(&recorder.space, range, selection, add).await?.unwrap_or_default();
     let from_ms = first_ms.clamp(range.from_ms, range.to_ms);
     let end_ms = range.to_ms.min(recorder.space.now().0.saturating_sub(DELAY_MS));
     let length_ms = end_ms.saturating_sub(from_ms);

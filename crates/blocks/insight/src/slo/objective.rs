@@ -135,16 +135,19 @@ fn is_operation(kind: EdgeKind, named: &str, counted: &str) -> bool {
     let has_rest = named.ends_with("...}");
     let mut counted = counted.split('/');
     let all_match = named.split('/').enumerate().all(|(at, named)| {
-        let is_any =
-            if at == 0 { named.is_empty() } else { named.starts_with('{') && named.ends_with('}') };
+        let around = named.split_once('{').zip(named.rsplit_once('}'));
+        let fits = |counted: &str| match around {
+            Some(((head, _), (_, tail))) => counted.starts_with(head) && counted.ends_with(tail),
+            None => named == counted || at == 0 && named.is_empty(),
+        };
         let is_its_id = |counted: &str| {
             let mut without_id = String::new();
             push_without_ids(&mut without_id, named);
             without_id == counted
         };
-        counted.next().is_some_and(|counted| {
-            is_any || named == counted || counted.ends_with("{id}") && is_its_id(counted)
-        })
+        counted
+            .next()
+            .is_some_and(|counted| fits(counted) || counted.ends_with("{id}") && is_its_id(counted))
     });
     all_match && (has_rest || counted.next().is_none())
 }
@@ -162,15 +165,15 @@ fn app_name(given: &str) -> Result<String, String> {
     }
 }
 
-/// An operation as calls are counted: `POST /checkout`, or a path alone. The wildcards are those of access lists.
+/// An operation as calls are counted: `POST /checkout`, or a path alone. `*`, `**` and `:name` become variables.
 fn call_name(given: &str) -> String {
     const ESCAPED: &AsciiSet = &CONTROLS.add(b' ');
     let path = |given: &str| {
         let (path, _query) = given.split_once('?').unwrap_or((given, ""));
-        let segment = |segment| match segment {
-            "*" => "/{any}".to_owned(),
-            "**" => "/{rest...}".to_owned(),
-            _ => format!("/{}", utf8_percent_encode(segment, ESCAPED)),
+        let segment = |segment: &str| match (segment, segment.strip_prefix(':')) {
+            ("**", _) => "/{rest...}".to_owned(),
+            (_, Some(name)) => format!("/{{{name}}}"),
+            _ => format!("/{}", utf8_percent_encode(segment, ESCAPED)).replacen('*', "{any}", 1),
         };
         path.trim().trim_start_matches('/').split('/').map(segment).collect::<String>()
     };

@@ -139,9 +139,9 @@ fn slow_and_degraded_operations_are_bad_if_the_slo_says_so() {
 #[test]
 fn an_operation_may_be_written_as_in_a_request_or_an_access_list() {
     let calls = edge(EdgeKind::Call, "till", "GET /k/a%20b", 1, 0);
-    for (operation, is_watched) in
-        [("/k/a b", true), ("GET /k/a b?x=1", true), ("/k/*", true), ("/**", true), ("/*", false)]
-    {
+    let watching = ["/k/a b", "GET /k/a b?x=1", "/k/*", "/**", "/k/:name", "/k/*b", "/k/a{rest}"];
+    let others = ["/*", "/k/*.pdf", "/k/x{rest}"].map(|operation| (operation, false));
+    for (operation, is_watched) in watching.map(|it| (it, true)).into_iter().chain(others) {
         let spec = spec(json!({ "calls": { "app": "till", "operation": operation } }));
         let tally = Objective::new("a", &spec).unwrap().tally("shop", &calls);
         assert_eq!(tally.is_some(), is_watched, "{operation}");
