@@ -405,3 +405,21 @@ async fn a_silent_host_is_passed_over_and_not_tried_for_every_connection() -> Re
     ensure!(silent.accept().is_err());
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn readers_do_not_keep_the_last_connection_from_the_writer() -> Result<()> {
+    let server = Postgres::shared()?;
+    server.sql(
+        "postgres",
+        "create role thrifty login password 'p'; create schema authorization thrifty",
+    )?;
+    let url = format!("postgres://thrifty:p@127.0.0.1:{}/postgres", server.port);
+    let engine = open(&to(&url)?, "holder").await?;
+    add(&engine).await?;
+    ensure!(counter(&engine).await? == 1);
+    // The writer has the oldest connection.
+    let oldest = "from pg_stat_activity where usename = 'thrifty' order by backend_start limit 1";
+    server.sql("postgres", "alter role thrifty connection limit 1")?;
+    server.sql("postgres", &format!("select pg_terminate_backend((select pid {oldest}))"))?;
+    add(&engine).await.map(drop)
+}

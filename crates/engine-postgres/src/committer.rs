@@ -7,11 +7,12 @@ use crate::{
     connection::{self, RETRY_DELAY, RETRY_TIMEOUT, is_transient, message_of},
     holder::{self, Held},
     latest::LatestCache,
+    pool::Pool,
     replication,
     schema::{self, CLAIM_TTL, Parameter, signed, unsigned},
 };
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, Mono, Wall};
+use outrigger_kernel::{Deadline, Mono, Wall, within};
 use outrigger_keyspace::{
     CommitError, Committed, KeyRange, Transaction, Write,
     sequencer::{Plan, Sequencer},
@@ -42,6 +43,7 @@ pub(crate) enum Request {
 
 pub(crate) struct Committer {
     connect: Connect,
+    readers: Arc<Pool>,
     /// `None` after an error.
     client: Option<Client>,
     name: String,
@@ -78,11 +80,18 @@ enum AttemptFailure {
 }
 
 impl Committer {
-    pub(crate) fn new(connect: Connect, name: &str, held: Held, shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(
+        connect: Connect,
+        readers: Arc<Pool>,
+        name: &str,
+        held: Held,
+        shared: Arc<Shared>,
+    ) -> Self {
         let Held { client, epoch, last, sequencer, .. } = held;
         let (client, name, renewed) = (Some(client), name.to_owned(), shared.world.mono());
         Self {
             connect,
+            readers,
             client,
             name,
             epoch,
@@ -249,9 +258,22 @@ impl Committer {
         Ok(Decided { batch, plans, results })
     }
 
+    /// A new connection, or else one of the readers', which may have all that the server allows.
+    async fn connection(&self) -> Result<Client, Error> {
+        let world = &*self.shared.world;
+        match connection::open(&self.connect, world).await {
+            Err(error) if error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) => {
+                let due = Deadline::after(world, CLAIM_TTL / 3);
+                let given = within(world, due, self.readers.give_up_connection()).await;
+                given.ok().flatten().ok_or(error)
+            }
+            opened => opened,
+        }
+    }
+
     /// Reconnects, and returns the database's revision: that of the last commit, or that of the batch in doubt.
     async fn reconnect(&mut self) -> Result<(Client, u64), AttemptFailure> {
-        let client = connection::open(&self.connect, &*self.shared.world).await?;
+        let client = self.connection().await?;
         // As a write, this waits for a transaction still in progress, and until a synchronous standby has the state it
         // reads.
         let claim: [Parameter<'_>; 2] = [(&self.epoch, Type::INT8), (&self.name, Type::TEXT)];

@@ -110,7 +110,7 @@ impl Postgres {
         });
         let (requests, receiver) = mpsc::channel(QUEUE);
         let pool = Pool::new(Arc::clone(&connect), held.epoch, Arc::clone(&shared));
-        let committer = Committer::new(connect, name, held, Arc::clone(&shared));
+        let committer = Committer::new(connect, Arc::clone(&pool), name, held, Arc::clone(&shared));
         drop(world.spawn("PostgreSQL committer", Box::pin(committer.run(receiver))));
         Ok(Arc::new(Self { requests, pool, shared }))
     }

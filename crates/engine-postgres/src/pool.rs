@@ -126,6 +126,12 @@ impl Pool {
         Ok((pinned, rows))
     }
 
+    /// Takes a connection out of the pool, for the committer. Waits in line with the readers.
+    pub(crate) async fn give_up_connection(&self) -> Option<Client> {
+        let _turn = self.permits.acquire().await;
+        lock(&self.idle).pop()
+    }
+
     /// Opens a connection. After a refusal the caller keeps its permit for a while, so that waiting readers do not flood the server.
     async fn connect(&self) -> Result<Client, ReadFailure> {
         let opened = connection::open(&self.connect, self.world()).await;
