@@ -213,3 +213,15 @@ fn more_clients_wait_for_workflows_than_there_are_connections() -> Result<()> {
     ensure!(node.log().contains("check workflow.waiters ok"), "{}", node.log());
     Ok(())
 }
+
+#[test]
+fn the_authority_outlasts_a_change_of_the_servers_address() -> Result<()> {
+    let ((_, url), data) = (Postgres::shared()?.database()?, Folder::new("readdressed")?);
+    for url in [url.clone(), url.replace("127.0.0.1", "localhost")] {
+        let start = Start::sidecar("app").flag("--store", &url).data(data.path());
+        let start = start.switch("--enable-mtls").flag("--peer-port", &ports::free().to_string());
+        ensure!(start.ready()?.stop()?.success());
+    }
+    assert_eq!(std::fs::read_dir(data.join("stores"))?.count(), 2);
+    Ok(())
+}

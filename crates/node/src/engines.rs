@@ -194,10 +194,10 @@ impl Engines {
             let seal = (needs_seal && has_started).then(|| seal_file::text(&own));
             let mut wrong_seal = wrong_seal.lock().unwrap_or_else(PoisonError::into_inner);
             if seal.is_none() || *wrong_seal != seal {
-                let tried = seal.clone();
+                let (folder, checks_seal) = (own.clone(), seal.is_some());
                 let opened = block_on(async move {
                     let engine = open_postgres(&server, has_started, &world).await?;
-                    Ok(unless_sealed(engine, tried, world).await)
+                    Ok(unless_sealed(engine, &folder, checks_seal, world).await)
                 });
                 if let Some(engine) = opened?? {
                     return Ok(engine);
@@ -445,15 +445,19 @@ async fn open_postgres(
     })
 }
 
-/// Releases the database if `seal` does not open its authority: this process could serve no other host, and another standby may.
+/// Finds the seal key of the database for `folder`. Without one, a standby that `checks_seal` releases the database: it could serve no
+/// other host, and another standby may.
 async fn unless_sealed(
     engine: Engine,
-    seal: Option<String>,
+    folder: &Path,
+    checks_seal: bool,
     world: Arc<dyn World>,
 ) -> Option<Engine> {
-    if let Some(seal) = seal
-        && seal_file::is_wrong(&seal, Space::new(Arc::clone(&engine.engine), world)).await
-    {
+    let space = Space::new(Arc::clone(&engine.engine), world);
+    if let Err(error) = seal_file::adopt(folder, space.clone()).await {
+        tracing::warn!(%error, "no {} could be taken from another folder", seal_file::NAME);
+    }
+    if checks_seal && seal_file::is_wrong(&seal_file::text(folder), space).await {
         (engine.close)().await;
         return None;
     }
