@@ -623,6 +623,11 @@ impl AppChannel {
         self.peer.iter().flat_map(|peer| &peer.direct).any(|direct| direct.is_open())
     }
 
+    /// Whether the next call takes a direct route, and not the relay.
+    pub(crate) fn is_called_directly(&self) -> bool {
+        self.peer.as_ref().and_then(PeerApp::route).is_some()
+    }
+
     /// Whether the app's runtime has just refused a call because the app cannot take any.
     pub(crate) fn is_refusing(&self) -> bool {
         self.peer.as_ref().is_some_and(|peer| peer.is_refusing(&*self.world))

@@ -38,9 +38,9 @@ pub(crate) struct KeepAlive {
 impl KeepAlive {
     /// For runtimes of other hosts: a vanished one is detected within ten seconds.
     pub(crate) const PEER: Self = Self {
-        after: Duration::from_secs(5),
+        after: Duration::from_millis(2_500),
         within: Duration::from_secs(5),
-        again: Duration::from_secs(5),
+        again: Duration::from_millis(2_500),
     };
     /// For external services. gRPC servers disconnect clients that ping more often than every five minutes.
     pub(crate) const OUTSIDE: Self = Self {

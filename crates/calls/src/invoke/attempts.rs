@@ -34,7 +34,7 @@ use crate::{
     peers::CallInfo,
 };
 use http::{Method, Response};
-use outrigger_kernel::{Deadline, Mono};
+use outrigger_kernel::{Deadline, Mono, World};
 use outrigger_resilience::{
     Attempt, BudgetSettings, CallContext, Class, FaultPlan, Idempotency, Policy, Retry, Stack,
 };
@@ -229,9 +229,14 @@ impl Invoker {
         if let (Some(external), Err(CallError::Connect { .. })) = (external, &result) {
             external.refresh_soon();
         }
+        // Waiting for a silent host once more is of no use, but the app may have come up on another one meanwhile.
+        let has_moved = is_silent(&result, terms.timeouts, self.world())
+            && !matches!(request.upload, Upload::Gone)
+            && !instances.again().channels().iter().all(|channel| instances.has(channel));
         match terms.reconnect {
             Some(retry)
-                if matches!(terms.target, Target::App(_)) && is_unreachable(&result, request) =>
+                if matches!(terms.target, Target::App(_))
+                    && (has_moved || is_unreachable(&result, request)) =>
             {
                 // Boxed, because reconnects are rare.
                 Box::pin(self.reconnect(instances, request, terms, retry, result)).await
@@ -326,16 +331,18 @@ pub(crate) async fn any_instance(
             Some(preferred) => Arc::clone(&preferred.channel),
             None => instances.pick(&tried, &required)?,
         };
-        let world = &*channel.world;
+        let (world, was_direct) = (&*channel.world, channel.is_called_directly());
         let result = channel.send_invocation(request, timeouts).await;
-        // The host has vanished, unless it is the call's time that has run out.
-        let is_silent =
-            matches!(result, Err(CallError::Timeout { waiting_for: crate::Phase::Connection, .. }))
-                && timeouts.ends(world).is_none_or(|end| !end.expired(world.mono()));
+        let is_silent = is_silent(&result, timeouts, world);
         if !result.as_ref().is_err_and(|error| {
             (is_silent || error.is_of_one_instance()) && is_unsent(error, request)
         }) {
             return result;
+        }
+        let is_last = tried.len() + 1 >= instances.channels().len();
+        if is_silent && is_last && was_direct && !channel.is_called_directly() {
+            // Only its direct route is silent, and the relay has taken over.
+            continue;
         }
         if let Some(lookup) = &instances.lookup {
             // The instance may be gone, and new ones may exist.
@@ -353,6 +360,16 @@ pub(crate) async fn any_instance(
             preferred.record_unreachable();
         }
     }
+}
+
+/// Whether the host has vanished: no connection came up, and it is not the call's time that has run out.
+fn is_silent(
+    result: &Result<Response<Body>, CallError>,
+    timeouts: Timeouts,
+    world: &dyn World,
+) -> bool {
+    matches!(result, Err(CallError::Timeout { waiting_for: crate::Phase::Connection, .. }))
+        && timeouts.ends(world).is_none_or(|end| !end.expired(world.mono()))
 }
 
 /// Whether nothing of the request reached the callee, and its body is still available.
