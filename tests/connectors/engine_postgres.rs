@@ -423,3 +423,22 @@ async fn readers_do_not_keep_the_last_connection_from_the_writer() -> Result<()>
     server.sql("postgres", &format!("select pg_terminate_backend((select pid {oldest}))"))?;
     add(&engine).await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_waits_at_a_replaced_primary_moves_to_its_successor() -> Result<()> {
+    let primary = Postgres::start()?;
+    let (standby, is_promoted) = (primary.standby()?, Arc::new(AtomicBool::new(false)));
+    let (servers, which) = ([at(&[primary.port])?, at(&[standby.port])?], Arc::clone(&is_promoted));
+    let connect: Connect = Arc::new(move || servers[usize::from(which.load(Ordering::Relaxed))]());
+    let engine = open(&connect, "one").await?;
+    until(&standby, "select epoch > 0 from outrigger_head");
+    primary.sql("postgres", "alter system set synchronous_standby_names = 'nobody'")?;
+    primary.sql("postgres", "select pg_reload_conf()")?;
+    // The renewal of the claim waits for ever.
+    until(&primary, "select count(*) > 0 from pg_stat_activity where wait_event = 'SyncRep'");
+    standby.sql("postgres", "select pg_promote()")?;
+    is_promoted.store(true, Ordering::Relaxed);
+    add(&engine).await?;
+    ensure!(counter(&engine).await? == 1);
+    Ok(())
+}

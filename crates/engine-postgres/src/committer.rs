@@ -5,6 +5,7 @@ use crate::{
     Connect, Shared,
     batch::Batch,
     connection::{self, RETRY_DELAY, RETRY_TIMEOUT, is_transient, message_of},
+    failover::FailoverWatch,
     holder::{self, Held},
     latest::LatestCache,
     pool::Pool,
@@ -106,7 +107,8 @@ impl Committer {
     }
 
     pub(crate) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
-        let mut pending = Vec::new();
+        let (mut pending, world) = (Vec::new(), Arc::clone(&self.shared.world));
+        let mut watch = FailoverWatch::new(Arc::clone(&self.connect), self.epoch, world);
         self.publish_next_expiry();
         loop {
             if pending.is_empty() {
@@ -126,7 +128,7 @@ impl Committer {
                 }
             }
             let (commits, advances, closing) = take(&mut pending);
-            let results = self.commit_batch(&commits).await;
+            let results = self.commit_batch(&commits, &mut watch).await;
             self.publish_next_expiry();
             for ((_, reply), result) in commits.into_iter().zip(results) {
                 drop(reply.send(result));
@@ -156,11 +158,24 @@ impl Committer {
     }
 
     /// Sequences and writes `commits`, and retries after lost connections.
-    async fn commit_batch(&mut self, commits: &Commits) -> Vec<CommitResult> {
+    async fn commit_batch(
+        &mut self,
+        commits: &Commits,
+        watch: &mut FailoverWatch,
+    ) -> Vec<CommitResult> {
         let deadline = Deadline::after(&*self.shared.world, RETRY_TIMEOUT);
         let mut logged = String::new();
         let failed = loop {
-            match self.attempt(commits).await {
+            let attempted = tokio::select! {
+                biased;
+                attempted = self.attempt(commits) => attempted,
+                () = watch.until_failover() => {
+                    tracing::warn!("a write is waiting at a PostgreSQL server that has failed over; connecting again");
+                    self.readers.abandon_connections();
+                    continue;
+                }
+            };
+            match attempted {
                 Ok(Some(results)) => return results,
                 Ok(None) => {}
                 Err(AttemptFailure::Database(error)) => {
@@ -189,6 +204,7 @@ impl Committer {
     }
 
     /// Writes the batch that is in doubt, or else a new one of `commits`. `None` if the batch was that of an earlier round.
+    /// It may be cancelled at any point, which counts as a lost connection.
     async fn attempt(
         &mut self,
         commits: &Commits,
@@ -201,7 +217,7 @@ impl Committer {
             Some(decided) => decided,
             None => self.decide(&client, commits).await?,
         };
-        let Decided { batch, plans, .. } = &decided;
+        let Decided { batch, plans, results } = self.in_doubt.insert(decided);
         let now = self.shared.world.mono();
         if batch.last.revision != found
             || (plans.is_empty() && now.since(self.renewed) >= CLAIM_TTL / 3)
@@ -210,15 +226,16 @@ impl Committer {
             let has_long = self.shared.has_long.fetch_or(adds_long, Ordering::AcqRel) || adds_long;
             if let Err(error) = batch.write(&client, self.epoch, has_long).await {
                 self.is_stale = !is_transient(&error);
-                self.in_doubt = is_transient(&error).then_some(decided);
+                self.in_doubt.take_if(|_| !is_transient(&error));
                 return Err(error.into());
             }
             self.renewed = now;
         }
-        self.client = Some(client);
-        self.last = batch.last;
-        self.publish(plans);
-        Ok(decided.results)
+        let (plans, results) = (std::mem::take(plans), results.take());
+        (self.client, self.last) = (Some(client), batch.last);
+        self.in_doubt = None;
+        self.publish(&plans);
+        Ok(results)
     }
 
     async fn decide(&mut self, client: &Client, commits: &Commits) -> Result<Decided, Error> {

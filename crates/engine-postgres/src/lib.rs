@@ -23,6 +23,7 @@
 mod batch;
 mod committer;
 mod connection;
+mod failover;
 mod holder;
 mod import;
 mod latest;

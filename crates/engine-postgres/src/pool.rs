@@ -18,7 +18,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_postgres::{Client, Error, Row};
 
 /// With the committer's connection, these fit into PgBouncer's default pool of 20.
@@ -72,6 +72,8 @@ pub(crate) struct Pool {
     open: watch::Sender<Vec<Weak<Pinned>>>,
     /// The highest revision that was read. A reader can see a commit before the committer learns that it is done.
     seen: AtomicU64,
+    /// Notified when the server has been replaced.
+    pub(crate) abandoned: Notify,
     permits: Arc<Semaphore>,
     parking: Arc<Semaphore>,
     shared: Arc<Shared>,
@@ -79,9 +81,9 @@ pub(crate) struct Pool {
 
 impl Pool {
     pub(crate) fn new(connect: Connect, epoch: i64, shared: Arc<Shared>) -> Arc<Self> {
-        let (idle, open, seen) = Default::default();
+        let (idle, open, seen, abandoned) = Default::default();
         let [permits, parking] = [CONNECTIONS, PARKED].map(|count| Arc::new(Semaphore::new(count)));
-        Arc::new(Self { connect, epoch, idle, open, seen, permits, parking, shared })
+        Arc::new(Self { connect, epoch, idle, open, seen, abandoned, permits, parking, shared })
     }
 
     pub(crate) fn world(&self) -> &dyn World {
@@ -124,6 +126,12 @@ impl Pool {
         };
         let rows = pinned.rows(sql, values).await?;
         Ok((pinned, rows))
+    }
+
+    /// Gives up the connections to a server that has been replaced, and has the reads that wait there begin anew.
+    pub(crate) fn abandon_connections(&self) {
+        lock(&self.idle).clear();
+        self.abandoned.notify_waiters();
     }
 
     /// Takes a connection out of the pool, for the committer. Waits in line with the readers.

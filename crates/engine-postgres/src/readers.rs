@@ -55,7 +55,14 @@ impl View {
         let deadline = Deadline::after(world, self.patience);
         let mut last = ReadFailure::TimedOut;
         while !deadline.expired(world.mono()) {
-            match within(world, deadline, Box::pin(self.pool.read(self.floor, sql, values))).await {
+            let read = async {
+                tokio::select! {
+                    biased;
+                    read = Box::pin(self.pool.read(self.floor, sql, values)) => read,
+                    () = self.pool.abandoned.notified() => Err(ReadFailure::Ended),
+                }
+            };
+            match within(world, deadline, read).await {
                 Ok(Err(failed)) if failed.is_transient() => last = failed,
                 Ok(read) => return read,
                 Err(_) => break,
