@@ -304,6 +304,9 @@ fn push_operation(out: &mut String, seen: &Observation<'_>) {
 
 fn count(edge: &mut Edge, seen: &Observation<'_>, has_span: bool, space: &Space) {
     let (counts, count) = (&mut edge.counts, u64::from(seen.count));
+    if count == 0 {
+        return;
+    }
     let example =
         || Example { time_ms: space.now().0, cause: cause(seen), trace_id: trace_id(seen) };
     let has_failed = matches!(seen.outcome, Outcome::Failed(_));

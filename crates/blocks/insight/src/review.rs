@@ -1,7 +1,7 @@
 //! The review of an architecture: known mistakes, found in observed traffic. A pure function of counts and traces.
 
 use crate::{
-    api::messages::{Finding, Span, Trace},
+    api::messages::{Finding, Span, SpanOutcome, Trace},
     tables::Edge,
     traces::serving_app,
 };
@@ -42,6 +42,8 @@ pub(crate) const RULES: [(&str, &str); 7] = [
 
 /// The most calls that may wait for each other.
 const CHAIN_MAX: usize = 2;
+/// By how much the clocks of two hosts usually differ.
+const SKEW_US: u64 = 10_000;
 /// The number of calls of one operation for one request from which they are too many.
 pub(crate) const CHATTY_FROM: usize = 10;
 
@@ -111,6 +113,8 @@ fn chains(trace: &Trace, findings: &mut Findings) {
             it.is_parent_guessed && callers.get(&*it.app).is_some_and(|all| all.len() > 1)
         };
         chain.truncate(chain.iter().position(is_doubtful).map_or(usize::MAX, |at| at + 1));
+        let returned = chain.windows(2).position(|pair| !waits_for(&pair[1], &pair[0]));
+        chain.truncate(returned.map_or(usize::MAX, |at| at + 1));
         // A client outside reaches an app through that app's own runtime.
         chain.pop_if(|first| first.app == first.target && first.depth == 0);
         chain.reverse();
@@ -154,6 +158,13 @@ fn chains(trace: &Trace, findings: &mut Findings) {
             );
         }
     }
+}
+
+/// Whether `outer` was open for as long as `inner`, or failed before that could end. An app may respond first and call on afterwards.
+fn waits_for(outer: &Span, inner: &Span) -> bool {
+    let has_failed = outer.outcome != SpanOutcome::Ok;
+    let needed_us = inner.start_us + if has_failed { 0 } else { inner.duration_us };
+    needed_us <= outer.start_us + outer.duration_us + SKEW_US
 }
 
 fn chatty(trace: &Trace, findings: &mut Findings) {

@@ -90,7 +90,7 @@ pub struct Observation<'a> {
     pub waited: Duration,
     /// How it ended.
     pub outcome: Outcome<'a>,
-    /// The number of events that it stands for.
+    /// The number of events that it stands for. With 0 it only shows that the app is at work.
     pub count: u32,
     /// The id of its event or workflow instance, or the name of its job.
     pub subject: &'a str,

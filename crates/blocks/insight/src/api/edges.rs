@@ -30,7 +30,8 @@ async fn read(
     let (snapshot, mut first_ms) = (space.snapshot(Level::Linearizable).await?, None::<u64>);
     let selected = |start_ms, app: &str, edge: &Edge| {
         first_ms = Some(first_ms.unwrap_or(u64::MAX).min(edge.counts.first_ms));
-        if selection.has(app, edge.kind(), &edge.target, &edge.operation) {
+        if edge.counts.total() > 0 && selection.has(app, edge.kind(), &edge.target, &edge.operation)
+        {
             visit(start_ms, app, edge);
         }
     };

@@ -14,6 +14,10 @@ async fn an_app_is_busy_for_a_minute_or_two_after_it_has_handled_an_event() {
         observer.observe(&Observation::new(kind, ("bus", "paid"), Duration::ZERO, Outcome::Ok));
         recorder.flush().await;
     }
+    let turn = Observation::new(EdgeKind::Workflow, ("", "order"), Duration::ZERO, Outcome::Ok);
+    recorder.observer("flow".to_owned()).observe(&Observation { count: 0, ..turn });
+    recorder.flush().await;
+    assert!(is_busy(&space, "flow").await.unwrap());
     for expected in [true, true, false] {
         assert_eq!(is_busy(&space, "mail").await.unwrap(), expected);
         assert!(!is_busy(&space, "shop").await.unwrap());

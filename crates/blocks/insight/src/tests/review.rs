@@ -211,3 +211,11 @@ fn an_event_has_no_known_cause_if_two_were_handled_at_once() {
     let flows = flow::of(&[("a".to_owned(), edge(Publish, "bus/bill", "", 1, 0))], &[trace]);
     assert_eq!(flows[0].publishers[0].after, []);
 }
+
+#[test]
+fn a_callback_after_the_response_is_no_cycle() {
+    for (start_us, expected) in [(2_000, &["deep-chain:a"][..]), (1_000_000, &[])] {
+        let spans = vec![span("a", Call, "b", 0, 18_000), span("b", Call, "a", start_us, 5_000)];
+        assert_eq!(found(&[], &[nested("t".into(), spans)]), expected);
+    }
+}

@@ -148,6 +148,9 @@ impl Observer for Telemetry {
     fn turn_ended(&self, instance: &Instance, bytes: usize, events: &[pb::HistoryEvent]) {
         let (workflow, limit) = (&instance.name, self.body_bytes_max);
         metrics::workflow_payload(&self.metrics, workflow, bytes, limit);
+        let turn =
+            Observation::new(EdgeKind::Workflow, ("", workflow), Duration::ZERO, Outcome::Ok);
+        self.metrics.observe(&Observation { count: 0, ..turn });
         for event in events {
             if let Some(EventType::TaskScheduled(task)) = &event.event_type {
                 metrics::activity_payload(

@@ -11,7 +11,7 @@ import { Operations } from "./edges";
 import { Problems } from "./problems";
 
 type Summary = { topic: string; published: number; stored: number; lag: number; failed: number; groups: number };
-type Group = { group: string; lag: number; failed: number; inFlight: number; paused: boolean };
+type Group = { group: string; lag: number; failed: number; consumers: number; inFlight: number; paused: boolean };
 const SUBSCRIBERS_MAX = 20;
 const failing = (value: number) => <span class={value ? "failing" : "muted"}>{count(value)}</span>;
 
@@ -185,7 +185,8 @@ export function Topic({ at }: { at: Parameters }) {
                 ],
                 ["Lag", (it) => count(it.lag), "number"],
                 ["Retrying", (it) => failing(it.failed), "number"],
-                ["In flight", (it) => count(it.inFlight), "number wide-only"],
+                // Only the runtime that dispatches a group knows that.
+                ["In flight", (it) => (it.consumers ? count(it.inFlight) : "unknown"), "number wide-only"],
                 ["Actions", (it) => <GroupActions {...name} it={it} stored={stored} />, "number"],
               ]}
             />

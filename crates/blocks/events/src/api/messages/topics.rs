@@ -77,7 +77,7 @@ pub struct ConsumerGroupState {
     pub failed: u64,
     /// Whether it is paused.
     pub paused: bool,
-    /// How many consumers it has in this process.
+    /// How many consumers it has, if this process dispatches it; otherwise 0.
     pub consumers: usize,
     /// How many events are being delivered to them.
     pub in_flight: usize,
