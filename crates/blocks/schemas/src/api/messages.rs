@@ -1,6 +1,7 @@
 //! The requests and responses of the schema registry.
 
 use crate::{Kind, Reference, Registered, Schema};
+use outrigger_resources::json::Json;
 use outrigger_server::{any_case, http::query::Parameter, parameters};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -202,11 +203,11 @@ impl From<Registered> for SchemaVersion {
 
 /// The text of a schema: embedded as JSON if it is JSON, and a string otherwise.
 #[derive(Debug, Serialize, JsonSchema)]
-pub struct SchemaText(Value);
+pub struct SchemaText(Json);
 
 impl From<Schema> for SchemaText {
     fn from(schema: Schema) -> Self {
-        Self(serde_json::from_str(&schema.text).unwrap_or_else(|_| schema.text.into()))
+        Self(Json::or_text(schema.text.as_bytes()))
     }
 }
 

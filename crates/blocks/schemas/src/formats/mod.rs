@@ -7,6 +7,7 @@ mod protobuf;
 pub use avro::flatten_avro;
 
 use crate::tables::Kind;
+use outrigger_resources::json::Json;
 use serde_json::Value;
 
 /// The name and text of each schema that a schema refers to.
@@ -135,7 +136,32 @@ fn json_of(text: &str) -> Result<Value, String> {
 
 /// The normalized text by which equal schemas are recognised: JSON without whitespace, other text trimmed.
 pub(crate) fn comparable(kind: Kind, text: &str) -> String {
-    let read = || serde_json::from_str::<Value>(text).ok().map(|value| value.to_string());
+    let read = || {
+        let (rounded, exact) = (json_of(text).ok()?, serde_json::from_str::<Json>(text).ok()?);
+        let mut loses_digits = false;
+        exact.to_value(&mut |number| {
+            let rounded = json_of(number.get()).unwrap_or_default();
+            loses_digits |= digits(number.get()) != digits(&rounded.to_string());
+            rounded
+        });
+        Some(if loses_digits { exact.to_string() } else { rounded.to_string() })
+    };
     let compact = if kind == Kind::Protobuf { None } else { read() };
     compact.unwrap_or_else(|| text.trim().to_owned())
+}
+
+/// The significant digits of a JSON number.
+fn digits(number: &str) -> String {
+    let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
+    mantissa.replace(['-', '.'], "").trim_matches('0').to_owned()
+}
+
+#[cfg(test)]
+#[test]
+fn a_schema_keeps_the_digits_of_its_numbers() {
+    for (number, kept) in [("1.50", "1.5"), ("1E3", "1000.0"), ("9999999999999999.99", "")] {
+        let kept = if kept.is_empty() { number } else { kept };
+        let text = comparable(Kind::Json, &format!("{{ \"maximum\": {number} }}"));
+        assert_eq!(text, format!("{{\"maximum\":{kept}}}"));
+    }
 }

@@ -203,3 +203,25 @@ fn an_any_holds_a_well_known_type_without_its_import() {
         assert_eq!(parsed.check(&serde_json::json!({ "x": any })).is_ok(), is_valid, "{value}");
     }
 }
+
+#[test]
+fn proto2_has_required_fields_closed_enums_and_extensions() {
+    use serde_json::json;
+    let file = |extension: &str| {
+        let text = format!(
+            "syntax = 'proto2'; enum E {{ Z = 0; }}
+            message M {{ required int64 id = 1; map<string, M> m = 2; repeated E e = 3; extensions 10; }}
+            extend M {{ optional {extension} x = 10; }}"
+        );
+        Parsed::parse(Kind::Protobuf, &text, &[]).unwrap()
+    };
+    assert_eq!(
+        file("int32").check(&json!({ "id": 0, "m": { "a": { "id": 1 } }, "e": [0] })),
+        Ok(())
+    );
+    for event in [json!({}), json!({ "id": 1, "m": { "a": {} } }), json!({ "id": 1, "e": [7] })] {
+        assert!(file("int32").check(&event).is_err(), "{event}");
+    }
+    assert_eq!(file("int64").reads(&file("int32")), Ok(()));
+    assert!(file("string").reads(&file("int32")).unwrap_err().contains("extension x"));
+}

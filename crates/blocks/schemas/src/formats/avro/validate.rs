@@ -67,7 +67,13 @@ impl<'a> Validation<'a> {
         match (kind, value) {
             (Type::Union(branches), _) if self.is_wrapped && !value.is_null() => {
                 let only = value.as_object().filter(|members| members.len() == 1);
-                let inner = |branch| Some((branch, only?.get(Type::name(branch, named))?));
+                let inner = |branch| {
+                    let (name, (key, inner)) = (Type::name(branch, named), only?.iter().next()?);
+                    // Dapr adds the logical type, as in `long.timestamp-millis`.
+                    let is_logical = matches!(name, "int" | "long" | "bytes")
+                        && key.split('.').next() == Some(name);
+                    (key == name || is_logical).then_some((branch, inner))
+                };
                 if let Some((branch, inner)) = branches.iter().find_map(inner) {
                     return self.kind(branch, inner);
                 }

@@ -5,6 +5,7 @@
 
 mod built_in;
 mod print;
+mod proto2;
 
 use super::Referenced;
 use base64::{Engine, prelude::BASE64_STANDARD};
@@ -113,6 +114,7 @@ impl Protobuf {
                 continue;
             }
             compare(&new, &old)?;
+            proto2::compare_extensions(&new, &old)?;
             // The messages of fields may be imported, from another version of their file.
             for was in old.fields() {
                 let is = new.get_field(was.number()).map(|is| is.kind());
@@ -126,7 +128,8 @@ impl Protobuf {
 
     pub(super) fn check(&self, value: &Value) -> Result<(), String> {
         let message = self.messages().into_iter().next().ok_or("the schema has no message")?;
-        DynamicMessage::deserialize(message, value).map(drop).map_err(|error| error.to_string())
+        let message = DynamicMessage::deserialize(message, value);
+        proto2::check(&message.map_err(|error| error.to_string())?)
     }
 }
 
@@ -171,7 +174,7 @@ fn compare(new: &MessageDescriptor, old: &MessageDescriptor) -> Result<(), Strin
             }
             continue;
         };
-        if kind(&was) != kind(&is) {
+        if kind(was.kind()) != kind(is.kind()) {
             return Err(format!("{field_name} has another type"));
         }
         let is_number = !matches!(was.kind(), Kind::String | Kind::Bytes | Kind::Message(_));
@@ -195,8 +198,8 @@ fn compare(new: &MessageDescriptor, old: &MessageDescriptor) -> Result<(), Strin
 }
 
 /// Types that are the same on the wire have the same name here.
-fn kind(field: &FieldDescriptor) -> String {
-    match field.kind() {
+fn kind(of: Kind) -> String {
+    match of {
         Kind::Int32 | Kind::Uint32 | Kind::Int64 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => {
             "varint".to_owned()
         }
@@ -208,7 +211,7 @@ fn kind(field: &FieldDescriptor) -> String {
         Kind::Double => "double".to_owned(),
         Kind::Message(message) if message.is_map_entry() => {
             let parts = [message.map_entry_key_field(), message.map_entry_value_field()];
-            parts.each_ref().map(kind).join(" to ")
+            parts.map(|part| kind(part.kind())).join(" to ")
         }
         Kind::Message(message) => within_file(&message),
     }
