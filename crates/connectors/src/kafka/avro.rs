@@ -7,7 +7,7 @@
 //! So a decimal is its bytes, and the text `"12.34"` would be five of them: another number. Such text is refused. The few
 //! decimals whose bytes do look like that are written with a leading zero byte, which does not change their value.
 
-use super::avro_schema::{DEFAULT, HOLDS_DECIMALS, library_schema, real_name};
+use super::avro_schema::{BRANCHES, DEFAULT, HOLDS_DECIMALS, library_schema, real_name};
 use apache_avro::{
     Schema,
     reader::datum::GenericDatumReader,
@@ -183,13 +183,25 @@ impl Codec {
                 Some(Avro::Record(fields.collect::<Result<_, String>>()?))
             }
             (Schema::Union(union), _) => branches(union).find_map(|(index, branch)| {
-                let json =
-                    if wrapped && !json.is_null() { json.get(type_name(branch))? } else { json };
+                let json = if wrapped && !json.is_null() { unwrapped(json, branch)? } else { json };
                 Some(Avro::Union(index, Box::new(inner(branch, json, wrapped).ok()?)))
             }),
             _ => None,
         };
         value.ok_or_else(|| format!("expected {}", type_name(schema)))
+    }
+
+    /// The JSON of a value in a field, array or map with the attributes `holder`.
+    fn held(&self, holder: &Attributes, schema: &Schema, value: Avro) -> Json {
+        let mut json = self.json(schema, padded(holder, value));
+        let names = holder.get(BRANCHES).and_then(Json::as_array).filter(|_| self.is_avro_json);
+        for name in names.into_iter().flatten().filter_map(Json::as_str) {
+            let (plain, _) = name.split_once('.').unwrap_or_default();
+            if let Some(inner) = json.get_mut(plain) {
+                json = json!({ name: inner.take() });
+            }
+        }
+        json
     }
 
     fn json(&self, schema: &Schema, value: Avro) -> Json {
@@ -202,17 +214,17 @@ impl Codec {
             (_, Avro::Double(number)) => float(number),
             (Schema::Array(array), Avro::Array(items)) => items
                 .into_iter()
-                .map(|item| self.json(&array.items, padded(&array.attributes, item)))
+                .map(|item| self.held(&array.attributes, &array.items, item))
                 .collect(),
             (Schema::Map(map), Avro::Map(members)) => members
                 .into_iter()
-                .map(|(key, one)| (key, self.json(&map.types, padded(&map.attributes, one))))
+                .map(|(key, one)| (key, self.held(&map.attributes, &map.types, one)))
                 .collect(),
             (Schema::Record(record), Avro::Record(values)) => {
                 let fields = record.fields.iter().zip(values);
                 fields
                     .map(|(field, (name, one))| {
-                        (name, self.json(&field.schema, padded(&field.custom_attributes, one)))
+                        (name, self.held(&field.custom_attributes, &field.schema, one))
                     })
                     .collect()
             }
@@ -228,6 +240,14 @@ impl Codec {
             (_, scalar) => scalar.try_into().unwrap_or_default(),
         }
     }
+}
+
+/// The value that `json` wraps, if it names `branch`: as `long`, or with a logical type as `long.timestamp-millis`.
+fn unwrapped<'a>(json: &'a Json, branch: &Schema) -> Option<&'a Json> {
+    let name = type_name(branch);
+    let is_logical = |key: &str| branch.name().is_none() && key.split('.').next() == Some(&name);
+    let mut members = json.as_object()?.iter();
+    members.find(|(key, _)| **key == name || is_logical(key)).map(|(_, inner)| inner)
 }
 
 fn double(json: &Json) -> Option<f64> {
@@ -367,6 +387,17 @@ mod tests {
                 json
             );
             assert_eq!(codec.encode(br#"{"at": 0}"#).unwrap(), b"\0\0\x02\0\0");
+        }
+    }
+
+    #[test]
+    fn a_branch_is_named_with_its_logical_type() {
+        let schema = r#"{"type": "array", "items": ["int", {"type": "long", "logicalType": "timestamp-millis"}]}"#;
+        let (codec, binary) = (Codec::new(schema, &[], true).unwrap(), [4, 2, 2, 0, 4, 0]);
+        let named = r#"[{"long.timestamp-millis":1},{"int":2}]"#;
+        assert_eq!(codec.decode(&binary).unwrap(), named.as_bytes());
+        for json in [named, r#"[{"long":1},{"int":2}]"#] {
+            assert_eq!(codec.encode(json.as_bytes()).unwrap(), binary);
         }
     }
 

@@ -16,6 +16,17 @@ use serde_json::Value as Json;
 
 /// The attribute that marks a field, array or map whose values may be decimals.
 pub(super) const HOLDS_DECIMALS: &str = "outrigger.holds-decimals";
+/// The attribute of a field, array or map that lists the [`LOGICAL_BRANCHES`] of its union.
+pub(super) const BRANCHES: &str = "outrigger.branches";
+/// The branches that Dapr's Avro JSON names by their type and their logical type.
+const LOGICAL_BRANCHES: [&str; 6] = [
+    "long.timestamp-millis",
+    "long.timestamp-micros",
+    "long.time-micros",
+    "int.time-millis",
+    "int.date",
+    "bytes.decimal",
+];
 /// The attribute that has the default of a field.
 pub(super) const DEFAULT: &str = "outrigger.default";
 const PRIMITIVES: [&str; 8] =
@@ -82,7 +93,13 @@ fn holder(
     members: impl Iterator<Item = (&'static str, Json)>,
 ) -> Json {
     let mark = has_decimal(&schema[held]).then_some((HOLDS_DECIMALS, true.into()));
-    members.chain(mark).chain([(held, reduced(&schema[held]))]).collect()
+    let name = |branch: &Json| {
+        let name = format!("{}.{}", branch["type"].as_str()?, branch["logicalType"].as_str()?);
+        LOGICAL_BRANCHES.contains(&&*name).then_some(name)
+    };
+    let names =
+        schema[held].as_array().map(|all| (BRANCHES, all.iter().filter_map(name).collect()));
+    members.chain(mark).chain(names).chain([(held, reduced(&schema[held]))]).collect()
 }
 
 fn has_decimal(kind: &Json) -> bool {
