@@ -31,7 +31,7 @@ const _: () = assert!(2 * CONSUMER_IN_FLIGHT_MAX as usize <= WINDOW_MAX);
 /// One attempt at delivering one message to one consumer of a group.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// The message's id within its topic: the stamp in hexadecimal. The same at every attempt.
+    /// The message's id: in the embedded broker, the stamp in hexadecimal. The same at every attempt.
     pub id: String,
     /// The topic it was published to.
     pub topic: Arc<str>,

@@ -21,6 +21,7 @@ use outrigger_kernel::{Deadline, Mono, Wall, within};
 use outrigger_keyspace::Stamp;
 use outrigger_work::Tracked;
 use std::{sync::Arc, time::Duration};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The timeout for publishing a dead letter, and the delay before that is tried again.
 const DEAD_LETTER_WITHIN: Duration = Duration::from_secs(10);
@@ -108,11 +109,18 @@ impl Driver {
         }
     }
 
+    /// An id by which an app can recognise a repetition. The broker's own recurs in other topics, and in one that is created again.
+    fn event_id(&self, Item { id, message, .. }: &Item) -> String {
+        let published_at = message.published_at.map_or(0, |at| at.0);
+        let seed = if message.id.is_empty() { self.salt } else { published_at };
+        format!("{id}-{:016x}", xxh3_64_with_seed(self.topic.as_bytes(), seed))
+    }
+
     fn delivery(&self, item: &Item, deadline: Deadline) -> Delivery {
         let message = &item.message;
         let published_at = message.published_at.unwrap_or_else(|| self.world.wall());
         Delivery {
-            id: item.id.to_string(),
+            id: self.event_id(item),
             topic: Arc::clone(&self.topic),
             stamp: Stamp::default(),
             data: message.data.clone(),

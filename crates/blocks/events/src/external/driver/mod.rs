@@ -84,6 +84,8 @@ pub(super) struct Driver {
     inbox: mpsc::UnboundedReceiver<Command>,
     consumers: Consumers,
     messages: Messages,
+    /// Tells the messages without an id from those that another driver has numbered.
+    salt: u64,
     in_flight: HashMap<u64, InFlightItems>,
     /// The number of messages in flight.
     in_flight_count: usize,
@@ -117,6 +119,7 @@ impl Driver {
             topic: subscriber.options.topic.as_str().into(),
             connect_at: world.mono(),
             started_at: world.wall(),
+            salt: world.random(),
             broker,
             world,
             subscriber,
