@@ -7,7 +7,7 @@ use jsonschema::{
     draft7, draft202012,
 };
 use serde_json::Value;
-use std::error::Error;
+use std::{collections::BTreeSet, error::Error};
 
 pub(crate) struct Json {
     validator: Validator,
@@ -41,7 +41,11 @@ impl Json {
 
     pub(super) fn reads(&self, written: &Self) -> Result<(), String> {
         let (this, written) = (self.values.as_ref()?, written.values.as_ref()?);
-        match this.covers(written).map_err(|error| error.to_string())? {
+        let mut verdict = this.covers(written).map_err(|error| error.to_string())?;
+        if matches!(verdict, Containment::Unknown(_)) && covers_by_member(this, written) {
+            verdict = Containment::Yes;
+        }
+        match verdict {
             Containment::Yes => Ok(()),
             Containment::No => Err(refused(this, written)),
             Containment::Unknown(_) => {
@@ -66,6 +70,43 @@ fn with_draft(mut schema: Value) -> Value {
         members.entry("$schema").or_insert("http://json-schema.org/draft-07/schema#".into());
     }
     schema
+}
+
+/// Whether `reader` covers `written`, once both name the same members. The library does not compare a named member with
+/// `additionalProperties`.
+fn covers_by_member(reader: &CanonicalSchema, written: &CanonicalSchema) -> bool {
+    let (mut reader, mut written) = (reader.to_json_schema(), written.to_json_schema());
+    name_same_members(&mut reader, &mut written);
+    let [reader, written] = [reader, written].map(|it| canonical::options().canonicalize(&it).ok());
+    reader
+        .zip(written)
+        .is_some_and(|(it, written)| matches!(it.covers(&written), Ok(Containment::Yes)))
+}
+
+/// Gives each schema the members that only the other names, with its own `additionalProperties`. That changes the values of neither.
+fn name_same_members(one: &mut Value, other: &mut Value) {
+    let names = |it: &Value| {
+        it["properties"]
+            .as_object()
+            .into_iter()
+            .flatten()
+            .map(|it| it.0.clone())
+            .collect::<Vec<_>>()
+    };
+    for name in [names(one), names(other)].concat().into_iter().collect::<BTreeSet<_>>() {
+        for schema in [&mut *one, &mut *other] {
+            let is_plain = schema.get("patternProperties").is_none();
+            if let Some(rest) = schema.get("additionalProperties").filter(|_| is_plain).cloned()
+                && schema["properties"].get(&name).is_none()
+            {
+                schema["properties"][&name] = rest;
+            }
+        }
+        let members = [&mut *one, &mut *other].map(|it| it.get_mut("properties")?.get_mut(&name));
+        if let [Some(one), Some(other)] = members {
+            name_same_members(one, other);
+        }
+    }
 }
 
 /// Describes the values that `written` allows and `reader` refuses.
@@ -107,5 +148,26 @@ impl Retrieve for ReferencedSchemas {
         best.map(|(_, schema)| (*schema).clone()).ok_or_else(|| {
             format!("{uri} is not among the references; nothing is fetched from elsewhere").into()
         })
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_new_member_may_be_one_that_additional_properties_allowed() {
+    let schema = |members: &str| {
+        let inner = format!(
+            r#"{{"type": "object", "properties": {{{members}}}, "additionalProperties": {{"type": "string"}}}}"#
+        );
+        let outer = format!(r#"{{"type": "object", "properties": {{"tags": {inner}}}}}"#);
+        [inner, outer].map(|text| Json::parse(&text, &[]).unwrap())
+    };
+    for (member, is_read) in [
+        (r#""a": {"type": "string"}"#, true),
+        (r#""a": {"type": ["string", "null"]}"#, true),
+        (r#""a": {"type": "string", "maxLength": 3}"#, false),
+    ] {
+        for (new, old) in schema(member).iter().zip(&schema("")) {
+            assert_eq!(new.reads(old).is_ok(), is_read, "{member}");
+        }
     }
 }
