@@ -442,3 +442,12 @@ async fn a_write_that_waits_at_a_replaced_primary_moves_to_its_successor() -> Re
     ensure!(counter(&engine).await? == 1);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn closing_does_not_wait_for_a_server_that_is_away() -> Result<()> {
+    let (mut server, world) = (Postgres::start()?, TokioWorld::new());
+    let engine = open(&at(&[server.port])?, "one").await?;
+    server.kill();
+    ensure!(add(&engine).now_or_never().is_none());
+    Ok(within(&*world, Deadline::after(&*world, Duration::from_secs(20)), engine.close()).await?)
+}

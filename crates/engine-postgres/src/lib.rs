@@ -123,10 +123,10 @@ impl Postgres {
         failed.ok().and_then(|why| why.clone()).unwrap_or_default()
     }
 
-    /// Finishes the queued commits, and releases the claim to the database.
+    /// Finishes the queued commits, and releases the claim to the database. It does not wait for a server that is away.
     pub async fn close(&self) {
-        // After a failure the claim is already lost, or it expires.
-        drop(self.call(Request::Close, self.after(RESPONSE_TIMEOUT)).await);
+        // A claim that is not released by then is lost already, or has expired.
+        drop(self.call(Request::Close, self.after(schema::CLAIM_TTL)).await);
     }
 
     /// Expires the keys that are due by now.

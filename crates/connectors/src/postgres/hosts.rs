@@ -92,13 +92,21 @@ impl Hosts {
                         }
                         return Ok(connected);
                     }
-                    Some(Err(error)) => failure = Some(error),
+                    Some(Err(error)) => {
+                        failure = failure.into_iter().chain([error]).max_by_key(rank)
+                    }
                     None => {}
                 }
             }
             failure.map_or(Ok(()), Err)?;
         }
     }
+}
+
+/// How much the error of one of several hosts explains: most a server's refusal, and least that a replica is read-only.
+fn rank(error: &Error) -> (bool, bool) {
+    let cause = std::error::Error::source(error).map(ToString::to_string).unwrap_or_default();
+    (error.as_db_error().is_some(), !cause.contains("does not allow writes"))
 }
 
 /// Makes the connections of a pool.
