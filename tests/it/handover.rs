@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
-use outrigger_tests::{Folder, Node, Start, eventually, http};
+use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, http};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -64,6 +64,29 @@ fn a_worker_that_pulls_counts_as_busy() -> Result<()> {
     eventually("the worker to be busy", || {
         let scale = http::send(worker.ports.metrics, "GET", "/scale/worker", &[], b"").ok()?.json();
         (scale["busy"] == 1 && scale["backlog"] == 0).then_some(())
+    });
+    Ok(())
+}
+
+#[test]
+fn a_call_that_ends_during_the_stop_is_counted() -> Result<()> {
+    let data = Folder::new("last-counts")?;
+    let app = App::start(|incoming| {
+        if incoming.path == "/slow" {
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        Reply::json(&json!([]))
+    })?;
+    let callee = Start::sidecar("callee").app_port(app.port).data(data.path()).ready()?;
+    let caller = Start::sidecar("caller").data(data.path()).flag(GRACE, "60").ready()?;
+    let mut connection = http::Connection::open(caller.ports.http)?;
+    connection.raw(b"GET /v1.0/invoke/callee/method/slow HTTP/1.1\r\nhost: x\r\n\r\n")?;
+    eventually("the call", || app.seen().iter().any(|it| it.path == "/slow").then_some(()));
+    caller.signal(Signal::SIGTERM)?;
+    ensure!(connection.response(false)?.status == 200);
+    eventually("its count", || {
+        let edges = callee.get("/v1.0-alpha1/insight/edges?app=caller").ok()?.json();
+        (edges["edges"][0]["target"] == "callee").then_some(())
     });
     Ok(())
 }

@@ -523,6 +523,7 @@ impl Node {
         self.finish_calls_to(std::slice::from_ref(app), calls_end).await;
         stop(deadline.remaining(self.world.mono()).max(Duration::from_millis(500))).await;
         app.close().await;
+        app.closed().await;
         self.sidecars().retain(|one| !Arc::ptr_eq(one, app));
         self.merge_endpoints();
     }
@@ -539,6 +540,7 @@ impl Node {
         if outrigger_kernel::within(&*self.world, deadline, closed).await.is_err() {
             tracing::warn!("requests have not ended within the grace period, and are cut");
         }
+        join_all(sidecars.iter().map(|one| one.closed())).await;
         if let Some(identities) = self.identities.get() {
             self.directory.set_peer_connector(None);
             identities.close().await;

@@ -460,6 +460,11 @@ impl Sidecar {
         self.serving.wait().await;
     }
 
+    /// The last step, after [`Sidecar::close`] has ended or was given up.
+    pub(super) async fn closed(&self) {
+        join_all(BLOCKS.iter().map(|block| block.closed(&self.host))).await;
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

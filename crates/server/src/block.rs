@@ -86,6 +86,11 @@ pub trait Block: Sync {
         Box::pin(ready(()))
     }
 
+    /// The requests under way have ended, or their time is up. The store is still open.
+    fn closed<'a>(&self, _host: &'a Host) -> BoxFuture<'a, ()> {
+        Box::pin(ready(()))
+    }
+
     /// Fills the fields that Dapr's metadata API has for the block.
     fn add_metadata(&self, _host: &Host, _metadata: &mut GetMetadataResponse) {}
 

@@ -134,7 +134,7 @@ impl Block for InsightBlock {
         Box::pin(async {})
     }
 
-    fn close<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
+    fn closed<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let Ok(insight) = Insight::of(host) else { return };
             if !host.is_store_away() {

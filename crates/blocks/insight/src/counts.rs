@@ -191,13 +191,15 @@ pub(crate) fn push_name(out: &mut String, name: &str) {
 }
 
 /// Appends a path, or the name of a job, with `{id}` for each segment that is an id, and for the id in `order-17`.
-pub(crate) fn push_without_ids(out: &mut String, path: &str) {
+/// If it `is_path`, an id keeps its extension or verb, as in `{id}.pdf` and `{id}:cancel`.
+pub(crate) fn push_without_ids(out: &mut String, path: &str, is_path: bool) {
     let path = &path[..path.floor_char_boundary(NAME_BYTES_MAX)];
     if !path.bytes().any(|byte| byte.is_ascii_digit()) {
         return out.push_str(path);
     }
     for segment in path.split_inclusive('/') {
         let name = segment.trim_end_matches('/');
+        let name = if is_path { without_suffix(name) } else { name };
         let after_word = name
             .split_inclusive(['-', '_', ':'])
             .take_while(|word| !is_id(word.trim_end_matches(['-', '_', ':'])));
@@ -208,6 +210,13 @@ pub(crate) fn push_without_ids(out: &mut String, path: &str) {
         }
         out.push_str(&segment[name.len()..]);
     }
+}
+
+/// A segment of a path without its last `.` or `:`, if only letters follow that.
+fn without_suffix(segment: &str) -> &str {
+    let is_word = |text: &str| !text.is_empty() && text.bytes().all(|it| it.is_ascii_alphabetic());
+    let parts = segment.rsplit_once(['.', ':']).filter(|(_, suffix)| is_word(suffix));
+    parts.map_or(segment, |(stem, _)| stem)
 }
 
 /// Whether a word is a number, or a long mix of letters and digits such as a hash or the start of a UUID. `v2` and `oauth2` are not.

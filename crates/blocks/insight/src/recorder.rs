@@ -297,7 +297,9 @@ fn push_operation(out: &mut String, seen: &Observation<'_>) {
     match seen.kind {
         // The name of a gRPC method has no ids.
         EdgeKind::Call if seen.method.is_empty() => push_name(out, seen.operation),
-        EdgeKind::Call | EdgeKind::Job => push_without_ids(out, seen.operation),
+        EdgeKind::Call | EdgeKind::Job => {
+            push_without_ids(out, seen.operation, seen.kind == EdgeKind::Call)
+        }
         _ => push_name(out, seen.operation),
     }
 }

@@ -142,12 +142,12 @@ fn is_operation(kind: EdgeKind, named: &str, counted: &str) -> bool {
         };
         let is_its_id = |counted: &str| {
             let mut without_id = String::new();
-            push_without_ids(&mut without_id, named);
+            push_without_ids(&mut without_id, named, true);
             without_id == counted
         };
         counted
             .next()
-            .is_some_and(|counted| fits(counted) || counted.ends_with("{id}") && is_its_id(counted))
+            .is_some_and(|counted| fits(counted) || counted.contains("{id}") && is_its_id(counted))
     });
     all_match && (has_rest || counted.next().is_none())
 }

@@ -222,13 +222,15 @@ fn ids_are_no_part_of_an_operation() {
         ("/v2/oauth2/feed", "/v2/oauth2/feed"),
         ("/users/550e8400-e29b-41d4-a716-446655440000/cart", "/users/{id}/cart"),
         ("remind-order-17", "remind-order-{id}"),
+        ("remind:17:ann", "remind:{id}"),
+        ("/orders/17:cancel/101.json/app.v2.js", "/orders/{id}:cancel/{id}.json/app.v2.js"),
         ("/charges/ch_3MmlLrLkdIwHu7ix0snN0B15", "/charges/ch_{id}"),
         ("/shop.v1beta1.Orders2024/Get", "/shop.v1beta1.Orders2024/Get"),
         ("/gr%C3%B6%C3%9Fe/%E8%AE%A2%E5%8D%95", "/gr%C3%B6%C3%9Fe/%E8%AE%A2%E5%8D%95"),
         ("/caf\u{e9}/1", "/caf\u{e9}/{id}"),
     ] {
         let mut out = String::new();
-        push_without_ids(&mut out, path);
+        push_without_ids(&mut out, path, path.starts_with('/'));
         assert_eq!(out, name);
     }
 }
