@@ -195,8 +195,11 @@ async fn edited(
         event.set_data(data);
         return Ok(event.to_json());
     }
-    let text = serde_json::from_str::<String>(data.get());
-    Ok(text.map_or_else(|_| Bytes::copy_from_slice(data.get().as_bytes()), Bytes::from))
+    // Other payloads than JSON are shown, and given, as a string.
+    let is_json = is_content_type(&letter.content_type, outrigger_server::names::JSON)
+        && serde_json::from_slice::<&RawValue>(&published).is_ok();
+    let text = serde_json::from_str::<String>(data.get()).ok().filter(|_| !is_json);
+    Ok(text.map_or_else(|| Bytes::copy_from_slice(data.get().as_bytes()), Bytes::from))
 }
 
 fn not_found(id: &str) -> Fault {

@@ -265,7 +265,7 @@ export function Workflow({ at: { app = "-", id = "", only } }: { at: Parameters 
     <Page
       title={id}
       parent={["Workflows", link("workflows", { app })]}
-      cli={command("workflow", "show", id, appOption(app))}
+      cli={command("workflow", "show", appOption(app), id.startsWith("-") && "--", id)}
       tools={instance.data && <Actions it={instance.data} act={act} />}
     >
       <Loaded from={instance}>{(it) => <Story app={app} it={it} act={act} only={only} />}</Loaded>
