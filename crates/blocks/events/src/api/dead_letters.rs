@@ -196,7 +196,7 @@ async fn edited(
         return Ok(event.to_json());
     }
     // Other payloads than JSON are shown, and given, as a string.
-    let is_json = is_content_type(&letter.content_type, outrigger_server::names::JSON)
+    let is_json = envelope::Form::of(&letter.content_type) == envelope::Form::Json
         && serde_json::from_slice::<&RawValue>(&published).is_ok();
     let text = serde_json::from_str::<String>(data.get()).ok().filter(|_| !is_json);
     Ok(text.map_or_else(|| Bytes::copy_from_slice(data.get().as_bytes()), Bytes::from))

@@ -1,6 +1,7 @@
 //! The guarantees of a subscription to an external broker, tested with a broker in memory that fails on purpose.
 
 mod fairness;
+mod ids;
 mod pauses;
 mod problems;
 
@@ -288,23 +289,6 @@ async fn every_message_is_handled_and_settled_once() {
     seen.sort_unstable();
     assert_eq!(seen, (0..500).collect::<Vec<_>>());
     assert_eq!((log.settled("t"), log.topics.lock().unwrap()["t"].faults.len()), (500, 0));
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_id_differs_between_topics_and_not_between_readers() {
-    let setup = Setup::new();
-    let (broker, due) = (external(&Log::new(&setup, 0)), Deadline::after(&*setup.world, LONG));
-    for topic in ["a", "b"] {
-        broker.publish(topic, vec![NewMessage::default()], due).await.unwrap();
-    }
-    let mut ids = Vec::new();
-    for topic in ["a", "a", "b"] {
-        let puller = crate::Puller::new(broker.clone(), options(topic, "g"), setup.world.clone());
-        let pulled = puller.receive(1, LONG, due).await.unwrap().remove(0);
-        puller.stop(Duration::ZERO).await;
-        ids.push(pulled.delivery.id);
-    }
-    assert!(ids[0] == ids[1] && ids[1] != ids[2], "{ids:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -69,7 +69,7 @@ impl<'a> Validation<'a> {
                 let only = value.as_object().filter(|members| members.len() == 1);
                 let inner = |branch| {
                     let (name, (key, inner)) = (Type::name(branch, named), only?.iter().next()?);
-                    // Dapr adds the logical type, as in `long.timestamp-millis`.
+                    // Some encoders add the logical type, as in `long.timestamp-millis`.
                     let is_logical = matches!(name, "int" | "long" | "bytes")
                         && key.split('.').next() == Some(name);
                     (key == name || is_logical).then_some((branch, inner))
