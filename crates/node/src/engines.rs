@@ -7,6 +7,7 @@
 use super::{
     cluster::{self, ClusterFile, NotStarted},
     components::{backend::Backend, served_externally::ServedExternally},
+    deleted_folder::failing_if_deleted,
     identity::seal_file,
     peers::PeerProcesses,
 };
@@ -531,16 +532,17 @@ fn open_folder(
         };
         let (node, engine) = opened.map_err(|error| Refused::Failed(Box::new(error)))?;
         slot().1 = Arc::downgrade(&node);
-        return Ok(engine);
+        return Ok(failing_if_deleted(engine, folder, world));
     }
     let local = Local::open(folder, Arc::clone(world), Options::default()).map_err(refused)?;
     slot().0 = Arc::downgrade(&local);
     let (failing, closed) = (Arc::clone(&local), Arc::clone(&local));
-    Ok(Engine {
+    let engine = Engine {
         engine: local,
         failure: Box::pin(async move { failing.failure().await }),
         close: Box::new(move || Box::pin(async move { closed.close().await })),
-    })
+    };
+    Ok(failing_if_deleted(engine, folder, world))
 }
 
 /// Opens the data folder, or joins the process that holds it, for commands that need no full node.

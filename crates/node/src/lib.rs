@@ -18,6 +18,7 @@ mod breaker_condition;
 pub mod cluster;
 mod components;
 mod console;
+mod deleted_folder;
 mod engines;
 pub mod identity;
 mod listeners;

@@ -324,7 +324,7 @@ fn store_failed(node: &Node, reason: &str) -> Failure {
         return failure.help("start this runtime again: it holds the database, or waits as a standby if another does");
     }
     failure
-        .help("everything that was acknowledged is on the disk; writes in flight may or may not be there")
+        .help("everything that was acknowledged is in the folder, unless that is gone; writes in flight may or may not be there")
         .help("check the disk and its free space, then start again")
 }
 

@@ -1,0 +1,34 @@
+//! Notices a data folder that is deleted under its engine. Open files outlive their names, so the engine would go on acknowledging
+//! writes that no restart finds.
+
+use outrigger_engine_remote::Opened;
+use outrigger_kernel::World;
+use outrigger_keyspace::KeyRange;
+use std::{path::Path, sync::Arc, time::Duration};
+
+/// The file that every data folder has.
+const FORMAT_FILE: &str = "FORMAT";
+/// The least time between two checks. Without commits there are none.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// `opened`, which also counts as failed once it commits although `folder` is gone.
+pub(super) fn failing_if_deleted(opened: Opened, folder: &Path, world: &Arc<dyn World>) -> Opened {
+    let Opened { engine, failure, close } = opened;
+    let (mut commits, file, world) =
+        (engine.watch(KeyRange::all()), folder.join(FORMAT_FILE), Arc::clone(world));
+    let deleted = async move {
+        while !matches!(file.try_exists(), Ok(false)) {
+            world.sleep(CHECK_INTERVAL).await;
+            let _ = commits.changed().await;
+        }
+        "the data folder has been deleted or moved".to_owned()
+    };
+    let failure = Box::pin(async {
+        tokio::select! {
+            biased;
+            why = failure => why,
+            why = deleted => why,
+        }
+    });
+    Opened { engine, failure, close }
+}
