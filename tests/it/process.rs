@@ -1,7 +1,7 @@
 //! The process: start, names, exit codes, shutdown, ports, metadata of itself.
 
 use anyhow::{Result, ensure};
-use outrigger_tests::{App, Start, eventually, ports, tools, wait};
+use outrigger_tests::{App, Folder, Start, eventually, ports, tools, wait};
 use std::{
     ffi::OsStr,
     io::{Read, Write},
@@ -223,5 +223,30 @@ fn traces_are_exported_where_a_collector_is_named() -> Result<()> {
         (has(b"traced-app") && has(&0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736_u128.to_be_bytes()))
             .then_some(())
     });
+    Ok(())
+}
+
+#[test]
+fn a_deleted_data_folder_ends_the_runtime() -> Result<()> {
+    let data = Folder::new("deleted")?;
+    let mut node = Start::sidecar("app").data(data.path()).ready()?;
+    std::fs::remove_file(data.join("FORMAT"))?;
+    let save = serde_json::json!([{ "key": "k", "value": 1 }]);
+    let is_saved = || node.post("/v1.0/state/statestore", &save).is_ok_and(|it| it.status == 204);
+    eventually("a refusal", || (!is_saved()).then_some(()));
+    ensure!(node.wait(wait::SOON)?.code() == Some(74), "{}", node.log());
+    Ok(())
+}
+
+#[test]
+fn the_runtime_raises_its_limit_on_open_files_and_not_the_apps() -> Result<()> {
+    let home = Folder::new("open-files")?;
+    let app = r#"echo "own $(ulimit -Sn)"; grep 'open files' /proc/$PPID/limits; sleep 1"#;
+    let run = r#"ulimit -Sn 512; ulimit -Hn 1000; exec "$0" run -H 0 -G 0 -M 0 --ephemeral -- sh -c "$1""#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", run]).arg(tools::binary()?).arg(app).current_dir(home.path());
+    let output = shell.env("HOME", home.path()).env("XDG_RUNTIME_DIR", home.path()).output()?;
+    let text = String::from_utf8(output.stdout)?.split_whitespace().collect::<Vec<_>>().join(" ");
+    ensure!(text.contains("own 512") && text.contains("files 1000 1000"), "{text}");
     Ok(())
 }

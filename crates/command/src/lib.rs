@@ -17,6 +17,7 @@ mod context;
 pub mod dapr_output;
 mod environment;
 pub mod failure;
+pub mod log_stream;
 pub mod output;
 pub mod procfs;
 pub mod running;

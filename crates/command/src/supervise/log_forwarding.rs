@@ -1,9 +1,10 @@
 //! Log forwarding: what an app prints goes line by line to the terminal, with its name before it, and to a file where wanted.
 
+use crate::log_stream::LogStream;
 use outrigger_kernel::World;
 use std::{
     fs::File,
-    io::{self, Write},
+    io::Write,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering},
@@ -131,9 +132,9 @@ impl LogForwarder {
             let shown = self.shown(text);
             drop(match (stream, &self.prefix) {
                 (Stream::Err, Prefix::Column { .. }) => {
-                    io::stderr().lock().write_all(shown.as_bytes())
+                    LogStream::Stderr.write_all(shown.as_bytes())
                 }
-                _ => io::stdout().lock().write_all(shown.as_bytes()),
+                _ => LogStream::Stdout.write_all(shown.as_bytes()),
             });
         }
         if let Some(file) = &self.file {

@@ -12,12 +12,14 @@
 //! never lost between its last line and its end.
 
 mod log_forwarding;
+mod open_files;
 mod orphans;
 mod port_watch;
 mod process;
 mod shim;
 
 pub use log_forwarding::{LogForwarder, Prefix};
+pub use open_files::raise_open_files;
 pub use orphans::reap_orphans;
 pub use port_watch::{AppPort, wait_for_port};
 pub use process::{Command, ExitInfo, Process};

@@ -137,6 +137,7 @@ impl Process {
             .stdout(output)
             .stderr(errors)
             .process_group(0);
+        super::open_files::pass_on(&mut start);
         for name in withheld {
             start.env_remove(name);
         }

@@ -24,7 +24,9 @@ pub fn exec(arguments: &[OsString]) -> u8 {
     }
     // Children inherit the runtime's opt-out of huge pages; restore the machine's default for the app.
     let _ = prctl::set_thp_disable(false);
-    let error = Command::new(program).args(rest).exec();
+    let mut app = Command::new(program);
+    super::open_files::restore(&mut app);
+    let error = app.args(rest).exec();
     eprintln!("{}: {error}", program.to_string_lossy());
     if error.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 }
 }

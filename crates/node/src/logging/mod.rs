@@ -9,7 +9,10 @@
 mod format;
 
 use format::Formatter;
-use outrigger_command::failure::{Exit, Failure};
+use outrigger_command::{
+    failure::{Exit, Failure},
+    log_stream::LogStream,
+};
 use outrigger_kernel::World;
 use std::{fs::File, io::IsTerminal, path::PathBuf, sync::Arc};
 use tracing_subscriber::{EnvFilter, Layer, layer::SubscriberExt, util::SubscriberInitExt};
@@ -91,8 +94,8 @@ pub fn install(settings: &LogSettings, world: Arc<dyn World>) -> Result<(), Fail
     let formatter = Formatter::new(settings, coloured(settings.sink), Arc::clone(&world));
     let layer = tracing_subscriber::fmt::layer().event_format(formatter);
     let layer = match settings.sink {
-        Sink::Stdout => layer.with_writer(std::io::stdout).boxed(),
-        Sink::Stderr => layer.with_writer(std::io::stderr).boxed(),
+        Sink::Stdout => layer.with_writer(|| LogStream::Stdout).boxed(),
+        Sink::Stderr => layer.with_writer(|| LogStream::Stderr).boxed(),
     };
     let mut layers = vec![layer.with_filter(filter(settings, &settings.level)?).boxed()];
     if let Some((path, level)) = &settings.file {

@@ -349,12 +349,13 @@ async fn resolve(app: &str, layers: &Layers, context: &Context, findings: &mut V
 
 fn machine(findings: &mut Vec<Finding>) {
     let group = "machine";
-    if let Ok((soft, _)) =
+    // A runtime raises its own limit to the hard one.
+    if let Ok((_, hard)) =
         nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE)
     {
-        let check = format!("enough files may be open ({soft})");
+        let check = format!("enough files may be open ({hard})");
         let hint = "each connection counts as an open file; raise the limit with `ulimit -n 65536`";
-        findings.push(warn_if_hint(group, check, if soft < 4096 { hint } else { "" }));
+        findings.push(warn_if_hint(group, check, if hard < 4096 { hint } else { "" }));
     }
     let watches = fs::read_to_string("/proc/sys/fs/inotify/max_user_watches").ok();
     if let Some(watches) = watches.and_then(|text| text.trim().parse::<u64>().ok()) {

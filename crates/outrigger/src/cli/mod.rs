@@ -146,6 +146,7 @@ fn run(
 ) -> Outcome {
     let mut builder = match subcommand {
         CliCommand::Run(_) | CliCommand::Sidecar(_) | CliCommand::Demo(_) => {
+            supervise::raise_open_files();
             let cores = std::thread::available_parallelism().map_or(2, usize::from);
             let mut builder = tokio::runtime::Builder::new_multi_thread();
             builder.worker_threads(cores.clamp(2, 4)).thread_name("outrigger");
