@@ -176,8 +176,12 @@ impl<'a> System<'a> {
         system.hosts[..3].iter_mut().try_for_each(|node| node.launch(binary))?;
         system.wait_for_cluster();
         system.hosts[3..].iter_mut().try_for_each(|host| host.launch(binary))?;
-        for host in &mut system.hosts[3..] {
-            host.wait_ready()?;
+        // Nothing is published before both apps have subscribed: events are kept only for the groups that exist.
+        for Host { machine, runtime, .. } in &mut system.hosts[3..] {
+            machine.run(|| runtime.iter_mut().try_for_each(Node::wait_ready))?;
+        }
+        for host in &system.hosts[3..] {
+            host.set_active(true);
             host.app.iter().try_for_each(|(app, _)| host.machine.run(|| app.schedule_job()))?;
         }
         system.wait_until_all_works("the start", None, Duration::ZERO)?;
