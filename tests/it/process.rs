@@ -250,3 +250,18 @@ fn the_runtime_raises_its_limit_on_open_files_and_not_the_apps() -> Result<()> {
     ensure!(text.contains("own 512") && text.contains("files 1000 1000"), "{text}");
     Ok(())
 }
+
+#[test]
+fn connections_leave_some_open_files_to_the_store() -> Result<()> {
+    let node = Start::sidecar("crowded").components().ready()?;
+    let pid = node.pid().to_string();
+    ensure!(Command::new("prlimit").args(["--nofile=300", "--pid", &pid]).status()?.success());
+    let connect = |_| std::net::TcpStream::connect(("127.0.0.1", node.ports.http));
+    let crowd = (0..300).map(connect).collect::<Result<Vec<_>, _>>()?;
+    eventually("the warning", || node.log().find("ulimit -n"));
+    let open = std::fs::read_dir(format!("/proc/{pid}/fd"))?.count();
+    ensure!(open < 260, "{open} files are open");
+    drop(crowd);
+    ensure!(node.get("/v1.0/healthz")?.status == 204);
+    Ok(())
+}

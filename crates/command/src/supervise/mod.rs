@@ -19,7 +19,7 @@ mod process;
 mod shim;
 
 pub use log_forwarding::{LogForwarder, Prefix};
-pub use open_files::raise_open_files;
+pub use open_files::{is_short_of_open_files, raise_open_files};
 pub use orphans::reap_orphans;
 pub use port_watch::{AppPort, wait_for_port};
 pub use process::{Command, ExitInfo, Process};

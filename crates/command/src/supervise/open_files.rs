@@ -2,12 +2,18 @@
 //! the limit that they would have had: some cannot use descriptors above 1,024.
 
 use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, rlim_t, setrlimit};
-use std::{process::Command, sync::OnceLock};
+use std::{
+    os::fd::{AsRawFd, BorrowedFd},
+    process::Command,
+    sync::OnceLock,
+};
 
 /// The variable that takes the original limit to the [shim](super::shim).
 const VARIABLE: &str = "OUTRIGGER_APP_OPEN_FILES";
 /// The most that the runtime asks for.
 const WANTED: rlim_t = 1 << 20;
+/// The descriptors that clients' connections leave to the store and to outgoing connections.
+const RESERVE: rlim_t = 64;
 
 static ORIGINAL: OnceLock<rlim_t> = OnceLock::new();
 
@@ -19,6 +25,14 @@ pub fn raise_open_files() {
     {
         ORIGINAL.get_or_init(|| soft);
     }
+}
+
+/// Whether only the reserve is left. A copy of `any` descriptor tells, since it gets the lowest free number.
+#[must_use]
+pub fn is_short_of_open_files(any: BorrowedFd<'_>) -> bool {
+    let Ok((limit, _)) = getrlimit(RLIMIT_NOFILE) else { return false };
+    let Ok(copy) = any.try_clone_to_owned() else { return true };
+    rlim_t::from(copy.as_raw_fd().unsigned_abs()) >= limit - RESERVE.min(limit / 4)
 }
 
 /// Tells the shim that `start` runs of the original limit.

@@ -29,12 +29,14 @@ use connection::{Limits, builder, connection, serve_until_end};
 use hyper::{Request, body::Incoming};
 use hyper_util::server::graceful::GracefulConnection;
 use outrigger_calls::body;
+use outrigger_command::supervise::is_short_of_open_files;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use socket2::{SockRef, TcpKeepalive};
 use std::{
     fmt,
     future::Future,
     net::IpAddr,
+    os::fd::AsFd,
     pin::pin,
     sync::{
         Arc,
@@ -61,6 +63,8 @@ pub use scrape::serve_metrics;
 
 /// How long to wait before accepting again when the machine is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// The least time between two warnings of that.
+const ACCEPT_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The idle time before TCP keep-alive probes begin.
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(60);
@@ -78,6 +82,14 @@ pub enum Listener {
 
 impl Listener {
     async fn accept(&self) -> std::io::Result<Socket> {
+        let own = match self {
+            Self::Tcp(listener) => listener.as_fd(),
+            Self::Unix(listener) => listener.as_fd(),
+        };
+        if is_short_of_open_files(own) {
+            let why = "nearly all files that this process may open are in use; raise `ulimit -n`";
+            return Err(std::io::Error::other(why));
+        }
         match self {
             Self::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
@@ -213,7 +225,7 @@ impl Server {
             let permit = Arc::clone(&permits).acquire_owned().await.ok();
             Ok::<_, std::io::Error>((listener.accept().await?, permit))
         };
-        let mut stopped = pin!(stop.cancelled());
+        let (mut stopped, mut next_warning) = (pin!(stop.cancelled()), self.world.mono());
         loop {
             let next = tokio::select! {
                 biased;
@@ -226,7 +238,10 @@ impl Server {
                     drop(self.world.spawn(name, Box::pin(task)));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "could not accept a connection");
+                    if self.world.mono() >= next_warning {
+                        next_warning = self.world.mono().plus(ACCEPT_WARNING_INTERVAL);
+                        tracing::warn!(%error, "could not accept a connection");
+                    }
                     self.world.sleep(ACCEPT_PAUSE).await;
                 }
             }
