@@ -152,6 +152,24 @@ fn calls_leave_the_instance_on_the_host_of_the_store_when_that_is_gone() -> Resu
 }
 
 #[test]
+fn direct_calls_go_to_the_address_that_is_given_for_them() -> Result<()> {
+    let (north, south, apps) = (Host::new("nat-n")?, Folder::new("nat-s")?, app("either")?);
+    let (_lender, east) = (lender(&north, &apps)?, Folder::new("nat-e")?);
+    let token = || north.ca_output(&["token", "--store", "-o", "name"]);
+    let store = format!("outrigger://127.0.0.1:{}", north.port);
+    let caller = Start::sidecar("east").data(east.path()).flag("--store", &store);
+    let (caller, token) = (caller.flag("--join-token", &token()?).ready()?, token()?);
+    let start = || user(south.path(), &north, &apps).flag("--join-token", &token);
+    ensure!(refusal(start().flag("--direct-address", "localhost"))?.contains("and the port"));
+    let outside = std::net::TcpListener::bind("127.0.0.1:0")?;
+    outside.set_nonblocking(true)?;
+    let _callee = start().flag("--direct-address", &outside.local_addr()?.to_string()).ready()?;
+    eventually("a probe", || outside.accept().ok());
+    eventually("a relayed call", || invoked(&caller, "south"));
+    Ok(())
+}
+
+#[test]
 fn two_hosts_with_one_store_are_one_system() -> Result<()> {
     let (north, south) = (Host::new("store-n")?, Host::new("store-s")?);
     let (north_app, south_app) = (app("north")?, app("south")?);

@@ -101,10 +101,10 @@ impl DirectCalls {
         }
         own.node = store.node.clone();
         if let Some(Ok(port)) = self.port {
-            own.direct_address = if host.contains(':') {
-                format!("[{host}]:{port}")
-            } else {
-                format!("{host}:{port}")
+            own.direct_address = match &node.settings.cluster.direct_address {
+                Some(given) => given.clone(),
+                None if host.contains(':') => format!("[{host}]:{port}"),
+                None => format!("{host}:{port}"),
             };
         }
     }

@@ -339,6 +339,9 @@ pub static CATALOGUE: &[Setting] = &[
     port("peer.direct-port", "direct-port").default("0").help(
         "Port at which runtimes of other hosts that share the store call this one; 0 is any free one.",
     ),
+    text("peer.direct-address", "direct-address").help(
+        "HOST:PORT that leads to --direct-port from other hosts, behind NAT or a container's port mapping.",
+    ),
     seconds("peer.suspect-after", "suspect-after").between("2s", "720h").help(
         "Time without heartbeats after which calls skip a runtime that shares the data folder, at \
               least 2 s; judged by the usual gaps between its heartbeats when unset.",

@@ -41,6 +41,8 @@ pub(crate) struct ClusterSettings {
     pub address: Option<String>,
     /// The address to listen on, if it differs from `address`.
     pub listen: Option<IpAddr>,
+    /// Where other hosts reach the port for direct calls, if that is not where this host has it.
+    pub direct_address: Option<String>,
     /// Nodes to join through.
     pub join: Vec<String>,
     /// Whether `join` comes from a token, which means that the cluster exists.
@@ -71,6 +73,15 @@ impl ClusterSettings {
             let help = "give this machine's name or address with a port, such as 10.0.0.1:50002";
             settings.address =
                 Some(address(text).ok_or_else(|| wrong("cluster.address", &what, help))?);
+        }
+        if let Some(text) = given("peer.direct-address") {
+            let what =
+                format!("{text:?} is not an address at which other hosts can reach this one");
+            let help = "give the name or address, and the port, that lead to --direct-port";
+            let has_port = |address: &String| address.len() == text.trim().len();
+            let address = address(text).filter(has_port);
+            settings.direct_address =
+                Some(address.ok_or_else(|| wrong("peer.direct-address", &what, help))?);
         }
         settings.read_secrets(layers)?;
         if let Some((nodes, secret)) = token_in(layers, "cluster.join", TOKEN_PREFIX, read_token)? {
