@@ -44,7 +44,7 @@ fn post(caller: &Node, path: &str, bytes: usize) -> Result<(u16, String)> {
 
 fn large_calls(way: Way) -> Result<()> {
     let (north, north_app) = (Host::new("large-n")?, app("north")?);
-    let caller = lender(&north, &north_app)?;
+    let _lender = lender(&north, &north_app)?;
     let instance = |start: Start, data: &Folder| -> Result<Start> {
         let of_another_host = |start: Start| -> Result<Start> {
             let token = north.ca_output(&["token", "--store", "-o", "name"])?;
@@ -58,7 +58,9 @@ fn large_calls(way: Way) -> Result<()> {
             Way::Relayed => of_another_host(start.flag("--direct-port", &north.port.to_string())),
         }
     };
-    let (folders, port) = ([Folder::new("large-1")?, Folder::new("large-2")?], ports::free());
+    let folders = [Folder::new("large-1")?, Folder::new("large-2")?, Folder::new("large-3")?];
+    // The store's own host has no direct routes.
+    let (caller, port) = (instance(Start::sidecar("shop"), &folders[2])?.ready()?, ports::free());
     let cart = Start::run("cart", &["python3", "-c", CART].map(OsStr::new));
     let cart = cart.environment("APP_PORT", port.to_string()).app_port(port);
     let _cart = instance(cart, &folders[0])?.ready()?;
