@@ -18,6 +18,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 /// The `source` of an envelope built here around a raw payload, whose publisher is unknown.
 const UNKNOWN_SOURCE: &str = "Dapr";
+/// The metadata that every CloudEvent in the binary mode of Kafka has.
+const BINARY_MODE: &str = "ce_specversion";
 /// Most bytes of metadata sent as headers: servers refuse requests whose headers are too long.
 const METADATA_BYTES_MAX: usize = 4 * 1024;
 /// The most entries of metadata that become headers. Many servers refuse a request with more than 100 headers.
@@ -128,8 +130,13 @@ impl EventReader {
 
     /// Decodes a message and chooses its path. The error is the verdict for an undeliverable message.
     pub(crate) fn open(&self, delivery: Delivery, now: Wall) -> Result<Event, Verdict> {
-        let (json, mut envelope) =
-            if self.raw { self.wrap(&delivery) } else { parse(&delivery.data) }?;
+        let (json, mut envelope) = if self.raw {
+            self.wrap(&delivery)
+        } else if delivery.metadata.contains_key(BINARY_MODE) {
+            self.assemble(&delivery)
+        } else {
+            parse(&delivery.data)
+        }?;
         if delivery.metadata.contains_key(names::TRACEPARENT) && envelope.trace_parent().is_none() {
             add_trace(&mut envelope, &delivery.metadata);
         }
@@ -152,6 +159,30 @@ impl EventReader {
         let Delivery { id, topic, data, metadata, .. } = delivery;
         let (_, mut envelope) = parse(&self.names.wrap_raw(id, topic, &self.pubsub, data))?;
         add_trace(&mut envelope, metadata);
+        Ok((envelope.to_json(), envelope))
+    }
+
+    /// Reads a CloudEvent in binary mode, whose attributes are in the metadata. As in Dapr, the app gets a JSON object as it is.
+    fn assemble(&self, delivery: &Delivery) -> Result<(Bytes, Envelope), Verdict> {
+        let Delivery { data, metadata, .. } = delivery;
+        let content_type = metadata.get("content-type").map_or(names::OCTET_STREAM, |it| it);
+        let attributes = metadata.iter().filter_map(|(name, text)| {
+            Some((name.strip_prefix("ce_").filter(|name| !name.starts_with("data_"))?, text))
+        });
+        let attributes = attributes.filter(|(name, _)| *name != "data");
+        let is_bytes = metadata.contains_key("content-type")
+            && envelope::is_content_type(content_type, names::OCTET_STREAM);
+        if !is_bytes && let Ok((json, mut envelope)) = parse(data) {
+            for (name, text) in attributes {
+                if !envelope.has(name) {
+                    envelope.set_text(name, text);
+                }
+            }
+            return Ok((json, envelope));
+        }
+        let (_, mut envelope) = self.wrap(delivery)?;
+        envelope.set_text("datacontenttype", content_type);
+        attributes.for_each(|(name, text)| envelope.set_text(name, text));
         Ok((envelope.to_json(), envelope))
     }
 
@@ -339,6 +370,30 @@ mod tests {
         assert_eq!((event.id.as_str(), event.path.as_str()), ("id-1", "/"));
         assert_eq!(event.envelope.payload().unwrap(), "not json");
         assert_eq!(event.envelope.event_type(), "com.dapr.event.sent");
+    }
+
+    #[test]
+    fn an_event_in_binary_mode_has_the_attributes_of_its_headers() {
+        let reader = EventReader::new(&subscription(), true).unwrap();
+        for (content_type, data, is_wrapped) in [
+            ("application/octet-stream", "{}", true),
+            ("application/protobuf", "\u{8}\u{1}", true),
+            ("application/json", r#"{"total":1}"#, false),
+        ] {
+            let mut message = delivery(data);
+            let headers = [("ce_specversion", "1.0"), ("ce_id", "7"), ("ce_type", "big")];
+            let headers = headers.into_iter().chain([("content-type", content_type)]);
+            message.metadata = headers.map(|(name, text)| (name.into(), text.into())).collect();
+            let event = reader.open(message, Wall(0)).unwrap();
+            assert_eq!((&*event.id, &*event.path), ("7", "/big"), "{content_type}");
+            if is_wrapped {
+                let sent = super::Envelope::parse(&event.json).unwrap();
+                assert_eq!((sent.id(), sent.content_type()), ("7".into(), content_type.into()));
+                assert_eq!(sent.payload().unwrap(), data);
+            } else {
+                assert_eq!(event.json, data);
+            }
+        }
     }
 
     #[test]
