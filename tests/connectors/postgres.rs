@@ -88,6 +88,16 @@ async fn both_layouts_round_trip_values() {
 }
 
 #[tokio::test]
+async fn a_value_that_the_server_cannot_store_is_the_fault_of_the_request() {
+    let (_, url) = server().database().unwrap();
+    let store = opened("v1", &[("connectionString", &url)]).unwrap();
+    for value in [r#""\ud800""#, "1e999999"] {
+        let refused = set(&store, json("a", value)).await.unwrap_err();
+        assert!(matches!(&refused, ApplyError::Status(it) if it.http == 400), "{refused}");
+    }
+}
+
+#[tokio::test]
 async fn concurrent_writers_and_conflicting_transactions() {
     let (_, url) = server().database().unwrap();
     let store = Arc::new(opened("v2", &[("connectionString", &url)]).unwrap());

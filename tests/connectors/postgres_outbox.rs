@@ -125,6 +125,16 @@ fn event_ids_differ_when_row_ids_recur() {
 }
 
 #[test]
+fn the_data_may_be_a_json_column() {
+    let table = Table::new();
+    table.sql("alter table outbox alter data type jsonb using data::jsonb");
+    table.sql(r#"insert into outbox (data) values ('{"n": 1234567890123456789}')"#);
+    let relay = table.relay();
+    table.until_left("");
+    assert_eq!(relay.data(), [r#"{"n": 1234567890123456789}"#]);
+}
+
+#[test]
 fn a_bad_row_holds_up_only_its_key() {
     let table = Table::new();
     table.sql(

@@ -52,6 +52,12 @@ impl PostgresFault {
         self.effect == StatementEffect::Contended
     }
 
+    /// Whether the server refuses the data itself: an invalid value, a violated constraint, or a key that is too long.
+    pub(super) fn is_of_data(&self) -> bool {
+        let class = self.code.as_ref().and_then(|code| code.code().get(..2));
+        matches!(class, Some("22" | "23" | "54"))
+    }
+
     /// This fault for a read-only statement, whose effect is never uncertain.
     #[must_use]
     pub(super) fn for_read(mut self) -> Self {

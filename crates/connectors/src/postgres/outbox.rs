@@ -316,17 +316,20 @@ impl Outbox {
     /// The query for a batch, without the ids in `$1`. It always starts at the lowest id, which may commit last.
     async fn select(&self) -> Result<Sql, PostgresFault> {
         let (table, (rows, bytes)) = (&self.table, BATCH);
-        let column = "SELECT FROM pg_attribute
-             WHERE attrelid = to_regclass($1) AND attname = 'written_at' AND atttypid = 'timestamptz'::regtype";
+        let columns = "SELECT attname || ' ' || atttypid::regtype FROM pg_attribute WHERE attrelid = to_regclass($1)";
+        let columns = self.client.read(&Sql::new(columns, [Type::TEXT]), &[table]).await?;
+        let has =
+            |column: &str| columns.iter().any(|row| row.get::<_, &str>(0).starts_with(column));
         // In a table that the user has made without that column, the writing transaction stands in for the time.
-        let lacks_time =
-            self.client.read(&Sql::new(column, [Type::TEXT]), &[table]).await?.is_empty();
-        let written =
-            if lacks_time { "xmin" } else { "encode(timestamptz_send(written_at), 'hex')" };
+        let written = match has("written_at timestamp with time zone") {
+            true => "encode(timestamptz_send(written_at), 'hex')",
+            false => "xmin",
+        };
+        let data = if has("data json") { "data::text" } else { "data" };
         let text = format!(
             "SELECT * FROM (
-               SELECT id, pubsub, topic, data, content_type, metadata::text, concat(current_database(), ' ', {written}) AS origin,
-                 sum(octet_length(data)) OVER (ORDER BY id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before
+               SELECT id, pubsub, topic, {data}, content_type, metadata::text, concat(current_database(), ' ', {written}) AS origin,
+                 sum(octet_length({data})) OVER (ORDER BY id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before
                FROM {table} WHERE id NOT IN (SELECT unnest($1)) ORDER BY id LIMIT {rows}) batch
              WHERE coalesce(before, 0) < {bytes} ORDER BY id"
         );

@@ -17,7 +17,7 @@ use outrigger_keyspace::limits;
 use outrigger_resources::{Issue, Settings};
 use outrigger_state::{
     ApplyError, Change, Concurrency, ExternalStore, GetError, IllegalKey, Item, KEYS_PER_READ_MAX,
-    Listed, Listing, OPERATIONS_MAX, Ttl,
+    Listed, Listing, OPERATIONS_MAX, StoreStatus, Ttl,
 };
 use serde::de::IgnoredAny;
 use std::{
@@ -198,6 +198,7 @@ impl StateStoreInner {
         loop {
             match self.attempt(&steps, due).await {
                 Err(fault) if fault.is_contended() && attempts < ATTEMPTS => attempts += 1,
+                Err(fault) if fault.is_of_data() => return Err(invalid_argument(&fault)),
                 Err(fault) => return Err(self.note_fault(fault).into()),
                 Ok(outcome) => return outcome,
             }
@@ -228,6 +229,11 @@ impl StateStoreInner {
             all => lease.transaction(all, check).await,
         }
     }
+}
+
+fn invalid_argument(fault: &PostgresFault) -> ApplyError {
+    let message = fault.to_string();
+    ApplyError::Status(StoreStatus { grpc: 3, http: 400, message, may_retry: false })
 }
 
 impl<'a> Step<'a> {
