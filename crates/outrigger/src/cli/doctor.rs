@@ -7,6 +7,7 @@ use outrigger_command::{
     Context, Outcome,
     failure::Exit,
     output::{self, OutputArgs, OutputFormat},
+    running::Running,
 };
 use outrigger_engine_postgres::{Replication, Standby};
 use outrigger_node::{
@@ -20,7 +21,7 @@ use outrigger_resources::Severity;
 use serde_json::json;
 use std::{fs, path::Path, process::ExitCode, sync::Arc};
 
-/// List the problems of this machine and of all apps.
+/// List the problems of this machine and of all apps. With --data-dir, runtimes of other data folders are left out.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct DoctorArgs {
     #[command(flatten)]
@@ -79,10 +80,15 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
             database(&layers, context, &mut findings).await;
             ports(&layers, context, &mut findings);
             resources(&layers, &mut findings);
-            runtimes(context, &mut findings).await;
-            cluster(&layers, context, &mut findings).await;
             let folder = data_dir::choose(layers.text("data.dir"), &context.environment);
-            problems::check(context, folder.is_ok_and(|it| it.exists()), &mut findings).await;
+            let folder = folder.ok().and_then(|it| it.canonicalize().ok());
+            let mut running = context.running();
+            if layers.is_set("data.dir") {
+                running.retain(|runtime| !has_another_folder(runtime, folder.as_deref()));
+            }
+            runtimes(&running, context, &mut findings).await;
+            cluster(&layers, context, &mut findings).await;
+            problems::check(running, folder.is_some(), context, &mut findings).await;
             if let Some(app) = &args.resolve {
                 resolve(app, &layers, context, &mut findings).await;
             }
@@ -92,6 +98,12 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
     show(args.output.format(), &findings);
     let failed = findings.iter().filter(|finding| finding.grade == Grade::Error).count();
     Ok(if failed == 0 { ExitCode::SUCCESS } else { Exit::Problems.into() })
+}
+
+/// Whether `runtime` keeps its data in a folder, and that is not the canonical `folder`.
+fn has_another_folder(runtime: &Running, folder: Option<&Path>) -> bool {
+    let own = runtime.data_dir.as_ref().and_then(|own| own.canonicalize().ok());
+    own.is_some_and(|own| Some(&*own) != folder)
 }
 
 /// If the data folder is a cluster node: checks that the cluster survives the loss of a node, and the health of each.
@@ -127,12 +139,10 @@ async fn cluster(layers: &Layers, context: &Context, findings: &mut Vec<Finding>
 }
 
 /// Checks that the running runtimes send heartbeats and that their clocks agree.
-async fn runtimes(context: &Context, findings: &mut Vec<Finding>) {
+async fn runtimes(running: &[Running], context: &Context, findings: &mut Vec<Finding>) {
     let group = "runtimes";
-    let running = context.running();
-    let registry::RegistryReport { instances, hosts } =
-        registry::query_all(&running, context).await;
-    for runtime in &running {
+    let registry::RegistryReport { instances, hosts } = registry::query_all(running, context).await;
+    for runtime in running {
         let reported = instances.get(&i64::from(runtime.pid)).and_then(|reported| reported.first());
         let check = format!("process {} sends heartbeats", runtime.pid);
         match reported {

@@ -160,6 +160,8 @@ fn trouble_in_one_process_shows_in_the_console_and_commands_of_another() {
     for what in ["the callee till is away", "the SLO pay is at risk"] {
         assert!(problems.contains(what) && doctor.contains(what), "{problems}\n{doctor}");
     }
+    let elsewhere = command(&sandbox, &["doctor", "--data-dir", "another"]);
+    assert!(!elsewhere.contains("till"), "{elsewhere}");
 }
 
 #[test]

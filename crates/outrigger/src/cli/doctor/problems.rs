@@ -21,10 +21,15 @@ const OWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for the problems of a store, for which a runtime reads it and asks the others.
 const STORE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Reports the problems of all apps that share a store with a runtime of this machine. `has_data` is whether one has run before.
-pub(super) async fn check(context: &Context, has_data: bool, findings: &mut Vec<Finding>) {
+/// Reports the problems of all apps that share a store with one of `running`. `has_data` is whether one has run before.
+pub(super) async fn check(
+    running: Vec<Running>,
+    has_data: bool,
+    context: &Context,
+    findings: &mut Vec<Finding>,
+) {
     let mut stores = BTreeMap::<_, Vec<Running>>::new();
-    for runtime in context.running() {
+    for runtime in running {
         stores.entry(runtime.data_dir.clone().ok_or(runtime.pid)).or_default().push(runtime);
     }
     let mut report = Report::default();
