@@ -101,7 +101,9 @@ async fn page(
                 changes.extend(rewrite(&plain, Some(item), world));
             }
         }
-        let counts = Counts { read: page.entries.len(), written: written + changes.len() };
+        // An entry that is written in several attempts counts once.
+        let read = page.entries.len();
+        let counts = Counts { read, written: read.min(written + changes.len()) };
         if args.dry_run || write(store, name, changes.clone(), world).await? {
             return Ok((counts, page.next));
         }
