@@ -411,15 +411,7 @@ impl Builder<'_> {
                 return Err(settings.malformed("durability", wanted).into());
             }
         };
-        let configured = settings.text("keyPrefix");
-        let prefix = match KeyPrefix::parse(configured) {
-            // Keep the prefix exactly as written, since stored keys have it that way.
-            Ok(KeyPrefix::Literal(_)) => {
-                KeyPrefix::Literal(configured.unwrap_or_default().to_owned())
-            }
-            Ok(prefix) => prefix,
-            Err(_) => return Err(settings.malformed("keyPrefix", "a prefix without ||").into()),
-        };
+        let prefix = self.state_prefix(name, settings, backend)?;
         let store = match backend {
             Backend::External => {
                 let context = self.connector_context(component);
@@ -456,6 +448,27 @@ impl Builder<'_> {
         };
         self.built.insert(name.clone(), Arc::new(state));
         Ok(capabilities)
+    }
+
+    /// The key prefix of the state store `name`. A literal one stays as written, since stored keys have it that way.
+    fn state_prefix(
+        &mut self,
+        name: &str,
+        settings: &Settings<'_>,
+        backend: Backend,
+    ) -> Result<KeyPrefix, Issue> {
+        let configured = settings.text("keyPrefix");
+        let prefix = KeyPrefix::parse(configured)
+            .map_err(|_| settings.malformed("keyPrefix", "a prefix without ||"))?;
+        let (KeyPrefix::Literal(lower), Some(written)) = (&prefix, configured) else {
+            return Ok(prefix);
+        };
+        if backend == Backend::External && written != lower {
+            self.notices.push(format!(
+                "{name} has the keyPrefix {written}, and does not see keys that Dapr has saved with it: for those, write {lower}"
+            ));
+        }
+        Ok(KeyPrefix::Literal(written.to_owned()))
     }
 
     fn add_pubsub(

@@ -149,6 +149,16 @@ fn an_incomplete_outbox_is_reported_and_does_not_fail_the_start() {
     );
 }
 
+#[test]
+fn a_key_prefix_that_dapr_would_spell_otherwise_is_reported() {
+    let sandbox = Sandbox::new();
+    let store = "{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {name: shop}, spec: {type: state.redis, version: v1, metadata: [{name: redisHost, value: '127.0.0.1:1'}, {name: keyPrefix, value: MyShop}]}}";
+    sandbox.file("resources/store.yaml", store);
+    let (running, _) = sandbox.sidecar(&["--ephemeral", "--resources-path", "resources"]);
+    let (_, printed) = running.stop();
+    assert!(printed.contains("for those, write myshop"), "{printed}");
+}
+
 const GUARD: &str = "\
 apiVersion: dapr.io/v1alpha1
 kind: Configuration
