@@ -12,9 +12,9 @@ use serde_json::json;
 use std::{collections::BTreeMap, env, process::Command, sync::Arc};
 
 const PAIRS: u64 = 1_000;
-/// The first of two reasons for which verdicts may differ. Apache's checker ignores the logical type, so with another scale it
-/// lets every amount be read as a different one.
-const DECIMALS: &str = "refused only here, for a decimal";
+/// The first of two reasons for which verdicts may differ. Apache's checker ignores logical types, so with another scale or unit it
+/// lets every amount or time be read as a different one.
+const LOGICAL_TYPE: &str = "refused only here, for a logical type";
 /// The second: Apache's parser fails on a default that contains a value of a record whose definition has not ended, which
 /// the specification allows.
 const OPEN_DEFAULT: &str = "invalid Schema fields not set yet";
@@ -66,7 +66,7 @@ async fn avro_verdicts_are_apaches() -> Result<()> {
             ours = OPEN_DEFAULT;
         } else if !apache.starts_with(ours) {
             let plain = |texts: &Vec<String>| {
-                texts.iter().map(|text| text.replace("decimal", "x")).collect()
+                texts.iter().map(|text| text.replace("logicalType", "x")).collect()
             };
             if apache != "compatible" || verdict(&pair.each_ref().map(plain)).await?.0 != apache {
                 differences.push(format!(
@@ -76,7 +76,7 @@ async fn avro_verdicts_are_apaches() -> Result<()> {
                 ));
                 continue;
             }
-            ours = DECIMALS;
+            ours = LOGICAL_TYPE;
         }
         *tally.entry(ours).or_default() += 1;
     }

@@ -24,8 +24,8 @@ pub(crate) struct Avro {
 enum Type {
     Null,
     Boolean,
-    Int,
-    Long,
+    Int(Option<TimeUnit>),
+    Long(Option<TimeUnit>),
     Float,
     Double,
     Bytes(Option<Decimal>),
@@ -38,6 +38,9 @@ enum Type {
     /// An index of [`Avro::named`].
     Named(usize),
 }
+
+/// What a date, time or timestamp counts, such as `milliseconds`.
+type TimeUnit = &'static str;
 
 /// The logical type `decimal`.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -95,8 +98,8 @@ impl Type {
         match self {
             Self::Null => "null",
             Self::Boolean => "boolean",
-            Self::Int => "int",
-            Self::Long => "long",
+            Self::Int(_) => "int",
+            Self::Long(_) => "long",
             Self::Float => "float",
             Self::Double => "double",
             Self::Bytes(_) => "bytes",

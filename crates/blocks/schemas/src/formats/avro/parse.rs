@@ -1,6 +1,6 @@
 //! Reads an Avro schema and those that it refers to: first finds all definitions of named types, then builds the types.
 
-use super::{Avro, Decimal, Field, Named, Shape, Type, split};
+use super::{Avro, Decimal, Field, Named, Shape, TimeUnit, Type, split};
 use crate::formats::{Referenced, json_of};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,8 +91,8 @@ impl<'a> Names<'a> {
         Ok(match name.as_str() {
             "null" => Type::Null,
             "boolean" => Type::Boolean,
-            "int" => Type::Int,
-            "long" => Type::Long,
+            "int" => Type::Int(time_unit(schema)),
+            "long" => Type::Long(time_unit(schema)),
             "float" => Type::Float,
             "double" => Type::Double,
             "bytes" => Type::Bytes(decimal(schema)),
@@ -174,6 +174,16 @@ fn enumeration(schema: &Value) -> Result<Shape, String> {
         return Err("its default is not one of its symbols".to_owned());
     }
     Ok(Shape::Enum { symbols, has_default: default.is_some() })
+}
+
+fn time_unit(schema: &Value) -> Option<TimeUnit> {
+    match schema["logicalType"].as_str()?.trim_start_matches("local-") {
+        "date" => Some("days"),
+        "time-millis" | "timestamp-millis" => Some("milliseconds"),
+        "time-micros" | "timestamp-micros" => Some("microseconds"),
+        "timestamp-nanos" => Some("nanoseconds"),
+        _ => None,
+    }
 }
 
 /// A logical type that is not valid is ignored, as the specification demands.

@@ -1,7 +1,7 @@
 //! Avro's schema resolution: whether a reader's schema can read everything that a writer's allows.
 //!
 //! The verdicts are those of `SchemaCompatibility` in Apache's Java library, on which Confluent's registry relies. One
-//! differs: that class ignores decimals, though another scale turns every amount into a different one.
+//! differs: that class ignores logical types, though another scale or unit turns every amount or time into a different one.
 
 use super::{Avro, Decimal, Field, Named, Shape, Type, split};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,12 +70,18 @@ impl Resolution<'_> {
                 self.pair((*reader, *writer), depth)
             }
             (Bytes(reader), Bytes(writer)) => decimals(*reader, *writer),
+            (Int(Some(new)), Int(Some(old)))
+            | (Long(Some(new)), Int(Some(old)) | Long(Some(old)))
+                if new != old =>
+            {
+                Err(format!("a time in {old} cannot be read as one in {new}"))
+            }
             (Null, Null)
             | (Boolean, Boolean)
-            | (Int, Int)
-            | (Long, Int | Long)
-            | (Float, Int | Long | Float)
-            | (Double, Int | Long | Float | Double)
+            | (Int(_), Int(_))
+            | (Long(_), Int(_) | Long(_))
+            | (Float, Int(_) | Long(_) | Float)
+            | (Double, Int(_) | Long(_) | Float | Double)
             | (Bytes(_) | Type::String { .. }, Bytes(_) | Type::String { .. }) => Ok(()),
             _ => Err(mismatch()),
         }
@@ -152,5 +158,20 @@ fn decimals(reader: Option<Decimal>, writer: Option<Decimal>) -> Result<(), Stri
             Err(format!("decimal{old} cannot be read as decimal{new}"))
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_time_keeps_its_unit() {
+    let schema = |logical: &str| {
+        let text = format!(r#"{{"type": "long", "logicalType": "{logical}"}}"#);
+        Avro::parse(&text, &[]).unwrap()
+    };
+    let written = schema("timestamp-millis");
+    let refusal = reads(&schema("timestamp-micros"), &written).unwrap_err();
+    assert_eq!(refusal, "a time in milliseconds cannot be read as one in microseconds");
+    for same in ["timestamp-millis", "local-timestamp-millis", "unknown"] {
+        assert_eq!(reads(&schema(same), &written), Ok(()), "{same}");
     }
 }

@@ -144,8 +144,8 @@ impl<'a> Validation<'a> {
         let at_most = |max: u64, item: &Value| item.as_u64().is_some_and(|number| number <= max);
         match (kind, value) {
             (Type::Union(branches), _) => branches.iter().any(|one| self.is_simple(one, value)),
-            (Type::Int, _) => value.as_i64().is_some_and(|number| i32::try_from(number).is_ok()),
-            (Type::Long, _) => value.is_i64(),
+            (Type::Int(_), _) => value.as_i64().is_some_and(|number| i32::try_from(number).is_ok()),
+            (Type::Long(_), _) => value.is_i64(),
             (Type::Float | Type::Double, Value::String(text)) => NOT_FINITE.contains(&&**text),
             (Type::Bytes(_), Value::Array(items)) => items.iter().all(|item| at_most(255, item)),
             (Type::String { is_uuid }, Value::String(text)) => {
