@@ -125,9 +125,9 @@ fn event_ids_differ_when_row_ids_recur() {
 }
 
 #[test]
-fn the_data_may_be_a_json_column() {
+fn a_table_of_the_user_needs_only_an_id_and_data() {
     let table = Table::new();
-    table.sql("alter table outbox alter data type jsonb using data::jsonb");
+    table.sql("drop table outbox; create table outbox (id serial primary key, data jsonb)");
     table.sql(r#"insert into outbox (data) values ('{"n": 1234567890123456789}')"#);
     let relay = table.relay();
     table.until_left("");

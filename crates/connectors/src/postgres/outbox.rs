@@ -314,23 +314,35 @@ impl Outbox {
     }
 
     /// The query for a batch, without the ids in `$1`. It always starts at the lowest id, which may commit last.
-    async fn select(&self) -> Result<Sql, PostgresFault> {
+    async fn select(&self) -> Result<Sql, Stall> {
         let (table, (rows, bytes)) = (&self.table, BATCH);
-        let columns = "SELECT attname || ' ' || atttypid::regtype FROM pg_attribute WHERE attrelid = to_regclass($1)";
+        let columns = "SELECT attname::text, atttypid::regtype::text FROM pg_attribute WHERE attrelid = to_regclass($1)";
         let columns = self.client.read(&Sql::new(columns, [Type::TEXT]), &[table]).await?;
-        let has =
-            |column: &str| columns.iter().any(|row| row.get::<_, &str>(0).starts_with(column));
+        let types: BTreeMap<&str, &str> =
+            columns.iter().map(|row| (row.get(0), row.get(1))).collect();
+        if !matches!(types.get("id"), Some(&("bigint" | "integer"))) {
+            let why = "it needs a column id with growing numbers, such as `id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY`";
+            return Err(Stall(why.to_owned()));
+        }
         // In a table that the user has made without that column, the writing transaction stands in for the time.
-        let written = match has("written_at timestamp with time zone") {
-            true => "encode(timestamptz_send(written_at), 'hex')",
-            false => "xmin",
+        let written = match types.get("written_at") {
+            Some(&"timestamp with time zone") => "encode(timestamptz_send(written_at), 'hex')",
+            _ => "xmin",
         };
-        let data = if has("data json") { "data::text" } else { "data" };
+        let data = if matches!(types.get("data"), Some(&("json" | "jsonb"))) {
+            "data::text"
+        } else {
+            "data"
+        };
+        let optional = ["pubsub", "topic", "content_type", "metadata"].map(|name| {
+            format!("{}::text AS {name}", if types.contains_key(name) { name } else { "NULL" })
+        });
+        let optional = optional.join(", ");
         let text = format!(
             "SELECT * FROM (
-               SELECT id, pubsub, topic, {data}, content_type, metadata::text, concat(current_database(), ' ', {written}) AS origin,
+               SELECT id::bigint, {data}, {optional}, concat(current_database(), ' ', {written}) AS origin,
                  sum(octet_length({data})) OVER (ORDER BY id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before
-               FROM {table} WHERE id NOT IN (SELECT unnest($1)) ORDER BY id LIMIT {rows}) batch
+               FROM {table} AS outbox WHERE id NOT IN (SELECT unnest($1)) ORDER BY outbox.id LIMIT {rows}) batch
              WHERE coalesce(before, 0) < {bytes} ORDER BY id"
         );
         Ok(Sql::new(text, [Type::INT8_ARRAY]))

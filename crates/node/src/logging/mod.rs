@@ -24,7 +24,7 @@ pub const NOTICE: &str = "outrigger::notice";
 pub(crate) const STANDBY: &str = "this runtime is a standby";
 
 /// These log every failed attempt to connect; our own crates report a failure once.
-const SILENCED: &str = "openraft=off,async_nats::connector=off";
+const SILENCED: &str = "openraft=off,async_nats::connector=off,deadpool.postgres=off";
 
 /// The format of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
