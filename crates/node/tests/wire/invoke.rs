@@ -89,6 +89,32 @@ async fn headers_towards_the_app() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_spans_of_a_call_last_to_the_end_of_its_response() {
+    let app = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let of_app = Some((app.local_addr().unwrap().port(), outrigger_calls::AppProtocol::Http));
+    let node = Node::start(NodeOptions { app: of_app, ..NodeOptions::default() }).await;
+    let mut caller = TcpStream::connect(("127.0.0.1", node.http)).unwrap();
+    let trace = "traceparent: 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    write!(caller, "GET /v1.0/invoke/compat/method/report HTTP/1.1\r\nhost: x\r\n{trace}\r\n\r\n")
+        .unwrap();
+    let is_call = |socket: &TcpStream| {
+        BufReader::new(socket).lines().next().is_some_and(|line| line.unwrap().contains("/report"))
+    };
+    let mut callee = app.incoming().map(Result::unwrap).find(is_call).unwrap();
+    callee.write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1\r\nx\r\n").unwrap();
+    assert!(caller.read(&mut [0; 1024]).unwrap() > 0);
+    assert_eq!(node.spans.0.lock().unwrap().len(), 0);
+    drop(callee);
+    drop(caller.read_to_end(&mut Vec::new()));
+    while node.spans.0.lock().unwrap().len() < 2 {
+        world().sleep(Duration::from_millis(5)).await;
+    }
+    for span in node.spans.0.lock().unwrap().iter() {
+        assert!(format!("{:?}", span.status).contains("ended early"), "{span:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_target_by_header_and_by_basic_authentication() {
     let mut app = App::http(&world(), "").await;
     let node = Node::start(NodeOptions { app: of(&app), ..NodeOptions::default() }).await;

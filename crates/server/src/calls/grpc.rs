@@ -2,14 +2,14 @@
 
 use super::{
     app_grpc,
-    observed::ObservedCall,
+    observed::{ObservedCall, grpc_cause},
     operation::{Callee, FallbackTargets, fault, invocation, record_result, resolve},
 };
 use crate::{
     errors::{Fault, catalogue, grpc_of, http_of, malformed},
     grpc::{Answer, Arriving, Call, Rpc, rpc},
     names,
-    telemetry::access_log,
+    telemetry::{access_log, open_spans::OpenSpans},
     trace::SpanStatus,
 };
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use outrigger_proto::{
 };
 use outrigger_resources::ApiProtocol;
 use prost::Message;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 use tonic::{
     Code, Request, Response, Status,
     metadata::{KeyRef, MetadataMap, MetadataValue},
@@ -274,13 +274,15 @@ pub(crate) async fn proxy(
         answer.unwrap_or_else(|error| proxy_grpc::refused(&callee.reported_error(error)));
     let took = x.started.elapsed(&*host.world);
     let refused = answer.headers().get("grpc-status").is_some_and(|code| code != "0");
-    let status = if refused { SpanStatus::Error("refused".to_owned()) } else { SpanStatus::Unset };
+    let cause = grpc_cause(answer.headers()).filter(|_| refused);
+    let status = cause.map_or(SpanStatus::Unset, SpanStatus::Error);
     let code = answer.headers().get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
     observed.end(
         &callee,
         (&Method::POST, code.map_or(answer.status(), http_of)),
         Some(&mut answer),
     );
-    access_log::passed(&x, path.as_str(), address, took, status);
+    let open = answer.extensions_mut().remove::<Arc<OpenSpans>>();
+    access_log::passed(&x, path.as_str(), address, took, status, open.as_deref());
     answer.map(tonic::body::Body::new)
 }

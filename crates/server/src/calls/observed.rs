@@ -4,6 +4,7 @@ use super::{hanging, observed_body::ObservedBody, operation::Callee};
 use crate::{
     host::Host,
     observation::{CallFacts, EdgeKind, Observation, Outcome},
+    telemetry::open_spans::OpenSpans,
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
 use http::{HeaderMap, Method, Response, StatusCode};
@@ -98,7 +99,9 @@ impl<'a> ObservedCall<'a> {
         };
         let (attempts, call) = (callee.log.attempts(), self.facts(callee));
         let observation = Observation { target, attempts, call, ..self.observation(outcome) };
-        match response.filter(|it| matches!(outcome, Outcome::Ok) && ObservedBody::decides(it)) {
+        let open = match response
+            .filter(|it| matches!(outcome, Outcome::Ok) && ObservedBody::decides(it))
+        {
             Some(response) => {
                 ObservedBody::wrap(
                     response,
@@ -108,13 +111,15 @@ impl<'a> ObservedCall<'a> {
                     self.started,
                     listed,
                 );
+                response.extensions().get::<Arc<OpenSpans>>()
             }
             None => {
                 self.host.metrics.invoked(callee.label(), method, status, observation.took);
                 self.host.metrics.observe(&observation);
+                None
             }
-        }
-        self.export_callee_span(callee, status, &observation);
+        };
+        self.export_callee_span(callee, status, &observation, open.map(|it| &**it));
     }
 
     fn observation<'o>(&'o self, outcome: Outcome<'o>) -> Observation<'o> {
@@ -151,7 +156,13 @@ impl<'a> ObservedCall<'a> {
     }
 
     /// Exports the callee's side of a sampled call, under the name that Dapr gives it.
-    fn export_callee_span(&self, callee: &Callee, status: StatusCode, call: &Observation<'_>) {
+    fn export_callee_span(
+        &self,
+        callee: &Callee,
+        status: StatusCode,
+        call: &Observation<'_>,
+        open: Option<&OpenSpans>,
+    ) {
         let Target::App(app) = &callee.target else { return };
         let was_not_sent =
             matches!(callee.ending.get(), Some(Ending::Failed { nothing_sent: true, .. }));
@@ -159,7 +170,7 @@ impl<'a> ObservedCall<'a> {
             return;
         }
         let path = call.operation.trim_start_matches('/');
-        self.host.telemetry.span(FinishedSpan {
+        let span = FinishedSpan {
             name: format!("CallLocal/{}/{path}", app.app_id()).into(),
             kind: SpanKind::Server,
             app_id: app.app_id().into(),
@@ -176,7 +187,8 @@ impl<'a> ObservedCall<'a> {
                 Outcome::Ok | Outcome::Degraded(_) => SpanStatus::Unset,
             },
             links: Vec::new(),
-        });
+        };
+        OpenSpans::export(open, self.host, span, self.started);
     }
 }
 

@@ -8,6 +8,7 @@ use crate::{
     errors::http_of,
     host::Host,
     observation::{CallFacts, EdgeKind, Observation, Outcome},
+    telemetry::open_spans::OpenSpans,
     trace::Started,
 };
 use bytes::Bytes;
@@ -39,6 +40,7 @@ pub(super) struct ObservedBody {
     attempts: u32,
     call: CallFacts,
     started: Started,
+    spans: Option<Arc<OpenSpans>>,
     _listed: Option<Tracked<hanging::Call>>,
 }
 
@@ -50,7 +52,8 @@ impl ObservedBody {
             && !content_type.is_some_and(|it| it.as_bytes().starts_with(b"text/event-stream"))
     }
 
-    /// Makes the body of `response` record the call, of which `head` is known so far.
+    /// Makes the body of `response` record the call, of which `head` is known so far. If it is sampled, `response` gets
+    /// [`OpenSpans`].
     pub(super) fn wrap(
         response: &mut Response<Body>,
         host: &Arc<Host>,
@@ -61,6 +64,10 @@ impl ObservedBody {
     ) {
         let body = std::mem::take(response.body_mut());
         let bytes_left = body.size_hint().exact().filter(|_| head.method != "HEAD");
+        let spans = head.trace.filter(|it| it.sampled).map(|_| OpenSpans::new(host));
+        if let Some(spans) = &spans {
+            response.extensions_mut().insert(Arc::clone(spans));
+        }
         *response.body_mut() = Body::new(Self {
             body,
             bytes_left,
@@ -73,6 +80,7 @@ impl ObservedBody {
             attempts: head.attempts,
             call: head.call,
             started,
+            spans,
             _listed: bytes_left.and(listed),
         });
     }
@@ -123,6 +131,9 @@ impl Drop for ObservedBody {
         let [namespace, target, method, operation] = &self.names;
         if self.failure.is_none() && self.bytes_left.is_some_and(|left| left > 0) {
             (self.status, self.failure) = (abandoned(), Some(CALLER_LEFT.to_owned()));
+        }
+        if let Some((spans, cause)) = self.spans.as_ref().zip(self.failure.as_ref()) {
+            spans.fail(cause);
         }
         let (took, outcome) =
             (self.started.elapsed(&*self.host.world), Outcome::of(self.failure.as_ref()));

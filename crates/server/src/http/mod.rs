@@ -216,7 +216,7 @@ pub(crate) async fn handle_from(
     if let Some(code) = code {
         host.metrics.failed(matched.api, code);
     }
-    access_log::http(&exchange, started, took, reply.status(), code);
+    access_log::http(&exchange, started, took, &mut reply, code);
     reply
 }
 

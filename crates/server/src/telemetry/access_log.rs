@@ -2,14 +2,14 @@
 //!
 //! At debug, or at info if API logging is on; always with the trace id, so that log lines and traces can be correlated.
 
+use super::open_spans::OpenSpans;
 use crate::{
     grpc::Call,
     host::Host,
-    http::Exchange,
+    http::{Exchange, Reply},
     metrics::code_label,
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
-use http::StatusCode;
 use std::{borrow::Cow, sync::Arc, time::Duration};
 use tonic::Code;
 
@@ -39,9 +39,11 @@ pub(crate) fn http(
     x: &Exchange<'_>,
     started: Started,
     took: Duration,
-    status: StatusCode,
+    reply: &mut Reply,
     error: Option<&str>,
 ) {
+    let (status, open) = (reply.status(), reply.extensions_mut().remove::<Arc<OpenSpans>>());
+    let open = open.as_deref();
     let (host, matched, method) = (x.host, x.matched, &x.parts.method);
     let logging = &host.configuration.load().api_logging;
     let muted = matched.is_probe() && logging.omit_health_checks.unwrap_or_default();
@@ -66,7 +68,7 @@ pub(crate) fn http(
     let reason = || error.unwrap_or_else(|| status.as_str()).to_owned();
     let failed = status.is_server_error();
     let ended = if failed { SpanStatus::Error(reason()) } else { SpanStatus::Unset };
-    span(host, x.trace, Cow::Borrowed(matched.route.name), (started, took), ended, || {
+    span(host, x.trace, Cow::Borrowed(matched.route.name), (started, took, open), ended, || {
         vec![
             ("http.request.method", method.as_str().into()),
             ("http.route", matched.template.into()),
@@ -95,11 +97,18 @@ pub(crate) fn grpc(x: &Call, operation: &'static str, took: Duration, code: Code
         Code::Ok => SpanStatus::Unset,
         _ => SpanStatus::Error(message.to_owned()),
     };
-    rpc_span(x, Cow::Borrowed(operation), took, status);
+    rpc_span(x, Cow::Borrowed(operation), took, status, None);
 }
 
 /// Logs a proxied gRPC call and records its span.
-pub(crate) fn passed(x: &Call, path: &str, target: &str, took: Duration, status: SpanStatus) {
+pub(crate) fn passed(
+    x: &Call,
+    path: &str,
+    target: &str,
+    took: Duration,
+    status: SpanStatus,
+    open: Option<&OpenSpans>,
+) {
     let host = &x.host;
     if is_enabled(host) {
         event!(
@@ -112,12 +121,18 @@ pub(crate) fn passed(x: &Call, path: &str, target: &str, took: Duration, status:
             "gRPC call passed on"
         );
     }
-    rpc_span(x, Cow::Owned(path.to_owned()), took, status);
+    rpc_span(x, Cow::Owned(path.to_owned()), took, status, open);
 }
 
-fn rpc_span(x: &Call, name: Cow<'static, str>, took: Duration, status: SpanStatus) {
+fn rpc_span(
+    x: &Call,
+    name: Cow<'static, str>,
+    took: Duration,
+    status: SpanStatus,
+    open: Option<&OpenSpans>,
+) {
     let method = name.clone();
-    span(&x.host, &x.trace, name, (x.started, took), status, || {
+    span(&x.host, &x.trace, name, (x.started, took, open), status, || {
         vec![("rpc.system.name", "grpc".into()), ("rpc.method", method.as_ref().into())]
     });
 }
@@ -127,12 +142,12 @@ fn span(
     host: &Host,
     trace: &Trace,
     name: Cow<'static, str>,
-    (started, duration): (Started, Duration),
+    (started, duration, open): (Started, Duration, Option<&OpenSpans>),
     status: SpanStatus,
     attributes: impl FnOnce() -> Vec<(&'static str, AttributeValue)>,
 ) {
     if trace.context.sampled {
-        host.telemetry.span(FinishedSpan {
+        let span = FinishedSpan {
             name,
             kind: SpanKind::Server,
             app_id: Arc::clone(&host.app_id),
@@ -143,7 +158,8 @@ fn span(
             attributes: attributes(),
             status,
             links: Vec::new(),
-        });
+        };
+        OpenSpans::export(open, host, span, started);
     }
 }
 

@@ -3,4 +3,5 @@
 pub(crate) mod access_log;
 pub mod metrics;
 pub mod observation;
+pub(crate) mod open_spans;
 pub mod trace;
