@@ -250,7 +250,7 @@ impl Search<'_> {
             .iter()
             .filter(|timer| timer.fires_by(self.now_us))
             .map(|timer| timer.due_us);
-        Ok(due.chain(sent_us).chain(instance.needs_owner().then_some(instance.updated_us)).min())
+        Ok(due.chain(sent_us).chain(instance.needs_worker().then_some(instance.updated_us)).min())
     }
 }
 
@@ -272,12 +272,17 @@ fn is_failure(event: &HistoryEvent) -> bool {
     matches!(event.event_type, Some(EventType::TaskFailed(_)))
 }
 
-/// The instances of `app` that have work for a worker, or work in flight. A suspended one counts only while an activity runs.
+/// The instances of `app` that have work for its workers, or work in flight. A suspended one counts only while an activity runs.
 pub(crate) async fn backlog(workflows: &Workflows, app: &str) -> Result<u64, StoreFault> {
     let snapshot = workflows.0.space.snapshot(Level::Linearizable).await?;
     let (snapshot, now_us, mut instances) = (&*snapshot, workflows.0.now_us(), BTreeSet::new());
     for slot in 0..SLOTS {
-        instances.extend(marked(snapshot, app, slot, OF_SLOT_MAX).await?);
+        let marked = marked(snapshot, app, slot, OF_SLOT_MAX).await?;
+        let inspected = marked.iter().take(INSPECTED_MAX);
+        let waiting =
+            try_join_all(inspected.map(|id| waits_for_other_apps(snapshot, app, id))).await?;
+        let counted = marked.into_iter().zip(waiting.into_iter().chain(std::iter::repeat(false)));
+        instances.extend(counted.filter_map(|(id, waits)| (!waits).then_some(id)));
         let due = timed(snapshot, app, slot, now_us + 1, OF_SLOT_MAX).await?;
         instances.extend(due.into_iter().map(|(id, _)| id));
     }
@@ -293,6 +298,17 @@ pub(crate) async fn backlog(workflows: &Workflows, app: &str) -> Result<u64, Sto
             .extend(suspended.into_iter().zip(records).filter(|it| runs(&it.1)).map(|it| it.0));
     }
     Ok(instances.len() as u64)
+}
+
+/// Whether the instance only waits for activities that other apps run. These count in their backlog.
+async fn waits_for_other_apps(
+    snapshot: &dyn Snapshot,
+    app: &str,
+    id: &str,
+) -> Result<bool, StoreFault> {
+    let (keys, waits) = (Keys::new(app, id), |it: Instance| it.needs_owner() && !it.needs_worker());
+    Ok(current_record(snapshot, &keys).await?.is_some_and(waits)
+        && Scan::new(snapshot, &INBOX, keys.inbox()).limit(rows(1)).next().await?.is_none())
 }
 
 /// The number of running instances of each of `apps` that has any instance or is in `running`.

@@ -112,6 +112,9 @@ pub struct Instance {
     /// For a rerun: the step whose input was replaced.
     #[prost(message, optional, tag = "34")]
     pub replacement: Option<Replacement>,
+    /// Those of `activities` that other apps run. Old records and reruns may lack some.
+    #[prost(int32, repeated, tag = "35")]
+    pub remote_activities: Vec<i32>,
 }
 
 /// A step that a rerun has given another input. Its retries get that input too, although the SDK asks for the old one.
@@ -189,10 +192,15 @@ impl Instance {
 
     /// Whether the instance has work that no timer and no message stands for, so that a new owner must look at it.
     pub(crate) fn needs_owner(&self) -> bool {
+        self.needs_worker() || !self.activities.is_empty() && !self.has_ended()
+    }
+
+    /// Whether that work is for a worker of its own app.
+    pub(crate) fn needs_worker(&self) -> bool {
         let is_scheduled = || self.timers.iter().any(|timer| timer.number == START_TIMER);
         let starts = self.is_new && !is_scheduled();
-        let has_work = starts || self.needs_turn || self.is_stalled || !self.activities.is_empty();
-        has_work && !self.has_ended()
+        let has_activities = self.activities.len() > self.remote_activities.len();
+        (starts || self.needs_turn || self.is_stalled || has_activities) && !self.has_ended()
     }
 
     /// Whether the instance has reached a final status.

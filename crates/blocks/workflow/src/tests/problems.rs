@@ -79,6 +79,7 @@ async fn a_request_to_another_app_is_a_problem_only_while_its_workflow_waits() {
     };
     shop.start(start("a", "order", "activity:pay:charge")).await.unwrap();
     assert_eq!(after(10).await, ["pay: the workflow a of shop is stuck"]);
+    assert_eq!([backlog(&shop, "shop").await, backlog(&shop, "pay").await], [Ok(0), Ok(1)]);
     shop.terminate("a", None, true).await.unwrap();
     assert_eq!(after(1).await, [""; 0]);
 

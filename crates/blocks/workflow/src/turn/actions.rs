@@ -37,6 +37,7 @@ impl Turn {
             WorkflowActionType::ScheduleTask(task) => {
                 let scheduled = record(scheduled(&self.record, id, task));
                 self.record.activities.push(id);
+                self.record.remote_activities.extend(other_app.is_some().then_some(id));
                 let request = other_app.map(|to| remote(context, self, to, &scheduled));
                 self.outgoing.extend(request);
             }
@@ -210,6 +211,7 @@ impl Turn {
         record.run = run_of(&start_event);
         record.is_new = true;
         record.activities.clear();
+        record.remote_activities.clear();
         record.children.clear();
         record.patches.clear();
         (record.code_version, record.replacement) = (None, None);
@@ -273,6 +275,7 @@ impl Turn {
         // Activities that no worker has yet end with their instance.
         if !Bug::StartActivitiesAfterEnd.is_planted() {
             record.activities.clear();
+            record.remote_activities.clear();
         }
         self.cleared.append(&mut record.timers);
         self.timers.clear();

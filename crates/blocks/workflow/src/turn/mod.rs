@@ -116,9 +116,11 @@ impl Instance {
         match &event.event_type {
             None => false,
             Some(EventType::TaskCompleted(done)) => {
+                remove(&mut self.remote_activities, done.task_scheduled_id);
                 remove(&mut self.activities, done.task_scheduled_id)
             }
             Some(EventType::TaskFailed(failed)) => {
+                remove(&mut self.remote_activities, failed.task_scheduled_id);
                 remove(&mut self.activities, failed.task_scheduled_id)
             }
             Some(EventType::ChildWorkflowInstanceCompleted(done)) => {
