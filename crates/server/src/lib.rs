@@ -53,7 +53,9 @@ pub use block::{Block, Blocks, Description, FromStore};
 pub use calls::presence::HealthWatch;
 pub use components::{Component, Components, Registered};
 pub use errors::Fault;
-pub use health::{Health, Probe, watch_app, watch_outages, watch_standby, watch_store};
+pub use health::{
+    Health, Probe, note_restart, watch_app, watch_outages, watch_standby, watch_store,
+};
 pub use host::{
     AppConnection, AppHealthCheck, Host, HostParts, HostState, Settings, Shutdown, storage_name,
 };

@@ -14,6 +14,7 @@ use outrigger_command::{
 };
 use outrigger_kernel::{TokioWorld, World};
 use outrigger_node::{Node, Sidecar, logging::NOTICE, settings::catalogue::withheld_variables};
+use outrigger_server::note_restart;
 use std::{
     pin::pin,
     sync::{
@@ -292,6 +293,7 @@ impl Supervisor {
         loop {
             let name = self.slot.sidecar.app_id();
             tracing::warn!(target: NOTICE, "{name} ended with {ending}; starting it again in {pause:?}");
+            note_restart(self.slot.sidecar.host(), format!("it ended with {ending}"));
             tokio::select! {
                 () = self.world.sleep(*pause) => {}
                 _ = stop_requested(&mut self.stop) => return None,

@@ -231,3 +231,13 @@ fn two_slos_of_one_name_are_refused() {
     let output = sandbox.command(&["slo", "apply", "-f", file.to_str().unwrap()]).output().unwrap();
     assert!(stderr(&output).contains("another SLO named pay"), "{}", stderr(&output));
 }
+
+#[test]
+fn an_app_that_keeps_ending_is_a_problem() {
+    let sandbox = Sandbox::new();
+    let run = ["run", "-a", "frail", "-H", "0", "-G", "0", "-M", "0", "--restart", "--", "false"];
+    let _running = sandbox.start(&run);
+    eventually("doctor names it", || {
+        command(&sandbox, &["doctor"]).contains("an instance of frail has been restarted")
+    });
+}

@@ -14,6 +14,8 @@ use std::{
 
 /// How long an app may take to start before that is a problem.
 const START_WITHIN: Duration = Duration::from_secs(30);
+/// How many restarts are a problem, if each run between them was shorter than this. It is listed for as long after the last.
+const RESTARTS: (u32, Duration) = (3, Duration::from_secs(60));
 
 /// What the probes of the app have found.
 #[derive(Default)]
@@ -21,6 +23,23 @@ struct Probed {
     last_success: Option<Wall>,
     /// Why a later one has failed. A probe that is cancelled for its timeout leaves no reason.
     failure: Option<String>,
+    restarts: Option<Restarts>,
+}
+
+/// Restarts of the app's process in short succession.
+struct Restarts {
+    count: u32,
+    first: Wall,
+    last: Wall,
+    cause: String,
+}
+
+/// Notes that the app's process has ended, as `cause` says, and is started again.
+pub fn note_restart(host: &Host, cause: String) {
+    let (last, restarts) = (host.world.wall(), &mut probed(host).restarts);
+    let earlier = restarts.take().filter(|it| last.since(it.last) < RESTARTS.1);
+    let (count, first) = earlier.map_or((1, last), |it| (it.count.saturating_add(1), it.first));
+    *restarts = Some(Restarts { count, first, last, cause });
 }
 
 fn probed(host: &Host) -> MutexGuard<'_, Probed> {
@@ -28,17 +47,20 @@ fn probed(host: &Host) -> MutexGuard<'_, Probed> {
     probed.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The problem of an app that does not listen, fails its health check, or says that it is not ready.
+/// The problem of an app that keeps ending, does not listen, fails its health check, or says that it is not ready.
 pub(super) fn problem(host: &Host) -> Option<ListedProblem> {
     let (app, probed) = (host.storage_name(), probed(host));
     let is_long_ago = |time: &Wall| host.world.wall().since(*time) >= START_WITHIN;
-    if probed.last_success.is_none() && !is_long_ago(&host.started) {
-        return None;
-    }
     let of = |severity, what: &str| {
         ListedProblem::new(severity, "app-unready", &app, format!("an instance of {app} {what}"))
     };
-    let problem = if !host.health.has_been_ready() {
+    let is_recent = |it: &&Restarts| host.world.wall().since(it.last) < RESTARTS.1;
+    let restarts = probed.restarts.as_ref().filter(is_recent).filter(|it| it.count >= RESTARTS.0);
+    let problem = if let Some(Restarts { count, first, cause, .. }) = restarts {
+        of(Severity::Error, &format!("has been restarted {count} times")).since(*first).cause(cause)
+    } else if probed.last_success.is_none() && !is_long_ago(&host.started) {
+        return None;
+    } else if !host.health.has_been_ready() {
         let (address, port) = (&host.settings.app.address, host.settings.app.port?);
         of(Severity::Error, "has not started")
             .since(host.started)

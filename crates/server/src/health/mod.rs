@@ -14,7 +14,7 @@ pub mod store;
 mod tests;
 mod traffic;
 
-pub use app::watch_app;
+pub use app::{note_restart, watch_app};
 pub(crate) use grpc::GrpcHealth;
 pub(crate) use http::ROUTES;
 pub(crate) use outages::Outages;
