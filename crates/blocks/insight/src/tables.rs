@@ -142,6 +142,9 @@ pub(crate) struct AlertState {
     /// Whether the webhook has changed during the alert, so that the new one is still to be told.
     #[prost(bool, tag = "5")]
     pub(crate) has_new_webhook: bool,
+    /// The app that the last message has named. The SLO may watch another one when its alert ends.
+    #[prost(string, tag = "6")]
+    pub(crate) app: String,
 }
 
 /// Which process sends alerts, and until when.

@@ -24,7 +24,7 @@ pub(crate) struct TraceArgs {
     /// List only traces with a span that took at least this long.
     #[arg(long, value_name = "TIME", value_parser = seconds, conflicts_with = "id")]
     slower: Option<Duration>,
-    /// List only traces of the event or workflow instance with this id.
+    /// List only traces of the workflow instance with this id, or of the event with this `id` in its envelope.
     #[arg(long, value_name = "ID", conflicts_with = "id")]
     of: Option<String>,
     #[command(flatten)]

@@ -101,6 +101,7 @@ async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), 
             severity: severity.to_owned(),
             since_ms,
             has_new_webhook: false,
+            app: status.app.clone(),
             ..state.clone()
         };
         // A new webhook gets what the old one has not taken, which ends with this state.
@@ -171,8 +172,9 @@ async fn replace(
 }
 
 /// The sentence about a change, and the body for the webhook. Chat systems show its `text`.
-fn message(Evaluated { status, .. }: &Evaluated, now: Wall) -> (String, String) {
-    let (name, app) = (&status.name, &status.app);
+fn message(Evaluated { status, stored, .. }: &Evaluated, now: Wall) -> (String, String) {
+    let has_ended = status.alert.is_none() && !stored.app.is_empty();
+    let (name, app) = (&status.name, if has_ended { &stored.app } else { &status.app });
     let text = match &status.alert {
         Some(alert) => {
             format!("The SLO {name} of {app} alerts ({}): {}", alert.severity, alert.reason)

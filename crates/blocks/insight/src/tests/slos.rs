@@ -104,6 +104,26 @@ async fn each_change_reaches_a_webhook_that_was_away_once_and_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_alert_ends_for_the_app_for_which_it_began() {
+    let space = space();
+    let (slos, apps) = (slos(&space).await, Mutex::new(Vec::new()));
+    let post: alerts::Post<'_> = &|_, json| {
+        apps.lock().unwrap().push(serde_json::from_str::<Value>(&json).unwrap()["app"].take());
+        Box::pin(async { Ok(()) })
+    };
+    minutes(&space, 1, 0, 10).await;
+    let name = status(&slos).await.name;
+    for app in ["till", "other"] {
+        let spec = spec(json!({ "calls": { "app": app }, "webhook": "http://hook.test/" }));
+        slos.put(&name, &spec, Deadline::after(&**space.world(), Duration::from_secs(1)))
+            .await
+            .unwrap();
+        alerts::notify(&slos, slos.evaluate(None).await.unwrap(), post).await;
+    }
+    assert_eq!(*apps.lock().unwrap(), ["till", "till"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_process_sends_alerts_until_it_vanishes() {
     let space = space();
     let slos = slos(&space).await;

@@ -10,6 +10,9 @@ import { Operations } from "./edges";
 type Slo = {
   name: string;
   app: string;
+  kind: string;
+  from: string | null;
+  target: string | null;
   operation: string | null;
   targetPercent: number;
   latencyMs: number | null;
@@ -24,6 +27,14 @@ type Slo = {
 };
 
 const objective = (it: Slo) => `${it.targetPercent}% good${it.latencyMs ? ` within ${duration(it.latencyMs)}` : ""}`;
+/** Which operations count. */
+function scope({ app, kind, from, target, operation }: Slo) {
+  const words =
+    kind === "call"
+      ? ["calls of", app, operation, from && `from ${from}`]
+      : [kind === "workflow" ? "workflows of" : "events for", app, target, operation];
+  return words.filter(Boolean).join(" ");
+}
 const burn = (rate?: number | null) =>
   rate == null ? NONE : <span class={rate > 1 ? "failing" : ""}>{rounded(rate)}×</span>;
 
@@ -111,7 +122,7 @@ export function Slos({ at: { name } }: { at: Parameters }) {
                         {it.name}
                       </a>
                       <div class="muted">
-                        {it.app} {it.operation}: {objective(it)}
+                        {scope(it)}: {objective(it)}
                       </div>
                     </>
                   ),
