@@ -20,8 +20,6 @@ use std::{
     sync::{Arc, MutexGuard, PoisonError, atomic::Ordering},
 };
 
-/// What a node says that the cluster no longer lists.
-const REMOVED: &str = "this node was removed from it; delete its folder, or let it join again with `outrigger cluster rejoin`";
 /// The length of a round in ticks. A probe may take one election timeout, which is less.
 const ROUND_TICKS: u32 = 5;
 /// What is seen in this many rounds in a row counts as lasting. Reports of one event differ for up to two rounds.
@@ -229,7 +227,13 @@ impl Cluster {
         let is_current = |it: &&NodeStatus| it.leader.is_some() && Some(it.last_entry) >= last;
         for status in replies.iter().flatten().filter(is_current) {
             match status.members.iter().find(|member| member.node == self.id) {
-                None => return Some(REMOVED.to_owned()),
+                None => {
+                    // Runtimes of other hosts show this too.
+                    return Some(format!(
+                        "the node {} was removed from it; stop that node, and delete its folder or let it join again with `outrigger cluster rejoin`",
+                        self.options.address
+                    ));
+                }
                 Some(Member { address, .. }) if *address != self.options.address => {
                     return Some(format!(
                         "it has this node at {address}; if this folder is a copy of the one there, or older than that, let it join as a new node with `outrigger cluster rejoin`, and remove {address} unless that runs"

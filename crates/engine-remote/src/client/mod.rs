@@ -29,7 +29,8 @@ use std::{
 };
 use tokio::sync::watch::{Receiver, Sender, channel};
 
-const NO_RESPONSE: &str = "the process that holds the data folder does not answer";
+const NO_RESPONSE: &str =
+    "the process that holds the data does not answer, or waits for its disk or database";
 const UNEXPECTED_RESPONSE: &str = "the response does not match the request";
 
 /// The state that all calls of a follower share.

@@ -213,7 +213,8 @@ impl Heartbeats {
         if let Some(doubt) = doubt {
             tracing::warn!(
                 reason = doubt.name(),
-                "this runtime was paused, its clock was changed, or no other runtime receives its heartbeats: {doubt:?}"
+                detail = ?doubt,
+                "this runtime was paused, its clock was changed, or no other runtime receives its heartbeats"
             );
             if let Some(node) = self.node() {
                 node.suspect_sessions();
