@@ -9,7 +9,7 @@
 
 use super::{
     delivery::{AppConsumer, Context},
-    stream_channel::{Membership, Queue, StreamChannel},
+    stream_channel::{InFlight, Membership, Queue, StreamChannel},
     subscription::Subscription,
 };
 use crate::{Consumer, Delivery, Verdict};
@@ -130,12 +130,18 @@ impl Listeners {
         self: &Arc<Self>,
         subscription: Arc<Subscription>,
         mut context: Context,
+        in_flight: Arc<InFlight>,
     ) -> StreamChannel {
         let (gone, draining) = (self.ended.child_token(), self.draining.clone());
         context.leaving = gone.clone();
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let place =
-            Membership { listeners: Arc::clone(self), number, gone: gone.clone(), draining };
+        let place = Membership {
+            listeners: Arc::clone(self),
+            number,
+            gone: gone.clone(),
+            draining,
+            in_flight,
+        };
         let (channel, transport) = StreamChannel::new(place, self.in_flight);
         let consumer = Arc::new(AppConsumer { context, transport });
         let behind = Arc::new(Semaphore::new(BEHIND_MAX));
@@ -336,9 +342,9 @@ impl Listeners {
         both.any(|(event, collected)| collected.is_empty() && !done.contains_key(&event.id))
     }
 
-    /// Remembers that listener `number` has finished the event, unless it failed.
+    /// Remembers that listener `number` has finished the event, unless it failed or was not attempted.
     fn mark_finished(&self, id: &str, number: u64, verdict: &Verdict) {
-        if verdict.is_failure() {
+        if verdict.is_failure() || *verdict == Verdict::Release {
             return;
         }
         let mut done = self.done();
@@ -353,11 +359,11 @@ impl Listeners {
         }
     }
 
-    /// Combines verdicts: retry if any listener failed, else drop if any ever dropped the event. `None` if there are
+    /// Combines verdicts: retry if any listener failed or was not asked, else drop if any ever dropped the event. `None` if there are
     /// none.
     fn combine(&self, id: &str, verdicts: Vec<Verdict>) -> Option<Verdict> {
         let again = verdicts.iter().find(|verdict| verdict.is_failure());
-        if let Some(again) = again {
+        if let Some(again) = again.or_else(|| verdicts.iter().find(|it| **it == Verdict::Release)) {
             return Some(again.clone());
         }
         match self.done().remove(id) {

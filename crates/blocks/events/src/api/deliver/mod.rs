@@ -20,6 +20,7 @@
 //! | `event.rs` | from a message to an event, its path and its headers |
 //! | `http_app.rs`, `grpc_app.rs` | calling the app, with one event or many, and interpreting its response |
 //! | `stream.rs`, `stream_channel.rs` | streaming subscriptions |
+//! | `interruptions.rs` | events that keep ending their stream |
 //! | `listeners.rs` | fan-out of an event to a route and streams |
 //! | `slow_start.rs` | a growing limit for many subscriptions that open together |
 //!
@@ -36,6 +37,7 @@ mod event;
 mod grpc_app;
 
 mod http_app;
+mod interruptions;
 mod listeners;
 mod reconciler;
 mod slow_start;

@@ -14,13 +14,15 @@
 //!
 //! However streams end (the app disconnects, the component changes, the runtime stops), unsettled events wait for the
 //! next stream and do not count as failed attempts. So the order of shutdown matters: first leave the group, then
-//! cancel the waiting deliveries.
+//! cancel the waiting deliveries. An event at which the app keeps ending its stream is found by its
+//! [`interruptions`](super::interruptions).
 
 use super::{
     delivery::{Context, DeliveryTarget, TopicConsumer},
+    interruptions::Interruptions,
     listeners::Listeners,
     reconciler::report,
-    stream_channel::{Events, StreamChannel, Verdicts},
+    stream_channel::{Events, InFlight, StreamChannel, Verdicts},
     subscription::{Key, Kind, Subscription, change_grace, in_flight, is_alike, is_same},
 };
 use crate::{Consumer, SubscribeError, api::PubsubComponent};
@@ -93,6 +95,7 @@ pub(crate) struct StreamingSubscriptions {
     open: Mutex<Open>,
     tasks: TaskTracker,
     routes: watch::Sender<ActiveRoutes>,
+    interruptions: Arc<Interruptions>,
     /// Whether the app has ever opened a stream. Until then deliveries need not look for streams.
     pub(super) ever_opened: AtomicBool,
 }
@@ -171,8 +174,13 @@ impl StreamingSubscriptions {
             topic.is_subscribed_to(&subscription.key())
                 && is_same(&topic.component.borrow(), &component)
         };
+        let join = |topic: &StreamTopic| {
+            let has_dead_letters = topic.subscription.dead_letter_topic.is_some();
+            let in_flight = InFlight::new(Arc::clone(&self.interruptions), has_dead_letters);
+            topic.listeners.join(Arc::clone(&subscription), context, in_flight)
+        };
         if let Some(topic) = open.topics.values().find(same) {
-            return Ok((Arc::clone(topic), topic.listeners.join(subscription, context)));
+            return Ok((Arc::clone(topic), join(topic)));
         }
         let topic = Arc::new(StreamTopic {
             subscription: Arc::clone(&subscription),
@@ -185,7 +193,7 @@ impl StreamingSubscriptions {
         let number = open.next;
         open.next += 1;
         open.topics.insert(number, Arc::clone(&topic));
-        let channel = topic.listeners.join(subscription, context);
+        let channel = join(&topic);
         let guard = TopicGuard { streams: Arc::clone(self), number, _tracked: self.tasks.token() };
         let serving = serve(guard, Arc::clone(&topic), target.clone());
         let _task = target.world.spawn("topic stream", Box::pin(serving));

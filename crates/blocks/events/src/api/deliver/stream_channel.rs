@@ -5,9 +5,10 @@ use super::{
     delivery::{Context, Transport},
     event::Event,
     grpc_app::{of_grpc, topic_event},
+    interruptions::Interruptions,
     listeners::Listeners,
 };
-use crate::Verdict;
+use crate::{Verdict, api::observed};
 use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
@@ -16,9 +17,9 @@ use http::HeaderMap;
 use outrigger_kernel::Deadline;
 use outrigger_proto::runtime::v1 as pb;
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{HashMap, HashSet, VecDeque},
     future::pending,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -75,12 +76,43 @@ impl Unsettled {
 /// A queued event, and the sender for its verdict.
 type Queued = (pb::TopicEventRequest, oneshot::Sender<Verdict>);
 
+/// The deliveries that one stream has, and what becomes of them if the app ends it.
+#[derive(Debug)]
+pub(super) struct InFlight {
+    ids: Mutex<HashSet<String>>,
+    interruptions: Arc<Interruptions>,
+    /// Whether an event that keeps ending the stream has a dead-letter topic to go to.
+    has_dead_letters: bool,
+}
+
+impl InFlight {
+    pub(super) fn new(interruptions: Arc<Interruptions>, has_dead_letters: bool) -> Arc<Self> {
+        Arc::new(Self { ids: Mutex::default(), interruptions, has_dead_letters })
+    }
+
+    fn ids(&self) -> MutexGuard<'_, HashSet<String>> {
+        self.ids.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Keeps a delivery among those [`InFlight`] until it is dropped.
+struct Sent<'a>(&'a InFlight, &'a str);
+
+impl Drop for Sent<'_> {
+    fn drop(&mut self) {
+        self.0.ids().remove(self.1);
+    }
+}
+
 /// The transport over one stream.
 #[derive(Debug)]
 pub(super) struct Queue {
     events: mpsc::Sender<Queued>,
     /// One permit for each event that the app may have unsettled.
     permits: Semaphore,
+    /// Their number. A suspect takes all.
+    permit_count: u32,
+    in_flight: Arc<InFlight>,
     /// Cancelled when the stream is to get no new events.
     draining: CancellationToken,
 }
@@ -93,18 +125,39 @@ impl Transport for Queue {
         context: &Context,
         events: &[Event],
         _headers: &HeaderMap,
-        _due: Deadline,
+        due: Deadline,
     ) -> Result<Vec<Verdict>, String> {
         let Some(event) = events.first() else { return Ok(Vec::new()) };
         let message = match topic_event(event, &context.pubsub) {
             Ok(message) => message,
             Err(reason) => return Ok(vec![Verdict::drop(reason)]),
         };
+        let (id, InFlight { interruptions, has_dead_letters, .. }) =
+            (&event.delivery.id, &*self.in_flight);
+        let suspect = interruptions.suspect(id);
+        if let Some(poison) = suspect.filter(|it| it.is_poison() && *has_dead_letters) {
+            interruptions.forget(id);
+            return Ok(vec![Verdict::drop(poison.reason())]);
+        }
         let (settle, verdict) = oneshot::channel();
         let queued = async {
-            let place = self.permits.acquire().await.ok()?;
+            if let Some(suspect) = suspect {
+                let topic = (&*context.pubsub, &*context.topic);
+                observed::undelivered(
+                    &context.target.metrics,
+                    topic,
+                    &event.json,
+                    &suspect.reason(),
+                );
+                let half = due.remaining(context.world().mono()) / 2;
+                context.world().sleep(suspect.pause().min(half)).await;
+            }
+            let count = if suspect.is_some() { self.permit_count } else { 1 };
+            let place = self.permits.acquire_many(count).await.ok()?;
+            self.in_flight.ids().insert(id.clone());
+            let sent = Sent(&self.in_flight, id);
             self.events.send((message, settle)).await.ok()?;
-            Some(place)
+            Some((place, sent))
         };
         let place = tokio::select! {
             place = queued => place,
@@ -112,8 +165,11 @@ impl Transport for Queue {
         };
         let verdict = if place.is_some() { verdict.await.ok() } else { None };
         match verdict {
-            Some(verdict) => Ok(vec![verdict]),
-            None if self.draining.is_cancelled() => Ok(vec![Verdict::retry("the stream ended")]),
+            Some(verdict) => {
+                interruptions.forget(id);
+                Ok(vec![verdict])
+            }
+            None if self.draining.is_cancelled() => Ok(vec![Verdict::Release]),
             // `StreamListener::deliver` knows that it is gone.
             None => pending().await,
         }
@@ -129,10 +185,15 @@ pub(super) struct Membership {
     pub(super) gone: CancellationToken,
     /// Cancelled when the stream is to get no new events.
     pub(super) draining: CancellationToken,
+    pub(super) in_flight: Arc<InFlight>,
 }
 
 impl Drop for Membership {
     fn drop(&mut self) {
+        // Otherwise the runtime has ended the stream.
+        if !self.gone.is_cancelled() && !self.draining.is_cancelled() {
+            self.in_flight.interruptions.add(self.in_flight.ids().drain());
+        }
         // Before the cancellation, so that the stream gets no further event.
         self.listeners.leave(self.number);
         self.gone.cancel();
@@ -149,8 +210,13 @@ impl StreamChannel {
     /// A channel for at most `in_flight` unsettled events, and its sending end.
     pub(super) fn new(place: Membership, in_flight: usize) -> (Self, Queue) {
         let (events, queued) = mpsc::channel(in_flight);
-        let queue =
-            Queue { events, permits: Semaphore::new(in_flight), draining: place.draining.clone() };
+        let queue = Queue {
+            events,
+            permits: Semaphore::new(in_flight),
+            permit_count: u32::try_from(in_flight).unwrap_or(1),
+            in_flight: Arc::clone(&place.in_flight),
+            draining: place.draining.clone(),
+        };
         (Self { place, queued }, queue)
     }
 

@@ -3,6 +3,7 @@
 use super::{
     Fixture, Subscriptions, TIMEOUT, components, declared, event, http_server::HttpServer, route,
 };
+use crate::Verdict;
 use crate::api::deliver::{
     StreamOpening, StreamRefused,
     stream_channel::{Events, Verdicts},
@@ -79,6 +80,48 @@ async fn events_of_an_ended_stream_are_redelivered_uncounted() {
     let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
     assert_eq!(next(&fixture, &mut events).await.id, "1");
     assert!(judge.settle("1", 0));
+}
+
+#[tokio::test]
+async fn only_the_event_that_keeps_ending_its_stream_becomes_a_dead_letter() {
+    let fixture = Fixture::new();
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let (mut dead, _dead_judge) = open(&fixture, &subscriptions, opening("dead")).await;
+    fixture.publish("orders", ["poison", "a", "b"].map(|id| event(id, "x"))).await;
+    let wish = || StreamOpening { dead_letter_topic: Some("dead".to_owned()), ..opening("orders") };
+    let (mut handled, mut crashes) = (std::collections::BTreeSet::new(), 0);
+    let app = async {
+        loop {
+            let (mut events, judge) = open(&fixture, &subscriptions, wish()).await;
+            while let Some(event) = events.next().await.filter(|event| event.id != "poison") {
+                judge.settle(&event.id, 0);
+                handled.insert(event.id);
+            }
+            crashes += 1;
+        }
+    };
+    tokio::select! {
+        () = app => {}
+        letter = next(&fixture, &mut dead) => assert_eq!(letter.id, "poison"),
+    }
+    assert_eq!((crashes, handled.len()), (5, 2));
+}
+
+#[tokio::test]
+async fn an_event_that_the_route_has_not_attempted_is_not_settled_by_a_stream() {
+    let fixture = Fixture::new();
+    let listeners = crate::api::deliver::listeners::Listeners::new(4);
+    struct Away;
+    impl crate::Consumer for Away {
+        fn deliver(
+            &self,
+            _: Vec<crate::Delivery>,
+        ) -> outrigger_kernel::BoxFuture<'_, Vec<Verdict>> {
+            Box::pin(async { vec![Verdict::Release] })
+        }
+    }
+    let (world, batch) = (fixture.target(None).world, vec![fixture.delivery(1, event("1", "x"))]);
+    assert_eq!(listeners.judge(&world, Some(Arc::new(Away)), batch).await, [Verdict::Release]);
 }
 
 #[tokio::test]

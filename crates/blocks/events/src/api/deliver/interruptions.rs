@@ -1,0 +1,65 @@
+//! How often an app's stream has ended while it had an event, so that an event that ends it every time does not do so for ever.
+//!
+//! A deploy ends a stream too, with all the events that it has fetched ahead, so this never uses up their retries. The count is kept
+//! here and not by the group, since a subscription ends with its last stream.
+
+use crate::dispatch::suspects::CRASHES_MAX;
+use std::{
+    collections::HashMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+/// From this many interruptions on, an event is a suspect: it is sent alone, after a pause.
+const SUSPECT_FROM: u32 = 2;
+/// The first pause, which doubles, and the longest.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
+/// Most events that are remembered. Those that another instance has handled stay until then.
+const REMEMBERED_MAX: usize = 10_000;
+
+/// The counts of one app, by delivery id.
+#[derive(Debug, Default)]
+pub(super) struct Interruptions(Mutex<HashMap<String, u32>>);
+
+/// An event that may be what ends the streams.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Suspect(u32);
+
+impl Interruptions {
+    /// Counts one interruption of each of the events `ids`.
+    pub(super) fn add(&self, ids: impl Iterator<Item = String>) {
+        let mut counts = self.counts();
+        if counts.len() >= REMEMBERED_MAX {
+            counts.clear();
+        }
+        ids.for_each(|id| *counts.entry(id).or_default() += 1);
+    }
+
+    pub(super) fn suspect(&self, id: &str) -> Option<Suspect> {
+        self.counts().get(id).copied().filter(|times| *times >= SUSPECT_FROM).map(Suspect)
+    }
+
+    /// Forgets an event for which the app has given a verdict.
+    pub(super) fn forget(&self, id: &str) {
+        self.counts().remove(id);
+    }
+
+    fn counts(&self) -> MutexGuard<'_, HashMap<String, u32>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Suspect {
+    /// Whether it has ended the stream as often, while it was alone, as an event may crash an app.
+    pub(super) fn is_poison(self) -> bool {
+        self.0 >= SUSPECT_FROM + CRASHES_MAX
+    }
+
+    pub(super) fn pause(self) -> Duration {
+        PAUSE.0.saturating_mul(2_u32.saturating_pow(self.0 - SUSPECT_FROM)).min(PAUSE.1)
+    }
+
+    pub(super) fn reason(self) -> String {
+        format!("the app has ended its stream {} times while it had this event", self.0)
+    }
+}
