@@ -197,6 +197,21 @@ async fn a_subscription_follows_its_subject_to_another_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_has_waited_for_its_stream_skips_nothing() {
+    let server = Nats::shared().unwrap();
+    for policy in ["new", "last"] {
+        let (stream, topic) = (format!("late{policy}"), format!("late{policy}.a"));
+        let broker = connector_with(&[("natsURL", &server.address()), ("deliverPolicy", policy)]);
+        assert!(broker.read(&topic, "g", "m").await.is_err());
+        server.make_stream(&stream).unwrap();
+        broker.publish(&topic, vec![message("x"), message("y")], due()).await.unwrap();
+        broker.read(&topic, "g", "m").await.unwrap();
+        let info = server.ask(&format!("CONSUMER.INFO.{stream}.{stream}=2Ea@g"), "").unwrap();
+        assert_eq!(info["num_pending"], 2, "{policy}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn all_of_a_stream_that_is_created_again_is_new() {
     let (url, server) = (address("anew"), Nats::shared().unwrap());
     let broker = connector_with(&[("natsURL", &url), ("deliverPolicy", "new")]);

@@ -121,7 +121,13 @@ pub(super) async fn update(
     }
     let Info { name, config: old, .. } = found;
     let kept = |what: &str| tracing::warn!("the consumer {name} keeps its {what} {origin}");
-    if ![DeliverPolicy::All, old.deliver_policy].contains(&wanted.deliver_policy) {
+    // Such a start stands in for `new` or `last` where the consumer was created late, or again.
+    let stands_in = skips_backlog(wanted.deliver_policy)
+        && matches!(
+            old.deliver_policy,
+            DeliverPolicy::ByStartTime { .. } | DeliverPolicy::ByStartSequence { .. }
+        );
+    if ![DeliverPolicy::All, old.deliver_policy].contains(&wanted.deliver_policy) && !stands_in {
         kept("deliverPolicy, which cannot be changed");
     }
     if wanted.memory_storage && !old.memory_storage {

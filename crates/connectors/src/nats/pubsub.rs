@@ -18,7 +18,7 @@ use crate::{
     sharing::{self, Membership},
 };
 use async_nats::{
-    datetime::from_nanos,
+    datetime::{DateTime, from_nanos},
     jetstream::{
         ErrorCode,
         consumer::{self, AckPolicy, Consumer, DeliverPolicy, pull, push},
@@ -27,7 +27,7 @@ use async_nats::{
     },
 };
 use outrigger_events::{ExternalBroker, NewMessage, PublishError, Reader, SubscribeError};
-use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_kernel::{BoxFuture, Deadline, Wall};
 use outrigger_resources::{Issue, Settings, spellings};
 use std::{
     collections::BTreeMap,
@@ -51,6 +51,8 @@ pub(crate) struct JetStream {
     consumer: consumer::Config,
     /// The consumers that have been read, by name.
     known: Mutex<BTreeMap<String, Known>>,
+    /// By name: since when a consumer that is to skip the backlog could not be created. What follows is no backlog.
+    wanted_since: Mutex<BTreeMap<String, DateTime>>,
     /// Whether `concurrency` is `parallel`, if the component names it.
     parallel: Option<bool>,
     /// The bits a second that a reader takes at most. The server limits only push consumers.
@@ -109,6 +111,7 @@ impl JetStream {
             durable: settings.text("durableName").map(|name| (name.to_owned(), group.to_owned())),
             consumer,
             known: Mutex::default(),
+            wanted_since: Mutex::default(),
             parallel,
             rate,
         })
@@ -136,6 +139,27 @@ impl JetStream {
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<String, Known>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wanted_since(&self) -> MutexGuard<'_, BTreeMap<String, DateTime>> {
+        self.wanted_since.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that an attempt to read `topic`, which began at `began`, has failed.
+    fn note_failure(
+        &self,
+        (topic, group): (&str, &str),
+        began: Wall,
+        why: String,
+    ) -> SubscribeError {
+        let policy = self.consumer.deliver_policy;
+        // `last` asks for an earlier event too, unless there is no stream that could have one.
+        let applies = policy == DeliverPolicy::New
+            || skips_backlog(policy) && why.contains(&no_stream(topic));
+        if let (true, Ok(began)) = (applies, from_nanos(i128::from(began.0) * 1_000_000)) {
+            self.wanted_since().entry(self.name(topic, group)).or_insert(began);
+        }
+        SubscribeError::External(why)
     }
 
     /// Binds to the consumer, and creates it if it is missing.
@@ -237,6 +261,8 @@ impl JetStream {
                 "the consumer {name} is missing in the stream {stream}, and is created again; events may be repeated {}",
                 self.server.origin
             );
+        } else if let Some(&start_time) = self.wanted_since().get(name) {
+            config.deliver_policy = DeliverPolicy::ByStartTime { start_time };
         }
         let config = lifted(config, self.consumer.max_deliver);
         // Any other request would change a consumer that another subscription has just created, even its subject.
@@ -288,7 +314,9 @@ impl ExternalBroker for JetStream {
         _: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
         Box::pin(async move {
-            let connection = self.server.connection().await.map_err(SubscribeError::External)?;
+            let began = self.context.world.wall();
+            let failed = |why| self.note_failure((topic, group), began, why);
+            let connection = self.server.connection().await.map_err(failed)?;
             let mut disconnects = connection.disconnects.clone();
             disconnects.mark_unchanged();
             let (name, permissions) = (self.name(topic, group), connection.permissions.clone());
@@ -300,8 +328,8 @@ impl ExternalBroker for JetStream {
             let source =
                 permissions.guard(publishes_to, self.source(connection, topic, group)).await;
             let source = source.unwrap_or_else(|violation| Err(violation.to_string()));
-            let (source, info) =
-                source.map_err(|why| SubscribeError::External(self.server.with_origin(&why)))?;
+            let (source, info) = source.map_err(|why| failed(self.server.with_origin(&why)))?;
+            self.wanted_since().remove(&name);
             let terms = self.terms(connection, &info).await;
             let server = Arc::clone(&self.server);
             let known = Known::of(&info, connection);
