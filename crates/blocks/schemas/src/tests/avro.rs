@@ -135,7 +135,8 @@ fn the_cause_of_an_invalid_schema_is_named() {
         (record("A", &[json!([null, "int"])]), "in quotes"),
         (record("A", &[json!(["int", "int"])]), "\"int\" twice"),
         (record("A", &[state(&["A"]), state(&["B"])]), "two different definitions"),
-        (record("my-shop.A", &[]), "\"my-shop\" is not a name"),
+        (record("my-shop.A-1", &[]), "\"A-1\" is not a name"),
+        (record("my shop.A", &[]), "\"my shop\" is not a name"),
         (with(record("A", &[]), "fields", defaulted), "the default of the field n"),
         (json!({ "type": "object", "properties": {} }), "looks like the schemaType JSON"),
     ] {

@@ -200,7 +200,9 @@ fn defined_name(schema: &Value, namespace: &str) -> Result<String, String> {
         format!("a type {kind} is defined by an object with \"type\" and \"name\"")
     })?;
     let name = full_name(name, schema["namespace"].as_str().unwrap_or(namespace));
-    name.split('.').try_for_each(check_name)?;
+    // Apache's parser did not check namespaces before 1.12, so registries hold some with hyphens.
+    let (namespace, simple) = name.rsplit_once('.').unwrap_or(("_", &name));
+    namespace.replace('-', "_").split('.').chain([simple]).try_for_each(check_name)?;
     Ok(name)
 }
 
