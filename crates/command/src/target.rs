@@ -186,13 +186,17 @@ pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
         Some(first)
     };
     found.or_else(other).cloned().ok_or_else(|| {
-        let known: Vec<&str> = apps.iter().map(|app| app.app_id.as_str()).collect();
+        let name = |app: &RunningApp| match &app.namespace {
+            Some(namespace) if !app.is_in("default") => format!("{namespace}/{}", app.app_id),
+            _ => app.app_id.clone(),
+        };
+        let known: Vec<String> = apps.iter().map(name).collect();
         let what = format!("no app called {id:?} is running here");
         Failure::new("OUTR-0022", Exit::NotFound, what).help(if known.is_empty() {
             "start one with `outrigger run`; `outrigger list` shows what runs".to_owned()
         } else {
             let known = known.join(", ");
-            format!("running: {known}; for an app of another host, run the command there or use the console")
+            format!("running: {known}; for an app of another host, run the command there or use the console; for one that is stopped, start `outrigger sidecar` with its --app-id")
         })
     })
 }
