@@ -135,6 +135,18 @@ fn a_table_of_the_user_needs_only_an_id_and_data() {
 }
 
 #[test]
+fn rows_that_share_an_id_are_all_published() {
+    let table = Table::new();
+    table.sql(
+        "drop table outbox; create table outbox (id bigint default txid_current(), data text)",
+    );
+    table.sql("insert into outbox (data) select generate_series(1, 250)");
+    let relay = table.relay();
+    table.until_left("");
+    assert_eq!((relay.data().len(), BTreeSet::from_iter(relay.data()).len()), (250, 250));
+}
+
+#[test]
 fn a_bad_row_holds_up_only_its_key() {
     let table = Table::new();
     table.sql(
@@ -154,18 +166,20 @@ fn a_bad_row_holds_up_only_its_key() {
 #[test]
 fn rows_that_cannot_be_deleted_are_not_published_again() {
     // A statement that fails is found out before anything is published, a row that stays only afterwards.
-    let raise = "raise 'no'";
+    let (raise, mark) =
+        ("raise 'no'", "update outbox set topic = 't' where id = old.id; return null");
     for (each, action, early) in
-        [("statement", raise, 0), ("row", raise, 2), ("row", "return null", 2)]
+        [("statement", raise, 0), ("row", raise, 2), ("row", "return null", 2), ("row", mark, 2)]
     {
         let table = Table::new();
         table.sql(&format!(
-            "insert into outbox (data) values ('1'), ('2'); create sequence tries;
+            "alter table outbox drop column written_at;
+             insert into outbox (data) values ('1'), ('2'); create sequence tries;
              create function keep() returns trigger language plpgsql as $$ begin perform nextval('tries'); {action}; end $$;
              create trigger keep before delete on outbox for each {each} execute function keep()"
         ));
         let relay = table.relay();
-        table.until("select last_value > 2 from tries", "t");
+        table.until("select last_value > 4 from tries", "t");
         assert_eq!(relay.data().len(), early);
         table.sql("drop trigger keep on outbox");
         table.until_left("");

@@ -55,8 +55,8 @@ pub struct Outbox {
 /// What a runtime remembers between batches.
 #[derive(Default)]
 struct Progress {
-    /// The fingerprints of rows that are published and not yet deleted, by id.
-    published: BTreeMap<i64, String>,
+    /// The fingerprints of rows that are published and not yet deleted, by id and place.
+    published: BTreeMap<(i64, String), String>,
     /// The ids of the rows that are passed over.
     held: Vec<i64>,
     /// The keys of those rows.
@@ -67,6 +67,18 @@ struct Progress {
     refusals: BTreeMap<i64, String>,
     /// The logged reason of a stall that has not ended.
     stall: Option<String>,
+}
+
+struct Statements {
+    /// Reads a batch, without the ids in `$1`. It always starts at the lowest id, which may commit last.
+    select: Sql,
+    /// Deletes the rows with the ids in `$1` and the places in `$2`.
+    delete: Sql,
+}
+
+/// Where a selected row is stored.
+fn place(row: &Row) -> String {
+    row.try_get("place").unwrap_or_default()
 }
 
 /// Why no row can be published for now.
@@ -119,7 +131,7 @@ impl Outbox {
     ) -> Result<Infallible, Stall> {
         let world = &*self.client.context().world;
         self.prepare().await?;
-        let select = self.select().await?;
+        let statements = self.statements().await?;
         let mut notifications = self.client.listen(&self.channel()).await?;
         loop {
             if progress.retry.take_if(|retry| retry.expired(world.mono())).is_some() {
@@ -128,7 +140,7 @@ impl Outbox {
                 progress.held_keys.clear();
             }
             let held = progress.held.len();
-            let wait = self.relay(&select, publisher, progress).await?;
+            let wait = self.relay(&statements, publisher, progress).await?;
             progress.stall = None;
             if held > 0 && held == progress.held.len() {
                 progress.retry.get_or_insert(Deadline::after(world, POLL));
@@ -148,7 +160,7 @@ impl Outbox {
     /// Publishes the next rows, and deletes them. Returns how long to wait for a notification before the next batch.
     async fn relay(
         &self,
-        select: &Sql,
+        Statements { select, delete }: &Statements,
         publisher: &dyn Handler,
         progress: &mut Progress,
     ) -> Result<Duration, Stall> {
@@ -171,7 +183,7 @@ impl Outbox {
         let end = Deadline::after(world, self.lease_time() / 10);
         let ids: Result<Vec<i64>, _> = rows.iter().map(|row| row.try_get("id")).collect();
         let ids = ids.map_err(|error| self.client.explain(&error))?;
-        progress.published.retain(|id, _| ids.contains(id));
+        progress.published.retain(|(id, _), _| ids.contains(id));
         let (mut published, mut outcome) = (Vec::new(), Ok(Duration::ZERO));
         for (id, row) in ids.into_iter().zip(&rows) {
             let result = tokio::select! {
@@ -180,7 +192,7 @@ impl Outbox {
                 never = self.heartbeats(&mut lease) => match never {},
             };
             match result {
-                Ok(true) => published.push(id.to_string()),
+                Ok(true) => published.push((id, place(row))),
                 Ok(false) => self.hold(id, None, progress),
                 Err(Unpublished::Refused(why)) => {
                     publisher.report_stall(&format!(
@@ -198,13 +210,14 @@ impl Outbox {
                 break;
             }
         }
-        let ids = published.join(",");
-        let deleted =
-            lease.commit(&format!("DELETE FROM {table} WHERE id = ANY('{{{ids}}}')")).await?;
-        if deleted < published.len() as u64 {
-            let why = "published rows were not deleted: check the table's policies and triggers";
+        let (ids, places): (Vec<i64>, Vec<String>) = published.into_iter().unzip();
+        let deleted = lease.write(delete, &[&ids, &places]).await?;
+        // Without a commit, whatever a trigger has done in place of the deletion is undone.
+        if deleted != ids.len() as u64 {
+            let why = "published rows were not deleted: check the table's policies and triggers, and that its ids differ";
             return Err(Stall(why.to_owned()));
         }
+        lease.commit("").await?;
         if deleted > 0 {
             progress.published.clear();
         }
@@ -248,7 +261,7 @@ impl Outbox {
         let world = &*self.client.context().world;
         let (fingerprint, topic, event) = self.event(id, row).map_err(Unpublished::Refused)?;
         let key = publisher.key(&topic, &event);
-        if progress.published.get(&id) == Some(&fingerprint) {
+        if progress.published.get(&(id, place(row))) == Some(&fingerprint) {
             return Ok(true);
         } else if progress.held_keys.contains(&key) {
             return Ok(false);
@@ -263,7 +276,7 @@ impl Outbox {
             result.unwrap_or_else(|_| Err(Unpublished::Failed("it took too long".to_owned())))
         };
         match &result {
-            Ok(()) => drop(progress.published.insert(id, fingerprint)),
+            Ok(()) => drop(progress.published.insert((id, place(row)), fingerprint)),
             Err(Unpublished::Refused(_)) if !key.is_empty() => drop(progress.held_keys.insert(key)),
             Err(_) => {}
         }
@@ -313,8 +326,8 @@ impl Outbox {
         Ok((fingerprint, topic, Event { data: data.into(), metadata }))
     }
 
-    /// The query for a batch, without the ids in `$1`. It always starts at the lowest id, which may commit last.
-    async fn select(&self) -> Result<Sql, Stall> {
+    /// The statements for the columns that the table has.
+    async fn statements(&self) -> Result<Statements, Stall> {
         let (table, (rows, bytes)) = (&self.table, BATCH);
         let columns = "SELECT attname::text, atttypid::regtype::text FROM pg_attribute WHERE attrelid = to_regclass($1)";
         let columns = self.client.read(&Sql::new(columns, [Type::TEXT]), &[table]).await?;
@@ -327,8 +340,12 @@ impl Outbox {
         // In a table that the user has made without that column, the writing transaction stands in for the time.
         let written = match types.get("written_at") {
             Some(&"timestamp with time zone") => "encode(timestamptz_send(written_at), 'hex')",
-            _ => "xmin",
+            _ if types.contains_key("xmin") => "xmin",
+            _ => "''",
         };
+        // Rows may share an id. Those of a view have nothing else.
+        let place =
+            if types.contains_key("ctid") { "tableoid::text || ctid::text" } else { "id::text" };
         let data = if matches!(types.get("data"), Some(&("json" | "jsonb"))) {
             "data::text"
         } else {
@@ -340,12 +357,16 @@ impl Outbox {
         let optional = optional.join(", ");
         let text = format!(
             "SELECT * FROM (
-               SELECT id::bigint, {data}, {optional}, concat(current_database(), ' ', {written}) AS origin,
+               SELECT id::bigint, {place} AS place, {data}, {optional}, concat(current_database(), ' ', {written}) AS origin,
                  sum(octet_length({data})) OVER (ORDER BY id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before
                FROM {table} AS outbox WHERE id NOT IN (SELECT unnest($1)) ORDER BY outbox.id LIMIT {rows}) batch
              WHERE coalesce(before, 0) < {bytes} ORDER BY id"
         );
-        Ok(Sql::new(text, [Type::INT8_ARRAY]))
+        let delete = format!("DELETE FROM {table} WHERE id = ANY($1) AND {place} = ANY($2)");
+        Ok(Statements {
+            select: Sql::new(text, [Type::INT8_ARRAY]),
+            delete: Sql::new(delete, [Type::INT8_ARRAY, Type::TEXT_ARRAY]),
+        })
     }
 
     fn channel(&self) -> String {
