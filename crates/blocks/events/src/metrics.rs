@@ -86,9 +86,9 @@ pub(crate) fn bulk_delivered(
     took: Duration,
 ) {
     let families: &Families = metrics.families();
-    let all_succeeded = outcomes.iter().all(|outcome| *outcome == Outcome::Success);
+    let is_retried = outcomes.contains(&Outcome::Retry);
     let labels = |outcome: Outcome| [component.into(), outcome.word().into(), topic.into()];
-    let all = labels(if all_succeeded { Outcome::Success } else { Outcome::Retry });
+    let all = labels(if is_retried { Outcome::Retry } else { Outcome::Success });
     metrics.timed(&families.bulk_ingress, &families.bulk_ingress_latency, all, took);
     for outcome in outcomes {
         families.bulk_ingress_events.of(metrics.labels(), labels(*outcome)).add(1);

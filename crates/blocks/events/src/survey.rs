@@ -17,8 +17,11 @@ use std::collections::BTreeMap;
 
 /// How many groups, and how many topics, are read.
 const NAMES_MAX: Limit = Limit { rows: 10_000, bytes: 4 << 20 };
-/// How many failed events of one group are read, and how many delayed ones that are due.
-const FAILED_MAX: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
+/// How many failed or redriven events of one group are read, and how many of those that keep failing are kept.
+const FAILED_MAX: Limit = Limit { rows: 50_000, bytes: 16 << 20 };
+const FAILING_MAX: usize = 1_000;
+/// How many delayed events that are due are read.
+const DELAYED_MAX: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
 /// How much of one topic is read to count its dead letters.
 const LETTERS_MAX: Limit = Limit { rows: 1_000, bytes: 2 << 20 };
 /// Fewer failures of an event are not reported, since a retry may well succeed.
@@ -98,7 +101,7 @@ impl Registered {
         }
         // Delayed events are moved to their topic only while a runtime has their broker open.
         let delayed = due_range(&self.broker, now);
-        let mut delayed = Scan::new(snapshot, &LATER, delayed).limit(FAILED_MAX);
+        let mut delayed = Scan::new(snapshot, &LATER, delayed).limit(DELAYED_MAX);
         while let Some(Row { key: (_, due_ms, _), value, .. }) = delayed.next().await? {
             if value.topic == self.topic {
                 (lag.events, lag.due) = (lag.events + 1, lag.due + 1);
@@ -117,10 +120,12 @@ impl Registered {
             let failed_since = (value.failed > 0).then_some(Wall(value.first_failed_ms));
             lag.waiting_since = lag.waiting_since.into_iter().chain(redriven_since).min();
             lag.oldest = lag.oldest.into_iter().chain(redriven_since).chain(failed_since).min();
-            if value.failed >= FAILURES_MIN {
+            if value.failed >= FAILURES_MIN && lag.failing.len() < FAILING_MAX {
                 lag.failing.push((id(stamp), value));
             }
         }
+        // One of the unread ones may be due, and an autoscaler must not stop the last instance then.
+        lag.due += u64::from(failed.has_more());
         if self.record.paused {
             lag.due = 0;
         }
@@ -143,9 +148,9 @@ pub(crate) async fn unsent(
     let mut all = BTreeMap::new();
     for name in names.into_iter().filter(|name| name.contains('/')) {
         let due =
-            Scan::new(snapshot, &LATER, due_range(&name, now)).limit(FAILED_MAX).rows().await?;
+            Scan::new(snapshot, &LATER, due_range(&name, now)).limit(DELAYED_MAX).rows().await?;
         let queued = Scan::new(snapshot, &OUTGOING, OUTGOING.range(&(name.clone(),)))
-            .limit(FAILED_MAX)
+            .limit(DELAYED_MAX)
             .rows()
             .await?;
         let times = due

@@ -122,6 +122,11 @@ impl AdminCommand {
                 let (client, what) = (target.client(&context)?, format!("topic {topic}"));
                 let details = GetTopic::call(&client, [&pubsub, &topic]).send(&what).await?;
                 output::detail(output.format(), "topic", &Json::of(&details));
+                if details.groups.iter().any(|group| group.consumers == 0) {
+                    output::note(
+                        "consumers and inFlight are known only to the runtime that dispatches to a group, and 0 elsewhere: ask one of its app with --app-id",
+                    );
+                }
             }
             Self::Replay { pubsub, topic, group, position, target, output } => {
                 let Position { start, end, offset, from: time, event } = position;

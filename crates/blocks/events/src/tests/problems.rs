@@ -67,3 +67,26 @@ async fn trouble_is_named_until_its_cause_is_gone() {
         (vec!["group-paused".to_owned()], Ok(0))
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_backlog_has_all_redriven_events() {
+    let setup = Setup::new();
+    let broker = setup.broker();
+    let local = vec![(Arc::clone(&broker), "shop".to_owned(), "g".to_owned())];
+    let readers = Readers { store: Some(setup.space()), local, ..Readers::default() };
+    let mut asked = options("t", "g");
+    asked.dead_letter_topic = Some("dead".to_owned());
+    let handle = subscribe(&broker, asked, &Recorder::new(&setup, |_| Verdict::drop("no"))).await;
+    for _ in 0..3 {
+        broker.publish("t", vec![message("x"); 500], setup.soon()).await.unwrap();
+    }
+    setup.pass(Duration::from_secs(100)).await;
+    drop(handle);
+    setup.pass(Duration::from_secs(10)).await;
+    let redrive =
+        DeadLetterAction::Redrive { delay: Duration::ZERO, pause: Duration::ZERO, data: None };
+    for _ in 0..15 {
+        broker.settle_dead_letters("dead", &Filter::default(), 100, &redrive).await.unwrap();
+    }
+    assert_eq!(backlog(&readers, "shop").await, Ok(1_500));
+}
