@@ -11,7 +11,7 @@ const WORKFLOW_ACTIVITY: LabelNames<2> = of_component(["workflow_name", "activit
 const WORKFLOW_ACCESS: LabelNames<3> = plain(["src_app_id", "operation", "type"]);
 
 outrigger_server::families! {
-    workflow: Counters<2> = "dapr_runtime_workflow_execution_count", WORKFLOW, "Workflows that have ended";
+    workflow: Counters<2> = "dapr_runtime_workflow_execution_count", WORKFLOW, "Workflows that have ended: success, failed or terminated";
     workflow_latency: Histograms<2> = "dapr_runtime_workflow_execution_latency", WORKFLOW, latency_ms, "Workflows from their start to their end, in milliseconds";
     activity: Counters<2> = "dapr_runtime_workflow_activity_execution_count", ACTIVITY, "Activities of workflows that were run";
     activity_latency: Histograms<2> = "dapr_runtime_workflow_activity_execution_latency", ACTIVITY, latency_ms, "Activities from their scheduling to their end, in milliseconds";
@@ -54,9 +54,14 @@ pub(crate) fn workflow_payload(metrics: &AppMetrics, name: &str, bytes: usize, l
     family.of(metrics.labels(), [LabelValue::shared(name)]).observe_ratio(bytes, limit);
 }
 
-pub(crate) fn workflow_ended(metrics: &AppMetrics, name: &str, is_completed: bool, took: Duration) {
+pub(crate) fn workflow_ended(
+    metrics: &AppMetrics,
+    name: &str,
+    status: &'static str,
+    took: Duration,
+) {
     let families: &Families = metrics.families();
-    let labels = [LabelValue::shared(name), status(is_completed)];
+    let labels = [LabelValue::shared(name), status.into()];
     metrics.timed(&families.workflow, &families.workflow_latency, labels, took);
 }
 

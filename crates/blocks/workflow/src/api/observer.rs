@@ -166,8 +166,12 @@ impl Observer for Telemetry {
 
     fn ended(&self, id: &str, instance: &Instance) {
         let took = Duration::from_micros(instance.ended_us.saturating_sub(instance.created_us));
-        let is_completed = instance.status() == OrchestrationStatus::Completed;
-        metrics::workflow_ended(&self.metrics, &instance.name, is_completed, took);
+        let status = match instance.status() {
+            OrchestrationStatus::Completed => "success",
+            OrchestrationStatus::Terminated => "terminated",
+            _ => "failed",
+        };
+        metrics::workflow_ended(&self.metrics, &instance.name, status, took);
         let failure = instance.failure.as_ref().map(|failure| &failure.error_message);
         // An instance is not slow for waiting until the time that it was scheduled for.
         let ran = took
