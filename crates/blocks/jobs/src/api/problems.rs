@@ -48,7 +48,7 @@ pub(crate) async fn problems(
             late.extend(called);
         }
         let cause = if runs {
-            "the app is not ready, or is busy with other jobs"
+            "the app has no port, is not ready, or is busy with other jobs"
         } else {
             "the app does not run"
         };

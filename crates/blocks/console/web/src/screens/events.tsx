@@ -97,7 +97,8 @@ function GroupActions({
 }: TopicName & { it: Group; stored: number }) {
   const act = <T,>(verb: string, more = {}) => post<T>(route(app, ["topics", pubsub, topic, verb]), { group, ...more });
   const replay = async ({ time }: Record<string, string>) => {
-    const { events } = await act<{ events: number }>("replay", time === "start" ? { place: time } : { time });
+    const position = time === "start" ? { place: time } : { time: time?.replace(/ UTC$/, "Z") };
+    const { events } = await act<{ events: number }>("replay", position);
     return `${group} continues with ${counted(events, "event")}.`;
   };
   return (

@@ -227,7 +227,7 @@ function Story({ app, it, act, only }: { app: string; it: Instance; act: Act; on
             ["Workflow", it.workflowName],
             ["App", <AppLink app={app} />],
             ["Began", utc(it.createdAt)],
-            ["Traces", <a href={link("traces", { subject: it.instanceID })}>Find them</a>],
+            ["Traces", <a href={link("traces", { subject: it.instanceID, involving: app })}>Find them</a>],
           ]}
         />
         <Loaded from={history}>
