@@ -45,6 +45,23 @@ fn components_come_and_go() -> Result<()> {
 }
 
 #[test]
+fn a_reload_keeps_the_uuid_of_a_group() -> Result<()> {
+    let bus = "{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {name: bus}, spec: {type: pubsub.outrigger, version: v1, metadata: [{name: consumerID, value: '{uuid}'}]}}";
+    let node = Start::sidecar("reload-uuid").resource("bus.yaml", bus).ready()?;
+    let groups_after_a_pull = || {
+        node.post("/v1.0-alpha1/topics/bus/t/receive", &json!({}))?;
+        anyhow::Ok(node.get("/v1.0-alpha1/topics/bus/t")?.json()["groups"].take())
+    };
+    let before = groups_after_a_pull()?;
+    ensure!(before[0]["group"].as_str().is_some_and(|name| name.len() == 36), "{before}");
+    node.home.write("resources/late.yaml", &memory("late"))?;
+    eventually("the reload", || node.get("/v1.0/state/late/k").ok().filter(|it| it.status == 204));
+    let after = groups_after_a_pull()?;
+    ensure!(after[1].is_null(), "{after}");
+    Ok(())
+}
+
+#[test]
 fn a_broken_file_changes_nothing_and_is_reported() -> Result<()> {
     let node = Start::sidecar("reload-broken").components().ready()?;
     node.post("/v1.0/state/statestore", &json!([{ "key": "k", "value": 1 }]))?;

@@ -151,8 +151,8 @@ pub struct Templates<'a> {
     pub namespace: &'a str,
     /// `{podName}`.
     pub pod_name: Option<&'a str>,
-    /// `{uuid}`: called once for every occurrence.
-    pub uuid: &'a dyn Fn() -> String,
+    /// `{uuid}`: called for every occurrence, with the name of its setting and its position there.
+    pub uuid: &'a dyn Fn(&str, usize) -> String,
 }
 
 impl Templates<'_> {
@@ -166,7 +166,7 @@ impl Templates<'_> {
         settings: &mut BTreeMap<String, String>,
     ) -> Result<(), Issue> {
         for (name, value) in settings.iter_mut().filter(|(_, value)| value.contains('{')) {
-            *value = self.filled(value).ok_or_else(|| {
+            *value = self.filled(name, value).ok_or_else(|| {
                 let origin = component.entry(name).map_or(&component.origin, |e| &e.origin);
                 let message =
                     format!("{name} contains {{podName}}, but the pod's name is not known");
@@ -176,8 +176,8 @@ impl Templates<'_> {
         Ok(())
     }
 
-    /// Fills the templates in `text`; `None` if it needs a pod name and there is none.
-    fn filled(&self, text: &str) -> Option<String> {
+    /// Fills the templates in `text`, the value of `name`; `None` if it needs a pod name and there is none.
+    fn filled(&self, name: &str, text: &str) -> Option<String> {
         let mut filled = String::with_capacity(text.len());
         let mut rest = text;
         while let Some(start) = rest.find('{') {
@@ -187,7 +187,7 @@ impl Templates<'_> {
                 .into_iter()
                 .find(|template| rest.starts_with(template));
             match template {
-                Some("{uuid}") => filled.push_str(&(self.uuid)()),
+                Some("{uuid}") => filled.push_str(&(self.uuid)(name, filled.len())),
                 Some("{podName}") => filled.push_str(self.pod_name?),
                 Some("{namespace}") => {
                     filled.push_str(self.namespace);
@@ -273,7 +273,7 @@ mod tests {
             app_id: "shop",
             namespace: "prod",
             pod_name,
-            uuid: &|| "0-1".into(),
+            uuid: &|_, _| "0-1".into(),
         };
         let mut settings: BTreeMap<String, String> =
             [("a".into(), "{uuid}/{namespace}/{appID}/{other}{".into())].into();

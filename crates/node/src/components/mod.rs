@@ -58,6 +58,7 @@ use outrigger_state::{
 pub(super) use references::Fetched;
 use std::{
     collections::BTreeMap,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     net::{TcpStream, ToSocketAddrs},
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
@@ -118,7 +119,7 @@ pub(super) async fn build(
         endpoints: Vec::new(),
         notices: loaded.home_folder_notices(app),
         issues: Vec::new(),
-        fetched: Fetched::default(),
+        fetched: Fetched::after(previous.map(|(_, secrets)| secrets), &*node.world),
         offers: BTreeMap::new(),
         plugged: None,
         ping: Arc::default(),
@@ -331,9 +332,10 @@ impl Builder<'_> {
         let env = |name: &str| self.env(name);
         let secrets = |store: &str, name: &str, key: &str| self.secret(store, name, key);
         let (mut values, issues) = outrigger_resources::resolve(component, &secrets, &env);
-        let world = &self.node.world;
-        let uuid = || {
-            let bytes = [world.random().to_ne_bytes(), world.random().to_ne_bytes()].concat();
+        let uuid = |setting: &str, position: usize| {
+            let place = (&component.head.name, setting, position);
+            let hash = |seed| BuildHasherDefault::<DefaultHasher>::new().hash_one((seed, place));
+            let bytes = self.fetched.uuid_seed.map(|seed| hash(seed).to_ne_bytes()).concat();
             let bytes = bytes.try_into().unwrap_or_default();
             uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
         };

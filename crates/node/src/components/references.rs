@@ -29,16 +29,24 @@ type Wanted = BTreeSet<Place>;
 /// What a store has answered: the secret, or that it is missing.
 type Answer = Result<Secret, String>;
 
-/// The secrets that the resources of an app refer to.
+/// The secrets that the resources of an app refer to, and what else a reload takes over from the build before it.
 #[derive(Default)]
 pub(crate) struct Fetched {
     /// For a lookup that has failed, this is the answer of an earlier build, if there is one.
     answers: BTreeMap<Place, Answer>,
     /// Why lookups have failed.
     failures: BTreeMap<Place, String>,
+    /// What each `{uuid}` is derived from. A new one would make a new consumer group.
+    pub(super) uuid_seed: [u64; 2],
 }
 
 impl Fetched {
+    pub(super) fn after(previous: Option<&Self>, world: &dyn World) -> Self {
+        let uuid_seed =
+            previous.map_or_else(|| [world.random(), world.random()], |it| it.uuid_seed);
+        Self { uuid_seed, ..Self::default() }
+    }
+
     /// Whether a lookup that has failed would succeed with the stores among `components`.
     pub(crate) async fn has_recovered(&self, world: &dyn World, components: &Components) -> bool {
         let due = Deadline::after(world, INIT_TIMEOUT_DEFAULT);
@@ -129,7 +137,7 @@ impl Builder<'_> {
 
     /// Fetches secrets concurrently, under one deadline, from the stores that are already built.
     async fn fetch(&mut self, mut wanted: Wanted) {
-        let Fetched { answers, failures } = &mut self.fetched;
+        let Fetched { answers, failures, .. } = &mut self.fetched;
         wanted.retain(|place| !answers.contains_key(place) && !failures.contains_key(place));
         let (world, built) = (&*self.node.world, &self.built);
         let due = Deadline::after(world, INIT_TIMEOUT_DEFAULT);
@@ -159,7 +167,7 @@ impl Builder<'_> {
 
     /// Fails if there is no answer for one of the secrets that the resource at `origin` wants.
     pub(super) fn require_answers(&self, wanted: &Wanted, origin: &Origin) -> Result<(), Failure> {
-        let Fetched { answers, failures } = &self.fetched;
+        let Fetched { answers, failures, .. } = &self.fetched;
         let mut unanswered = wanted.iter().filter(|place| !answers.contains_key(place));
         let Some(((store, name), why)) = unanswered.find_map(|place| failures.get_key_value(place))
         else {

@@ -23,8 +23,12 @@ fn fuzz_parse(bytes: &[u8]) {
         let Body::Component(component) = &resource.body else { continue };
         std::hint::black_box(type_catalog::addresses(component));
         let (mut values, _) = resolve(component, &|_, name, _| Ok(name.to_owned()), &env);
-        let templates =
-            Templates { app_id: "a", namespace: "n", pod_name: None, uuid: &|| "{uuid}".into() };
+        let templates = Templates {
+            app_id: "a",
+            namespace: "n",
+            pod_name: None,
+            uuid: &|_, _| "{uuid}".into(),
+        };
         std::hint::black_box(templates.fill(component, &mut values).is_ok());
         let settings = Settings::new(component, &values);
         std::hint::black_box((settings.switch("a").is_ok(), settings.topic_scopes().is_ok()));
