@@ -38,6 +38,17 @@ async fn behind_a_sharded_endpoint_a_save_is_split_and_a_transaction_is_not() {
 }
 
 #[tokio::test]
+async fn a_key_of_another_type_is_named() {
+    let server = Redis::start(&[]).unwrap();
+    let AnyStore::External(store) = open("state.redis", &[("redisHost", &server.address())]) else {
+        panic!("the store is embedded")
+    };
+    server.cli(&["LPUSH", "queue", "1"]).unwrap();
+    let refused = store.get_many(&["queue".to_owned()]).await.unwrap_err().to_string();
+    assert!(refused.contains("is a list, not state"), "{refused}");
+}
+
+#[tokio::test]
 async fn a_request_with_a_command_that_the_user_may_not_run_changes_nothing() {
     let server = Redis::start(&[]).unwrap();
     let AnyStore::External(store) = open("state.redis", &[("redisHost", &server.address())]) else {

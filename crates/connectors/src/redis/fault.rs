@@ -59,6 +59,11 @@ impl RedisFault {
         self
     }
 
+    /// This fault with another message.
+    pub(super) fn saying(self, message: String) -> Self {
+        Self { message, ..self }
+    }
+
     /// This fault for a command that follows a write and was to confirm it.
     pub(super) fn after_write(self) -> Self {
         Self { effect: CommandEffect::Unknown, ..self }

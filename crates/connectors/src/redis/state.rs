@@ -175,7 +175,15 @@ impl RedisState {
         }
         let mut reading = pipe();
         reading.cmd("JSON.GET").arg(key).cmd("PTTL").arg(key);
-        let (found, ttl): (Option<Vec<u8>>, i64) = self.client.read_all(&reading).await?;
+        let (found, ttl): (Option<Vec<u8>>, i64) = match self.client.read_all(&reading).await {
+            Err(fault) if fault.code().is_some() => {
+                let kind: String = self.client.read(cmd("TYPE").arg(key)).await?;
+                let foreign =
+                    format!("the key {key:?} in {} is a {kind}, not state", self.location);
+                return Err(if kind == "ReJSON-RL" { fault } else { fault.saying(foreign) });
+            }
+            found => found?,
+        };
         let document = found.and_then(|text| serde_json::from_slice::<Document>(&text).ok());
         Ok(document.map(|Document { data, version }| {
             let etag = version.map(|version| version.to_string()).unwrap_or_default();
