@@ -52,7 +52,7 @@ const VERBS: Record<string, string> = {
 
 /** What an app does on an edge, without the app. */
 export function deed(it: EdgeName): string {
-  if (it.kind === "job") return `runs the job ${it.operation || it.target}`;
+  if (it.kind === "job") return it.operation ? `runs the job ${it.operation}` : "runs jobs";
   return `${VERBS[it.kind] ?? "calls"} ${it.target} ${it.operation}`.trimEnd();
 }
 

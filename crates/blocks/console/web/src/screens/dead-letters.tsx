@@ -7,7 +7,10 @@ import { Badge, Card, Command, Empty, Facts, Find, Loaded, Pages, Payload, Table
 import { here, link, type Parameters } from "../place";
 import { appOption, command, count, counted } from "../words";
 
-export type TopicName = { app: string; pubsub: string; topic: string };
+/** With `isExternal`, the broker is another system, and each app has its own copies of dead letters. */
+export type TopicName = { app: string; pubsub: string; topic: string; isExternal?: boolean };
+/** What tells a list of dead letters from the others of a page. */
+export const listOf = (of: TopicName) => (of.isExternal ? `${of.topic} of ${of.app}` : of.topic);
 type Letter = {
   id: string;
   event: string;
@@ -146,7 +149,7 @@ function Reason({ of, letters }: { of: TopicName; letters: Letter[] }) {
           id={(it) => it.id}
           empty=""
           columns={[
-            ["Dead letter", (it) => <a href={here({ list: of.topic, letter: it.id })}>{it.id}</a>, "text"],
+            ["Dead letter", (it) => <a href={here({ list: listOf(of), letter: it.id })}>{it.id}</a>, "text"],
             ["Cause", (it) => it.cause],
             ["Attempts", (it) => count(it.attempts), "number"],
             ["Given up", (it) => <Time at={it.time} />, "number"],
@@ -159,7 +162,7 @@ function Reason({ of, letters }: { of: TopicName; letters: Letter[] }) {
 
 /** Shows nothing for a topic that has none, unless it `isExpected` to be a dead-letter topic. */
 export function DeadLetters({ at: given, isExpected, ...of }: TopicName & { at: Parameters; isExpected: boolean }) {
-  const at = given.list === of.topic ? given : {};
+  const at = given.list === listOf(of) ? given : {};
   const list = usePoll<{ deadLetters: Letter[]; next: string | null }>(
     route(of.app, path(of), { limit: PAGE, after: at.after, text: at.text }),
   );
@@ -181,14 +184,14 @@ export function DeadLetters({ at: given, isExpected, ...of }: TopicName & { at: 
   const open = letters.find((it) => it.id === at.letter);
   const tools = (
     <>
-      <Find label="Text in the event" value={at.text} to={(text) => here({ list: of.topic, text, after: "" })} />
-      <Pages list={of.topic} after={at.after} next={list.data?.next ?? null} />
+      <Find label="Text in the event" value={at.text} to={(text) => here({ list: listOf(of), text, after: "" })} />
+      <Pages list={listOf(of)} after={at.after} next={list.data?.next ?? null} />
       {reasons.size > 1 && <Settle of={of} letters={letters} />}
     </>
   );
   return (
     <>
-      <Card title={`Dead letters in ${of.topic}`} tools={tools}>
+      <Card title={`Dead letters in ${listOf(of)}`} tools={tools}>
         <Loaded from={list.error?.status === 404 ? { data: null } : (list as Polled<unknown>)}>
           {() =>
             letters.length ? (

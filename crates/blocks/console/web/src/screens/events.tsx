@@ -6,7 +6,7 @@ import type { EdgeList, Metadata, ProblemList } from "../messages";
 import { appsIn, Badge, Card, Choice, Empty, Loaded, Page, Table, useRegistry } from "../parts";
 import { link, type Parameters, since, useRole } from "../place";
 import { appOption, command, count, counted } from "../words";
-import { DeadLetters, type TopicName } from "./dead-letters";
+import { DeadLetters, listOf, type TopicName } from "./dead-letters";
 import { Operations } from "./edges";
 import { Problems } from "./problems";
 
@@ -130,6 +130,8 @@ function GroupActions({
   );
 }
 
+const isOfExternalBroker = (error?: { status: number }) => error?.status === 501;
+
 /** The dead-letter topics of a topic's subscribers, each with an app that subscribes. An app that does not answer is left out. */
 function useDeadLetterTopics({ app, pubsub, topic }: TopicName, groups: Group[]): TopicName[] {
   const running = appsIn(useRegistry().data);
@@ -143,10 +145,12 @@ function useDeadLetterTopics({ app, pubsub, topic }: TopicName, groups: Group[])
     const ofApp = async (app: string) => {
       const { subscriptions = [] } = await getExactly<Metadata>(metadataOf(app)).catch((): Metadata => ({}));
       const own = subscriptions.filter((it) => it.pubsubname === pubsub && it.topic === topic && it.deadLetterTopic);
-      return own.map((it) => ({ app, pubsub, topic: it.deadLetterTopic }));
+      if (!own.length) return [];
+      const isExternal = await getExactly(route(app, ["topics", pubsub, topic])).then(() => false, isOfExternalBroker);
+      return own.map((it) => ({ app, pubsub, topic: it.deadLetterTopic, isExternal }));
     };
     Promise.all(apps.map(ofApp)).then((all) =>
-      setFound((known) => [...new Map([...known, ...all.flat()].map((it) => [it.topic, it])).values()]),
+      setFound((known) => [...new Map([...known, ...all.flat()].map((it) => [listOf(it), it])).values()]),
     );
   }, [apps.join(), pubsub]);
   return found.filter((it) => it.pubsub === pubsub && it.topic !== topic);
@@ -157,7 +161,10 @@ export function Topic({ at }: { at: Parameters }) {
   const { app, pubsub, topic } = name;
   const mayRead = useRole("read");
   const details = usePoll<{ groups: Group[]; stored: number }>(route(app, ["topics", pubsub, topic]));
-  const dead = useDeadLetterTopics(name, details.data?.groups ?? []);
+  // Another app may have another broker under the same name.
+  const dead = useDeadLetterTopics(name, details.data?.groups ?? []).filter(
+    (it) => it.isExternal === isOfExternalBroker(details.error),
+  );
   return (
     <Page
       title={`${pubsub}/${topic}`}
@@ -166,7 +173,7 @@ export function Topic({ at }: { at: Parameters }) {
     >
       {mayRead && <DeadLetters {...name} at={at} isExpected={false} />}
       {dead.map((it) => (
-        <DeadLetters key={it.topic} {...it} at={at} isExpected />
+        <DeadLetters key={listOf(it)} {...it} at={at} isExpected />
       ))}
       <Card title="Consumer groups">
         <Loaded from={details}>
