@@ -65,7 +65,9 @@ impl Block for WorkflowBlock {
     }
 
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
-        Workflows::of(host).and_then(api::problems::blocked).into_iter().collect()
+        let Some(workflows) = Workflows::of(host) else { return Vec::new() };
+        let hanging = api::problems::hanging_turns(workflows);
+        api::problems::blocked(workflows).into_iter().chain(hanging).collect()
     }
 
     fn stored_problems<'a>(

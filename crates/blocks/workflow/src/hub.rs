@@ -14,10 +14,10 @@ use crate::{
     workers::{Response, Workers},
 };
 use outrigger_coordination::Locks;
-use outrigger_kernel::{Deadline, World, within};
+use outrigger_kernel::{Deadline, Wall, World, within};
 use outrigger_keyspace::Space;
 use outrigger_proto::workflows::{self as pb, OrchestrationStatus};
-use outrigger_work::LEASE;
+use outrigger_work::{LEASE, Tracker};
 use std::{
     collections::BTreeMap,
     fmt,
@@ -51,6 +51,8 @@ pub(crate) struct Hub {
     pub(crate) ownership: Ownership,
     pub(crate) admission: Admission,
     pub(crate) activities: Activities,
+    /// The instances whose turns wait for a worker's response, each with the time since when.
+    pub(crate) turns: Tracker<(String, Wall)>,
     pub(crate) cache: Budget,
     pub(crate) readers: Arc<Semaphore>,
     /// The mailbox of each runner, by instance id.
@@ -126,6 +128,7 @@ impl Workflows {
         Self(Arc::new(Hub {
             client: client.to_owned(),
             access: Access::default(),
+            turns: Tracker::default(),
             workers: Arc::new(Workers::new(&**space.world())),
             app: app.to_owned(),
             ownership: Ownership::new(&space, app, lease),

@@ -80,6 +80,21 @@ pub(crate) fn blocked(workflows: &Workflows) -> Option<ListedProblem> {
     Some(problem.cause(why.to_string()).next(command_line("workflow list", &[], Some(app))))
 }
 
+/// The instances whose code has not ended a turn that this process has given to a worker long ago.
+pub(crate) fn hanging_turns(workflows: &Workflows) -> Vec<ListedProblem> {
+    let (app, now) = (&workflows.0.app, workflows.0.world().wall());
+    most_urgent(workflows.0.turns.select(|(id, since)| {
+        (since.plus(HANGS_AFTER) <= now).then(|| {
+            let what = format!("the code of the workflow {id} has run for over five minutes");
+            ListedProblem::new(Severity::Warning, "workflow-hangs", app, what)
+                .since(*since)
+                .cause("it blocks or loops, or its worker is frozen; waiting belongs in a timer or an activity")
+                .next(command_line("workflow history", &[id], Some(app)))
+                .about("workflow", id)
+        })
+    }))
+}
+
 /// The search among the instances of one app.
 struct Search<'a> {
     snapshot: &'a dyn Snapshot,

@@ -249,6 +249,7 @@ impl Runner {
         let task = Task { request, past: events.map(|it| it.past.clone()).unwrap_or_default() };
         let mut outcome = pin!(ask_each(&hub, ticket, &task, record, last));
         let world = hub.world();
+        let _listed = hub.turns.add((self.keys.instance.clone(), world.wall()));
         let mut creation = self.creating.is_some().then(|| world.sleep(CREATE_DELAY));
         let (mut is_held, mut tickets) = (true, None);
         loop {

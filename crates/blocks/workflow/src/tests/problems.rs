@@ -3,7 +3,7 @@
 use super::{Setup, end, scripted::decoded, start};
 use crate::{
     Work, Workflows,
-    api::problems::{backlog, gauges, problems},
+    api::problems::{backlog, gauges, hanging_turns, problems},
 };
 use futures_util::StreamExt;
 use outrigger_kernel::World;
@@ -91,6 +91,22 @@ async fn a_request_to_another_app_is_a_problem_only_while_its_workflow_waits() {
         after(20).await,
         ["pay: the workflow b of shop has an activity, charge, that does not end"]
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn code_that_does_not_end_its_turn_is_a_problem() {
+    let setup = Setup::new();
+    let workflows = setup.without_worker(i64::MAX);
+    let mut items = workflows.connect(&[], crate::WORKER_CONCURRENCY);
+    let (started, _turn) = tokio::join!(workflows.start(start("a", "sequence", "1")), items.next());
+    started.unwrap();
+    setup.pass(280).await;
+    assert_eq!(hanging_turns(&workflows), []);
+    setup.pass(30).await;
+    assert_eq!(hanging_turns(&workflows)[0].next, "outrigger workflow history a -a shop");
+    workflows.terminate("a", None, true).await.unwrap();
+    setup.pass(1).await;
+    assert_eq!(hanging_turns(&workflows), []);
 }
 
 const BRANCHES: i32 = 12;
