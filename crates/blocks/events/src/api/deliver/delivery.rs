@@ -467,6 +467,15 @@ impl Context {
             let outcome = observation::Outcome::of(reason.as_ref());
             let own_trace =
                 self.bulk.then(|| TraceContext::parse(&envelope.trace_parent()?)).flatten();
+            if let Some(parent) = own_trace.filter(|it| it.sampled) {
+                let ids = (parent.child(self.world()), Some(parent.span_id));
+                self.export(
+                    ids,
+                    span.started,
+                    std::slice::from_ref(verdict),
+                    vec![span.trace.context],
+                );
+            }
             let waited_ms = span.started.wall().0.saturating_sub(delivery.due_at.0);
             self.target.metrics.observe(&Observation {
                 operation: &event_types::of_envelope(envelope),
@@ -489,19 +498,34 @@ impl Context {
             }
             outcomes => metrics::bulk_delivered(metrics, &self.pubsub, &self.topic, outcomes, took),
         }
-        if !span.trace.context.sampled {
-            return;
+        if span.trace.context.sampled {
+            self.export(
+                (span.trace.context, span.trace.parent),
+                span.started,
+                verdicts,
+                span.links,
+            );
         }
+    }
+
+    /// Exports a span with these ids of itself and its parent, which ends now.
+    fn export(
+        &self,
+        (context, parent): (TraceContext, Option<u64>),
+        started: Started,
+        verdicts: &[Verdict],
+        links: Vec<TraceContext>,
+    ) {
         let failure = verdicts.iter().find_map(Verdict::reason).map(str::to_owned);
         let events = i64::try_from(verdicts.len()).unwrap_or(i64::MAX);
         self.target.telemetry.span(FinishedSpan {
             name: format!("pubsub/{}", self.topic).into(),
             kind: SpanKind::Consumer,
             app_id: Arc::clone(&self.target.app_id),
-            context: span.trace.context,
-            parent: span.trace.parent,
-            start: span.started.wall(),
-            duration: took,
+            context,
+            parent,
+            start: started.wall(),
+            duration: started.elapsed(self.world()),
             attributes: vec![
                 ("messaging.system", "pubsub".into()),
                 ("messaging.operation.type", "process".into()),
@@ -510,7 +534,7 @@ impl Context {
                 ("messaging.broker.name", (&*self.pubsub).into()),
             ],
             status: failure.map_or(SpanStatus::Unset, SpanStatus::Error),
-            links: span.links,
+            links,
         });
     }
 }

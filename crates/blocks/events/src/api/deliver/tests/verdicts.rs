@@ -102,6 +102,18 @@ async fn request_body_and_headers() {
 }
 
 #[tokio::test]
+async fn a_bulk_leaves_a_span_in_the_trace_of_its_event() {
+    let fixture = Fixture::new();
+    let server = HttpServer::start(&fixture, |_| (500, String::new())).await;
+    let mut app = fixture.http_app("/o", server.port);
+    app.context.bulk = true;
+    app.deliver(vec![fixture.delivery(0, event("1", "order"))]).await;
+    let spans = fixture.spans.0.lock().unwrap();
+    let span = spans.iter().find(|span| span.parent == Some(0x00f0_67aa_0ba9_02b7)).unwrap();
+    assert!(format!("{:?}", span.status).contains("500"), "{span:?}");
+}
+
+#[tokio::test]
 async fn an_unreachable_app_costs_no_attempt() {
     let fixture = Fixture::new();
     let port = super::http_server::free_port().await;
