@@ -158,6 +158,10 @@ fn foreign<T>(
             let issue = Issue::new(severity, codes::UNKNOWN_VERSION, origin, message);
             report.push(issue.remedy(format!("Did you mean {near}/v1alpha1?")));
         }
+        None if kind == "SLO" && group == "outrigger.dev" => {
+            let message = "an SLO is skipped here: store it with `outrigger slo apply -f FILE`";
+            report.note(codes::FOREIGN, position, message.to_owned());
+        }
         None => {
             let message = format!("{kind} of {api_version} belongs to another API and is skipped");
             report.note(codes::FOREIGN, position, message);
