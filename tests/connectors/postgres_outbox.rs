@@ -125,6 +125,24 @@ fn event_ids_differ_when_row_ids_recur() {
 }
 
 #[test]
+fn event_ids_differ_between_schemas() {
+    let table = Table::new();
+    table.sql("create schema tenant; create table tenant.outbox (like outbox including all)");
+    table.sql(
+        "insert into outbox (data) values ('1'); insert into tenant.outbox (data) values ('1')",
+    );
+    let first = table.relay();
+    table.until_left("");
+    table.sql(&format!("alter database {} set search_path = tenant", table.database));
+    let mut ids = first.ids();
+    drop(first);
+    let second = table.relay();
+    table.until_left("");
+    ids.extend(second.ids());
+    assert!(matches!(&ids[..], [one, other] if one != other), "{ids:?}");
+}
+
+#[test]
 fn a_table_of_the_user_needs_only_an_id_and_data() {
     let table = Table::new();
     table.sql("drop table outbox; create table outbox (id serial primary key, data jsonb)");

@@ -312,14 +312,14 @@ impl Outbox {
             content_type: text("content_type")?.unwrap_or_else(|| "application/json".to_owned()),
         };
         let data = text("data")?.ok_or("it has no data")?;
-        let given: Option<BTreeMap<String, Json>> =
-            serde_json::from_str(text("metadata")?.as_deref().unwrap_or("null"))
-                .map_err(|error| format!("its metadata is not a JSON object: {error}"))?;
+        let written = text("metadata")?.unwrap_or_else(|| "null".to_owned());
+        let given: Option<BTreeMap<String, Json>> = serde_json::from_str(&written)
+            .map_err(|error| format!("its metadata is not a JSON object: {error}"))?;
         let given = given.into_iter().flatten().filter(|(_, value)| !value.is_null());
         let mut metadata: Metadata = given.map(|(name, value)| (name, value.into_text())).collect();
-        // Ids of rows recur in other databases and after a TRUNCATE. Nothing here depends on the runtime that reads the row.
+        // Ids of rows recur in other schemas and databases, and after a TRUNCATE. Nothing here depends on the runtime that reads the row.
         let origin = text("origin")?.unwrap_or_default();
-        let hash = digest(&SHA256, format!("{origin} {} {data}", self.table).as_bytes());
+        let hash = digest(&SHA256, format!("{origin} {written} {data}").as_bytes());
         let hash: String = hash.as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
         let fingerprint = format!("outbox-{id}-{hash}");
         metadata.entry("cloudevent.id".to_owned()).or_insert_with(|| fingerprint.clone());
@@ -333,7 +333,7 @@ impl Outbox {
         let columns = self.client.read(&Sql::new(columns, [Type::TEXT]), &[table]).await?;
         let types: BTreeMap<&str, &str> =
             columns.iter().map(|row| (row.get(0), row.get(1))).collect();
-        if !matches!(types.get("id"), Some(&("bigint" | "integer"))) {
+        if matches!(types.get("id"), None | Some(&("uuid" | "text" | "character varying"))) {
             let why = "it needs a column id with growing numbers, such as `id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY`";
             return Err(Stall(why.to_owned()));
         }
@@ -357,7 +357,7 @@ impl Outbox {
         let optional = optional.join(", ");
         let text = format!(
             "SELECT * FROM (
-               SELECT id::bigint, {place} AS place, {data}, {optional}, concat(current_database(), ' ', {written}) AS origin,
+               SELECT id::bigint, {place} AS place, {data}, {optional}, concat(current_database(), ' ', '{table}'::regclass::oid, ' ', {written}) AS origin,
                  sum(octet_length({data})) OVER (ORDER BY id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before
                FROM {table} AS outbox WHERE id NOT IN (SELECT unnest($1)) ORDER BY outbox.id LIMIT {rows}) batch
              WHERE coalesce(before, 0) < {bytes} ORDER BY id"
