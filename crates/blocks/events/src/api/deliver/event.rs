@@ -165,13 +165,12 @@ impl EventReader {
     /// Reads a CloudEvent in binary mode, whose attributes are in the metadata. As in Dapr, the app gets a JSON object as it is.
     fn assemble(&self, delivery: &Delivery) -> Result<(Bytes, Envelope), Verdict> {
         let Delivery { data, metadata, .. } = delivery;
-        let content_type = metadata.get("content-type").map_or(names::OCTET_STREAM, |it| it);
-        let attributes = metadata.iter().filter_map(|(name, text)| {
-            Some((name.strip_prefix("ce_").filter(|name| !name.starts_with("data_"))?, text))
-        });
-        let attributes = attributes.filter(|(name, _)| *name != "data");
-        let is_bytes = metadata.contains_key("content-type")
-            && envelope::is_content_type(content_type, names::OCTET_STREAM);
+        let content_type = metadata.get("content-type");
+        let attributes =
+            metadata.iter().filter_map(|(name, text)| Some((name.strip_prefix("ce_")?, text)));
+        let attributes = attributes.filter(|(name, _)| !matches!(*name, "data" | "data_base64"));
+        let is_bytes =
+            content_type.is_some_and(|it| envelope::is_content_type(it, names::OCTET_STREAM));
         if !is_bytes && let Ok((json, mut envelope)) = parse(data) {
             for (name, text) in attributes {
                 if !envelope.has(name) {
@@ -181,7 +180,7 @@ impl EventReader {
             return Ok((json, envelope));
         }
         let (_, mut envelope) = self.wrap(delivery)?;
-        envelope.set_text("datacontenttype", content_type);
+        let attributes = attributes.chain(content_type.map(|it| ("datacontenttype", it)));
         attributes.for_each(|(name, text)| envelope.set_text(name, text));
         Ok((envelope.to_json(), envelope))
     }
