@@ -309,7 +309,7 @@ fn late(
             "group-lags",
             format!("the event {id} keeps failing, and later events of its key wait for it"),
         ),
-        None => ("group-lags", "its consumers are too slow, hang, are not ready, or no longer subscribe".to_owned()),
+        None => ("group-lags", "its consumers are too slow, hang, are not ready, keep ending their streams, or no longer subscribe".to_owned()),
     };
     Some(ListedProblem::new(Severity::Error, kind, app, what).since(since).cause(cause))
 }

@@ -5,7 +5,7 @@
 //!
 //! | what happens | what follows |
 //! |---|---|
-//! | the app does not listen, or times out | retried without limit |
+//! | the app does not listen, or times out | retried without limit, and reported after 10 s |
 //! | 502 to 504, "too many requests" and the like, a gRPC error | retried up to 10 times; then no result, and an error is logged |
 //! | 404, 405, `UNIMPLEMENTED` | the app has no subscriptions |
 //! | any other status, an unreadable response | no result, and a warning is logged |
@@ -36,7 +36,7 @@ use tonic::Code;
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 50_000;
 /// Most retries after error responses.
 const RETRIES_MAX: u32 = 10;
-/// The timeout of one request.
+/// The timeout of one request. An app that gives no response for as long is reported.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to check whether the app listens.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -64,12 +64,15 @@ pub(crate) async fn listening(channel: &AppChannel) {
     channel.wait_until_open(POLL_INTERVAL).await;
 }
 
-/// Requests the app's subscriptions, with retries. The error says why there is no usable response.
+/// Requests the app's subscriptions, with retries. The error says why there is no usable response. `report` is told once
+/// why the app gives none at all, if that lasts.
 pub(crate) async fn ask(
     channel: &Arc<AppChannel>,
     app_id: &str,
     world: &dyn World,
+    report: impl Fn(String),
 ) -> Result<Vec<Subscription>, String> {
+    let mut report_due = Some(Deadline::after(world, REQUEST_TIMEOUT));
     let pauses = Backoff::exponential(PAUSE_FIRST, PAUSE_MAX);
     let (mut round, mut errors) = (0_u32, 0);
     loop {
@@ -98,6 +101,14 @@ pub(crate) async fn ask(
                     tracing::warn!(%reason, "the app could not say what it subscribes to; it is asked again");
                 }
                 errors += 1;
+            }
+            Discovery::Unreachable(reason)
+                if report_due.take_if(|due| due.expired(world.mono())).is_some() =>
+            {
+                let protocol = &channel.target().protocol;
+                let reason = format!("{reason}; does the app speak {protocol} (--app-protocol)?");
+                tracing::warn!(%reason, "the app does not say what it subscribes to, and gets no events until it does");
+                report(reason);
             }
             Discovery::Unreachable(reason) => {
                 tracing::debug!(%reason, "the app does not answer yet")

@@ -146,8 +146,7 @@ impl Reconciler {
                 () = finished(&mut self.app.unhealthy) => self.end_external(),
                 () = self.app.is_away.notified() => self.await_return(),
                 wanted = finished(&mut self.app.asking) => {
-                    let failure = wanted.as_ref().err().map(|why| (self.shared.target.world.wall(), why.clone()));
-                    self.shared.discovery_failure.store(failure.map(Arc::new));
+                    self.shared.set_discovery_failure(wanted.as_ref().err().cloned());
                     self.app.set_programmatic(wanted.ok());
                 }
                 () = drive(&mut self.leaving) => {}
@@ -233,8 +232,12 @@ impl Reconciler {
         let (channel, world) = (Arc::clone(channel), Arc::clone(&self.shared.target.world));
         if self.shared.target.ask_for_subscriptions {
             let app_id = Arc::clone(&self.shared.target.app_id);
+            let shared = Arc::clone(&self.shared);
+            let report = move |why| shared.set_discovery_failure(Some(why));
             self.app.asking =
-                Some(Box::pin(async move { discovery::ask(&channel, &app_id, &*world).await }));
+                Some(Box::pin(
+                    async move { discovery::ask(&channel, &app_id, &*world, report).await },
+                ));
         } else {
             self.app.set_programmatic(None);
         }

@@ -85,6 +85,13 @@ pub(crate) struct Shared {
     started: AtomicBool,
 }
 
+impl Shared {
+    pub(super) fn set_discovery_failure(&self, cause: Option<String>) {
+        self.discovery_failure
+            .store(cause.map(|cause| Arc::new((self.target.world.wall(), cause))));
+    }
+}
+
 /// The subscriptions of one app.
 pub struct Subscriptions {
     shared: Arc<Shared>,

@@ -443,3 +443,17 @@ async fn a_subscription_that_ended_by_itself_is_opened_again() {
     assert_eq!(fixture.soon(received).await.path, "/file");
     fixture.soon(subscriptions.stop(TIMEOUT)).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_app_that_never_says_what_it_subscribes_to_is_reported() {
+    let fixture = Fixture::new();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let channel = fixture.channel(AppProtocol::Http, silent.local_addr().unwrap().port());
+    let (cause, mut reported) = watch::channel(String::new());
+    let report = |why| drop(cause.send_replace(why));
+    tokio::select! {
+        _ = crate::api::deliver::discovery::ask(&channel, "shop", &*fixture.world, report) => {}
+        () = fixture.world.sleep(Duration::from_secs(30)) => {}
+    }
+    assert!(reported.borrow_and_update().contains("--app-protocol"));
+}
