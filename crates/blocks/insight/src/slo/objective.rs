@@ -165,13 +165,16 @@ fn app_name(given: &str) -> Result<String, String> {
     }
 }
 
-/// An operation as calls are counted: `POST /checkout`, or a path alone. `*`, `**` and `:name` become variables.
+/// An operation as calls are counted: `POST /checkout`, or a path alone. `*`, `**`, `:name`, `<name>` and `[name]` become variables.
 fn call_name(given: &str) -> String {
     const ESCAPED: &AsciiSet = &CONTROLS.add(b' ');
     let path = |given: &str| {
         let (path, _query) = given.split_once('?').unwrap_or((given, ""));
         let segment = |segment: &str| match (segment, segment.strip_prefix(':')) {
             ("**", _) => "/{rest...}".to_owned(),
+            _ if segment.starts_with(['<', '[']) && segment.ends_with(['>', ']']) => {
+                "/{any}".to_owned()
+            }
             (_, Some(name)) => format!("/{{{name}}}"),
             _ => format!("/{}", utf8_percent_encode(segment, ESCAPED)).replacen('*', "{any}", 1),
         };

@@ -159,7 +159,17 @@ fn slow_and_degraded_operations_are_bad_if_the_slo_says_so() {
 #[test]
 fn an_operation_may_be_written_as_in_a_request_or_an_access_list() {
     let calls = edge(EdgeKind::Call, "till", "GET /k/a%20b", 1, 0);
-    let watching = ["/k/a b", "GET /k/a b?x=1", "/k/*", "/**", "/k/:name", "/k/*b", "/k/a{rest}"];
+    let watching = [
+        "/k/a b",
+        "GET /k/a b?x=1",
+        "/k/*",
+        "/**",
+        "/k/:name",
+        "/k/<int:id>",
+        "/k/[id]",
+        "/k/*b",
+        "/k/a{rest}",
+    ];
     let others = ["/*", "/k/*.pdf", "/k/x{rest}"].map(|operation| (operation, false));
     for (operation, is_watched) in watching.map(|it| (it, true)).into_iter().chain(others) {
         let spec = spec(json!({ "calls": { "app": "till", "operation": operation } }));
