@@ -132,7 +132,13 @@ fn a_removed_node_says_so_and_stays_out() {
         hosts.crash(at, Survivors::Everything);
         hosts.start(at);
         hosts.simulation.run_for(Duration::from_secs(5));
-        assert!(hosts.put(at, "a").unwrap_err().to_string().contains("this node was removed"));
+        assert!(
+            hosts
+                .put(at, "a")
+                .unwrap_err()
+                .to_string()
+                .contains("was removed from it; stop that node")
+        );
         assert_eq!(hosts.node(1).members().len(), 2);
     }
 }
