@@ -97,7 +97,15 @@ fn resource(app: &str) -> Resource {
     let is_named = detected
         .get(&"service.name".into())
         .is_some_and(|name| !name.as_str().starts_with("unknown_service"));
-    if is_named { detected } else { Resource::builder().with_service_name(app.to_owned()).build() }
+    let builder = Resource::builder_empty().with_attributes(detected.iter().map(decoded));
+    if is_named { builder.build() } else { builder.with_service_name(app.to_owned()).build() }
+}
+
+/// Decodes the percent-encoding of an attribute from the environment, which the SDK leaves as it is.
+fn decoded((key, value): (&opentelemetry::Key, &opentelemetry::Value)) -> KeyValue {
+    let text =
+        percent_encoding::percent_decode_str(&value.as_str()).decode_utf8_lossy().into_owned();
+    KeyValue::new(key.clone(), text)
 }
 
 /// An OTLP exporter over HTTP, in protobuf.
@@ -184,4 +192,11 @@ fn context(context: &TraceContext, remote: bool) -> SpanContext {
     let flags = if context.sampled { TraceFlags::SAMPLED } else { TraceFlags::NOT_SAMPLED };
     let (trace, span) = (TraceId::from(context.trace_id), SpanId::from(context.span_id));
     SpanContext::new(trace, span, flags, remote, TraceState::NONE)
+}
+
+#[cfg(test)]
+#[test]
+fn an_attribute_of_the_resource_is_decoded() {
+    let attribute = decoded((&"deployment.environment".into(), &"prod%20eu".into()));
+    assert_eq!(attribute.value.as_str(), "prod eu");
 }
