@@ -35,7 +35,7 @@ pub(super) struct Assignment {
     pub(super) inbox: Arc<Inbox>,
     /// The result of [`start::ends`], until it is committed.
     pub(super) ends: Mutex<Offsets>,
-    /// Set by each assignment.
+    /// Set by each assignment, and by new partitions.
     pub(super) is_new: AtomicBool,
     /// Set before the member joins.
     pub(super) origin: OnceLock<Origin>,

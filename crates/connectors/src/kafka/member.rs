@@ -1,5 +1,5 @@
 //! A member of a consumer group, from finding its topic to leaving the group. One thread polls, one commits, and one
-//! watches the id of the topic.
+//! watches the id and the partitions of the topic.
 //!
 //! Kafka revokes the partitions of a member that does not poll in time. So the thread polls whether or not the app keeps up:
 //! it pauses each partition whose [backlog](super::backlog) is full.
@@ -13,7 +13,6 @@ use super::{
     cluster::{Cluster, History},
     fault::{KafkaFault, RECREATED},
     inbox::Inbox,
-    offsets::PartitionId,
     origin::Origin,
     record::Fetched,
     start,
@@ -26,7 +25,10 @@ use rdkafka::{
     error::{KafkaError, RDKafkaErrorCode as Code},
 };
 use std::{
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicI32, Ordering},
+    },
     thread,
     time::Duration,
 };
@@ -41,6 +43,8 @@ const BATCH_MAX: (usize, usize) = (256, 64 * 1024);
 const IMPATIENT_FOR: Duration = Duration::from_secs(1);
 /// The longest time between two looks at the id of the topic.
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
+/// The timeout of a look at its partitions.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the offsets are moved past the markers of transactions.
 const SKIP_INTERVAL: Duration = Duration::from_millis(500);
 /// The least time between two log lines about a batch that cannot be decompressed.
@@ -72,11 +76,13 @@ pub(super) fn run(cluster: &Cluster, topic: String, group: String, inbox: &Arc<I
     }
     let link = Link::new(&cluster.options, &cluster.context);
     let assignment = Assignment::new(link, key.0.clone(), Arc::clone(inbox));
-    let consumer = match cluster.options.for_consumer(&key.1).create_with_context(assignment) {
-        Ok(consumer) => consumer,
-        Err(error) => return fail(KafkaFault::not_created(&error)),
-    };
-    let member = Member { cluster, key: &key, consumer: &consumer, assignment: consumer.context() };
+    let consumer: BaseConsumer<_> =
+        match cluster.options.for_consumer(&key.1).create_with_context(assignment) {
+            Ok(consumer) => consumer,
+            Err(error) => return fail(KafkaFault::not_created(&error)),
+        };
+    let (assignment, partition_count) = (&**consumer.context(), AtomicI32::new(0));
+    let member = Member { cluster, key: &key, consumer: &consumer, assignment, partition_count };
     thread::scope(|scope| {
         // Also after a panic, or the other threads would never end.
         let _stop = Stop(inbox);
@@ -88,7 +94,7 @@ pub(super) fn run(cluster: &Cluster, topic: String, group: String, inbox: &Arc<I
             return fail(KafkaFault::no_thread(&error));
         }
         match member.subscribe(history.has_begun) {
-            Ok(count) => member.read(count),
+            Ok(()) => member.read(),
             Err(code) => member.assignment.fail(member.reason(code)),
         }
     });
@@ -109,11 +115,12 @@ struct Member<'a> {
     key: &'a (String, String),
     consumer: &'a BaseConsumer<Assignment>,
     assignment: &'a Assignment,
+    /// How many partitions the topic had when the member joined.
+    partition_count: AtomicI32,
 }
 
 impl Member<'_> {
-    /// Returns the number of partitions that the topic has.
-    fn subscribe(&self, has_begun: bool) -> Result<PartitionId, Code> {
+    fn subscribe(&self, has_begun: bool) -> Result<(), Code> {
         let (topic, world) = (&*self.key.0, &*self.cluster.context.world);
         let due = Deadline::after(world, CONNECT_WITHIN);
         let count = find_topic(self.consumer.client(), world, topic, due).inspect_err(|code| {
@@ -150,7 +157,8 @@ impl Member<'_> {
         if !self.assignment.inbox.state().is_over() {
             self.consumer.subscribe(&[topic]).map_err(|error| code_of(&error))?;
         }
-        Ok(count)
+        self.partition_count.store(count, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Why a call has failed before the member has joined. The call itself may only have timed out; the events say more.
@@ -160,7 +168,7 @@ impl Member<'_> {
         errors.fold(code, |reason, next| if LASTING.contains(&next) { next } else { reason })
     }
 
-    fn read(&self, mut partition_count: PartitionId) {
+    fn read(&self) {
         let (inbox, world) = (&*self.assignment.inbox, &*self.cluster.context.world);
         let mut joining = Some(Deadline::after(world, JOIN_TIMEOUT));
         let (mut has_begun, mut patient_from) = (false, world.mono());
@@ -180,7 +188,7 @@ impl Member<'_> {
                 inbox.update(|state| state.is_ready = true);
             }
             if self.assignment.is_new.swap(false, Ordering::Relaxed) {
-                self.follow_partitions(&mut partition_count);
+                self.follow_partitions();
             }
             // What a pause discards is fetched twice, so a quick reader is waited for. A slow one would hold up all partitions.
             if patient_from <= world.mono() && !inbox.wait_for_room() {
@@ -211,11 +219,11 @@ impl Member<'_> {
         self.remember(|history| history.failure = failure);
     }
 
-    /// Leaves the group and joins it again if the topic no longer has `count` partitions.
+    /// Leaves the group and joins it again if the number of partitions has changed.
     ///
-    /// The client notices that by itself and asks for a new assignment. But unless it leads the group it is given the old one,
-    /// and the leader may read another topic and notice nothing.
-    fn follow_partitions(&self, count: &mut PartitionId) {
+    /// A member that only asks for a new assignment is given the old one unless it leads the group, and the leader may read
+    /// another topic and notice nothing.
+    fn follow_partitions(&self) {
         let (topic, world) = (&*self.key.0, &*self.cluster.context.world);
         match find_topic(
             self.consumer.client(),
@@ -223,8 +231,8 @@ impl Member<'_> {
             topic,
             Deadline::after(world, CONNECT_WITHIN),
         ) {
-            Ok(found) if found != *count => {
-                *count = found;
+            Ok(found) if found != self.partition_count.load(Ordering::Relaxed) => {
+                self.partition_count.store(found, Ordering::Relaxed);
                 self.consumer.unsubscribe();
                 if let Err(error) = self.consumer.subscribe(&[topic]) {
                     self.assignment.fail(code_of(&error));
@@ -307,11 +315,21 @@ impl Member<'_> {
         }
     }
 
-    /// Notices a new topic of the same name, even if the client reads on in it without an error.
+    /// Notices new partitions, and a new topic of the same name, even if the client reads on in it without an error.
     fn watch(&self) {
         let interval = WATCH_INTERVAL.min(self.cluster.options.metadata_interval);
+        let (topic, world) = (&*self.key.0, &*self.cluster.context.world);
+        let mut refresh = Deadline::after(world, self.cluster.options.metadata_interval);
         while self.assignment.inbox.sleep(interval) {
             self.assignment.check_topic(self.consumer);
+            if refresh.expired(world.mono()) {
+                refresh = Deadline::after(world, self.cluster.options.metadata_interval);
+                let due = Deadline::after(world, REFRESH_TIMEOUT);
+                let found = find_topic(self.consumer.client(), world, topic, due);
+                if found.is_ok_and(|it| it != self.partition_count.load(Ordering::Relaxed)) {
+                    self.assignment.is_new.store(true, Ordering::Relaxed);
+                }
+            }
         }
     }
 

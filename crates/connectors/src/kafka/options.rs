@@ -136,6 +136,10 @@ impl Options {
         config
             .set("group.id", group)
             .set("group.protocol", "classic")
+            // The member looks for new partitions itself. If the client found some while a revocation waits for the app, it
+            // would join the group at once, and others would begin the partitions that the app is still handling.
+            .set("topic.metadata.refresh.interval.ms", "-1")
+            .set("metadata.max.age.ms", milliseconds(self.metadata_interval * 3))
             .set("partition.assignment.strategy", self.strategies)
             .set("session.timeout.ms", milliseconds(self.session_timeout))
             .set("heartbeat.interval.ms", milliseconds(self.heartbeat_interval))
