@@ -40,6 +40,15 @@ pub(super) struct Codec {
     alternative: Option<Box<Self>>,
 }
 
+/// What the encoding of one datum has taken so far.
+#[derive(Default)]
+struct Effort {
+    /// The values that were tried.
+    steps: usize,
+    /// The numbers that have lost digits.
+    rounded: usize,
+}
+
 fn text(error: impl ToString) -> String {
     error.to_string()
 }
@@ -78,7 +87,7 @@ impl Codec {
 
     fn write(&self, json: &[u8]) -> Result<Vec<u8>, String> {
         let json = serde_json::from_slice(json).map_err(text)?;
-        let value = self.avro(&self.schema, &json, self.is_avro_json, 1, &mut 0)?;
+        let value = self.avro(&self.schema, &json, self.is_avro_json, 1, &mut Effort::default())?;
         // Confluent's serializers write a value that is nothing but bytes without its length.
         if let (Schema::Bytes, Avro::Bytes(bytes)) = (&self.schema, &value) {
             return Ok(bytes.clone());
@@ -120,14 +129,14 @@ impl Codec {
         json: &Json,
         wrapped: bool,
         depth: usize,
-        steps: &mut usize,
+        effort: &mut Effort,
     ) -> Result<Avro, String> {
-        *steps += 1;
+        effort.steps += 1;
         let depth = depth + usize::from(matches!(schema, Schema::Ref { .. }));
-        if depth > DEPTH_MAX || *steps > STEPS_MAX {
+        if depth > DEPTH_MAX || effort.steps > STEPS_MAX {
             return Err("it is too large or nested too deeply".to_owned());
         }
-        let mut inner = |schema, json, wrapped| self.avro(schema, json, wrapped, depth + 1, steps);
+        let mut inner = |schema, json, wrapped| self.avro(schema, json, wrapped, depth + 1, effort);
         let bytes = |text: &str| {
             text.chars().map(|one| u8::try_from(one).ok()).collect::<Option<Vec<u8>>>()
         };
@@ -182,13 +191,38 @@ impl Codec {
                 });
                 Some(Avro::Record(fields.collect::<Result<_, String>>()?))
             }
-            (Schema::Union(union), _) => branches(union).find_map(|(index, branch)| {
-                let json = if wrapped && !json.is_null() { unwrapped(json, branch)? } else { json };
-                Some(Avro::Union(index, Box::new(inner(branch, json, wrapped).ok()?)))
-            }),
+            (Schema::Union(union), _) => self.branch(union, json, wrapped, depth, effort),
             _ => None,
         };
+        effort.rounded += usize::from(value.as_ref().is_some_and(|it| is_rounded(it, json)));
         value.ok_or_else(|| format!("expected {}", type_name(schema)))
+    }
+
+    /// `json` in the first branch of `union` that rounds the fewest of its numbers.
+    fn branch(
+        &self,
+        union: &UnionSchema,
+        json: &Json,
+        wrapped: bool,
+        depth: usize,
+        effort: &mut Effort,
+    ) -> Option<Avro> {
+        let (before, mut best) = (effort.rounded, None::<(usize, Avro)>);
+        for (index, branch) in branches(union) {
+            let json =
+                if wrapped && !json.is_null() { unwrapped(json, branch) } else { Some(json) };
+            effort.rounded = 0;
+            let value = json.and_then(|it| self.avro(branch, it, wrapped, depth + 1, effort).ok());
+            let is_better = best.as_ref().is_none_or(|(rounded, _)| effort.rounded < *rounded);
+            if let Some(value) = value.filter(|_| is_better) {
+                best = Some((effort.rounded, Avro::Union(index, Box::new(value))));
+                if effort.rounded == 0 {
+                    break;
+                }
+            }
+        }
+        effort.rounded = before + best.as_ref().map_or(0, |(rounded, _)| *rounded);
+        best.map(|(_, value)| value)
     }
 
     /// The JSON of a value in a field, array or map with the attributes `holder`.
@@ -209,8 +243,7 @@ impl Codec {
             (_, Avro::Bytes(bytes) | Avro::Fixed(_, bytes)) => {
                 Json::String(bytes.into_iter().map(char::from).collect())
             }
-            // With the digits of a float, not those of the nearest double.
-            (_, Avro::Float(number)) => float(number.to_string().parse().unwrap_or(number.into())),
+            (_, Avro::Float(number)) => float(widened(number)),
             (_, Avro::Double(number)) => float(number),
             (Schema::Array(array), Avro::Array(items)) => items
                 .into_iter()
@@ -253,6 +286,22 @@ fn unwrapped<'a>(json: &'a Json, branch: &Schema) -> Option<&'a Json> {
 fn double(json: &Json) -> Option<f64> {
     let named = || NOT_FINITE.iter().find(|(name, _)| json == name).map(|(_, number)| *number);
     json.as_f64().or_else(named)
+}
+
+/// The double with the digits of `number`, not the nearest one.
+fn widened(number: f32) -> f64 {
+    number.to_string().parse().unwrap_or(number.into())
+}
+
+/// Whether `value` is a number that lacks digits of `json`.
+fn is_rounded(value: &Avro, json: &Json) -> bool {
+    let kept = match value {
+        Avro::Float(number) => widened(*number),
+        Avro::Double(number) => *number,
+        _ => return false,
+    };
+    json.as_i64().is_some_and(|whole| kept as i128 != whole.into())
+        || json.as_f64().is_some_and(|given| given.to_bits() != kept.to_bits())
 }
 
 fn float(number: f64) -> Json {
@@ -474,6 +523,15 @@ mod tests {
         for number in ["9007199254740993", "0.123456789012"] {
             let datum = codec.encode(number.as_bytes()).unwrap();
             assert_eq!(codec.decode(&datum).unwrap(), number.as_bytes());
+        }
+        let record = |name, kind| json!({"type": "record", "name": name, "fields": [{"name": "n", "type": kind}]});
+        let nested =
+            json!([record("A", "float"), record("B", "double"), {"type": "map", "values": "long"}]);
+        let codec = Codec::new(&nested.to_string(), &[], false).unwrap();
+        for (branch, number) in [(0, "0.1"), (2, "0.123456789012"), (4, "9007199254740993")] {
+            let json = format!(r#"{{"n":{number}}}"#).into_bytes();
+            let datum = codec.encode(&json).unwrap();
+            assert_eq!((datum[0], codec.decode(&datum).unwrap()), (branch, json));
         }
         assert!(Codec::new(r#""float""#, &[], false).unwrap().encode(b"1e300").is_err());
     }
