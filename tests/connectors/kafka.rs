@@ -219,6 +219,16 @@ async fn the_mark_of_a_redrive_is_never_excluded() {
 }
 
 #[tokio::test]
+async fn a_compacted_topic_is_recognised() {
+    let server = server();
+    server.topic_with("table", 1, &[("cleanup.policy", "compact,delete")]).await.unwrap();
+    server.topic("journal", 1).await.unwrap();
+    let broker = open_broker(server);
+    assert!(broker.is_compacted("table").await);
+    assert!(!broker.is_compacted("journal").await);
+}
+
+#[tokio::test]
 async fn a_dead_letter_does_not_expire() {
     server().topic("lasting", 1).await.unwrap();
     let reader = reader_with("lasting", &[]).await.unwrap();
@@ -511,6 +521,36 @@ async fn a_partition_moves_after_its_message_in_hand_and_nothing_more_of_it_begi
 }
 
 #[tokio::test]
+async fn partitions_that_are_added_do_not_cut_a_revocation_short() {
+    let server = server();
+    server.topic("widening", 2).await.unwrap();
+    let quick =
+        [("heartbeatInterval", "200ms"), ("clientConnectionTopicMetadataRefreshInterval", "300ms")];
+    let first = reader_with("widening", &quick).await.unwrap();
+    let placed = |n: usize| message((n / 2).to_string(), &[("partitionNumber", ["0", "1"][n % 2])]);
+    open_broker(server).publish("widening", (0..4).map(placed).collect(), due()).await.unwrap();
+    let mut held = Vec::new();
+    while held.len() < 4 {
+        held.extend(soon("a message", first.next(4)).await.unwrap());
+    }
+    let (begun, waiting): (Vec<_>, Vec<_>) = held.iter().partition(|one| one.data == "0");
+    assert!(begun.iter().all(|one| first.begin(one.receipt)));
+    let finishing = soon("the revocation", async {
+        while first.begin(waiting[0].receipt) {
+            first.put_off(waiting[0].receipt);
+            world().sleep(Duration::from_millis(10)).await;
+        }
+        server.grow("widening", 3).await.unwrap();
+        world().sleep(Duration::from_secs(3)).await;
+        first.settle(begun.iter().map(|one| one.receipt).collect()).await.unwrap();
+    });
+    let (second, ()) = tokio::join!(reader_with("widening", &quick), finishing);
+    let second = second.unwrap();
+    let next = tokio::select! { one = texts(&*first, 1) => one, one = texts(&*second, 1) => one };
+    assert_eq!(next, ["1"]);
+}
+
+#[tokio::test]
 async fn a_name_that_no_topic_can_have_is_refused() {
     let broker = open_broker(server());
     for topic in ["^.*".to_owned(), "a".repeat(600), "a\0b".to_owned()] {
@@ -590,6 +630,8 @@ async fn a_binding_writes_and_reads() {
         bindings::open("bindings.kafka", settings, means).unwrap().unwrap()
     });
     let (output, input) = (binding.output.unwrap(), binding.input.unwrap());
+    let redriven = message("for another group", &[(REDRIVE_GROUP, "g")]);
+    open_broker(server).publish("bound", vec![redriven], due()).await.unwrap();
     let metadata = [("partitionKey".to_owned(), "a".to_owned())].into();
     let request = Request { operation: "create".into(), data: "hello".into(), metadata };
     output.invoke(request, due()).await.unwrap();

@@ -226,6 +226,16 @@ async fn a_bulk_has_the_result_of_each_message() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stream_that_keeps_the_last_message_of_a_subject_is_compacted() {
+    let server = Nats::shared().unwrap();
+    for (name, kept) in [("latest", 1), ("several", 100)] {
+        let config = json!({"name": name, "subjects": [name], "max_msgs_per_subject": kept});
+        server.ask(&format!("STREAM.CREATE.{name}"), &config.to_string()).unwrap();
+        assert_eq!(connector(&server.address()).is_compacted(name).await, kept == 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn of_two_topics_that_create_one_consumer_at_once_one_is_refused() {
     let server = Nats::shared().unwrap();
     server.make_stream("rivals").unwrap();

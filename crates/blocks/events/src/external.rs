@@ -64,6 +64,12 @@ pub trait ExternalBroker: Send + Sync + 'static {
         Box::pin(async { Ok(()) })
     }
 
+    /// Whether `topic` keeps only the last message of each key, so that a redrive would replace a later one. `false` if the
+    /// system does not tell.
+    fn is_compacted<'a>(&'a self, _topic: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(async { false })
+    }
+
     /// Opens a reader of `topic` as a member of `group`. When this returns, the group gets every message published from
     /// now on.
     ///

@@ -9,7 +9,7 @@ use super::{
 use crate::ConnectorContext;
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_bindings::{Binding, BindingError, Event, Handler, Input, Output, Request, Response};
-use outrigger_events::{NewMessage, PublishError, Reader, Received};
+use outrigger_events::{NewMessage, PublishError, Reader, Received, dead_letter::REDRIVE_GROUP};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings};
 use std::{
@@ -208,14 +208,17 @@ impl Topics {
         ending: &CancellationToken,
     ) -> Result<(), String> {
         let (component, receipt) = (&*self.cluster.context.component, message.receipt);
-        let event = Event { data: message.data, metadata: message.metadata };
+        let mut event = Event { data: message.data, metadata: message.metadata };
+        let is_for_others = event.metadata.remove(REDRIVE_GROUP).is_some_and(|it| it != self.group);
         let mut wait = self.retry_delay.unwrap_or(RETRY_DELAY);
         loop {
             let ready = ending.run_until_cancelled(handler.until_ready()).await;
             if ready.is_none() || !reader.begin(receipt) {
                 return Ok(());
             }
-            if let Some(why) = &message.damage {
+            if is_for_others {
+                break;
+            } else if let Some(why) = &message.damage {
                 tracing::warn!(component, id = message.id, why, "a message is skipped");
                 break;
             }

@@ -83,6 +83,10 @@ impl ExternalBroker for KafkaBroker {
         })
     }
 
+    fn is_compacted<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(self.cluster.is_compacted(topic))
+    }
+
     fn for_subscription(
         &self,
         metadata: &BTreeMap<String, String>,

@@ -23,6 +23,8 @@ use std::{
 
 /// How long a ping waits for a broker.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a question about a topic's settings waits.
+const SETTING_TIMEOUT: Duration = Duration::from_secs(3);
 /// The most records of one publish that are sent again alone.
 const ALONE_MAX: usize = 100;
 /// For how many subscriptions the past is kept.
@@ -73,6 +75,18 @@ impl Cluster {
         let pinging =
             async { self.client(&self.pinged, Options::for_pings)?.ping(PING_TIMEOUT).await };
         pinging.await.map_err(|fault| self.locate(fault).to_string())
+    }
+
+    /// Whether the brokers say that they compact `topic`.
+    pub(super) async fn is_compacted(&self, topic: &str) -> bool {
+        let asking = async {
+            let client = self.client(&self.producer, Options::for_producer)?;
+            client.topic_setting(topic, c"cleanup.policy", SETTING_TIMEOUT).await
+        };
+        let policy = asking.await.inspect_err(|fault| {
+            tracing::warn!(topic, %fault, "it is not known whether the topic is compacted");
+        });
+        policy.is_ok_and(|policy| policy.contains("compact"))
     }
 
     /// The schema registry, if this `valueSchemaType` asks for one.

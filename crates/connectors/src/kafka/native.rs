@@ -59,6 +59,78 @@ pub(super) fn ping(
     Ok(())
 }
 
+/// Sends an admin request of `kind` to `broker`. `send` is given the options and the queue for it, and `read` an answer without an
+/// error; they may use these only until they return.
+fn ask<T>(
+    client: &Client<impl ClientContext>,
+    (kind, broker, timeout): (c::rd_kafka_admin_op_t, i32, Duration),
+    send: impl FnOnce(*const c::rd_kafka_AdminOptions_t, *mut c::rd_kafka_queue_t),
+    read: impl FnOnce(*mut c::rd_kafka_event_t) -> Result<T, RDKafkaErrorCode>,
+) -> Result<T, RDKafkaErrorCode> {
+    let timeout = timeout.as_millis().try_into().unwrap_or(i32::MAX);
+    let mut error: [c_char; 64] = [0; 64];
+    // SAFETY: the client is alive, and the array has the length that is given. A request copies the options, and keeps its own
+    // reference to the queue. All that is created here, and the event, is freed once.
+    unsafe {
+        let options = c::rd_kafka_AdminOptions_new(client.native_ptr(), kind);
+        c::rd_kafka_AdminOptions_set_request_timeout(
+            options,
+            timeout,
+            error.as_mut_ptr(),
+            error.len(),
+        );
+        c::rd_kafka_AdminOptions_set_broker(options, broker, error.as_mut_ptr(), error.len());
+        let queue = c::rd_kafka_queue_new(client.native_ptr());
+        send(options, queue);
+        let event = c::rd_kafka_queue_poll(queue, timeout.saturating_mul(2));
+        let mut answer = Err(RDKafkaErrorCode::OperationTimedOut);
+        if !event.is_null() {
+            answer = result(c::rd_kafka_event_error(event)).and_then(|()| read(event));
+            c::rd_kafka_event_destroy(event);
+        }
+        c::rd_kafka_queue_destroy(queue);
+        c::rd_kafka_AdminOptions_destroy(options);
+        answer
+    }
+}
+
+/// Asks `broker` for a setting of `topic`; empty if it has none.
+pub(super) fn topic_setting(
+    client: &Client<impl ClientContext>,
+    broker: i32,
+    topic: &str,
+    setting: &CStr,
+    timeout: Duration,
+) -> Result<String, RDKafkaErrorCode> {
+    let name = CString::new(topic).ok().filter(|name| !name.is_empty());
+    let name = name.ok_or(RDKafkaErrorCode::InvalidTopic)?;
+    // SAFETY: the client is alive, and a resource with a name is not null. The request copies it.
+    let send = |options, queue| unsafe {
+        let kind = c::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC;
+        let mut resource = c::rd_kafka_ConfigResource_new(kind, name.as_ptr());
+        c::rd_kafka_DescribeConfigs(client.native_ptr(), &raw mut resource, 1, options, queue);
+        c::rd_kafka_ConfigResource_destroy(resource);
+    };
+    // SAFETY: the event answers that request, and owns all that these calls return. Each array has `count` elements. Names and
+    // values end in a zero; a value may be null.
+    let read = |event| unsafe {
+        let (answer, mut count) = (c::rd_kafka_event_DescribeConfigs_result(event), 0);
+        let resources = c::rd_kafka_DescribeConfigs_result_resources(answer, &raw mut count);
+        if count == 0 {
+            return Err(RDKafkaErrorCode::UnknownTopicOrPartition);
+        }
+        result(c::rd_kafka_ConfigResource_error(*resources))?;
+        let entries = c::rd_kafka_ConfigResource_configs(*resources, &raw mut count);
+        let found = (0..count)
+            .map(|index| *entries.add(index))
+            .find(|entry| CStr::from_ptr(c::rd_kafka_ConfigEntry_name(*entry)) == setting);
+        let value = found.map(|it| c::rd_kafka_ConfigEntry_value(it)).filter(|it| !it.is_null());
+        Ok(value.map(|it| CStr::from_ptr(it).to_string_lossy().into_owned()).unwrap_or_default())
+    };
+    let kind = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECONFIGS;
+    ask(client, (kind, broker, timeout), send, read)
+}
+
 /// Asks `broker` for the id of `topic`; `None` if it has no topic ids.
 pub(super) fn topic_id(
     client: &Client<impl ClientContext>,
@@ -67,47 +139,26 @@ pub(super) fn topic_id(
     timeout: Duration,
 ) -> Result<Option<String>, RDKafkaErrorCode> {
     let name = CString::new(topic).map_err(|_| RDKafkaErrorCode::InvalidTopic)?;
-    let (mut names, timeout) =
-        ([name.as_ptr()], timeout.as_millis().try_into().unwrap_or(i32::MAX));
-    let mut error: [c_char; 64] = [0; 64];
-    // SAFETY: the client is alive, and the arrays have the lengths that are given. The request copies the name and the
-    // options, and keeps its own reference to the queue. All that is created here, and the event, is freed once.
-    unsafe {
-        let client = client.native_ptr();
-        let kind = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS;
-        let options = c::rd_kafka_AdminOptions_new(client, kind);
-        c::rd_kafka_AdminOptions_set_request_timeout(
-            options,
-            timeout,
-            error.as_mut_ptr(),
-            error.len(),
-        );
-        c::rd_kafka_AdminOptions_set_broker(options, broker, error.as_mut_ptr(), error.len());
+    // SAFETY: the client is alive, and the array has the length that is given. The request copies the collection.
+    let send = |options, queue| unsafe {
+        let mut names = [name.as_ptr()];
         let topics = c::rd_kafka_TopicCollection_of_topic_names(names.as_mut_ptr(), names.len());
-        let queue = c::rd_kafka_queue_new(client);
-        c::rd_kafka_DescribeTopics(client, topics, options, queue);
-        let event = c::rd_kafka_queue_poll(queue, timeout.saturating_mul(2));
-        let mut id = Err(RDKafkaErrorCode::OperationTimedOut);
-        if !event.is_null() {
-            id = described_id(event);
-            c::rd_kafka_event_destroy(event);
-        }
-        c::rd_kafka_queue_destroy(queue);
+        c::rd_kafka_DescribeTopics(client.native_ptr(), topics, options, queue);
         c::rd_kafka_TopicCollection_destroy(topics);
-        c::rd_kafka_AdminOptions_destroy(options);
-        id
-    }
+    };
+    let kind = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS;
+    // SAFETY: the event answers that request.
+    ask(client, (kind, broker, timeout), send, |event| unsafe { described_id(event) })
 }
 
 /// # Safety
-/// `event` is alive, and the answer to `DescribeTopics`.
+/// `event` is alive, and an answer to `DescribeTopics` without an error.
 unsafe fn described_id(
     event: *mut c::rd_kafka_event_t,
 ) -> Result<Option<String>, RDKafkaErrorCode> {
     // SAFETY: the event owns all that these calls return. The array has `count` descriptions, each with an id; their errors
     // may be null.
     let (high, low) = unsafe {
-        result(c::rd_kafka_event_error(event))?;
         let (answer, mut count) = (c::rd_kafka_event_DescribeTopics_result(event), 0);
         let topics = c::rd_kafka_DescribeTopics_result_topics(answer, &raw mut count);
         if count == 0 {

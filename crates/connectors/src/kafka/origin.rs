@@ -45,12 +45,19 @@ impl Origin {
     }
 }
 
-/// Asks the leader of a partition: the controller, which the client would ask, is not reachable on all services.
 fn ask_id(client: &Client<impl ClientContext>, topic: &str) -> Result<Option<String>, Code> {
-    let metadata = client.fetch_metadata(Some(topic), TIMEOUT).map_err(|error| code_of(&error))?;
+    native::topic_id(client, leader_of(client, topic, TIMEOUT)?, topic, TIMEOUT)
+}
+
+/// The leader of a partition, to ask about `topic`: the controller, which the client would ask, is not reachable on all services.
+pub(super) fn leader_of(
+    client: &Client<impl ClientContext>,
+    topic: &str,
+    timeout: Duration,
+) -> Result<i32, Code> {
+    let metadata = client.fetch_metadata(Some(topic), timeout).map_err(|error| code_of(&error))?;
     let partitions = metadata.topics().iter().flat_map(|found| found.partitions());
-    let leader = partitions.map(|one| one.leader()).find(|leader| *leader >= 0);
-    native::topic_id(client, leader.ok_or(Code::LeaderNotAvailable)?, topic, TIMEOUT)
+    partitions.map(|one| one.leader()).find(|leader| *leader >= 0).ok_or(Code::LeaderNotAvailable)
 }
 
 #[cfg(test)]

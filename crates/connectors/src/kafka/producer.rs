@@ -4,6 +4,7 @@ use super::{
     client::{Link, TICK, code_of, find_topic, lock, on_thread},
     fault::{KafkaFault, of_record},
     native,
+    origin::leader_of,
     original::Nullable,
     partitioner::ByKey,
     record::Record,
@@ -19,6 +20,7 @@ use rdkafka::{
 };
 use std::{
     collections::BTreeMap,
+    ffi::CStr,
     sync::{
         Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
@@ -74,6 +76,23 @@ impl Producer {
             Ok(())
         });
         pinging?.await
+    }
+
+    /// The value of a setting of `topic`; empty if it has none.
+    pub(super) async fn topic_setting(
+        self: Arc<Self>,
+        topic: &str,
+        setting: &'static CStr,
+        timeout: Duration,
+    ) -> Result<String, KafkaFault> {
+        let topic = topic.to_owned();
+        let asking = on_thread("kafka setting", move || {
+            let client = self.client.client();
+            leader_of(client, &topic, timeout)
+                .and_then(|broker| native::topic_setting(client, broker, &topic, setting, timeout))
+                .map_err(|code| self.fault(code))
+        });
+        asking?.await
     }
 
     /// Queues a record, after it has waited up to `patience` for a topic that is new to it. The future that it returns is ready

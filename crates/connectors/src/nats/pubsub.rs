@@ -27,7 +27,7 @@ use async_nats::{
     },
 };
 use outrigger_events::{ExternalBroker, NewMessage, PublishError, Reader, SubscribeError};
-use outrigger_kernel::{BoxFuture, Deadline, Wall};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_resources::{Issue, Settings, spellings};
 use std::{
     collections::BTreeMap,
@@ -39,6 +39,8 @@ use std::{
 
 /// The size up to which a message is taken to fit every server.
 const SMALL_BYTES: usize = 512;
+/// How long a question about a stream's settings waits.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A broker whose topics are JetStream subjects.
 pub(crate) struct JetStream {
@@ -304,6 +306,21 @@ impl ExternalBroker for JetStream {
                 ))),
                 _ => Ok(()),
             }
+        })
+    }
+
+    fn is_compacted<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, bool> {
+        let asking = async {
+            let connection = self.server.connection().await.ok()?;
+            let name = self.stream(connection, topic).await.ok()?;
+            let stream = connection.jetstream.get_stream_no_info(name).await.ok()?;
+            Some(stream.get_info().await.ok()?.config)
+        };
+        Box::pin(async {
+            let world = &*self.context.world;
+            let due = Deadline::after(world, SETTINGS_TIMEOUT);
+            let config = within(world, due, Box::pin(asking)).await.ok().flatten();
+            config.is_some_and(|it| it.max_messages_per_subject == 1 && !it.discard_new_per_subject)
         })
     }
 

@@ -28,8 +28,23 @@ impl Kafka {
     /// # Errors
     /// If the brokers return an error.
     pub async fn topic(&self, name: &str, partitions: i32) -> Result<()> {
+        self.topic_with(name, partitions, &[]).await
+    }
+
+    /// Creates a topic with `settings` of its own.
+    ///
+    /// # Errors
+    /// If the brokers return an error.
+    pub async fn topic_with(
+        &self,
+        name: &str,
+        partitions: i32,
+        settings: &[(&str, &str)],
+    ) -> Result<()> {
         let copies = TopicReplication::Fixed(self.brokers.len().try_into()?);
-        let (admin, topic) = (self.admin()?, NewTopic::new(name, partitions, copies));
+        let topic =
+            NewTopic { config: settings.to_vec(), ..NewTopic::new(name, partitions, copies) };
+        let admin = self.admin()?;
         done(admin.create_topics([&topic], &options()).await?)?;
         has_partitions(&admin, name, partitions.try_into()?)
     }

@@ -19,7 +19,7 @@ use crate::{
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_work::RETRY_DELAY;
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -62,6 +62,23 @@ pub(super) async fn publish_fitting(
         }
     }
     Err(refusal)
+}
+
+/// Fails if one of `letters` comes from a compacted topic.
+async fn refuse_compacted(
+    broker: &dyn ExternalBroker,
+    letters: &[DeadLetter],
+) -> Result<(), DeadLetterError> {
+    let mut asked = BTreeSet::new();
+    for DeadLetter { id, notes: Notes { topic, .. }, .. } in letters {
+        if asked.insert(topic) && broker.is_compacted(topic).await {
+            let why = format!(
+                "the topic {topic} keeps only the last event of each key, and a redrive would replace that for all its readers: publish the key's current value, and discard the dead letter"
+            );
+            return Err(DeadLetterError::Refused(id.clone(), PublishError::Invalid(why)));
+        }
+    }
+    Ok(())
 }
 
 /// Publishes redriven `messages`, each with its topic, and returns the result of each.
@@ -198,6 +215,7 @@ impl AnyBroker {
         let Some(stored) = external.stored.as_ref().filter(|_| !letters.is_empty()) else {
             return Ok(Moved { stayed, next, ..Moved::default() });
         };
+        refuse_compacted(&*external.broker, &letters).await?;
         let world = &**stored.outgoing.delayed.space.world();
         let first = world.wall().plus(*delay);
         let mut messages = Vec::new();

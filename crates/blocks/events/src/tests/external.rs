@@ -128,6 +128,10 @@ impl ExternalBroker for Shared {
         })
     }
 
+    fn is_compacted<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(async move { topic == "compacted" })
+    }
+
     fn is_ordered(&self) -> bool {
         self.0.is_ordered.load(Ordering::Relaxed)
     }
@@ -721,6 +725,29 @@ async fn a_dead_letter_is_redriven_only_by_its_namespace_and_for_a_group_that_is
     assert_eq!(settle(runtime(Some("prod"), "g"), &redrive).await, (1, 0, 2));
     let topics = log.topics.lock().unwrap();
     assert!(topics["t"].log[1].metadata.keys().eq([dead_letter::REDRIVE_GROUP]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_letter_of_a_compacted_topic_stays() {
+    use crate::{DeadLetterAction, Filter};
+    let setup = Setup::new();
+    let log = Log::new(&setup, 0);
+    let AnyBroker::External(plain) = external(&log) else { unreachable!() };
+    let broker = AnyBroker::External(plain.with_store_in(setup.space(), None, "app/b"));
+    let asked = SubscribeOptions {
+        dead_letter_topic: Some("dead".to_owned()),
+        ..options("compacted", "g")
+    };
+    let _handle = subscribe(&broker, asked, &Recorder::new(&setup, |_| Verdict::drop("no"))).await;
+    let due = Deadline::after(&**setup.space().world(), LONG);
+    broker.publish("compacted", vec![NewMessage::default()], due).await.unwrap();
+    setup.pass(Duration::from_secs(3)).await;
+    let (all, pause) = (Filter::default(), Duration::ZERO);
+    let redrive = DeadLetterAction::Redrive { delay: pause, pause, data: None };
+    let refusal = broker.settle_dead_letters("dead", &all, 10, &redrive).await.unwrap_err();
+    assert!(refusal.to_string().contains("only the last event"), "{refusal}");
+    let listed = broker.dead_letter_store().unwrap().dead_letters("dead", &all, 10).await.unwrap();
+    assert_eq!((listed.letters.len(), log.texts("compacted").len()), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]
