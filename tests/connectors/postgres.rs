@@ -272,7 +272,6 @@ async fn reads_go_on_after_the_type_of_a_column_has_changed() {
     set(&store, json("a", "1")).await.unwrap();
     get(&store, "a").await.unwrap();
     server().sql(&database, "alter table state alter key type varchar(500)").unwrap();
-    assert!(failure(&store).await.contains("cached plan"));
     get(&store, "a").await.unwrap();
 }
 

@@ -125,6 +125,20 @@ fn event_ids_differ_when_row_ids_recur() {
 }
 
 #[test]
+fn a_column_that_is_added_counts_from_the_next_row() {
+    let table = Table::new();
+    table.sql("alter table outbox drop column metadata; insert into outbox (data) values ('1')");
+    let relay = table.relay();
+    table.until_left("");
+    table.sql(
+        r#"alter table outbox add metadata jsonb;
+           insert into outbox (data, metadata) values ('2', '{"cloudevent.id": "own"}')"#,
+    );
+    table.until_left("");
+    assert_eq!(relay.ids()[1], "own");
+}
+
+#[test]
 fn event_ids_differ_between_schemas() {
     let table = Table::new();
     table.sql("create schema tenant; create table tenant.outbox (like outbox including all)");

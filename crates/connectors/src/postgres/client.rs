@@ -215,7 +215,7 @@ impl PostgresClient {
         values: Values<'_>,
     ) -> Result<Vec<Row>, PostgresFault> {
         match self.read_once(sql, values).await {
-            Err(fault) if fault.is_uncertain() => {
+            Err(fault) if fault.is_uncertain() || is_outdated(fault.code()) => {
                 self.read_once(sql, values).await.map_err(PostgresFault::for_read)
             }
             result => result,
@@ -415,10 +415,15 @@ pub(super) async fn count(
     client.execute(&statement, values).await.inspect_err(|error| forget_outdated(cache, error))
 }
 
-/// Has statements prepared again after the server has dropped one, or a table has changed under one.
-fn forget_outdated(cache: &StatementCache, error: &Error) {
+/// Whether the server may have dropped a prepared statement, or a table may have changed under it.
+fn is_outdated(code: Option<&SqlState>) -> bool {
     let outdated = [SqlState::FEATURE_NOT_SUPPORTED, SqlState::INVALID_SQL_STATEMENT_NAME];
-    if error.code().is_some_and(|code| outdated.contains(code)) {
+    code.is_some_and(|code| outdated.contains(code))
+}
+
+/// Has statements prepared again after one was found outdated.
+fn forget_outdated(cache: &StatementCache, error: &Error) {
+    if is_outdated(error.code()) {
         cache.clear();
     }
 }

@@ -71,8 +71,9 @@ impl Configuration {
                 metadata: texts(metadata),
                 ..Version::default()
             };
-            // A key can have several versions: the highest number counts.
-            if found.get(&key).is_none_or(|other| number(other) < number(&version)) {
+            // A key can have several versions: the highest counts.
+            let rank = |one: &Version| rank(one.label.as_deref().unwrap_or_default());
+            if found.get(&key).is_none_or(|other| rank(other) < rank(&version)) {
                 found.insert(key, version);
             }
         }
@@ -80,8 +81,21 @@ impl Configuration {
     }
 }
 
-fn number(version: &Version) -> i64 {
-    version.label.as_deref().and_then(|label| label.parse().ok()).unwrap_or(-1)
+/// The order of versions. Whole numbers are above all others, as in Dapr. The others, such as `v1.10` and dates, go by the
+/// numbers in them, with `1.0-rc1` below `1.0`.
+fn rank(label: &str) -> impl Ord + use<> {
+    let numbers = |text: &str| -> Vec<u128> {
+        text.split(|one: char| !one.is_ascii_digit()).filter_map(|it| it.parse().ok()).collect()
+    };
+    let is_suffix = |at: &usize| {
+        label[..*at].ends_with(|one: char| one.is_ascii_digit())
+            && label[at + 1..].starts_with(char::is_alphabetic)
+    };
+    let suffix_at = label.match_indices('-').map(|(at, _)| at).find(is_suffix);
+    let (release, suffix) = label.split_at(suffix_at.unwrap_or(label.len()));
+    let word: String = suffix.chars().filter(|one| one.is_alphabetic()).collect();
+    let whole = label.parse::<u64>().ok();
+    (whole, numbers(release), suffix.is_empty(), word, numbers(suffix), label.to_owned())
 }
 
 /// Converts metadata values to text; they may be JSON numbers.
@@ -163,4 +177,23 @@ impl ExternalWatch for TablePoller {
             Ok(Vec::new())
         })
     }
+}
+
+#[cfg(test)]
+#[test]
+fn versions_are_ordered_by_their_numbers() {
+    let rising = [
+        "",
+        "1.9",
+        "1.10-beta2",
+        "1.10-rc2",
+        "1.10-rc10",
+        "1.10",
+        "v2",
+        "2024-01-31",
+        "2024-02-01",
+        "9",
+        "10",
+    ];
+    assert!(rising.is_sorted_by(|low, high| rank(low) < rank(high)));
 }

@@ -42,6 +42,9 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::fro
 const LEASE: Duration = Duration::from_secs(10);
 /// Timeout for publishing one event.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(60);
+/// Whether the server tells its identifier, which its physical replicas share.
+const NAMES_SERVER: &str =
+    "SELECT has_function_privilege(to_regprocedure('pg_control_system()'), 'execute')";
 
 /// The outbox of a component.
 #[derive(Debug)]
@@ -131,7 +134,6 @@ impl Outbox {
     ) -> Result<Infallible, Stall> {
         let world = &*self.client.context().world;
         self.prepare().await?;
-        let statements = self.statements().await?;
         let mut notifications = self.client.listen(&self.channel()).await?;
         loop {
             if progress.retry.take_if(|retry| retry.expired(world.mono())).is_some() {
@@ -140,7 +142,7 @@ impl Outbox {
                 progress.held_keys.clear();
             }
             let held = progress.held.len();
-            let wait = self.relay(&statements, publisher, progress).await?;
+            let wait = self.relay(publisher, progress).await?;
             progress.stall = None;
             if held > 0 && held == progress.held.len() {
                 progress.retry.get_or_insert(Deadline::after(world, POLL));
@@ -160,7 +162,6 @@ impl Outbox {
     /// Publishes the next rows, and deletes them. Returns how long to wait for a notification before the next batch.
     async fn relay(
         &self,
-        Statements { select, delete }: &Statements,
         publisher: &dyn Handler,
         progress: &mut Progress,
     ) -> Result<Duration, Stall> {
@@ -169,6 +170,8 @@ impl Outbox {
         let has_lock = self.lock(&mut lease).await?;
         // Fails without the right to delete, and in a read-only database. That may be a former primary, whose table stays empty.
         lease.batch(&format!("DELETE FROM {table} WHERE false")).await?;
+        // That statement has locked the table against changes of its columns.
+        let Statements { select, delete } = &self.statements(&mut lease).await?;
         let rows = match has_lock && progress.held.len() < HELD_MAX {
             true => lease.read(select, &[&progress.held]).await?,
             false => Vec::new(),
@@ -327,19 +330,22 @@ impl Outbox {
     }
 
     /// The statements for the columns that the table has.
-    async fn statements(&self) -> Result<Statements, Stall> {
+    async fn statements(&self, lease: &mut Lease) -> Result<Statements, Stall> {
         let (table, (rows, bytes)) = (&self.table, BATCH);
         let columns = "SELECT attname::text, atttypid::regtype::text FROM pg_attribute WHERE attrelid = to_regclass($1)";
-        let columns = self.client.read(&Sql::new(columns, [Type::TEXT]), &[table]).await?;
+        let columns = lease.read(&Sql::new(columns, [Type::TEXT]), &[table]).await?;
         let types: BTreeMap<&str, &str> =
             columns.iter().map(|row| (row.get(0), row.get(1))).collect();
         if matches!(types.get("id"), None | Some(&("uuid" | "text" | "character varying"))) {
             let why = "it needs a column id with growing numbers, such as `id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY`";
             return Err(Stall(why.to_owned()));
         }
-        // In a table that the user has made without that column, the writing transaction stands in for the time.
+        // In a table that the user has made without that column, the writing transaction and its server stand in for the time.
         let written = match types.get("written_at") {
             Some(&"timestamp with time zone") => "encode(timestamptz_send(written_at), 'hex')",
+            _ if types.contains_key("xmin") && lease.holds(NAMES_SERVER).await? => {
+                "xmin, ' ', (SELECT system_identifier FROM pg_control_system())"
+            }
             _ if types.contains_key("xmin") => "xmin",
             _ => "''",
         };
