@@ -182,6 +182,10 @@ async fn set(
     found: (Trim, Stamp, u64),
 ) -> Result<CursorMove, StoreError> {
     let (seen, floor, offset) = found;
+    // Not in the transaction, which would conflict with every commit of a busy dispatcher.
+    let old = space.snapshot(Level::Linearizable).await?.get(&of_group.cursor).await?;
+    let old = old.map(|value| Cursor::decode_record(value.bytes)).transpose()?;
+    let old = old.unwrap_or_default().floor;
     let body = async |tx: Tx| {
         let Some(registered) = tx.get_raw(&of_group.group).await? else {
             return Ok(CursorMove::NoGroup);
@@ -203,10 +207,12 @@ async fn set(
         put(&of_group.cursor, cursor.encode_record());
         // The sweeper assumes that cursors only advance. Rewriting the group's record makes its running commit
         // conflict.
-        let group = Group::decode_record(registered.bytes)?;
+        let mut group = Group::decode_record(registered.bytes)?;
+        if group.reached.is_none_or(|reached| Stamp::from(reached) < old.into()) {
+            (group.reached, group.unreached_since_ms) = (Some(old), group.reads_since().0);
+        }
         // It always grows, so that no delivery from before the replay is adopted.
-        let replayed_at_ms = space.world().wall().0.max(group.reads_since().0 + 1);
-        let group = Group { replayed_at_ms, ..group };
+        group.replayed_at_ms = space.world().wall().0.max(group.reads_since().0 + 1);
         put(&of_group.group, group.encode_record());
         tx.write(Write::Delete { key: of_group.claim.clone() });
         tx.write(Write::Delete { key: of_group.members.clone() });

@@ -94,10 +94,16 @@ impl Registered {
         if unsettled > 0 {
             let after =
                 Stamp::from(cursor.floor).max(read(snapshot, &TRIMS, &partition).await?.start().0);
-            let range = TopicKeys::new(&self.broker, &self.topic).between(after, None);
-            let first = end_of(snapshot, &range, Direction::Forward).await?;
-            let published_ms = first.map(|first| first.published_at_ms).filter(|ms| *ms > 0);
-            lag.waiting_since = published_ms.map(|ms| Wall(ms).max(self.record.reads_since()));
+            let Group { reached, unreached_since_ms, .. } = self.record;
+            let unreached = reached.map(|it| (after.max(it.into()), Wall(unreached_since_ms)));
+            for (after, since) in [(after, self.record.reads_since())].into_iter().chain(unreached)
+            {
+                let range = TopicKeys::new(&self.broker, &self.topic).between(after, None);
+                let first = end_of(snapshot, &range, Direction::Forward).await?;
+                let published_ms = first.map(|first| first.published_at_ms).filter(|ms| *ms > 0);
+                let due = published_ms.map(|ms| Wall(ms).max(since));
+                lag.waiting_since = lag.waiting_since.into_iter().chain(due).min();
+            }
         }
         // Delayed events are moved to their topic only while a runtime has their broker open.
         let delayed = due_range(&self.broker, now);

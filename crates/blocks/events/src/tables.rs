@@ -424,6 +424,12 @@ pub(crate) struct Group {
     /// When its cursor was last moved by a replay.
     #[prost(uint64, tag = "3")]
     pub(crate) replayed_at_ms: u64,
+    /// The furthest that its cursor had come before a replay. Later messages were due already then.
+    #[prost(message, optional, tag = "4")]
+    pub(crate) reached: Option<StoredStamp>,
+    /// [`Group::reads_since`] for those messages.
+    #[prost(uint64, tag = "5")]
+    pub(crate) unreached_since_ms: u64,
 }
 
 impl Group {

@@ -2,7 +2,7 @@
 
 use super::{Recorder, Setup, message, options, subscribe};
 use crate::{
-    DeadLetterAction, Filter, NewMessage, Verdict,
+    DeadLetterAction, Filter, NewMessage, Place, Verdict,
     api::{
         problems::{Findings, backlog},
         readers::Readers,
@@ -89,4 +89,34 @@ async fn the_backlog_has_all_redriven_events() {
         broker.settle_dead_letters("dead", &Filter::default(), 100, &redrive).await.unwrap();
     }
     assert_eq!(backlog(&readers, "shop").await, Ok(1_500));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replay_leaves_overdue_events_overdue_and_makes_no_others_so() {
+    let setup = Setup::new();
+    let broker = setup.broker();
+    let readers = Readers { store: Some(setup.space()), ..Readers::default() };
+    let waited = async || {
+        let found = Findings::read(&readers, &Apps::default()).await.unwrap();
+        found
+            .gauges(setup.world.wall())
+            .iter()
+            .skip(1)
+            .step_by(2)
+            .map(|it| it.value as u64)
+            .collect::<Vec<_>>()
+    };
+    let recorder = Recorder::new(&setup, |_| Verdict::Ack);
+    // This group keeps the events stored.
+    subscribe(&broker, options("t", "idle"), &recorder).await.stop(super::LONG).await;
+    let handle = subscribe(&broker, options("t", "g"), &recorder).await;
+    broker.publish("t", vec![message("old")], setup.soon()).await.unwrap();
+    setup.pass(Duration::from_secs(500)).await;
+    handle.stop(super::LONG).await;
+    broker.publish("t", vec![message("new")], setup.soon()).await.unwrap();
+    setup.pass(Duration::from_secs(100)).await;
+    for _ in 0..2 {
+        assert_eq!(broker.replay("t", "g", &Place::Start).await.unwrap().messages, 2);
+        assert_eq!(waited().await, [100, 600]);
+    }
 }
