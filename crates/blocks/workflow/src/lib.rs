@@ -41,6 +41,7 @@ pub mod api;
 mod block;
 mod command;
 mod error;
+mod failing_runs;
 mod family;
 mod history;
 mod hub;

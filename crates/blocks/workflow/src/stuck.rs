@@ -110,7 +110,9 @@ impl Workflows {
                 Some(Obstacle::NoWorkerOf(app))
             } else {
                 let events = last_events(&*snapshot, &keys, TURNS_MAX).await?;
-                failing(&events).or_else(|| interrupted(&instance, &events))
+                failing(&events)
+                    .or_else(|| failing_in_runs(&instance, &events, FAILURES_MIN))
+                    .or_else(|| interrupted(&instance, &events))
             };
             stuck.extend(why.map(|why| Stuck { id, name: instance.name, why }));
         }
@@ -251,6 +253,15 @@ pub(crate) fn failing(events: &[HistoryEvent]) -> Option<Obstacle> {
     let ((activity, _), Failures { times, error, .. }) =
         still.max_by_key(|(_, failures)| failures.times)?;
     Some(Obstacle::Failing { activity: activity.clone(), times, error })
+}
+
+/// An activity that has failed at least `times` times in the runs before this one, and has not succeeded since.
+pub(crate) fn failing_in_runs(
+    instance: &Instance,
+    events: &[HistoryEvent],
+    times: u32,
+) -> Option<Obstacle> {
+    instance.failing.as_ref().filter(|it| it.times >= times)?.obstacle(events)
 }
 
 /// An activity that keeps losing its worker, as one does that crashes it, or that has lost the last worker that knew it.

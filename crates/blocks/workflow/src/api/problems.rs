@@ -7,7 +7,7 @@ use crate::{
     Obstacle, Workflows,
     history::decoded,
     read::current_record,
-    stuck::{TURNS_MAX, failing, interrupted, last_events},
+    stuck::{TURNS_MAX, failing, failing_in_runs, interrupted, last_events},
     tables::{BY_STATUS, Caller, INBOX, Instance, Keys, MARKS, PURGE_TIMER, SLOTS, TIMERS, listed},
     time::micros,
 };
@@ -177,7 +177,7 @@ impl Search<'_> {
             Some(Obstacle::Failing { activity, times, error }) => {
                 let what =
                     format!("has an activity, {activity}, that has failed {times} times in a row");
-                let since_us = failing_since(&events, times).unwrap_or(instance.updated_us);
+                let since_us = failing_since(&instance, &events, &activity, times);
                 Some(problem(Severity::Error, "activity-failing", &what, since_us).cause(error))
             }
             Some(why) => Some(
@@ -226,17 +226,22 @@ impl Search<'_> {
             return Ok((Some(Obstacle::Stalled(instance.stall_reason.clone())), Vec::new()));
         }
         // Each failure takes two events at least.
-        let may_fail = instance.events > 2 * FAILURES_MIN;
+        let may_fail = instance.events > 2 * FAILURES_MIN || instance.failing.is_some();
         if !may_fail && instance.interruptions.is_empty() && self.hanging(instance).is_none() {
             return Ok((None, Vec::new()));
         }
         let mut events = last_events(self.snapshot, keys, RECENT_TURNS).await?;
         // In a fan-out, or in a loop with other steps, the last turns hold only some of the failures.
-        if events.iter().any(is_failure) || !instance.interruptions.is_empty() {
+        let has_failed = events.iter().any(is_failure) || instance.failing.is_some();
+        if has_failed || !instance.interruptions.is_empty() {
             events = last_events(self.snapshot, keys, TURNS_MAX).await?;
         }
         let often = |why: &Obstacle| matches!(why, Obstacle::Failing { times, .. } if *times >= FAILURES_MIN);
-        Ok((failing(&events).filter(often).or_else(|| interrupted(instance, &events)), events))
+        let why = failing(&events)
+            .filter(often)
+            .or_else(|| failing_in_runs(instance, &events, FAILURES_MIN))
+            .or_else(|| interrupted(instance, &events));
+        Ok((why, events))
     }
 
     /// The event number of the activity that has run longest and since when, if that is too long.
@@ -277,10 +282,12 @@ fn activity_name(events: &[HistoryEvent], number: i32) -> String {
     name.unwrap_or_else(|| format!("number {number}"))
 }
 
-/// The time of the first of the last `times` failures.
-fn failing_since(events: &[HistoryEvent], times: u32) -> Option<u64> {
+/// When `activity` has failed first in an earlier run, or else the time of the first of the last `times` failures.
+fn failing_since(instance: &Instance, events: &[HistoryEvent], activity: &str, times: u32) -> u64 {
+    let earlier = instance.failing.as_ref().filter(|it| it.name == activity).map(|it| it.since_us);
     let failures = events.iter().rev().filter(|event| is_failure(event));
-    failures.take(times as usize).last()?.timestamp.as_ref().map(micros)
+    let first = || failures.take(times as usize).last()?.timestamp.as_ref().map(micros);
+    earlier.or_else(first).unwrap_or(instance.updated_us)
 }
 
 fn is_failure(event: &HistoryEvent) -> bool {

@@ -115,6 +115,26 @@ pub struct Instance {
     /// Those of `activities` that other apps run. Old records and reruns may lack some.
     #[prost(int32, repeated, tag = "35")]
     pub remote_activities: Vec<i32>,
+    /// The activity that has failed, and never succeeded, in the last runs before this one.
+    #[prost(message, optional, boxed, tag = "36")]
+    pub failing: Option<Box<FailingActivity>>,
+}
+
+/// An activity whose failures are no longer in the history, since the workflow has continued as new.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct FailingActivity {
+    /// The activity name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// How often it has failed.
+    #[prost(uint32, tag = "2")]
+    pub times: u32,
+    /// The start of the last error message.
+    #[prost(string, tag = "3")]
+    pub error: String,
+    /// When it failed first.
+    #[prost(uint64, tag = "4")]
+    pub since_us: u64,
 }
 
 /// A step that a rerun has given another input. Its retries get that input too, although the SDK asks for the old one.

@@ -24,7 +24,7 @@ mod instance;
 mod keys;
 
 pub use instance::{Claim, Instance, Offer, PendingTimer, Replacement};
-pub(crate) use instance::{Indexed, listed};
+pub(crate) use instance::{FailingActivity, Indexed, listed};
 pub(crate) use keys::Keys;
 
 use bytes::Bytes;

@@ -12,6 +12,10 @@ use outrigger_proto::workflows::{
     workflow_action::WorkflowActionType as Action,
 };
 use outrigger_server::problems::{Apps, Severity};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 #[tokio::test(start_paused = true)]
 async fn another_app_sees_a_missing_worker_and_an_activity_that_hangs() {
@@ -145,9 +149,12 @@ fn fan_out(event: pb::HistoryEvent) -> Vec<(i32, Action)> {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_fan_out_whose_branches_all_fail_stays_a_problem() {
-    let setup = Setup::new();
+/// An app whose workflow answers each new event by `script`, and whose activities fail while `fails` is set.
+fn with_failures(
+    setup: &Setup,
+    script: fn(pb::HistoryEvent) -> Vec<(i32, Action)>,
+    fails: Arc<AtomicBool>,
+) -> Workflows {
     let workflows = setup.without_worker(i64::MAX);
     let (mut items, worker) =
         (workflows.connect(&[], crate::WORKER_CONCURRENCY), workflows.clone());
@@ -161,11 +168,8 @@ async fn a_fan_out_whose_branches_all_fail_stays_a_problem() {
                         router: None,
                         workflow_action_type: Some(action),
                     };
-                    let actions = decoded(turn.new_events)
-                        .into_iter()
-                        .flat_map(fan_out)
-                        .map(action)
-                        .collect();
+                    let actions =
+                        decoded(turn.new_events).into_iter().flat_map(script).map(action).collect();
                     let instance_id = turn.instance_id;
                     worker.turn_done(pb::WorkflowResponse {
                         instance_id,
@@ -178,7 +182,7 @@ async fn a_fan_out_whose_branches_all_fail_stays_a_problem() {
                     instance_id: "a".to_owned(),
                     task_id: request.task_id,
                     result: None,
-                    failure_details: Some(pb::TaskFailureDetails::default()),
+                    failure_details: fails.load(Relaxed).then(pb::TaskFailureDetails::default),
                     completion_token,
                 }),
                 _ => true,
@@ -186,6 +190,49 @@ async fn a_fan_out_whose_branches_all_fail_stays_a_problem() {
         }
     };
     drop(setup.world.spawn("worker", Box::pin(working)));
+    workflows
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_activity_that_fails_in_each_run_is_a_problem_until_it_succeeds() {
+    let monitor = |event: pb::HistoryEvent| match event.event_type.unwrap() {
+        EventType::ExecutionStarted(_) => {
+            let task = pb::ScheduleTaskAction { name: "sync".to_owned(), ..Default::default() };
+            vec![(0, Action::ScheduleTask(task))]
+        }
+        EventType::TaskFailed(_) | EventType::TaskCompleted(_) => {
+            let mut fire_at = event.timestamp;
+            fire_at.as_mut().unwrap().seconds += 10;
+            vec![(1, Action::CreateTimer(pb::CreateTimerAction { fire_at, ..Default::default() }))]
+        }
+        EventType::TimerFired(_) => {
+            let workflow_status = pb::OrchestrationStatus::ContinuedAsNew.into();
+            let again = pb::CompleteWorkflowAction { workflow_status, ..Default::default() };
+            vec![(2, Action::CompleteWorkflow(again))]
+        }
+        _ => Vec::new(),
+    };
+    let (setup, fails) = (Setup::new(), Arc::new(AtomicBool::new(true)));
+    let workflows = with_failures(&setup, monitor, Arc::clone(&fails));
+    let after = async |seconds| {
+        setup.pass(seconds).await;
+        let found = problems(&workflows, &Apps::default(), &["shop".to_owned()].into()).await;
+        found.unwrap().into_iter().map(|one| one.what).collect::<Vec<_>>()
+    };
+    workflows.start(start("a", "monitor", "1")).await.unwrap();
+    assert_eq!(after(15).await, [""; 0]);
+    let listed = "the workflow a (monitor) has an activity, sync, that has failed 4 times in a row";
+    assert_eq!(after(30).await, [listed]);
+    fails.store(false, Relaxed);
+    for _ in 0..2 {
+        assert_eq!(after(10).await, [""; 0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fan_out_whose_branches_all_fail_stays_a_problem() {
+    let setup = Setup::new();
+    let workflows = with_failures(&setup, fan_out, Arc::new(AtomicBool::new(true)));
     workflows.start(start("a", "fan-out", "1")).await.unwrap();
     setup.pass(70).await;
     for _ in 0..10 {

@@ -2,7 +2,7 @@
 
 use super::{Outgoing, Turn, TurnContext, event, from_app, unnumbered_event};
 use crate::{
-    namespace,
+    failing_runs, namespace,
     tables::{Caller, Instance, Message, PendingTimer},
     time::due,
 };
@@ -208,6 +208,7 @@ impl Turn {
             context.past,
             &self.events,
         );
+        record.failing = failing_runs::after_run(record.failing.take(), context.past, &self.events);
         record.run = run_of(&start_event);
         record.is_new = true;
         record.activities.clear();
