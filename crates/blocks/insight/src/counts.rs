@@ -156,6 +156,7 @@ impl Edge {
 pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge], naming: Naming<'_>) {
     let key = |edge: &Edge| (edge.kind, edge.target.clone(), edge.operation.clone());
     let mut places: BTreeMap<_, _> = edges.iter().map(key).zip(0..).collect();
+    let mut unnamed = Vec::new();
     for edge in more {
         let mut name = key(edge);
         if edges.len() >= EDGES_MAX.0 && !places.contains_key(&name) {
@@ -172,6 +173,7 @@ pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge], naming: Naming<'
                 name.1 = OTHER.to_owned();
             }
         }
+        let is_partial = name.2 != OTHER && (edge.is_partial || !fits(&name, EDGES_MAX.0));
         let place = *places.entry(name).or_insert_with_key(|(kind, target, operation)| {
             edges.push(Edge {
                 kind: *kind,
@@ -181,7 +183,17 @@ pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge], naming: Naming<'
             });
             edges.len() - 1
         });
-        edges[place].merge(edge);
+        let known = &mut edges[place];
+        // For an SLO that is new, the edge begins again: from here on it has every operation.
+        if known.is_partial && naming.keeps(0, known.kind(), &known.target, &known.operation) {
+            unnamed.push(Edge { operation: OTHER.to_owned(), ..known.clone() });
+            (known.counts, known.is_partial) = Default::default();
+        }
+        known.is_partial |= is_partial;
+        known.merge(edge);
+    }
+    if !unnamed.is_empty() {
+        merge_edges(edges, &unnamed, naming);
     }
 }
 

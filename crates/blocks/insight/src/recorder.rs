@@ -257,6 +257,7 @@ impl Observer for AppObserver {
                 naming.keeps(edges.len(), seen.kind, target, operation)
             };
             if edges.len() < limit || is_watched() {
+                let is_partial = edges.len() >= EDGES_MAX.0 && operation != OTHER && !is_watched();
                 let (target, operation) = (target.to_owned(), operation.to_owned());
                 let shared_prefix = seen.shared_prefix.map(ToOwned::to_owned);
                 let mut edge = Edge {
@@ -264,6 +265,7 @@ impl Observer for AppObserver {
                     target,
                     operation,
                     shared_prefix,
+                    is_partial,
                     location: seen.location.map(ToOwned::to_owned),
                     ..Edge::default()
                 };

@@ -44,6 +44,9 @@ pub(crate) struct Edge {
     /// Where a state store of another system has its keys.
     #[prost(string, optional, tag = "6")]
     pub(crate) location: Option<String>,
+    /// Whether it has its name only for a failure, so that earlier successes may have been counted as `other`.
+    #[prost(bool, tag = "7")]
+    pub(crate) is_partial: bool,
 }
 
 /// The counts of an edge. Each outcome has a histogram of latencies, whose bounds are in `counts.rs`.

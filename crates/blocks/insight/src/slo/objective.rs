@@ -111,9 +111,11 @@ impl Objective {
             && self.operation.as_deref().is_none_or(|own| is_operation(kind, own, operation))
     }
 
-    /// The good and bad operations of an edge of `app`; `None` if the SLO is not about it.
+    /// The good and bad operations of an edge of `app`; `None` if the SLO is not about it, or would get its failures without
+    /// its successes.
     pub(crate) fn tally(&self, app: &str, edge: &Edge) -> Option<Tally> {
-        let is_watched = self.watches(app, edge.kind(), &edge.target, &edge.operation);
+        let is_watched = self.watches(app, edge.kind(), &edge.target, &edge.operation)
+            && !(edge.is_partial && self.operation.is_some());
         let buckets = self.latency_bucket.map_or(usize::MAX, |last| last + 1);
         let in_time = |histogram: &[u64]| histogram.iter().take(buckets).sum::<u64>();
         is_watched.then(|| {
@@ -126,12 +128,14 @@ impl Objective {
 }
 
 /// Whether a counted operation is the one that an SLO names. A path alone stands for all its methods, `{name}` for any segment,
-/// `{name...}` for all that follow, and an id for all ids.
+/// `{name...}` for all that follow, and an id for all ids. A slash at the end makes no difference.
 fn is_operation(kind: EdgeKind, named: &str, counted: &str) -> bool {
     if kind != EdgeKind::Call {
         // Events of the default type are counted without one.
         return named == counted || named == names::EVENT_TYPE && counted.is_empty();
     }
+    let [named, counted] = [named, counted]
+        .map(|whole| whole.strip_suffix('/').filter(|rest| rest.contains('/')).unwrap_or(whole));
     let has_rest = named.ends_with("...}");
     let mut counted = counted.split('/');
     let all_match = named.split('/').enumerate().all(|(at, named)| {

@@ -247,10 +247,36 @@ fn a_placeholder_stands_for_any_segment_however_many_paths_there_are() {
 }
 
 #[test]
+fn the_history_of_a_new_slo_has_no_failures_without_their_successes() {
+    let calls = json!({ "calls": { "app": "till", "operation": "/users/{name}" } });
+    let objectives = [Objective::new("users", &spec(calls)).unwrap()];
+    let users = |users: std::ops::Range<u32>, ok, failed| -> Vec<_> {
+        users
+            .map(|it| edge(EdgeKind::Call, "till", &format!("GET /users/u{it}"), ok, failed))
+            .collect()
+    };
+    let mut edges = Vec::new();
+    let mut add = |seen: Vec<_>, objectives| {
+        merge_edges(&mut edges, &seen, Naming { app: "shop", objectives });
+        let all: u64 = edges.iter().map(|edge| edge.counts.total()).sum();
+        (edges.clone(), all)
+    };
+    let tally = |(edges, all): (Vec<_>, u64)| -> (Tally, u64) {
+        (edges.iter().filter_map(|edge| objectives[0].tally("shop", edge)).sum(), all)
+    };
+    add(users(0..1_000, 9, 0), &[]);
+    assert_eq!(tally(add(users(0..1_000, 0, 1), &[])), (Tally { total: 2_000, bad: 200 }, 10_000));
+    let later = tally(add(users(0..1_000, 9, 1), &objectives));
+    assert_eq!(later, (Tally { total: 12_000, bad: 1_200 }, 20_000));
+}
+
+#[test]
 fn a_path_may_be_written_as_callers_write_it() {
     for (written, counted) in [
         ("/2024/report", "GET /{id}/report"),
         ("/files/{rest...}", "GET /files/a/b"),
+        ("/t/fail", "GET /t/fail/"),
+        ("GET /t/fail/", "GET /t/fail"),
         ("get caf\u{e9}", "GET /caf%C3%A9"),
     ] {
         let calls = json!({ "calls": { "app": "till", "operation": written } });
