@@ -1,6 +1,7 @@
 //! OTLP, the protocol of OpenTelemetry: over gRPC by its own library, over HTTP as one request for each batch.
 
 use super::target::Collector;
+use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, header};
 use opentelemetry::{
     InstrumentationScope, KeyValue, SpanId, TraceFlags, TraceId,
@@ -28,6 +29,11 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 use tonic::metadata::MetadataMap;
+
+/// The pauses before a batch is sent again, and the longest that a collector may ask for.
+const RETRY_PAUSES: [Duration; 3] =
+    [Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(3)];
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
 
 /// The world and the HTTP client that senders over HTTP use.
 pub(super) type HttpContext = (Arc<dyn World>, Arc<OutboundClient>);
@@ -135,7 +141,7 @@ impl OtlpHttp {
     }
 }
 
-/// Sends a batch; anything but success is an error.
+/// Sends a batch, and again while the collector says that it is busy; anything but success is an error.
 pub(super) async fn post(
     url: &ServiceUrl,
     headers: HeaderMap,
@@ -143,12 +149,23 @@ pub(super) async fn post(
     timeout: Duration,
     (world, outbound): &HttpContext,
 ) -> Result<(), String> {
-    let mut request = Request::new(body::full(content));
-    *request.method_mut() = Method::POST;
-    *request.headers_mut() = headers;
-    let response = url.ask(outbound, &**world, request, timeout).await;
-    let status = response.map_err(|error| error.to_string())?.status();
-    if status.is_success() { Ok(()) } else { Err(format!("{url} answered {status}")) }
+    let (content, mut pauses) = (Bytes::from(content), RETRY_PAUSES.into_iter());
+    loop {
+        let mut request = Request::new(body::full(content.clone()));
+        *request.method_mut() = Method::POST;
+        *request.headers_mut() = headers.clone();
+        let response = url.ask(outbound, &**world, request, timeout).await;
+        let response = response.map_err(|error| error.to_string())?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(());
+        }
+        let pause = pauses.next().filter(|_| matches!(status.as_u16(), 429 | 502..=504));
+        let pause = pause.ok_or_else(|| format!("{url} answered {status}"))?;
+        let asked = response.headers().get(header::RETRY_AFTER);
+        let asked = asked.and_then(|it| it.to_str().ok()?.parse().ok()).map(Duration::from_secs);
+        world.sleep(asked.map_or(pause, |asked| asked.clamp(pause, RETRY_AFTER_MAX))).await;
+    }
 }
 
 fn converted(span: FinishedSpan) -> SpanData {

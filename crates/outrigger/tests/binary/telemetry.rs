@@ -81,13 +81,13 @@ fn a_request_becomes_a_span_of_its_trace() {
     assert!(span.end_time_unix_nano >= span.start_time_unix_nano);
 }
 
-/// An HTTP collector that forwards the path and body of each request to a channel.
+/// An HTTP collector that is busy for the first request, and forwards the path and body of each later one to a channel.
 fn http_collector() -> (u16, Receiver<(String, Vec<u8>)>) {
     let (send, receive) = channel();
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     spawn(move || {
-        for stream in listener.incoming() {
+        for (number, stream) in listener.incoming().enumerate() {
             let mut stream = BufReader::new(stream.unwrap());
             let (mut line, mut length) = (String::new(), 0);
             stream.read_line(&mut line).unwrap();
@@ -102,9 +102,13 @@ fn http_collector() -> (u16, Receiver<(String, Vec<u8>)>) {
             }
             let mut body = vec![0; length];
             stream.read_exact(&mut body).unwrap();
-            let response = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
-            stream.get_mut().write_all(response).unwrap();
-            drop(send.send((path, body)));
+            let status = if number == 0 { "503 Busy" } else { "200 OK" };
+            let response =
+                format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
+            stream.get_mut().write_all(response.as_bytes()).unwrap();
+            if number > 0 {
+                drop(send.send((path, body)));
+            }
         }
     });
     (port, receive)
