@@ -95,9 +95,14 @@ export const Missing = ({ missing }: { missing: string[] }) =>
 export function Payload({ text }: { text: string }) {
   const isLong = text.length > SHOWN_CHARACTERS_MAX;
   return (
-    <pre tabIndex={0}>
-      {isLong ? `${text.slice(0, SHOWN_CHARACTERS_MAX)}\n… cut here; the command shows all of it` : indented(text)}
-    </pre>
+    <>
+      <pre tabIndex={0}>
+        {isLong ? `${text.slice(0, SHOWN_CHARACTERS_MAX)}\n… cut here; the command shows all of it` : indented(text)}
+      </pre>
+      {text.includes("\ufffd") && (
+        <div class="muted">This may be binary: {"\ufffd"} stands for bytes that are not text.</div>
+      )}
+    </>
   );
 }
 

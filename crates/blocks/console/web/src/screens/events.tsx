@@ -3,7 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import { Action } from "../action";
 import { getExactly, insight, metadataOf, post, route, usePoll } from "../api";
 import type { EdgeList, Metadata, ProblemList } from "../messages";
-import { appsIn, Badge, Card, Choice, Empty, Loaded, Page, Table, useRegistry } from "../parts";
+import { appsIn, Badge, Card, Choice, Empty, Loaded, Notice, Page, Table, useRegistry } from "../parts";
 import { link, type Parameters, since, useRole } from "../place";
 import { appOption, command, count, counted } from "../words";
 import { DeadLetters, listOf, type TopicName } from "./dead-letters";
@@ -54,7 +54,11 @@ export function Events({ at }: { at: Parameters }) {
   const traffic = usePoll<EdgeList>(insight("edges", { since: since() }), 10_000);
   const edges =
     traffic.data?.edges.filter((it) => ["publish", "delivery"].includes(it.kind) && apps.includes(it.app)) ?? [];
-  const app = at.app ?? edges[0]?.app ?? apps[0] ?? "-";
+  // Any runtime with a broker shows its topics, so another app stands in for one that does not run.
+  const isStopped = at.app !== undefined && registry.data !== undefined && !apps.includes(at.app);
+  const used = traffic.data?.edges.filter((it) => it.app === at.app).map((it) => it.target) ?? [];
+  const other = (edges.find((it) => used.includes(it.target)) ?? edges[0])?.app ?? apps[0] ?? "-";
+  const app = isStopped ? other : (at.app ?? other);
   const metadata = usePoll<Metadata>(useRole("read") ? metadataOf(app) : null, 10_000).data;
   const problems = usePoll<ProblemList>(route("-", ["problems"])).data?.problems.filter((it) => it.about.topic) ?? [];
   const declared = metadata?.components?.filter((it) => it.type.startsWith("pubsub.")).map((it) => it.name) ?? [];
@@ -67,6 +71,11 @@ export function Events({ at }: { at: Parameters }) {
       cli={command("topic", "list", pubsubs[0] ?? "pubsub", appOption(app))}
       tools={<Choice label="As seen by the app" name="app" value={app} options={apps} />}
     >
+      {isStopped && (
+        <Notice tone="warn">
+          {at.app} does not run. These are the brokers of {app}.
+        </Notice>
+      )}
       {problems.length > 0 && (
         <Card title="Problems">
           <Problems problems={problems} />
