@@ -8,9 +8,15 @@ use crate::{
 use outrigger_events::{Received, SubscribeOptions, Verdict};
 use outrigger_kernel::World;
 use outrigger_resilience::{Backoff, Retry};
-use outrigger_tests::{servers::Nats, wait::Stopwatch};
+use outrigger_tests::{eventually, servers::Nats, wait::Stopwatch};
 use serde_json::json;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 fn address(stream: &str) -> String {
     let server = Nats::shared().unwrap();
@@ -106,6 +112,48 @@ async fn a_deleted_consumer_resumes_at_its_oldest_unacknowledged_event() {
     server.ask("CONSUMER.DELETE.resumed.resumed=2Ea@g", "").unwrap();
     let reader = broker.read("resumed.a", "g", "m").await.unwrap();
     assert_eq!(reader.next(1).await.unwrap()[0].data, "2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_in_flight_is_acknowledged_after_its_reader_was_replaced() {
+    let mut server = Nats::start(&[]).unwrap();
+    server.make_stream("held").unwrap();
+    let entries =
+        [("natsURL", &*server.address()), ("ackWait", "10m"), ("concurrency", "parallel")];
+    let (broker, is_held) = (open("pubsub.jetstream", &entries), Arc::new(AtomicBool::new(true)));
+    let recorder = Recorder::holding(0, &is_held);
+    let options = SubscribeOptions { max_in_flight: 2, ..SubscribeOptions::new("held.a", "g") };
+    let _handle = broker.subscribe(options, Arc::clone(&recorder) as _).await.unwrap();
+    broker.publish("held.a", vec![message("1")], due()).await.unwrap();
+    recorder.received(1).await.unwrap();
+    // The server stores what it has delivered a moment later.
+    world().sleep(Duration::from_millis(500)).await;
+    server.kill();
+    server.restart().unwrap();
+    while broker.publish("held.a", vec![message("2")], due()).await.is_err() {}
+    recorder.received(2).await.unwrap();
+    is_held.store(false, Ordering::Relaxed);
+    eventually("both acknowledgements", || {
+        let info = server.ask("CONSUMER.INFO.held.held=2Ea@g", "").ok()?;
+        (info["ack_floor"]["stream_seq"] == 2).then_some(())
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receipt_of_a_deleted_consumer_settles_nothing() {
+    let (url, server) = (address("renewed"), Nats::shared().unwrap());
+    let broker = connector_with(&[("natsURL", &url)]);
+    let read = async || {
+        broker.publish("renewed.a", vec![message("x")], due()).await.unwrap();
+        let reader = broker.read("renewed.a", "g", "m").await.unwrap();
+        (reader.next(1).await.unwrap()[0].receipt, reader)
+    };
+    let (old, _) = read().await;
+    server.ask("STREAM.DELETE.renewed", "").unwrap();
+    server.make_stream("renewed").unwrap();
+    read().await.1.settle(vec![old]).await.unwrap();
+    let info = server.ask("CONSUMER.INFO.renewed.renewed=2Ea@g", "").unwrap();
+    assert_eq!(info["num_ack_pending"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -172,6 +172,12 @@ pub trait Reader: Send + Sync + 'static {
         Box::pin(async { Ok(()) })
     }
 
+    /// Whether [`Reader::keep`] and [`Reader::settle`] are to get the receipts of readers that this one has replaced. It ignores
+    /// those that are no longer valid. Otherwise their messages are kept and settled only once they are read again.
+    fn takes_earlier_receipts(&self) -> bool {
+        false
+    }
+
     /// How often the system wants a heartbeat for messages in flight; `None` for never.
     fn lease(&self) -> Option<Duration> {
         None

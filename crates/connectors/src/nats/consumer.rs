@@ -3,6 +3,7 @@
 
 use super::{
     attempts::lifted, permissions::concerns_consumer, pubsub::error_text, server::NatsConnection,
+    unsettled::Unsettled,
 };
 use async_nats::{
     datetime::DateTime,
@@ -23,17 +24,22 @@ use std::sync::{
 #[derive(Clone)]
 pub(super) struct Known {
     stream: String,
-    name: String,
+    pub(super) name: String,
     subject: String,
     created: DateTime,
     /// The group has handled the stream up to this sequence number, at least.
     handled: Arc<AtomicU64>,
     jetstream: Context,
+    pub(super) unsettled: Unsettled,
 }
 
 impl Known {
-    pub(super) fn of(info: &Info, connection: &NatsConnection) -> Self {
+    /// `earlier` is what was known of a consumer of this name.
+    pub(super) fn of(info: &Info, connection: &NatsConnection, earlier: Option<&Self>) -> Self {
+        // An acknowledgement for a deleted consumer would settle another message of its successor.
+        let same = earlier.filter(|it| it.created == info.created && it.stream == info.stream_name);
         Self {
+            unsettled: same.map(|it| it.unsettled.clone()).unwrap_or_default(),
             stream: info.stream_name.clone(),
             name: info.name.clone(),
             subject: info.config.filter_subject.clone(),
@@ -41,6 +47,11 @@ impl Known {
             handled: Arc::new(AtomicU64::new(handled(info))),
             jetstream: connection.jetstream.clone(),
         }
+    }
+
+    /// What the receipts of its messages have in common, and those of an earlier consumer of its name have not.
+    pub(super) fn receipt_group(&self) -> u64 {
+        u64::try_from(self.created.unix_timestamp_nanos()).unwrap_or_default()
     }
 
     /// Asks the server how far the group has got. Only the server knows what its other members have left to do.

@@ -9,5 +9,6 @@ mod pubsub;
 mod pull_size;
 mod reader;
 mod server;
+mod unsettled;
 
 pub(crate) use pubsub::JetStream;

@@ -349,19 +349,20 @@ impl ExternalBroker for JetStream {
             self.wanted_since().remove(&name);
             let terms = self.terms(connection, &info).await;
             let server = Arc::clone(&self.server);
-            let known = Known::of(&info, connection);
+            let known = Known::of(&info, connection, self.known().get(&name));
+            known.unsettled.trim(self.context.world.mono());
             self.known().insert(name.clone(), known.clone());
             let addresses =
                 server.addresses.iter().map(|at| format!("{}:{} ", at.host(), at.port()));
             let system = addresses.chain([info.stream_name.clone()]).collect();
             let topic = topic.to_owned();
-            let shared = sharing::Source { system, topic, group: name.clone() };
+            let shared = sharing::Source { system, topic, group: name };
             let membership = Membership::join(&self.context, shared, group);
             let member = JetStreamReader::new(
                 source,
                 disconnects,
                 terms,
-                name,
+                &known,
                 permissions,
                 server,
                 membership,
@@ -442,6 +443,10 @@ pub(super) fn error_text(error: &(dyn Error + 'static)) -> String {
             text = format!("{text}: {next_text}");
         }
         cause = next.source();
+    }
+    // The client prints the description of a status as an `Option`.
+    if let Some((before, rest)) = text.split_once("Some(\"") {
+        text = format!("{before}{}", rest.replacen("\")", "", 1));
     }
     format!("NATS: {text}")
 }

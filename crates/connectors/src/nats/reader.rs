@@ -8,18 +8,18 @@ use super::{
     pubsub::error_text,
     pull_size::PullSize,
     server::NatsServer,
+    unsettled::Unsettled,
 };
 use crate::sharing::Membership;
 use async_nats::jetstream::{
     self, AckKind,
     consumer::{self, Consumer, pull, push},
-    message::Acker,
 };
 use futures_util::{FutureExt, StreamExt, future::join_all};
 use outrigger_events::{Reader, Receipt, Received, Redelivery, dead_letter::ORIGINAL};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, within};
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{BTreeMap, VecDeque},
     num::NonZeroU64,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -153,8 +153,8 @@ impl Terms {
 pub(super) struct JetStreamReader {
     /// With the disconnects, and the time before which the rate limit allows no request.
     source: tokio::sync::Mutex<(Source, watch::Receiver<u64>, Mono)>,
-    /// Acknowledgement handles of delivered messages, and whether that was their last delivery.
-    ackers: Mutex<HashMap<Receipt, (Arc<Acker>, bool)>>,
+    unsettled: Unsettled,
+    receipt_group: u64,
     /// Messages of a pull request that arrived when the subscription had no room for them.
     ahead: Mutex<VecDeque<Received>>,
     pull_size: Mutex<PullSize>,
@@ -176,20 +176,21 @@ impl JetStreamReader {
         source: Source,
         disconnects: watch::Receiver<u64>,
         terms: Terms,
-        name: String,
+        consumer: &Known,
         permissions: Permissions,
         server: Arc<NatsServer>,
         _membership: Arc<Membership>,
     ) -> Self {
         let source = tokio::sync::Mutex::new((source, disconnects, Mono(0)));
-        let (ackers, ahead, pull_size, followed, noted) = Default::default();
+        let (ahead, pull_size, followed, noted) = Default::default();
         Self {
             source,
-            ackers,
+            unsettled: consumer.unsettled.clone(),
+            receipt_group: consumer.receipt_group(),
             ahead,
             pull_size,
             terms,
-            name,
+            name: consumer.name.clone(),
             permissions,
             server,
             followed,
@@ -225,10 +226,6 @@ impl JetStreamReader {
         guarded.await.map_err(|violation| self.server.with_origin(&violation.to_string()))
     }
 
-    fn ackers(&self) -> MutexGuard<'_, HashMap<Receipt, (Arc<Acker>, bool)>> {
-        self.ackers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn ahead(&self) -> MutexGuard<'_, VecDeque<Received>> {
         self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -260,12 +257,12 @@ impl JetStreamReader {
         }
         let info = message.info().map_err(|error| error_text(&*error))?;
         self.pull_size().record_message(self.server.world.mono());
-        let receipt = Receipt { group: 0, number: info.stream_sequence };
+        let receipt = Receipt { group: self.receipt_group, number: info.stream_sequence };
         let (published, redelivery) =
             (info.published.unix_timestamp_nanos(), self.terms.redelivery(info.delivered));
         let (message, acker) = message.split();
         let is_last = redelivery.as_ref().is_some_and(|own| own.is_last);
-        self.ackers().insert(receipt, (Arc::new(acker), is_last));
+        self.unsettled.add(receipt, acker, is_last, self.server.world.mono());
         let mut metadata = BTreeMap::from([("Topic".to_owned(), message.subject.to_string())]);
         let headers = message.headers.unwrap_or_default();
         for (name, values) in headers.iter() {
@@ -295,16 +292,13 @@ impl JetStreamReader {
         forget: bool,
     ) -> Result<(), String> {
         for chunk in receipts.chunks(BATCH_MAX) {
-            let handles: Vec<Arc<Acker>> = {
-                let mut ackers = self.ackers();
-                let acker = |receipt| {
-                    if forget { ackers.remove(receipt) } else { ackers.get(receipt).cloned() }
-                };
-                chunk.iter().filter_map(acker).map(|(acker, _)| acker).collect()
-            };
+            let handles = self.unsettled.ackers(chunk, self.server.world.mono());
             let acks = handles.iter().map(|acker| acker.double_ack_with(kind));
             for ack in self.permitted(join_all(acks)).await? {
                 ack.map_err(|error| error_text(&*error))?;
+            }
+            if forget {
+                self.unsettled.remove(chunk);
             }
         }
         Ok(())
@@ -371,6 +365,10 @@ impl Reader for JetStreamReader {
         Box::pin(async move { self.acknowledge(&receipts, AckKind::Progress, false).await })
     }
 
+    fn takes_earlier_receipts(&self) -> bool {
+        true
+    }
+
     fn lease(&self) -> Option<Duration> {
         Some(self.terms.lease)
     }
@@ -382,7 +380,7 @@ impl Reader for JetStreamReader {
             while let Some(message) = source.try_next_buffered() {
                 receipts.extend(self.track(message).ok().flatten().map(|message| message.receipt));
             }
-            let is_last = |one: &&Receipt| self.ackers().get(one).is_some_and(|(_, last)| *last);
+            let is_last = |one: &&Receipt| self.unsettled.is_last(**one);
             let lost: Vec<u64> = receipts.iter().filter(is_last).map(|one| one.number).collect();
             if !lost.is_empty() {
                 tracing::warn!(

@@ -102,6 +102,8 @@ pub(super) struct Messages {
     pauses: BTreeSet<(Mono, LaneId)>,
     /// Handled messages that the reader has yet to settle.
     to_settle: Vec<(Arc<str>, Receipt)>,
+    /// The receipts of handled messages that only a lost reader has read. They stay known, since they may be read again.
+    late: Vec<Receipt>,
     /// How many messages are in memory, and how many bytes they take.
     held: (usize, usize),
     count: u64,
@@ -204,6 +206,7 @@ impl Messages {
         self.returned(item);
         if let Some(known) = self.known.get_mut(&item.id) {
             known.state = State::Done;
+            self.late.extend((known.losses > 0).then_some(known.receipt));
         }
         self.advance(item.lane);
         self.open(item.lane);
@@ -299,6 +302,11 @@ impl Messages {
         std::mem::take(&mut self.to_settle)
     }
 
+    /// Takes the receipts of handled messages that only a lost reader has read.
+    pub(super) fn take_late(&mut self) -> Vec<Receipt> {
+        std::mem::take(&mut self.late)
+    }
+
     /// Forgets messages that the external broker has settled.
     pub(super) fn settled(&mut self, ids: &[Arc<str>]) {
         for id in ids {
@@ -313,9 +321,9 @@ impl Messages {
         !self.known.values().any(open)
     }
 
-    /// The receipts of the current reader's waiting and in-flight messages.
-    pub(super) fn receipts(&self) -> Vec<Receipt> {
-        let held = |known: &&Known| known.state == State::Held && known.losses == 0;
+    /// The receipts of the current reader's waiting and in-flight messages, and `with_lost` of those that outlast their reader.
+    pub(super) fn receipts(&self, with_lost: bool) -> Vec<Receipt> {
+        let held = |known: &&Known| known.state == State::Held && (with_lost || known.losses == 0);
         self.known.values().filter(held).map(|known| known.receipt).collect()
     }
 
@@ -350,6 +358,8 @@ impl Messages {
             known.losses = known.losses.saturating_add(1);
             known.state == State::Held || known.losses <= LOSSES_MAX
         });
+        let done = self.known.values().filter(|known| known.state == State::Done);
+        self.late = done.map(|known| known.receipt).collect();
     }
 
     /// Records that `item` is no longer in flight.

@@ -293,7 +293,8 @@ impl Driver {
         match result {
             Ok(reader) => {
                 tracing::info!(topic = %self.topic, group = self.group(), "reading again");
-                self.heartbeat_at = reader.lease().map(|lease| self.world.mono().plus(lease));
+                // Messages in flight may have gone without one for a while.
+                self.heartbeat_at = reader.lease().map(|_| self.world.mono());
                 self.reader = Some(reader);
             }
             Err(error) => self.pause_after(&error.to_string()),
@@ -332,7 +333,7 @@ impl Driver {
     /// Leaves the group temporarily, and releases the prefetched messages to other members.
     fn leave_for_now(&mut self) {
         let Some(reader) = self.reader.take() else { return };
-        let (receipts, world) = (self.messages.receipts(), Arc::clone(&self.world));
+        let (receipts, world) = (self.messages.receipts(false), Arc::clone(&self.world));
         self.drop_reader();
         // The next reader has the same name, and must not have its messages released.
         self.connect_at = world.mono().plus(RELEASE_TIMEOUT);
@@ -344,7 +345,7 @@ impl Driver {
     async fn end(mut self) {
         self.reading = None;
         let settled = self.messages.is_settled(self.reader.is_some() && self.failures == 0);
-        let receipts = self.messages.receipts();
+        let receipts = self.messages.receipts(false);
         if let Some(reader) = self.reader.take() {
             give_back(reader, receipts, Arc::clone(&self.world)).await;
         }
@@ -357,15 +358,17 @@ impl Driver {
 
     fn start_settling(&mut self) {
         let Some(reader) = self.reader.as_ref().filter(|_| self.settling.is_none()) else { return };
-        let done = self.messages.take_done();
-        if done.is_empty() {
+        let (ids, mut receipts): (_, Vec<_>) = self.messages.take_done().into_iter().unzip();
+        let late = self.messages.take_late();
+        receipts.extend(late.into_iter().filter(|_| reader.takes_earlier_receipts()));
+        if receipts.is_empty() {
             return;
         }
         let (reader, world) = (Arc::clone(reader), Arc::clone(&self.world));
-        self.settling = Some(Box::pin(async move {
-            let (ids, receipts) = done.into_iter().unzip();
-            (ids, with_timeout(&*world, reader.settle(receipts)).await)
-        }));
+        self.settling =
+            Some(Box::pin(
+                async move { (ids, with_timeout(&*world, reader.settle(receipts)).await) },
+            ));
     }
 
     fn start_heartbeat(&mut self, now: Mono) {
@@ -376,7 +379,7 @@ impl Driver {
             return;
         }
         self.heartbeat_at = reader.lease().map(|lease| now.plus(lease));
-        let receipts = self.messages.receipts();
+        let receipts = self.messages.receipts(reader.takes_earlier_receipts());
         if !receipts.is_empty() {
             let (reader, world) = (Arc::clone(reader), Arc::clone(&self.world));
             self.heartbeat =

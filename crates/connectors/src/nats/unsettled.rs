@@ -1,0 +1,62 @@
+//! The messages of a consumer that this process has read and not acknowledged.
+//!
+//! The server takes an acknowledgement whichever connection or leader has delivered its message. So these outlast a reader.
+
+use async_nats::jetstream::message::Acker;
+use outrigger_events::Receipt;
+use outrigger_kernel::Mono;
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+/// A message of a lost reader that was not mentioned for this long has gone to another process.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
+
+struct Entry {
+    acker: Arc<Acker>,
+    /// Whether this is its last delivery.
+    is_last: bool,
+    used_at: Mono,
+}
+
+/// The unsettled messages by their receipts. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct Unsettled(Arc<Mutex<HashMap<Receipt, Entry>>>);
+
+impl Unsettled {
+    fn all(&self) -> MutexGuard<'_, HashMap<Receipt, Entry>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn add(&self, receipt: Receipt, acker: Acker, is_last: bool, now: Mono) {
+        self.all().insert(receipt, Entry { acker: Arc::new(acker), is_last, used_at: now });
+    }
+
+    /// The handles for acknowledging those of `receipts` that are unsettled.
+    pub(super) fn ackers(&self, receipts: &[Receipt], now: Mono) -> Vec<Arc<Acker>> {
+        let mut all = self.all();
+        let acker = |receipt| {
+            let entry = all.get_mut(receipt)?;
+            entry.used_at = now;
+            Some(Arc::clone(&entry.acker))
+        };
+        receipts.iter().filter_map(acker).collect()
+    }
+
+    /// Whether the server will not deliver this message again.
+    pub(super) fn is_last(&self, receipt: Receipt) -> bool {
+        self.all().get(&receipt).is_some_and(|entry| entry.is_last)
+    }
+
+    pub(super) fn remove(&self, receipts: &[Receipt]) {
+        let mut all = self.all();
+        receipts.iter().for_each(|receipt| drop(all.remove(receipt)));
+    }
+
+    /// Removes what lost readers have left behind.
+    pub(super) fn trim(&self, now: Mono) {
+        self.all().retain(|_, entry| now.since(entry.used_at) < FORGOTTEN_AFTER);
+    }
+}
