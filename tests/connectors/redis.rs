@@ -83,7 +83,7 @@ async fn pending_events_behind_trimmed_ones_are_read_again() {
 #[test]
 fn trimmed_events_and_entries_without_data_are_logged() -> anyhow::Result<()> {
     let server = Redis::shared()?;
-    for topic in ["gap", "no-gap"] {
+    for (topic, kept) in [("gap", "1"), ("no-gap", "2"), ("emptied", "0")] {
         for _ in 0..3 {
             server.cli(&["XADD", topic, "*", "order", "7"])?;
         }
@@ -100,17 +100,19 @@ fn trimmed_events_and_entries_without_data_are_logged() -> anyhow::Result<()> {
             topic,
             ">",
         ])?;
-        server.cli(&["XTRIM", topic, "MAXLEN", if topic == "gap" { "1" } else { "2" }])?;
+        server.cli(&["XTRIM", topic, "MAXLEN", kept])?;
     }
     let bus =
         crate::postgres_node::component("bus", "pubsub.redis", &[("redisHost", &server.address())]);
-    let app = App::subscriber("bus", &["gap", "no-gap"])?;
+    let app = App::subscriber("bus", &["gap", "no-gap", "emptied"])?;
     let node = Start::sidecar("shop").app_port(app.port).resource("bus.yaml", &bus).ready()?;
     let log = wait::eventually("three entries are dropped", || {
-        Some(node.log()).filter(|log| log.matches("the entry has no field `data`").count() == 3)
+        let is_warned = |log: &String| log.matches("before the group read").count() >= 2;
+        let log = Some(node.log()).filter(is_warned);
+        log.filter(|log| log.matches("the entry has no field `data`").count() == 3)
     });
     let gaps: Vec<_> = log.lines().filter(|line| line.contains("before the group read")).collect();
-    assert!(gaps.len() == 1 && !gaps[0].contains("no-gap"), "{log}");
+    assert!(gaps.len() == 2 && !gaps.concat().contains("no-gap"), "{log}");
     Ok(())
 }
 

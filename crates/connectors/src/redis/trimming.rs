@@ -8,7 +8,7 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Servers before 7.0 do not count what a group has read. Later ones may count too little once there was a gap, so the
-/// stream must also begin behind the group's position.
+/// stream must also begin behind the group's position. No read passes a gap at the end of an empty stream, so the script does.
 const HAS_GAP: &str = r"
     local function named(list)
         local fields = {}
@@ -20,7 +20,13 @@ const HAS_GAP: &str = r"
         if group.name == ARGV[1] and group['entries-read']
             and #redis.call('XRANGE', KEYS[1], '-', group['last-delivered-id'], 'COUNT', 1) == 0 then
             local stream = named(redis.call('XINFO', 'STREAM', KEYS[1]))
-            return stream.length > 0 and stream['entries-added'] - stream.length > group['entries-read']
+            local last, added = stream['last-generated-id'], stream['entries-added']
+            if stream.length > 0 then
+                return added - stream.length > group['entries-read']
+            elseif last ~= group['last-delivered-id'] and added > group['entries-read'] then
+                redis.pcall('XGROUP', 'SETID', KEYS[1], ARGV[1], last, 'ENTRIESREAD', added)
+                return true
+            end
         end
     end";
 
