@@ -225,10 +225,7 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
         WorkflowCommand::Raise { id, event, data: given, client_args } => {
             let (id, event) = instance_and_event(id, event)?;
             let given = given.as_deref().map(data).transpose()?.unwrap_or_default();
-            let client = client_args.runtime.client(&context)?;
-            let call = RaiseEventWorkflow::call(&client, [COMPONENT, &id, &event]);
-            call.content(given).send(&what(&id)).await?;
-            done(client_args.output.format(), &id, &format!("{event} was sent to {id}"));
+            raise(&client_args, &context, [&id, &event], given).await?;
         }
         WorkflowCommand::Suspend { id, recursive, client_args, .. } => {
             let query = suspend_query(recursive);
@@ -252,6 +249,21 @@ async fn show(client_args: &ClientArgs, context: &Context, id: &str) -> Result<(
     let query = StatusQuery { waits: Some(true).into(), ..StatusQuery::default() };
     let found = GetWorkflow::call(&client, [COMPONENT, id]).query(&query).send(&what(id)).await?;
     output::detail(client_args.output.format(), "instanceID", &Json::of(&found));
+    Ok(())
+}
+
+async fn raise(
+    client_args: &ClientArgs,
+    context: &Context,
+    [id, event]: [&str; 2],
+    data: bytes::Bytes,
+) -> Result<(), Failure> {
+    let client = client_args.runtime.client(context)?;
+    let too_late = ended(client_args, context, id).await;
+    let call = RaiseEventWorkflow::call(&client, [COMPONENT, id, event]);
+    call.content(data).send(&what(id)).await?;
+    let message = too_late.unwrap_or_else(|| format!("{event} was sent to {id}"));
+    done(client_args.output.format(), id, &message);
     Ok(())
 }
 
@@ -294,9 +306,20 @@ where
     O: Operation<Path<&'a str> = [&'a str; 2], Answer = Empty<202>>,
 {
     let client = client_args.runtime.client(context)?;
+    let too_late = ended(client_args, context, id).await;
     O::call(&client, [COMPONENT, id]).query(query).send(&what(id)).await?;
-    done(client_args.output.format(), id, &format!("{id} {message}"));
+    done(client_args.output.format(), id, &too_late.unwrap_or_else(|| format!("{id} {message}")));
     Ok(())
+}
+
+/// What to say in place of a success if the instance is known to have ended: the API then accepts a request and does nothing.
+async fn ended(client_args: &ClientArgs, context: &Context, id: &str) -> Option<String> {
+    let client = client_args.runtime.client(context).ok()?;
+    let found = GetWorkflow::call(&client, [COMPONENT, id]).send(&what(id)).await.ok()?;
+    let status = found.runtime_status.to_lowercase();
+    ["completed", "failed", "terminated", "canceled"]
+        .contains(&&*status)
+        .then(|| format!("{id} has ended already ({status}), so this has no effect on it"))
 }
 
 fn print_started(format: OutputFormat, started: &StartedWorkflow) {

@@ -1,7 +1,7 @@
 // One instance of a workflow: why it stands as it does, its timeline, its payloads, and what an operator can do.
 import { useMemo, useState } from "preact/hooks";
 import { Action } from "../action";
-import { post, route, usePoll } from "../api";
+import { getExactly, post, route, usePoll } from "../api";
 import { now } from "../clock";
 import { parseExactly } from "../json";
 import { AppLink, Badge, Card, Empty, Facts, Loaded, Notice, Page, Payload, Tabs, type Tone } from "../parts";
@@ -66,10 +66,27 @@ function sentence(it: Instance, steps: Step[]): string {
   return `It waits for ${waits.slice(0, 3).map(wait).join(" and ") || "an event"}${waits.length > 3 ? ` and ${waits.length - 3} more` : ""}.${failure}`;
 }
 
-function Actions({ it, act }: { it: Instance; act: Act }) {
+function Actions({ app, it, act }: { app: string; it: Instance; act: Act }) {
   const id = it.instanceID;
   if (hasEnded(it)) return null;
+  // The API accepts an action on an instance that has ended, and does nothing.
+  const checkOpen = async (...allowed: string[]) => {
+    const now = await getExactly<Instance>(route(app, ["workflows", COMPONENT, id])).catch(() => it);
+    if (hasEnded(now) && !allowed.includes(now.runtimeStatus))
+      throw new Error(`${id} had ended already (${now.runtimeStatus.toLowerCase()}), so this had no effect on it.`);
+  };
+  const resume = async () => {
+    await checkOpen();
+    await act(["resume"]);
+    return `${id} is resumed.`;
+  };
+  const halt = (verb: string, status: string) => async () => {
+    await act([verb]);
+    await checkOpen(status);
+    return `${id} is ${status.toLowerCase()}.`;
+  };
   const raise = async ({ name = "", data }: Record<string, string>) => {
+    await checkOpen();
     await act(["raiseEvent", name], data?.trim() ? parseExactly(data) : undefined);
     return `${name} was sent to ${id}.`;
   };
@@ -90,13 +107,13 @@ function Actions({ it, act }: { it: Instance; act: Act }) {
         ]}
       />
       {it.runtimeStatus === "SUSPENDED" ? (
-        <Action label="Resume" question={`Resume ${id}?`} run={() => act(["resume"]).then(() => `${id} is resumed.`)} />
+        <Action label="Resume" question={`Resume ${id}?`} run={resume} />
       ) : (
         <Action
           label="Suspend"
           question={`Suspend ${id}?`}
           detail="It begins no further step until it is resumed."
-          run={() => act(["pause"]).then(() => `${id} is suspended.`)}
+          run={halt("pause", "SUSPENDED")}
         />
       )}
       <Action
@@ -104,7 +121,7 @@ function Actions({ it, act }: { it: Instance; act: Act }) {
         isDestructive
         question={`Terminate ${id} and its child workflows?`}
         detail="Its code does not run again, so it undoes nothing that it has done."
-        run={() => act(["terminate"]).then(() => `${id} is terminated.`)}
+        run={halt("terminate", "TERMINATED")}
       />
     </>
   );
@@ -266,7 +283,7 @@ export function Workflow({ at: { app = "-", id = "", only } }: { at: Parameters 
       title={id}
       parent={["Workflows", link("workflows", { app })]}
       cli={command("workflow", "show", appOption(app), id.startsWith("-") && "--", id)}
-      tools={instance.data && <Actions it={instance.data} act={act} />}
+      tools={instance.data && <Actions app={app} it={instance.data} act={act} />}
     >
       <Loaded from={instance}>{(it) => <Story app={app} it={it} act={act} only={only} />}</Loaded>
     </Page>
