@@ -102,6 +102,31 @@ fn subscriptions_come_and_go() -> Result<()> {
     until_problems(&node, &["subscription-failing"]);
     std::fs::remove_file(misspelt)?;
     until_problems(&node, &[]);
+    node.home.write("resources/pattern.yaml", &subscription("orders.*"))?;
+    until_problems(&node, &["subscription-failing"]);
+    Ok(())
+}
+
+fn subscription(topic: &str) -> String {
+    format!(
+        "apiVersion: dapr.io/v1alpha1\nkind: Subscription\nmetadata: {{name: s}}\n\
+         spec: {{pubsubname: pubsub, topic: '{topic}', route: /on}}\n"
+    )
+}
+
+#[test]
+fn what_needs_the_port_of_an_app_without_one_is_a_problem() -> Result<()> {
+    let node = Start::sidecar("portless").components().ready()?;
+    let cron = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: tick}\n\
+                spec: {type: bindings.cron, version: v1, metadata: [{name: schedule, value: '@every 1h'}]}\n";
+    node.home.write("resources/tick.yaml", cron)?;
+    until_problems(&node, &["binding-stalled"]);
+    node.home.write("resources/tick.yaml", &subscription("orders"))?;
+    until_problems(&node, &["subscription-failing"]);
+    let listed = node.get("/v1.0/metadata")?.json()["subscriptions"][0].to_string();
+    ensure!(listed.contains("--app-port"), "{listed}");
+    node.home.write("resources/tick.yaml", &(subscription("orders") + "scopes: [other]\n"))?;
+    until_problems(&node, &[]);
     Ok(())
 }
 

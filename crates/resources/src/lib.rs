@@ -91,7 +91,7 @@ pub use resolve::{
     resolve_tls,
 };
 pub use settings::Settings;
-pub use subscription::{BulkSubscribe, RouteRule, Routes, Subscription};
+pub use subscription::{BulkSubscribe, RouteRule, Routes, Subscription, is_topic_pattern};
 pub use topic_scopes::TopicScopes;
 pub use value::{Head, NamedValue, ValueSource};
 pub use workflow_access::{WorkflowAccessPolicy, WorkflowAccessRule};

@@ -99,11 +99,10 @@ impl Subscription {
             bulk: bulk(report, &mut spec),
             origin,
         };
-        let is_pattern = is_pattern(&subscription.topic);
-        if is_pattern {
+        if is_topic_pattern(&subscription.topic) {
             let topic = &subscription.topic;
             let message = format!(
-                "{topic} is a pattern, which no broker here supports: the subscription is skipped"
+                "{topic} is a pattern, which no broker here supports: the subscription gets no events"
             );
             let origin = report.origin(spec.position_of("topic"));
             let issue = Issue::new(Severity::Warning, codes::BAD_VALUE, origin, message);
@@ -111,7 +110,7 @@ impl Subscription {
         }
         misspelt_options(report, &spec);
         spec.finish_spec(report);
-        (!is_pattern).then_some(subscription)
+        Some(subscription)
     }
 }
 
@@ -130,8 +129,10 @@ fn misspelt_options(report: &mut Report, spec: &Fields<'_>) {
 }
 
 /// Whether a topic is a wildcard pattern, as some brokers have: `orders/#`, `orders/+/new`, `orders.*`.
-fn is_pattern(topic: &str) -> bool {
-    topic.contains(['*', '#']) || topic.split('/').any(|level| level == "+")
+/// Whether `topic` is a wildcard pattern as some brokers have them.
+#[must_use]
+pub fn is_topic_pattern(topic: &str) -> bool {
+    topic.ends_with('*') || topic.split(['/', '.']).any(|it| matches!(it, "*" | "#" | "+" | ">"))
 }
 
 fn one_route(report: &mut Report, spec: &mut Fields<'_>) -> Routes {

@@ -104,5 +104,6 @@ impl Block for EventsBlock {
 
     fn add_metadata(&self, host: &Host, metadata: &mut GetMetadataResponse) {
         metadata.subscriptions = Subscriptions::of(host).list();
+        metadata.subscriptions.extend(Subscriptions::without_port(host));
     }
 }

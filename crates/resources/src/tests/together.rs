@@ -114,12 +114,12 @@ fn unused_subscriptions_are_reported() {
     let text = text + &subscription("two", "t", "a, c") + &subscription("all", "t/#", "");
     let folder = Folder::new("subscriptions", &[("s.yaml", text.as_bytes()), ("x.yaml.txt", b"a")]);
     let (resources, issues) = load(std::slice::from_ref(&folder.0));
-    assert_eq!(resources.len(), 3);
+    assert_eq!(resources.len(), 4);
     assert_eq!(
         describe_issues(&issues, &folder.0),
         [
             "x.yaml.txt: warning OUTR-0147: the file is skipped: its name ends in .txt",
-            "s.yaml:22:32: warning OUTR-0116: t/# is a pattern, which no broker here supports: the subscription is skipped",
+            "s.yaml:22:32: warning OUTR-0116: t/# is a pattern, which no broker here supports: the subscription gets no events",
             "s.yaml:13:1: warning OUTR-0136: the subscription two is not used: one, at s.yaml:1:1, has the topic t of bus",
         ]
     );

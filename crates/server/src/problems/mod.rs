@@ -15,4 +15,4 @@ pub use messages::{ListedProblem, ProblemList, Severity};
 pub use operation::Apps;
 pub(crate) use operation::{GAUGE, gauges};
 pub(crate) use own::own_problems;
-pub use own::{Reported, report};
+pub use own::{NO_PORT, Reported, report};

@@ -5,6 +5,18 @@ use crate::{calls::hanging, health, host::Host, registry::forward::other_process
 use outrigger_kernel::Wall;
 use outrigger_work::{Tracked, Tracker};
 
+/// Why a subscription or an input binding of an app without a port is not served, and the remedy.
+pub const NO_PORT: &str = "the app has no port to deliver to: give it --app-port, or leave it out of the resource's scopes";
+
+impl ListedProblem {
+    /// The problem of a resource that needs the app's port. It is a warning, since the resource may be meant for other apps.
+    pub fn without_port(kind: &str, host: &Host, what: String) -> Self {
+        Self::new(Severity::Warning, kind, &host.storage_name(), what)
+            .cause(NO_PORT)
+            .next("outrigger list")
+    }
+}
+
 /// Lists `problem` among those of `host` until the result is dropped.
 pub fn report(host: &Host, problem: ListedProblem) -> Reported {
     Reported { _listed: reported(host).add(problem) }

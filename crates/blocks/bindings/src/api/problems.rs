@@ -68,8 +68,17 @@ fn calls(host: &Host) -> &Tracker<Call> {
 }
 
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
-    [failing(host), stalled(host), hanging(calls(host), &host.storage_name(), host.world.wall())]
-        .concat()
+    let hanging = hanging(calls(host), &host.storage_name(), host.world.wall());
+    [failing(host), stalled(host), without_port(host), hanging].concat()
+}
+
+fn without_port(host: &Host) -> Vec<ListedProblem> {
+    let components = host.components.load();
+    let all = components.of::<BindingComponent>().values().filter(|_| host.app.is_none());
+    all.filter(|one| one.input.as_ref().is_some_and(|input| !input.source.publishes()))
+        .map(|one| format!("events of the binding {} do not get through", one.name))
+        .map(|what| ListedProblem::without_port("binding-stalled", host, what))
+        .collect()
 }
 
 fn stalled(host: &Host) -> Vec<ListedProblem> {

@@ -35,6 +35,10 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
             },
         ));
     }
+    problems.extend(Subscriptions::without_port(host).iter().map(|one| {
+        let what = format!("the subscription to {}/{} gets no events", one.pubsub_name, one.topic);
+        ListedProblem::without_port("subscription-failing", host, what)
+    }));
     most_urgent(problems)
 }
 

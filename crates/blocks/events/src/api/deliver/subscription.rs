@@ -145,10 +145,7 @@ impl Subscription {
 
     /// The reason for refusing its topic, if that is a wildcard pattern as some brokers have them.
     pub(crate) fn refused_pattern(&self) -> Option<String> {
-        let mut levels = self.topic.split(['/', '.']);
-        let is_pattern =
-            self.topic.ends_with('*') || levels.any(|level| matches!(level, "*" | "#" | "+" | ">"));
-        is_pattern.then(|| {
+        outrigger_resources::is_topic_pattern(&self.topic).then(|| {
             format!(
                 "the topic {} is a pattern, and patterns are not served: subscribe to each topic",
                 self.topic

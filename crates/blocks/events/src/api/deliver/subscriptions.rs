@@ -17,6 +17,7 @@ use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_resources as resources;
 use outrigger_schemas::Checker;
+use outrigger_server::problems::NO_PORT;
 use outrigger_server::{Components, Host};
 use std::{
     collections::BTreeMap,
@@ -252,6 +253,18 @@ impl Subscriptions {
         let mut list = Vec::clone(&self.shared.listed.load());
         list.extend(self.shared.streams.list().iter().map(|one| one.listed(None)));
         list
+    }
+
+    /// The declared subscriptions of an app without a port that no stream serves, each with that reason.
+    pub(crate) fn without_port(host: &Host) -> Vec<pb::PubsubSubscription> {
+        let (components, streams) = (host.components.load(), &Self::of(host).shared.streams);
+        let declared = components.subscriptions.iter().filter(|_| host.app.is_none());
+        declared
+            .filter(|one| one.head.applies_to(&host.app_id, None))
+            .map(Subscription::declared)
+            .filter(|one| streams.listeners(&one.key()).is_none())
+            .map(|one| one.listed(Some(NO_PORT)))
+            .collect()
     }
 
     /// Opens a stream of the events of one topic.
