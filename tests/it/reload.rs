@@ -205,3 +205,12 @@ fn an_app_that_does_not_tell_its_subscriptions_is_a_problem() -> Result<()> {
     until_problems(&node, &["subscription-failing"]);
     Ok(())
 }
+
+#[test]
+fn an_entry_of_the_apps_subscriptions_that_cannot_be_used_is_a_problem() -> Result<()> {
+    let list = json!([{ "pubsub_name": "pubsub", "topic": "orders", "route": "/orders" }]);
+    let app = App::start(move |_| Reply::json(&list))?;
+    let node = Start::sidecar("misspelt").app_port(app.port).components().ready()?;
+    until_problems(&node, &["subscription-failing"]);
+    Ok(())
+}

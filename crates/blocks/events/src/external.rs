@@ -22,6 +22,7 @@ pub use any::{AnyBroker, External, ForgetError};
 use crate::{NewMessage, PublishError, SubscribeError};
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, Wall};
+pub use outrigger_work::Streak;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// A broker that another system runs.
@@ -170,6 +171,11 @@ pub trait Reader: Send + Sync + 'static {
     fn keep(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
         drop(receipts);
         Box::pin(async { Ok(()) })
+    }
+
+    /// The failures that keep messages from the reader although it has not failed, since it waits for them to pass.
+    fn stall(&self) -> Streak {
+        Streak::default()
     }
 
     /// Whether [`Reader::keep`] and [`Reader::settle`] are to get the receipts of readers that this one has replaced. It ignores

@@ -112,7 +112,7 @@ pub use dead_letters::{
 };
 pub use error::{IllegalName, PublishError, StoreError, SubscribeError};
 pub use external::{
-    AnyBroker, External, ExternalBroker, ForgetError, Reader, Receipt, Received, Redelivery,
+    AnyBroker, External, ExternalBroker, ForgetError, Reader, Receipt, Received, Redelivery, Streak,
 };
 pub use forward::forward;
 pub use member::{Connection, Peers, serve_member};

@@ -27,6 +27,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 /// How long the binding keeps its partitions for an app that may only be restarting.
 const AWAY_MAX: Duration = Duration::from_secs(10);
+/// How often the reader is asked whether it is stalled.
+const STALL_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of messages read at once. The app handles one message of each partition at a time.
 const READ_MAX: usize = 100;
 /// No more is read while the unhandled messages take this much memory. The reader keeps those of its partitions below that.
@@ -161,7 +163,8 @@ impl Topics {
         let handle = |message: Received| async move {
             (message.lane, weight(&message), self.handle(message, reader, handler, ending).await)
         };
-        let mut reading = reader.next(READ_MAX);
+        let world = &*self.cluster.context.world;
+        let (mut reading, mut look) = (reader.next(READ_MAX), world.sleep(STALL_INTERVAL));
         let why = loop {
             tokio::select! {
                 biased;
@@ -176,6 +179,12 @@ impl Topics {
                     }
                 }
                 () = &mut gone => break None,
+                () = &mut look => {
+                    look = world.sleep(STALL_INTERVAL);
+                    if let Some((_, why)) = reader.stall().lasting(world.wall()) {
+                        handler.report_stall(why);
+                    }
+                }
                 read = &mut reading, if held < HELD_BYTES_MAX => {
                     let messages = match read {
                         Ok(messages) => messages,

@@ -7,7 +7,7 @@ use super::{
     offsets::{Epoch, OffsetTracker, PartitionId},
     record::Fetched,
 };
-use outrigger_events::Receipt;
+use outrigger_events::{Receipt, Streak};
 use std::{
     sync::{Condvar, Mutex, MutexGuard},
     time::Duration,
@@ -39,6 +39,8 @@ pub(super) struct State {
     pub(super) is_ready: bool,
     pub(super) is_stopped: bool,
     pub(super) fault: Option<KafkaFault>,
+    /// The failures that the member or its reader waits out.
+    pub(super) stall: Streak,
 }
 
 impl State {

@@ -202,16 +202,18 @@ impl Member<'_> {
             self.assignment.set_paused(self.consumer, &roomy, false);
             match self.fetch(bytes_max) {
                 Some(error) if code_of(&error) != Code::BadCompression => self.note(&error),
-                Some(error) if log_at <= world.mono() => {
-                    log_at = world.mono().plus(STUCK_LOG_INTERVAL);
-                    let error = self.cluster.locate(KafkaFault::of(code_of(&error), None));
-                    tracing::error!(topic = self.key.0, %error, "a partition cannot be read");
+                Some(error) => {
+                    let error = self.stall(code_of(&error));
+                    if log_at <= world.mono() {
+                        log_at = world.mono().plus(STUCK_LOG_INTERVAL);
+                        tracing::error!(topic = self.key.0, %error, "a partition cannot be read");
+                    }
                 }
                 None if skip_at <= world.mono() => {
                     skip_at = world.mono().plus(SKIP_INTERVAL);
                     self.skip_markers();
                 }
-                _ => {}
+                None => {}
             }
         }
         let fault = inbox.state().fault.clone().filter(|fault| fault.code != RECREATED);
@@ -287,6 +289,14 @@ impl Member<'_> {
         }
     }
 
+    /// Records a failure that the member waits out.
+    fn stall(&self, code: Code) -> KafkaFault {
+        let fault = self.cluster.locate(KafkaFault::of(code, None));
+        let now = self.cluster.context.world.wall();
+        self.assignment.inbox.state().stall.fail(now, fault.to_string());
+        fault
+    }
+
     fn note(&self, error: &KafkaError) {
         let (code, topic) = (code_of(error), &*self.key.0);
         if code == Code::BadMessage {
@@ -325,9 +335,12 @@ impl Member<'_> {
             if refresh.expired(world.mono()) {
                 refresh = Deadline::after(world, self.cluster.options.metadata_interval);
                 let due = Deadline::after(world, REFRESH_TIMEOUT);
-                let found = find_topic(self.consumer.client(), world, topic, due);
-                if found.is_ok_and(|it| it != self.partition_count.load(Ordering::Relaxed)) {
-                    self.assignment.is_new.store(true, Ordering::Relaxed);
+                match find_topic(self.consumer.client(), world, topic, due) {
+                    Ok(found) if found != self.partition_count.load(Ordering::Relaxed) => {
+                        self.assignment.is_new.store(true, Ordering::Relaxed);
+                    }
+                    Err(code @ Code::UnknownTopicOrPartition) => drop(self.stall(code)),
+                    _ => {}
                 }
             }
         }

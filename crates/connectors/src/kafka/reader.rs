@@ -10,7 +10,7 @@ use super::{
 };
 use crate::sharing::{Membership, Source};
 use futures_util::{FutureExt, future::Shared};
-use outrigger_events::{Reader, Receipt, Received};
+use outrigger_events::{Reader, Receipt, Received, Streak};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use std::{sync::Arc, time::Duration};
 
@@ -75,7 +75,9 @@ impl KafkaReader {
             if !std::mem::replace(&mut has_warned, true) {
                 tracing::warn!(why, "a subscription waits for a schema");
             }
-            self.cluster.context.world.sleep(REGISTRY_DELAY).await;
+            let world = &self.cluster.context.world;
+            self.inbox.state().stall.fail(world.wall(), format!("it waits for a schema: {why}"));
+            world.sleep(REGISTRY_DELAY).await;
         }
     }
 }
@@ -108,6 +110,10 @@ impl Reader for KafkaReader {
 
     fn limits_lanes(&self) -> bool {
         true
+    }
+
+    fn stall(&self) -> Streak {
+        self.inbox.state().stall.clone()
     }
 
     fn begin(&self, receipt: Receipt) -> bool {

@@ -21,7 +21,8 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
         components.flat_map(|one| of_broker(&one.broker, &one.name, &one.app, now)).collect();
     if let Some(subscriptions) = host.part::<Subscriptions>().get() {
         if let Some((since, cause)) = subscriptions.discovery_failure().as_deref() {
-            let (app, what) = (host.storage_name(), "the app did not say what it subscribes to");
+            let (app, what) =
+                (host.storage_name(), "the app did not say all that it subscribes to");
             let problem = ListedProblem::new(Severity::Warning, "subscription-failing", &app, what);
             problems.push(problem.since(*since).cause(cause).next(command_line(
                 "metadata",
@@ -78,6 +79,9 @@ pub(crate) fn of_broker(
             }
             HeldState::Unread(streak) => {
                 return Some(unread(app, (name, topic), streak.lasting(now)?));
+            }
+            HeldState::Reading(reader) => {
+                return Some(unread(app, (name, topic), reader.upgrade()?.stall().lasting(now)?));
             }
             _ => return None,
         };

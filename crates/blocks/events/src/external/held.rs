@@ -1,10 +1,14 @@
 //! What the subscriptions to an external broker have read and not settled. Only their process knows that, so it is listed for the
 //! report of problems.
 
+use super::Reader;
 use crate::consumers::Subscriber;
 use outrigger_kernel::Wall;
 use outrigger_work::Streak;
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, Weak},
+};
 
 /// A message that a subscription holds.
 pub(crate) struct Held {
@@ -24,6 +28,8 @@ pub(crate) enum HeldState {
     DeadLetterFailed(String),
     /// It stands for the messages that cannot be read.
     Unread(Streak),
+    /// It stands for the messages that this reader may be waiting for.
+    Reading(Weak<dyn Reader>),
 }
 
 impl fmt::Debug for Held {

@@ -13,6 +13,7 @@ use crate::{
 };
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
 use outrigger_sim::SimWorld;
+use outrigger_work::Streak;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -54,6 +55,7 @@ pub(super) struct Log {
     /// How many more messages it has room for.
     room: Mutex<usize>,
     is_ordered: AtomicBool,
+    stall: Mutex<Streak>,
 }
 
 impl Log {
@@ -69,6 +71,7 @@ impl Log {
             redelivery: Mutex::default(),
             room: Mutex::new(usize::MAX),
             is_ordered: AtomicBool::default(),
+            stall: Mutex::default(),
         })
     }
 
@@ -208,6 +211,10 @@ impl Reader for Hand {
                 changes.changed().await.unwrap();
             }
         })
+    }
+
+    fn stall(&self) -> Streak {
+        self.log.stall.lock().unwrap().clone()
     }
 
     fn limits_lanes(&self) -> bool {

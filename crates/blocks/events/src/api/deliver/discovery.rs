@@ -49,8 +49,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The result of one discovery request.
 pub(crate) enum Discovery {
-    /// The app's subscriptions; may be empty.
-    Subscriptions(Vec<Subscription>),
+    /// The app's subscriptions, or for each why it cannot be used; may be empty.
+    Subscriptions(Vec<Result<Subscription, String>>),
     /// The app is not reachable yet.
     Unreachable(String),
     /// The app returned an error that may pass.
@@ -65,12 +65,12 @@ pub(crate) async fn listening(channel: &AppChannel) {
 }
 
 /// Requests the app's subscriptions, with retries. The error says why there is no usable response. `report` is told once
-/// why the app gives none at all, if that lasts.
+/// why the app gives none at all, if that lasts, and at the end what is missing from the result, if anything.
 pub(crate) async fn ask(
     channel: &Arc<AppChannel>,
     app_id: &str,
     world: &dyn World,
-    report: impl Fn(String),
+    report: impl Fn(Option<String>),
 ) -> Result<Vec<Subscription>, String> {
     let mut report_due = Some(Deadline::after(world, REQUEST_TIMEOUT));
     let pauses = Backoff::exponential(PAUSE_FIRST, PAUSE_MAX);
@@ -83,17 +83,21 @@ pub(crate) async fn ask(
             ask_http(channel, app_id, deadline, world).await
         };
         match result {
-            Discovery::Subscriptions(list) => {
+            Discovery::Subscriptions(entries) => {
+                let (list, unusable) = usable(entries);
+                report(unusable);
                 tracing::info!(topics = list.len(), "the app was asked for its subscriptions");
                 warn_of_duplicates(&list, "the last");
                 return Ok(list);
             }
             Discovery::Refused(reason) => {
                 tracing::warn!(%reason, "the app did not say what it subscribes to; only subscriptions from resource files apply");
+                report(Some(reason.clone()));
                 return Err(reason);
             }
             Discovery::Transient(reason) if errors >= RETRIES_MAX => {
                 tracing::error!(%reason, "the app did not say what it subscribes to");
+                report(Some(reason.clone()));
                 return Err(reason);
             }
             Discovery::Transient(reason) => {
@@ -108,7 +112,7 @@ pub(crate) async fn ask(
                 let protocol = &channel.target().protocol;
                 let reason = format!("{reason}; does the app speak {protocol} (--app-protocol)?");
                 tracing::warn!(%reason, "the app does not say what it subscribes to, and gets no events until it does");
-                report(reason);
+                report(Some(reason));
             }
             Discovery::Unreachable(reason) => {
                 tracing::debug!(%reason, "the app does not answer yet")
@@ -117,6 +121,24 @@ pub(crate) async fn ask(
         round = round.saturating_add(1);
         world.sleep(pauses.delay(round, world.random())).await;
     }
+}
+
+/// The entries that can be used, and what is wrong with the first of the others.
+fn usable(entries: Vec<Result<Subscription, String>>) -> (Vec<Subscription>, Option<String>) {
+    let (mut list, mut first) = (Vec::with_capacity(entries.len()), None);
+    for (place, entry) in entries.into_iter().enumerate() {
+        match entry {
+            Ok(one) => list.push(one),
+            Err(reason) => {
+                tracing::error!(place, %reason, "a subscription that the app asked for cannot be used");
+                first.get_or_insert(format!(
+                    "entry {} of its list cannot be used: {reason}",
+                    place + 1
+                ));
+            }
+        }
+    }
+    (list, first)
 }
 
 /// Asks by `ListTopicSubscriptions`.
@@ -151,15 +173,13 @@ fn read_grpc(list: Vec<pb::TopicSubscription>) -> Discovery {
             "ListTopicSubscriptions answered {count} subscriptions, more than {SUBSCRIPTIONS_MAX}"
         ));
     }
-    let usable = |(place, one): (usize, pb::TopicSubscription)| {
+    let checked = |one: pb::TopicSubscription| {
         if one.pubsub_name.is_empty() || one.topic.is_empty() {
-            let reason = "it names no broker or no topic";
-            tracing::error!(place, reason, "a subscription that the app asked for cannot be used");
-            return None;
+            return Err("it names no broker or no topic".to_owned());
         }
-        Some(from_grpc(one))
+        Ok(from_grpc(one))
     };
-    Discovery::Subscriptions(list.into_iter().enumerate().filter_map(usable).collect())
+    Discovery::Subscriptions(list.into_iter().map(checked).collect())
 }
 
 fn from_grpc(one: pb::TopicSubscription) -> Subscription {

@@ -145,10 +145,7 @@ impl Reconciler {
                 () = finished(&mut self.app.returning) => {}
                 () = finished(&mut self.app.unhealthy) => self.end_external(),
                 () = self.app.is_away.notified() => self.await_return(),
-                wanted = finished(&mut self.app.asking) => {
-                    self.shared.set_discovery_failure(wanted.as_ref().err().cloned());
-                    self.app.set_programmatic(wanted.ok());
-                }
+                wanted = finished(&mut self.app.asking) => self.app.set_programmatic(wanted.ok()),
                 () = drive(&mut self.leaving) => {}
                 () = any_ended(&self.serving) => self.drop_ended().await,
             }
@@ -233,7 +230,7 @@ impl Reconciler {
         if self.shared.target.ask_for_subscriptions {
             let app_id = Arc::clone(&self.shared.target.app_id);
             let shared = Arc::clone(&self.shared);
-            let report = move |why| shared.set_discovery_failure(Some(why));
+            let report = move |why| shared.set_discovery_failure(why);
             self.app.asking =
                 Some(Box::pin(
                     async move { discovery::ask(&channel, &app_id, &*world, report).await },

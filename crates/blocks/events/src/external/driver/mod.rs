@@ -91,6 +91,8 @@ pub(super) struct Driver {
     in_flight_count: usize,
     deliveries: u64,
     reader: Option<Arc<dyn Reader>>,
+    /// The entry of the latest reader in `held`.
+    listed_reader: Option<Tracked<Held>>,
     reading: Running<Result<Vec<Received>, String>>,
     settling: Running<Settled>,
     heartbeat: Running<Result<(), String>>,
@@ -114,8 +116,7 @@ impl Driver {
             start;
         let mut consumers = Consumers::default();
         consumers.join(Arc::clone(&subscriber));
-        let heartbeat_at = reader.lease().map(|lease| world.mono().plus(lease));
-        Self {
+        let mut driver = Self {
             topic: subscriber.options.topic.as_str().into(),
             connect_at: world.mono(),
             started_at: world.wall(),
@@ -133,18 +134,21 @@ impl Driver {
             in_flight: HashMap::new(),
             in_flight_count: 0,
             deliveries: 0,
-            reader: Some(reader),
+            reader: None,
+            listed_reader: None,
             reading: None,
             settling: None,
             heartbeat: None,
-            heartbeat_at,
+            heartbeat_at: None,
             connecting: None,
             failures: 0,
             unread: None,
             dead_lettering: FuturesUnordered::new(),
             idle_since: None,
             timer: None,
-        }
+        };
+        driver.use_reader(reader);
+        driver
     }
 
     pub(super) async fn run(mut self) {
@@ -293,12 +297,23 @@ impl Driver {
         match result {
             Ok(reader) => {
                 tracing::info!(topic = %self.topic, group = self.group(), "reading again");
-                // Messages in flight may have gone without one for a while.
-                self.heartbeat_at = reader.lease().map(|_| self.world.mono());
-                self.reader = Some(reader);
+                self.use_reader(reader);
             }
             Err(error) => self.pause_after(&error.to_string()),
         }
+    }
+
+    fn use_reader(&mut self, reader: Arc<dyn Reader>) {
+        // Messages in flight may have gone without a heartbeat for a while.
+        self.heartbeat_at = reader.lease().map(|_| self.world.mono());
+        self.listed_reader = Some(self.list_own(HeldState::Reading(Arc::downgrade(&reader))));
+        self.reader = Some(reader);
+    }
+
+    /// Lists the state of the subscription as a whole.
+    fn list_own(&self, state: HeldState) -> Tracked<Held> {
+        let subscriber = Arc::clone(&self.subscriber);
+        self.held.add(Held { subscriber, id: Arc::default(), since: self.started_at, state })
     }
 
     /// Discards a failed reader, and schedules a reconnect.
@@ -316,9 +331,7 @@ impl Driver {
         }
         let mut streak = self.unread.take().map(|(streak, _)| streak).unwrap_or_default();
         streak.fail(self.world.wall(), error.to_owned());
-        let (subscriber, state) = (Arc::clone(&self.subscriber), HeldState::Unread(streak.clone()));
-        let held = Held { subscriber, id: Arc::default(), since: self.started_at, state };
-        self.unread = Some((streak, self.held.add(held)));
+        self.unread = Some((streak.clone(), self.list_own(HeldState::Unread(streak))));
         let pause = Backoff::exponential(PAUSES.0, PAUSES.1);
         let pause = pause.delay(self.failures, self.world.random()).min(PAUSES.1);
         self.connect_at = self.world.mono().plus(pause);

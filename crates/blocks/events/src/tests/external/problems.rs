@@ -56,3 +56,18 @@ async fn a_subscription_that_cannot_read_is_a_problem_until_it_can() {
         assert_eq!(found.into_iter().map(|one| one.kind).collect::<String>(), kinds);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_that_waits_out_failures_is_a_problem_while_they_last() {
+    let setup = Setup::new();
+    let log = Log::new(&setup, 0);
+    let (broker, recorder) = (external(&log), Recorder::slow(&setup, |_| async { Verdict::Ack }));
+    let _handle = subscribe(&broker, options("t", "g"), &recorder).await;
+    for (seconds, causes) in [(35, ""), (5, "no schema"), (41, "")] {
+        log.stall.lock().unwrap().fail(setup.world.wall(), "no schema".to_owned());
+        setup.pass(Duration::from_secs(seconds)).await;
+        let found =
+            crate::api::external_problems::of_broker(&broker, "b", "shop", setup.world.wall());
+        assert_eq!(found.into_iter().map(|one| one.cause).collect::<String>(), causes);
+    }
+}

@@ -14,8 +14,8 @@ use crate::{
 use serde_json::{Map, Value};
 use std::{collections::BTreeMap, time::Duration};
 
-/// Parses the list. The error text continues a sentence that ends in "answered".
-pub(super) fn read(content: &[u8]) -> Result<Vec<Subscription>, String> {
+/// Parses the list, each entry by itself. The error text continues a sentence that ends in "answered".
+pub(super) fn read(content: &[u8]) -> Result<Vec<Result<Subscription, String>>, String> {
     if content.iter().all(u8::is_ascii_whitespace) {
         return Ok(Vec::new());
     }
@@ -28,16 +28,7 @@ pub(super) fn read(content: &[u8]) -> Result<Vec<Subscription>, String> {
     if entries.len() > SUBSCRIPTIONS_MAX {
         return Err(format!("{} subscriptions, more than {SUBSCRIPTIONS_MAX}", entries.len()));
     }
-    let mut list = Vec::with_capacity(entries.len());
-    for (place, entry) in entries.iter().enumerate() {
-        match subscription(entry) {
-            Ok(one) => list.push(one),
-            Err(reason) => {
-                tracing::error!(place, %reason, "a subscription that the app asked for cannot be used");
-            }
-        }
-    }
-    Ok(list)
+    Ok(entries.iter().map(subscription).collect())
 }
 
 fn subscription(entry: &Value) -> Result<Subscription, String> {
@@ -133,6 +124,7 @@ mod tests {
             ]"#,
         )
         .unwrap();
+        let list: Vec<_> = list.into_iter().flatten().collect();
         assert_eq!(list.len(), 5);
         assert_eq!(list[0].default.as_deref(), Some("a"));
         assert!(list[0].is_raw() && list[0].metadata.len() == 2);
@@ -154,7 +146,8 @@ mod tests {
             {"pubsubname":"p","topic":"t","routes":[]}, {"pubsubname":"p","topic":"t","routes":{"rules":[{"match":"1"}]}},
             {"pubsubname":"p","topic":"t","metadata":[]}, {"pubsubname":"p","topic":"good","route":"/"}]"#,
         );
-        let topics: Vec<_> = list.unwrap().iter().map(|one| one.topic.to_string()).collect();
+        let topics: Vec<_> =
+            list.unwrap().iter().flatten().map(|one| one.topic.to_string()).collect();
         assert_eq!(topics, ["good"]);
     }
 

@@ -450,7 +450,7 @@ async fn an_app_that_never_says_what_it_subscribes_to_is_reported() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let channel = fixture.channel(AppProtocol::Http, silent.local_addr().unwrap().port());
     let (cause, mut reported) = watch::channel(String::new());
-    let report = |why| drop(cause.send_replace(why));
+    let report = |why: Option<String>| drop(cause.send_replace(why.unwrap()));
     tokio::select! {
         _ = crate::api::deliver::discovery::ask(&channel, "shop", &*fixture.world, report) => {}
         () = fixture.world.sleep(Duration::from_secs(30)) => {}
