@@ -57,6 +57,9 @@ pub(crate) fn keep_later(known: &mut Option<Example>, other: Option<&Example>) {
 impl Counts {
     /// Adds the counts of `other`, which are the later ones.
     pub(crate) fn merge(&mut self, other: &Self) {
+        if other.total() > 0 {
+            self.note_shortest(other.shortest_us);
+        }
         let earlier = if other.failed_in_a_row == other.total() { self.failed_in_a_row } else { 0 };
         if earlier == 0 {
             self.failing_since_ms = other.failing_since_ms;
@@ -79,6 +82,12 @@ impl Counts {
         keep_later(&mut self.last_failure, other.last_failure.as_ref());
         keep_later(&mut self.last_degraded, other.last_degraded.as_ref());
         keep_later(&mut self.last_resent, other.last_resent.as_ref());
+    }
+
+    /// To be called before operations of this latency are added.
+    pub(crate) fn note_shortest(&mut self, latency_us: u64) {
+        let is_first = self.ok.is_empty() && self.degraded.is_empty() && self.failed.is_empty();
+        self.shortest_us = if is_first { latency_us } else { self.shortest_us.min(latency_us) };
     }
 
     /// Whether an operation has failed, openly or behind a fallback.
@@ -104,7 +113,8 @@ impl Counts {
                 let lower = bucket
                     .checked_sub(1)
                     .and_then(|below| BOUNDS_US.get(below))
-                    .map_or(0, |it| upper.min(*it));
+                    .map_or(self.shortest_us, |it| self.shortest_us.max(*it))
+                    .min(upper);
                 return Some(
                     (lower as f64 + (upper - lower) as f64 * rank / count).round() / 1_000.0,
                 );

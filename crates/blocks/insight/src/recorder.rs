@@ -319,20 +319,23 @@ fn count(edge: &mut Edge, seen: &Observation<'_>, has_span: bool, space: &Space)
     }
     counts.failed_in_a_row = if has_failed { counts.failed_in_a_row + count } else { 0 };
     // An event is handled when it is acknowledged, so its latency includes its wait.
-    let (histogram, latency) = match seen.outcome {
-        Outcome::Ok => (&mut counts.ok, seen.took.saturating_add(seen.waited)),
+    let is_ok = matches!(seen.outcome, Outcome::Ok);
+    let latency = if is_ok { seen.took.saturating_add(seen.waited) } else { seen.took };
+    counts.note_shortest(micros(latency));
+    let histogram = match seen.outcome {
+        Outcome::Ok => &mut counts.ok,
         Outcome::Degraded(_) => {
             if has_span || counts.last_degraded.is_none() {
                 counts.last_degraded = Some(example()).filter(|it| !it.cause.contains("; flag="));
             }
-            (&mut counts.degraded, seen.took)
+            &mut counts.degraded
         }
         Outcome::Failed(_) => {
             // An example is of most use if its trace can be opened.
             if has_span || counts.last_failure.is_none() {
                 counts.last_failure = Some(example());
             }
-            (&mut counts.failed, seen.took)
+            &mut counts.failed
         }
     };
     add_latency(histogram, micros(latency), count);

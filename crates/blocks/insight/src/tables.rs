@@ -91,6 +91,9 @@ pub(crate) struct Counts {
     /// The calls to an id without a namespace that found no app.
     #[prost(uint64, tag = "15")]
     pub(crate) unresolved: u64,
+    /// The shortest latency; 0 if that is not known.
+    #[prost(uint64, tag = "16")]
+    pub(crate) shortest_us: u64,
 }
 
 /// One operation that stands for others.

@@ -34,22 +34,34 @@ pub(crate) struct TraceArgs {
 pub(super) async fn run(args: TraceArgs, context: Context) -> Outcome {
     let (client, format) =
         (args.client_args.runtime.client(&context)?, args.client_args.output.format());
+    let mut not_a_trace = None;
     if let Some(id) = &args.id {
-        let shown = GetTrace::call(&client, [id]).send("trace").await?;
-        match format {
-            OutputFormat::Table => story(&shown.trace).iter().for_each(|line| output::text(line)),
-            _ => output::rows(format, &[Column("APP", "app")], &shown.trace.spans),
+        match GetTrace::call(&client, [id]).send("trace").await {
+            Ok(shown) => {
+                match format {
+                    OutputFormat::Table => {
+                        story(&shown.trace).iter().for_each(|it| output::text(it))
+                    }
+                    _ => output::rows(format, &[Column("APP", "app")], &shown.trace.spans),
+                }
+                super::note_missing(&shown.missing);
+                return Ok(ExitCode::SUCCESS);
+            }
+            // The ids that SDKs give to workflows look like those of traces.
+            Err(failure) if format == OutputFormat::Table => not_a_trace = Some(failure),
+            Err(failure) => return Err(failure),
         }
-        super::note_missing(&shown.missing);
-        return Ok(ExitCode::SUCCESS);
     }
     let query = SpanQuery {
         failed: args.failed.then_some(true).into(),
         least_ms: args.slower.map(|time| time.as_secs_f64() * 1_000.0).into(),
-        subject: args.of.into(),
+        subject: args.of.or(args.id).into(),
         ..SpanQuery::default()
     };
     let list = ListTraces::call(&client, []).query(&query).send("traces").await?;
+    if let Some(failure) = not_a_trace.filter(|_| list.traces.is_empty()) {
+        return Err(failure);
+    }
     let columns = [Column("TRACE", "id"), Column("TOOK", "took"), Column("WHAT", "what")];
     if format == OutputFormat::Table {
         let rows = list.traces.iter().map(|it| {

@@ -4,7 +4,10 @@
 //! removed when the webhook has taken it. Without SLOs, nothing runs.
 
 use super::status::{Evaluated, Slos, objectives};
-use crate::tables::{ALERTS, AlertState, Example, LEASE, Lease, SLOS};
+use crate::{
+    api::slos::Alert,
+    tables::{ALERTS, AlertState, Example, LEASE, Lease, SLOS},
+};
 use futures_util::{StreamExt, stream};
 use http::{HeaderValue, Method, Request, header};
 use outrigger_calls::{ServiceUrl, body};
@@ -93,10 +96,14 @@ async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), 
     let (severity, now) =
         (status.alert.as_ref().map_or("", |alert| &alert.severity), slos.space.now());
     let mut state = stored.clone();
-    if state.severity != severity || state.has_new_webhook {
-        let (text, json) = message(slo, now);
+    let has_moved = status.alert.is_some()
+        && !state.severity.is_empty()
+        && ![&*status.app, ""].contains(&&*state.app);
+    let is_news = state.severity != severity || has_moved;
+    if is_news || state.has_new_webhook {
+        let (text, json) = message(slo, status.alert.as_ref(), now);
         tracing::warn!(scope = "slo", slo = objective.name, "{text}");
-        let since_ms = if state.severity == severity { state.since_ms } else { now.0 };
+        let since_ms = if is_news { now.0 } else { state.since_ms };
         let mut changed = AlertState {
             severity: severity.to_owned(),
             since_ms,
@@ -104,8 +111,9 @@ async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), 
             app: status.app.clone(),
             ..state.clone()
         };
+        changed.unsent.extend(has_moved.then(|| message(slo, None, now).1));
         // A new webhook gets what the old one has not taken, which ends with this state.
-        if state.severity != severity || state.unsent.is_empty() {
+        if is_news || state.unsent.is_empty() {
             changed.unsent.push(json);
         }
         changed.unsent.drain(..changed.unsent.len().saturating_sub(UNSENT_MAX));
@@ -134,11 +142,10 @@ async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), 
 }
 
 /// Tells the webhook of an SLO that was deleted while it alerted. There is one attempt, since nothing is left to keep the message.
-pub(crate) async fn resolve_deleted(mut slo: Evaluated, now: Wall, post: Post<'_>) {
+pub(crate) async fn resolve_deleted(slo: Evaluated, now: Wall, post: Post<'_>) {
     let is_open = !slo.stored.severity.is_empty() || !slo.stored.unsent.is_empty();
-    slo.status.alert = None;
     if let Some(url) = slo.objective.webhook.clone().filter(|_| is_open)
-        && let Err(cause) = post(url, message(&slo, now).1).await
+        && let Err(cause) = post(url, message(&slo, None, now).1).await
     {
         tracing::warn!(
             scope = "slo",
@@ -171,11 +178,15 @@ async fn replace(
     Ok(())
 }
 
-/// The sentence about a change, and the body for the webhook. Chat systems show its `text`.
-fn message(Evaluated { status, stored, .. }: &Evaluated, now: Wall) -> (String, String) {
-    let has_ended = status.alert.is_none() && !stored.app.is_empty();
+/// The sentence about `alert`, or about the end of the stored one, and the body for the webhook. Chat systems show its `text`.
+fn message(
+    Evaluated { status, stored, .. }: &Evaluated,
+    alert: Option<&Alert>,
+    now: Wall,
+) -> (String, String) {
+    let has_ended = alert.is_none() && !stored.app.is_empty();
     let (name, app) = (&status.name, if has_ended { &stored.app } else { &status.app });
-    let text = match &status.alert {
+    let text = match alert {
         Some(alert) => {
             format!("The SLO {name} of {app} alerts ({}): {}", alert.severity, alert.reason)
         }
@@ -186,8 +197,8 @@ fn message(Evaluated { status, stored, .. }: &Evaluated, now: Wall) -> (String, 
         "text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),
         "slo": name,
         "app": app,
-        "status": if status.alert.is_some() { "firing" } else { "resolved" },
-        "severity": status.alert.as_ref().map(|alert| &alert.severity),
+        "status": if alert.is_some() { "firing" } else { "resolved" },
+        "severity": alert.map(|alert| &alert.severity),
         "time": rfc3339(now),
         "budgetRemaining": status.budget_remaining,
         "burnRates": status.burn_rates,

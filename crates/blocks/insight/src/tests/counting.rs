@@ -243,3 +243,16 @@ fn percentiles_lie_in_their_bucket_and_below_the_longest() {
     add_latency(&mut counts.failed, 620_000, 2);
     assert_eq!((counts.percentile_ms(0.49), counts.percentile_ms(0.99)), (Some(4.0), Some(560.0)));
 }
+
+#[test]
+fn no_percentile_is_below_the_shortest_latency() {
+    let mut sum = Counts::default();
+    for latency_us in [4_900_000, 4_800_000] {
+        let mut one = Counts { longest_us: latency_us, ..Counts::default() };
+        one.note_shortest(latency_us);
+        add_latency(&mut one.ok, latency_us, 1);
+        sum.merge(&one);
+        sum.merge(&Counts::default());
+    }
+    assert_eq!(sum.percentile_ms(0.5), Some(4_850.0));
+}

@@ -108,19 +108,24 @@ async fn an_alert_ends_for_the_app_for_which_it_began() {
     let space = space();
     let (slos, apps) = (slos(&space).await, Mutex::new(Vec::new()));
     let post: alerts::Post<'_> = &|_, json| {
-        apps.lock().unwrap().push(serde_json::from_str::<Value>(&json).unwrap()["app"].take());
+        let json: Value = serde_json::from_str(&json).unwrap();
+        apps.lock().unwrap().push(format!("{} {}", json["app"], json["status"]).replace('"', ""));
         Box::pin(async { Ok(()) })
     };
+    store(&space, vec![edge(EdgeKind::Call, "mail", "POST /send", 0, 10)]).await;
     minutes(&space, 1, 0, 10).await;
     let name = status(&slos).await.name;
-    for app in ["till", "other"] {
+    for app in ["till", "mail", "other"] {
         let spec = spec(json!({ "calls": { "app": app }, "webhook": "http://hook.test/" }));
         slos.put(&name, &spec, Deadline::after(&**space.world(), Duration::from_secs(1)))
             .await
             .unwrap();
         alerts::notify(&slos, slos.evaluate(None).await.unwrap(), post).await;
     }
-    assert_eq!(*apps.lock().unwrap(), ["till", "till"]);
+    assert_eq!(
+        *apps.lock().unwrap(),
+        ["till firing", "till resolved", "mail firing", "mail resolved"]
+    );
 }
 
 #[tokio::test(start_paused = true)]
