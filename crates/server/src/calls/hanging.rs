@@ -8,17 +8,21 @@ use outrigger_kernel::Wall;
 use outrigger_work::{Tracked, Tracker};
 use std::collections::BTreeMap;
 
+const PATH_BYTES_MAX: usize = 200;
+
 /// A call that waits for its response.
 pub(super) struct Call {
-    callee: String,
+    /// The callee, a line break and the start of the path, in one allocation.
+    name: String,
     since: Wall,
 }
 
-/// Lists a call of `address` until the result is dropped.
-pub(super) fn track(host: &Host, address: &str, since: Wall) -> Tracked<Call> {
+/// Lists a call of `path` at `address` until the result is dropped.
+pub(super) fn track(host: &Host, address: &str, path: &str, since: Wall) -> Tracked<Call> {
     // A URL may hold a secret.
-    let callee = if address.contains([':', '%']) { "a URL" } else { address };
-    calls(host).add(Call { callee: callee.to_owned(), since })
+    let (callee, path) = if address.contains([':', '%']) { ("a URL", "") } else { (address, path) };
+    let name = [callee, "\n", &path[..path.floor_char_boundary(PATH_BYTES_MAX)]].concat();
+    calls(host).add(Call { name, since })
 }
 
 fn calls(host: &Host) -> &Tracker<Call> {
@@ -30,18 +34,20 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
 }
 
 fn by_callee(calls: &Tracker<Call>, app: &str, now: Wall) -> Vec<ListedProblem> {
-    let hanging = calls.select(|Call { callee, since }| {
-        (since.plus(HANGS_AFTER) <= now).then(|| (callee.clone(), *since))
+    let hanging = calls.select(|Call { name, since }| {
+        (since.plus(HANGS_AFTER) <= now).then(|| (name.clone(), *since))
     });
     let mut callees = BTreeMap::new();
-    for (callee, since) in hanging {
-        callees.entry(callee).or_insert((since, 0_u64)).1 += 1;
+    for (name, since) in &hanging {
+        let (callee, path) = name.split_once('\n').unwrap_or((name, ""));
+        callees.entry(callee).or_insert((*since, path, 0_u64)).2 += 1;
     }
-    let problem = |(callee, (since, count)): (String, (Wall, u64))| {
+    let problem = |(callee, (since, path, count)): (&str, (Wall, &str, u64))| {
+        let first = if path.is_empty() { String::new() } else { format!(", the first for {path}") };
         let what = format!("a call of {callee} has had no complete response for over five minutes");
         ListedProblem::new(Severity::Warning, "call-hangs", app, what)
             .since(since)
-            .cause(format!("{count} waiting, and no timeout has ended the wait"))
+            .cause(format!("{count} waiting{first}, and no timeout has ended the wait"))
             .next("outrigger list")
             .about("target", callee)
     };
@@ -52,10 +58,16 @@ fn by_callee(calls: &Tracker<Call>, app: &str, now: Wall) -> Vec<ListedProblem> 
 #[test]
 fn the_calls_of_one_callee_are_one_problem_from_their_fifth_minute_until_they_end() {
     let calls = Tracker::default();
-    let waiting = [("pay", 1_000), ("pay", 2_000), ("mail", 2_000)]
-        .map(|(callee, ms)| calls.add(Call { callee: callee.to_owned(), since: Wall(ms) }));
+    let waiting = [("pay", 1_000), ("pay", 2_000), ("mail", 2_000)].map(|(callee, ms)| {
+        calls.add(Call { name: format!("{callee}\n/at/{ms}"), since: Wall(ms) })
+    });
     let found = |now_ms| by_callee(&calls, "shop", Wall(now_ms)).len();
     assert_eq!([found(300_999), found(301_000), found(302_000)], [0, 1, 2]);
+    assert!(
+        by_callee(&calls, "shop", Wall(302_000))[1]
+            .cause
+            .starts_with("2 waiting, the first for /at/1000,")
+    );
     drop(waiting);
     assert_eq!(found(302_000), 0);
 }

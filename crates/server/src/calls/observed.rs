@@ -55,7 +55,7 @@ impl<'a> ObservedCall<'a> {
         operation: (&'a str, &'a str),
     ) -> Self {
         let started = Started::now(&*host.world);
-        let listed = Some(hanging::track(host, address, started.wall()));
+        let listed = Some(hanging::track(host, address, operation.1, started.wall()));
         Self { host, trace, address, operation, started, has_ended: false, listed }
     }
 

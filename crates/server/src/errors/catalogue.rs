@@ -100,7 +100,7 @@ catalogue! {
     REGISTRY_UNAVAILABLE = "ERR_REGISTRY_UNAVAILABLE", "", 503, Unavailable,
         "Ask again when the runtime has started.";
     NO_RUNTIME = "ERR_NO_RUNTIME", "", 503, Unavailable,
-        "Start the app, or look at it through a runtime of the same release.";
+        "Start the app. If it runs, see whether its runtime is frozen, or of another release than this one.";
     STORE_NO_MAJORITY = "ERR_STORE_NO_MAJORITY", "", 503, Unavailable,
         "Nothing was changed. Start the nodes that are down; state can still be read with consistency=eventual.";
     BAD_REQUEST = "ERR_BAD_REQUEST", "", 400, InvalidArgument, "";

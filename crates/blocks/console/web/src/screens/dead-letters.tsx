@@ -45,20 +45,22 @@ async function settle(of: TopicName, verb: "redrive" | "discard", ids: string[],
 
 function Settle({ of, letters }: { of: TopicName; letters: Letter[] }) {
   const [ids, many] = [letters.map((it) => it.id), counted(letters.length, "dead letter")];
+  const origins = [...new Set(letters.map((it) => `${it.topic} (${it.group})`))];
+  const from = `From ${origins.slice(0, 5).join(", ")}${origins.length > 5 ? ` and ${origins.length - 5} more` : ""}.`;
   const number = ids.length > 1 ? ` ${count(ids.length)}` : "";
   return (
     <>
       <Action
         label={`Redrive${number}`}
         question={`Redrive ${many}?`}
-        detail="Each is delivered again, only to the group that gave it up."
+        detail={`${from} Each is delivered again, only to the group that gave it up.`}
         run={() => settle(of, "redrive", ids)}
       />
       <Action
         label={`Discard${number}`}
         isDestructive
         question={`Discard ${many}?`}
-        detail="This cannot be undone."
+        detail={`${from} This cannot be undone.`}
         run={() => settle(of, "discard", ids)}
       />
     </>

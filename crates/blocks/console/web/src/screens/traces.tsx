@@ -92,7 +92,7 @@ export function Traces({ at }: { at: Parameters }) {
     .filter(Boolean)
     .join(" · ");
   const find = (text: string) =>
-    /^(\w\w-)?[0-9a-f]{32}(-|$)/i.test(text) ? link("trace", { id: text }) : here({ subject: text });
+    /^(\w\w-)?[0-9a-f]{32}(-|$)/i.test(text) ? link("trace", { id: text }) : link("traces", { ...at, subject: text });
   const tools = (
     <>
       <Find label="Id of a trace, event or workflow" value={subject} to={find} />
@@ -190,12 +190,15 @@ export function Trace({ at: { id = "" } }: { at: Parameters }) {
   const shown = usePoll<{ trace: { id: string; spans: Span[]; isCut: boolean }; missing: string[] }>(
     route("-", ["insight", "traces", id]),
   );
+  // The ids that SDKs give to workflows look like those of traces.
+  const about = usePoll<{ traces: Summary[] }>(shown.error?.status === 404 ? insight("traces", { subject: id }) : null);
   const outside = useSession().traceUrl?.replaceAll("{id}", encodeURIComponent(shown.data?.trace.id ?? id));
   const tools = outside && (
     <a href={outside} target="_blank" rel="noreferrer">
       Open in the tracing tool
     </a>
   );
+  if (about.data?.traces.length) return <Traces at={{ subject: id }} />;
   return (
     <Page title={id} parent={["Traces", link("traces")]} cli={command("trace", id)} tools={tools}>
       <Loaded from={shown}>

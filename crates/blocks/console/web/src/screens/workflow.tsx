@@ -209,6 +209,7 @@ function Story({ app, it, act, only }: { app: string; it: Instance; act: Act; on
           0,
           steps.findLastIndex((step) => step.state === "failed"),
         );
+  const began = Date.parse(it.createdAt);
   const rows = steps.map((step) => ({
     label: (
       <>
@@ -219,7 +220,8 @@ function Story({ app, it, act, only }: { app: string; it: Instance; act: Act; on
     ),
     note: step.state && tookOf(step),
     depth: 0,
-    bars: step.bars,
+    // The steps that a rerun has copied lie before its start.
+    bars: step.bars.map((bar) => ({ ...bar, start: Math.max(bar.start, began), end: Math.max(bar.end, began) })),
   }));
   const step = steps[selected];
   return (
