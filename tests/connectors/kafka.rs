@@ -229,14 +229,14 @@ async fn a_compacted_topic_is_recognised() {
 }
 
 #[tokio::test]
-async fn a_dead_letter_does_not_expire() {
+async fn neither_a_dead_letter_nor_a_lifetime_of_zero_expires() {
     server().topic("lasting", 1).await.unwrap();
     let reader = reader_with("lasting", &[]).await.unwrap();
     let ttl = ("ttlInSeconds", "1");
-    let both = vec![message("x", &[ttl]), message("x", &[ttl, (CAUSE, "expired")])];
-    open_broker(server()).publish("lasting", both, due()).await.unwrap();
-    let got = read(&*reader, 2).await;
-    assert!(got[0].expires_at.is_some() && got[1].expires_at.is_none());
+    let all = [&[ttl][..], &[ttl, (CAUSE, "expired")], &[(ttl.0, "0")]].map(|it| message("x", it));
+    open_broker(server()).publish("lasting", all.into(), due()).await.unwrap();
+    let got = read(&*reader, 3).await;
+    assert!(got.iter().map(|one| one.expires_at.is_some()).eq([true, false, false]));
 }
 
 #[tokio::test]

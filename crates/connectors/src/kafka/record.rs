@@ -225,6 +225,7 @@ pub(super) fn incoming(
     let published_at = u64::try_from(timestamp).ok().map(Wall);
     let explicit = metadata.remove(EXPIRES).and_then(|at| at.parse().ok()).map(Wall);
     let lifetime = entry(&metadata, LIFETIME).and_then(|seconds| seconds.parse().ok());
+    let lifetime = lifetime.filter(|seconds| *seconds > 0);
     // A dead letter and its redrive do not expire.
     let lifetime = lifetime.filter(|_| !metadata.keys().any(|name| name.starts_with(NOTES)));
     let lasts = lifetime.map(Duration::from_secs).zip(published_at);
