@@ -83,6 +83,27 @@ async fn a_delivery_without_a_verdict_uses_up_no_attempt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_backlog_of_a_push_consumer_is_not_delivered_twice() {
+    let (url, server) = (address("flood"), Nats::shared().unwrap());
+    let config = json!({
+        "durable_name": "own", "filter_subject": "flood.a", "ack_policy": "explicit", "ack_wait": 3_000_000_000_u64,
+        "deliver_subject": "inbox-of-flood",
+    });
+    let request = json!({ "stream_name": "flood", "config": config }).to_string();
+    server.ask("CONSUMER.DURABLE.CREATE.flood.own", &request).unwrap();
+    let broker = connector_with(&[("natsURL", &url), ("durableName", "own")]);
+    broker.publish("flood.a", vec![message("x"); 3], due()).await.unwrap();
+    let reader = broker.read("flood.a", "app", "m").await.unwrap();
+    let held = reader.next(1).await.unwrap()[0].receipt;
+    for _ in 0..20 {
+        reader.keep(vec![held]).await.unwrap();
+        world().sleep(Duration::from_millis(200)).await;
+    }
+    let info = server.ask("CONSUMER.INFO.flood.own", "").unwrap();
+    assert_eq!(info["delivered"]["consumer_seq"], 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_push_consumer_keeps_its_limit_on_deliveries() {
     let (url, server) = (address("pushed"), Nats::shared().unwrap());
     let config = json!({

@@ -34,6 +34,8 @@ const LEASE_MAX: Duration = Duration::from_secs(2);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of acknowledgements in flight.
 const BATCH_MAX: usize = 500;
+/// The most messages, and bytes, of a push consumer that are kept from redelivery while they wait for their turn.
+const AHEAD_MAX: (usize, usize) = (5_000, 64 << 20);
 
 /// The consumer that messages are read from.
 pub(super) enum Source {
@@ -155,7 +157,7 @@ pub(super) struct JetStreamReader {
     source: tokio::sync::Mutex<(Source, watch::Receiver<u64>, Mono)>,
     unsettled: Unsettled,
     receipt_group: u64,
-    /// Messages of a pull request that arrived when the subscription had no room for them.
+    /// Messages that arrived when the subscription had no room for them.
     ahead: Mutex<VecDeque<Received>>,
     pull_size: Mutex<PullSize>,
     terms: Terms,
@@ -234,13 +236,17 @@ impl JetStreamReader {
         self.pull_size.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes in what a pull request has brought since the last read, and returns the receipts of all messages read ahead.
+    /// Takes in what the server has sent since the last read, and returns the receipts of all messages read ahead.
     /// The server counts them as delivered, and would deliver them again if it heard nothing of them.
     fn read_ahead(&self) -> Vec<Receipt> {
-        if let Ok(mut source) = self.source.try_lock()
-            && matches!(source.0, Source::Pull { .. })
-        {
-            while let Some(message) = source.0.try_next_buffered() {
+        if let Ok(mut source) = self.source.try_lock() {
+            let mut bytes: usize = self.ahead().iter().map(|message| message.data.len()).sum();
+            // A push consumer may have no limit of its own.
+            let is_limited = matches!(source.0, Source::Pull { .. });
+            while (is_limited || self.ahead().len() < AHEAD_MAX.0 && bytes < AHEAD_MAX.1)
+                && let Some(message) = source.0.try_next_buffered()
+            {
+                bytes += message.payload.len();
                 let received = self.track(message);
                 self.ahead().extend(received.into_iter().flatten());
             }
@@ -380,6 +386,7 @@ impl Reader for JetStreamReader {
             while let Some(message) = source.try_next_buffered() {
                 receipts.extend(self.track(message).ok().flatten().map(|message| message.receipt));
             }
+            receipts.sort_unstable();
             let is_last = |one: &&Receipt| self.unsettled.is_last(**one);
             let lost: Vec<u64> = receipts.iter().filter(is_last).map(|one| one.number).collect();
             if !lost.is_empty() {
