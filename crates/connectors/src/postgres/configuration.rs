@@ -84,8 +84,10 @@ impl Configuration {
 /// The order of versions. Whole numbers are above all others, as in Dapr. The others, such as `v1.10` and dates, go by the
 /// numbers in them, with `1.0-rc1` below `1.0`.
 fn rank(label: &str) -> impl Ord + use<> {
-    let numbers = |text: &str| -> Vec<u128> {
-        text.split(|one: char| !one.is_ascii_digit()).filter_map(|it| it.parse().ok()).collect()
+    // Of any length.
+    let numbers = |text: &str| -> Vec<(usize, String)> {
+        let all = text.split(|one: char| !one.is_ascii_digit()).filter(|it| !it.is_empty());
+        all.map(|it| it.trim_start_matches('0')).map(|it| (it.len(), it.to_owned())).collect()
     };
     let is_suffix = |at: &usize| {
         label[..*at].ends_with(|one: char| one.is_ascii_digit())
@@ -94,8 +96,8 @@ fn rank(label: &str) -> impl Ord + use<> {
     let suffix_at = label.match_indices('-').map(|(at, _)| at).find(is_suffix);
     let (release, suffix) = label.split_at(suffix_at.unwrap_or(label.len()));
     let word: String = suffix.chars().filter(|one| one.is_alphabetic()).collect();
-    let whole = label.parse::<u64>().ok();
-    (whole, numbers(release), suffix.is_empty(), word, numbers(suffix), label.to_owned())
+    let is_whole = !label.is_empty() && label.bytes().all(|one| one.is_ascii_digit());
+    (is_whole, numbers(release), suffix.is_empty(), word, numbers(suffix), label.to_owned())
 }
 
 /// Converts metadata values to text; they may be JSON numbers.
@@ -193,7 +195,8 @@ fn versions_are_ordered_by_their_numbers() {
         "2024-01-31",
         "2024-02-01",
         "9",
-        "10",
+        "010",
+        "20261229100100123456",
     ];
     assert!(rising.is_sorted_by(|low, high| rank(low) < rank(high)));
 }
