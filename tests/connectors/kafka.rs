@@ -207,15 +207,16 @@ async fn a_dead_letter_and_its_redrive_keep_the_bytes_of_key_and_headers() {
 }
 
 #[tokio::test]
-async fn the_mark_of_a_redrive_is_never_excluded() {
+async fn the_marks_of_a_redrive_and_of_a_schema_version_are_never_excluded() {
     server().topic("marked", 1).await.unwrap();
     let (brokers, all) = (server().addresses(Listener::Open), ("excludeHeaderMetaRegex", ".*"));
     let reader = reader_with("marked", &[all]).await.unwrap();
-    let marked = message("x", &[(REDRIVE_GROUP, "g"), ("color", "blue")]);
+    let marked = message("x", &[(REDRIVE_GROUP, "g"), ("outriggerschema", "1"), ("color", "blue")]);
     let broker = broker(&[("brokers", &brokers), all]).unwrap();
     broker.publish("marked", vec![marked], due()).await.unwrap();
     let metadata = read(&*reader, 1).await.remove(0).metadata;
     assert!(metadata[REDRIVE_GROUP] == "g" && !metadata.contains_key("color"));
+    assert_eq!(metadata["outriggerschema"], "1");
 }
 
 #[tokio::test]
@@ -659,6 +660,29 @@ fn wrapped_unions_pass_the_own_registry(registry: &Node, node: &Node) -> anyhow:
     let wrapped = json!({"string": "x"});
     assert_eq!(node.post(raw, &wrapped)?.status, 400);
     assert_eq!(node.post(&format!("{raw}&metadata.valueSchemaType=Avro"), &wrapped)?.status, 204);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_value_is_encoded_with_the_version_that_it_is_marked_with() -> anyhow::Result<()> {
+    server().topic("versioned", 1).await?;
+    let registry = Start::sidecar("versions").ready()?;
+    let url = format!("http://127.0.0.1:{}/v1.0-alpha1/schema-registry", registry.ports.http);
+    let brokers = server().addresses(Listener::Open);
+    let broker = broker(&[("brokers", &brokers), ("schemaRegistryURL", &url)]).unwrap();
+    let publish = async |version| {
+        let one = message("0.5", &[("valueSchemaType", "Avro"), ("outriggerschema", version)]);
+        broker.publish("versioned", vec![one], due()).await
+    };
+    for (version, kind) in [("1", r#""float""#), ("2", r#""double""#)] {
+        let path = "/v1.0-alpha1/schema-registry/subjects/versioned-value/versions";
+        registry.post(path, &json!({ "schema": kind }))?;
+        publish(version).await?;
+    }
+    publish("1").await?;
+    let sizes: Vec<_> =
+        seen(server(), "versioned", 3).iter().map(|it| it.payload().unwrap().len()).collect();
+    assert_eq!(sizes, [5 + 4, 5 + 8, 5 + 4]);
     Ok(())
 }
 

@@ -246,9 +246,9 @@ pub(super) fn incoming(
 }
 
 impl Options {
-    /// The mark of a redrive always travels: without it, every group would handle the event again.
+    /// The headers that decide who gets an event, until when and in which form always travel.
     fn excludes_header(&self, name: &str) -> bool {
-        name != REDRIVE_GROUP
+        ![REDRIVE_GROUP, EXPIRES, SCHEMA_VERSION].contains(&name)
             && self.excluded_headers.as_ref().is_some_and(|pattern| pattern.is_match(name))
     }
 }

@@ -26,6 +26,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 pub(super) const SCHEMA_TYPE: &str = "valueSchemaType";
 /// Metadata of a publish: the version of the subject that its payload has.
 pub(super) const SCHEMA_VERSION: &str = "outriggerschema";
+/// Where a runtime serves its own registry.
+const OUR_PATH: &str = "/v1.0-alpha1/schema-registry";
 /// Capacity of the schema cache.
 const CACHED_MAX: usize = 1_000;
 /// How long an id may be unknown to a registry that lags behind its leader, or is starting.
@@ -44,6 +46,8 @@ pub(super) struct Registry {
     service: JsonService,
     authorization: String,
     is_avro_json: bool,
+    /// Whether it is that of a runtime, whose version numbers events are marked with.
+    is_ours: bool,
     /// How long the latest version of a subject is cached.
     latest_ttl: Duration,
     /// Keyed by request path.
@@ -129,6 +133,7 @@ impl Registry {
         Ok(Some(Self {
             service,
             authorization: login.map(basic).unwrap_or_default(),
+            is_ours: url.trim().trim_end_matches('/').ends_with(OUR_PATH),
             is_avro_json: settings.switch("useAvroJSON")?.unwrap_or_default(),
             latest_ttl: match settings.switch("schemaCachingEnabled")? {
                 Some(false) => Duration::ZERO,
@@ -140,8 +145,9 @@ impl Registry {
         }))
     }
 
-    /// `json` encoded with the latest schema of `topic`, or else with the `declared` or another of `versions`; `None` for a tombstone. A redriven value is its `original`.
-    /// If it has been edited, it keeps that schema where it matches.
+    /// `json` encoded with the latest schema of `topic`, or else with the `declared` or another of `versions`; `None` for a tombstone.
+    /// In our own registry the declared version comes first, since upcasting takes the value for one of that version.
+    /// A redriven value is its `original`. If it has been edited, it keeps that schema where it matches.
     pub(super) async fn encode(
         &self,
         topic: &str,
@@ -164,6 +170,11 @@ impl Registry {
         }
         let subject = in_path(&format!("{topic}-value"));
         let path = |version: &str| format!("/subjects/{subject}/versions/{version}");
+        if let Some(version) = declared.filter(|_| self.is_ours)
+            && let Some(value) = self.encode_at(path(&version.to_string()), json).await?
+        {
+            return Ok(Some(value));
+        }
         let mut latest = self.schema(path("latest"), self.latest_ttl).await?;
         let mut datum = latest.codec.encode(json);
         let must_match = declared.is_none() && versions == Versions::Latest;
@@ -179,19 +190,22 @@ impl Registry {
         };
         let recent = (1..latest.version).rev().take(RECENT_MAX);
         for version in declared.into_iter().chain(recent.filter(|_| versions == Versions::Recent)) {
-            match self.schema(path(&version.to_string()), self.latest_ttl).await {
-                Ok(schema) => {
-                    if let Ok(datum) = schema.codec.encode(json) {
-                        return Ok(Some(framed(schema.id, &datum)));
-                    }
-                }
-                Err(NoSchema::Missing(_) | NoSchema::Unusable(_)) => {}
-                Err(error) => return Err(error.into()),
+            if let Some(value) = self.encode_at(path(&version.to_string()), json).await? {
+                return Ok(Some(value));
             }
         }
         Err(PublishError::Invalid(format!(
             "the message does not match the schema of {subject} (the payload with rawPayload, otherwise the whole CloudEvent): {why}"
         )))
+    }
+
+    /// `json` encoded with the schema at `target`; `None` if there is none that it matches.
+    async fn encode_at(&self, target: String, json: &[u8]) -> Result<Option<Bytes>, NoSchema> {
+        match self.schema(target, self.latest_ttl).await {
+            Ok(schema) => Ok(schema.codec.encode(json).ok().map(|datum| framed(schema.id, &datum))),
+            Err(NoSchema::Missing(_) | NoSchema::Unusable(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Replaces the value of `message` by JSON, or marks the message as damaged. Fails if the registry is unavailable, or
