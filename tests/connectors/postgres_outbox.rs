@@ -139,6 +139,17 @@ fn a_column_that_is_added_counts_from_the_next_row() {
 }
 
 #[test]
+fn a_row_with_the_id_of_a_refused_one_keeps_its_turn() {
+    let table = Table::new();
+    table.sql("insert into outbox (data) values ('refused'), ('0')");
+    let relay = table.relay();
+    table.until_left("1");
+    table.sql("truncate outbox restart identity; insert into outbox (data) values ('1'), ('2')");
+    table.until_left("");
+    assert!(relay.data().ends_with(&["1", "2"].map(String::from)), "{:?}", relay.data());
+}
+
+#[test]
 fn event_ids_differ_between_schemas() {
     let table = Table::new();
     table.sql("create schema tenant; create table tenant.outbox (like outbox including all)");

@@ -279,7 +279,8 @@ fn array_literal(elements: Vec<Json>, kind: &Type) -> String {
             format!("\"{}\"", scalar(element, Some(kind)).replace('\\', r"\\").replace('"', "\\\""))
         }
     };
-    format!("{{{}}}", elements.into_iter().map(literal).collect::<Vec<_>>().join(","))
+    let separator = if *kind == Type::BOX { ";" } else { "," };
+    format!("{{{}}}", elements.into_iter().map(literal).collect::<Vec<_>>().join(separator))
 }
 
 fn typed(values: &[Text]) -> Vec<(&(dyn ToSql + Sync), Type)> {

@@ -60,20 +60,20 @@ pub struct Outbox {
 struct Progress {
     /// The fingerprints of rows that are published and not yet deleted, by id and place.
     published: BTreeMap<(i64, String), String>,
-    /// The ids of the rows that are passed over.
-    held: Vec<i64>,
+    /// The [labels](label) of the rows that are passed over.
+    held: Vec<String>,
     /// The keys of those rows.
     held_keys: BTreeSet<String>,
     /// When they are tried again. Set once the rows behind them are reached, so that those have their turn.
     retry: Option<Deadline>,
     /// The logged reason of each refused row.
-    refusals: BTreeMap<i64, String>,
+    refusals: BTreeMap<String, String>,
     /// The logged reason of a stall that has not ended.
     stall: Option<String>,
 }
 
 struct Statements {
-    /// Reads a batch, without the ids in `$1`. It always starts at the lowest id, which may commit last.
+    /// Reads a batch, without the labels in `$1`. It always starts at the lowest id, which may commit last.
     select: Sql,
     /// Deletes the rows with the ids in `$1` and the places in `$2`.
     delete: Sql,
@@ -82,6 +82,11 @@ struct Statements {
 /// Where a selected row is stored.
 fn place(row: &Row) -> String {
     row.try_get("place").unwrap_or_default()
+}
+
+/// The id of a selected row with the transaction that wrote it, since an id recurs after a `TRUNCATE`.
+fn label(row: &Row) -> String {
+    row.try_get("label").unwrap_or_default()
 }
 
 /// Why no row can be published for now.
@@ -138,7 +143,7 @@ impl Outbox {
         loop {
             if progress.retry.take_if(|retry| retry.expired(world.mono())).is_some() {
                 let held = BTreeSet::from_iter(std::mem::take(&mut progress.held));
-                progress.refusals.retain(|id, _| held.contains(id));
+                progress.refusals.retain(|label, _| held.contains(label));
                 progress.held_keys.clear();
             }
             let held = progress.held.len();
@@ -196,12 +201,12 @@ impl Outbox {
             };
             match result {
                 Ok(true) => published.push((id, place(row))),
-                Ok(false) => self.hold(id, None, progress),
+                Ok(false) => self.hold((id, label(row)), None, progress),
                 Err(Unpublished::Refused(why)) => {
                     publisher.report_stall(&format!(
                         "the row with id {id} in {table} is refused: {why}"
                     ));
-                    self.hold(id, Some(why), progress);
+                    self.hold((id, label(row)), Some(why), progress);
                 }
                 Err(Unpublished::Failed(why)) => {
                     outcome =
@@ -287,14 +292,14 @@ impl Outbox {
     }
 
     /// Passes over a row until the next retry, and logs the reason of its refusal once.
-    fn hold(&self, id: i64, refusal: Option<String>, progress: &mut Progress) {
+    fn hold(&self, (id, label): (i64, String), refusal: Option<String>, progress: &mut Progress) {
         let (table, component) = (&self.table, &self.client.context().component);
-        progress.held.push(id);
-        if let Some(why) = refusal.filter(|why| progress.refusals.get(&id) != Some(why)) {
+        progress.held.push(label.clone());
+        if let Some(why) = refusal.filter(|why| progress.refusals.get(&label) != Some(why)) {
             tracing::warn!(
                 "the row with id {id} in the outbox {table} of {component} is refused, and holds up later rows of its key until it is corrected or deleted: {why}"
             );
-            progress.refusals.insert(id, why);
+            progress.refusals.insert(label, why);
         }
         if progress.held.len() == HELD_MAX {
             tracing::warn!(
@@ -352,6 +357,7 @@ impl Outbox {
         // Rows may share an id. Those of a view have nothing else.
         let place =
             if types.contains_key("ctid") { "tableoid::text || ctid::text" } else { "id::text" };
+        let label = if types.contains_key("xmin") { "concat(id, ' ', xmin)" } else { "id::text" };
         let data = if matches!(types.get("data"), Some(&("json" | "jsonb"))) {
             "data::text"
         } else {
@@ -363,14 +369,14 @@ impl Outbox {
         let optional = optional.join(", ");
         let text = format!(
             "SELECT * FROM (
-               SELECT id::bigint, {place} AS place, {data}, {optional}, concat(current_database(), ' ', '{table}'::regclass::oid, ' ', {written}) AS origin,
+               SELECT id::bigint, {place} AS place, {label} AS label, {data}, {optional}, concat(current_database(), ' ', '{table}'::regclass::oid, ' ', {written}) AS origin,
                  sum(octet_length({data})) OVER (ORDER BY id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before
-               FROM {table} AS outbox WHERE id NOT IN (SELECT unnest($1)) ORDER BY outbox.id LIMIT {rows}) batch
+               FROM {table} AS outbox WHERE {label} NOT IN (SELECT unnest($1)) ORDER BY outbox.id LIMIT {rows}) batch
              WHERE coalesce(before, 0) < {bytes} ORDER BY id"
         );
         let delete = format!("DELETE FROM {table} WHERE id = ANY($1) AND {place} = ANY($2)");
         Ok(Statements {
-            select: Sql::new(text, [Type::INT8_ARRAY]),
+            select: Sql::new(text, [Type::TEXT_ARRAY]),
             delete: Sql::new(delete, [Type::INT8_ARRAY, Type::TEXT_ARRAY]),
         })
     }
