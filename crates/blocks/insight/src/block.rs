@@ -15,7 +15,7 @@ use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Block, Description, Fault, FromStore, Host,
     metrics::Sample,
-    problems::{Apps, ListedProblem, Severity},
+    problems::{Apps, ListedProblem, Severity, most_urgent},
     registry::forward::other_processes,
 };
 use std::{
@@ -155,7 +155,8 @@ impl Block for InsightBlock {
         Box::pin(async move {
             let Ok(insight) = Insight::of(host) else { return Ok(Vec::new()) };
             let mut found = failing::problems(&insight.recorder.space, apps).await?;
-            found.extend(statuses(host, apps).await?.into_iter().flat_map(problems));
+            let alerts = statuses(host, apps).await?.into_iter().flat_map(problems);
+            found.extend(most_urgent(alerts.collect()));
             Ok(found)
         })
     }

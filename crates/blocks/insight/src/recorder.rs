@@ -223,9 +223,28 @@ impl Recorder {
     }
 }
 
+impl AppObserver {
+    /// A call with its own path, if the pattern that stands for it would hide it from an SLO.
+    fn with_watched_path<'a>(&self, seen: &Observation<'a>) -> Option<Observation<'a>> {
+        let (own, objectives) =
+            (Observation { operation: seen.path?, ..*seen }, self.0.objectives());
+        let [mut target, mut path, mut pattern] = Default::default();
+        push_target(&mut target, seen);
+        push_operation(&mut path, &own);
+        push_operation(&mut pattern, seen);
+        let misses = |slo: &Objective| {
+            let watches = |operation| slo.watches(&self.1.app, seen.kind, &target, operation);
+            watches(&path) && !watches(&pattern)
+        };
+        objectives.iter().any(misses).then_some(own)
+    }
+}
+
 impl Observer for AppObserver {
     fn observe(&self, seen: &Observation<'_>) {
         let Self(recorder, counter) = self;
+        let unmatched = self.with_watched_path(seen);
+        let seen = unmatched.as_ref().unwrap_or(seen);
         let is_slow = seen.took >= SLOW && seen.kind != EdgeKind::Workflow;
         let is_notable =
             is_slow || seen.call.was_resent_unsafely || !matches!(seen.outcome, Outcome::Ok);

@@ -102,6 +102,8 @@ pub struct Observation<'a> {
     pub shared_prefix: Option<&'a str>,
     /// Where a state store of another system has its keys.
     pub location: Option<&'a str>,
+    /// The path of a call, if `operation` is a pattern in its place.
+    pub path: Option<&'a str>,
 }
 
 /// What the policy of a call allows, and what it did.
@@ -154,6 +156,7 @@ impl<'a> Observation<'a> {
             call: CallFacts::default(),
             shared_prefix: None,
             location: None,
+            path: None,
         }
     }
 }

@@ -67,6 +67,24 @@ async fn instances_add_up_and_a_crash_loses_only_the_last_interval() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pattern_does_not_hide_the_path_of_an_slo() {
+    let space = space();
+    let spec = json!({ "calls": { "app": "till", "operation": "/orders/pay" }, "target": "99%" });
+    let (spec, due) = (serde_json::from_value(spec).unwrap(), Duration::from_secs(1));
+    Slos::new(space.clone())
+        .put("pay", &spec, Deadline::after(&**space.world(), due))
+        .await
+        .unwrap();
+    let (_, observer, _task) = process(&space);
+    for path in ["orders/mine", "orders/pay"] {
+        observer.observe(&Observation { path: Some(path), ..call("till", "/orders/{name}") });
+        space.world().sleep(Duration::from_secs(5)).await;
+    }
+    let names: Vec<_> = stored(&space, HOURS).await.into_iter().map(|it| it.operation).collect();
+    assert_eq!(names, ["GET /orders/{name}", "GET /orders/pay"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn names_beyond_the_limits_count_as_other() {
     let space = space();
     let (recorder, observer, _task) = process(&space);

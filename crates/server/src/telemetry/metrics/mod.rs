@@ -265,7 +265,10 @@ impl AppMetrics {
         let labels = (observation.kind == EdgeKind::Call).then(|| self.config.http.load());
         let labels = labels.as_ref().and_then(|labels| labels.as_ref());
         match labels.and_then(|labels| labels.pattern(observation.operation)) {
-            Some(operation) => observer.observe(&Observation { operation, ..*observation }),
+            Some(operation) => {
+                let path = Some(observation.operation);
+                observer.observe(&Observation { operation, path, ..*observation });
+            }
             None => observer.observe(observation),
         }
     }

@@ -46,10 +46,10 @@ impl HttpLabels {
         Ok(Some(Self { whole: metrics.increased_cardinality, patterns, has_methods }))
     }
 
-    /// The pattern that the path of a call matches.
+    /// The pattern that the path of a call matches, unless it is `/`, which matches all.
     pub(super) fn pattern(&self, path: &str) -> Option<&str> {
         let path = format!("/{}", path.trim_start_matches('/'));
-        self.patterns.at(&path).ok().map(|found| &**found.value)
+        self.patterns.at(&path).ok().map(|found| &**found.value).filter(|it| *it != "/")
     }
 
     /// The path as a label.
@@ -149,6 +149,17 @@ mod tests {
         assert_eq!(labelled(Some(false), &["/orders/{id}", own], order), own);
         let store = "/v1.0/state/{store}";
         assert_eq!(labelled(Some(false), &[store], "/v1.0/state/s/key"), store);
+    }
+
+    #[test]
+    fn the_root_pattern_does_not_hide_the_path_of_a_call() {
+        let path_matching = Some(["/", "/orders/{id}"].map(String::from).into());
+        let labels = HttpLabels::new(&Metrics { path_matching, ..Metrics::default() });
+        let labels = labels.unwrap().unwrap();
+        assert_eq!(
+            [labels.pattern("pay"), labels.pattern("orders/a")],
+            [None, Some("/orders/{id}")]
+        );
     }
 
     #[test]
