@@ -10,8 +10,8 @@ use futures_util::future::join_all;
 use outrigger_bindings::{Event, Handler, Request};
 use outrigger_connectors::{bindings, kafka::KafkaBroker};
 use outrigger_events::{
-    DeadLetterAction, ExternalBroker, Filter, NewMessage, Reader, Received, SubscribeOptions,
-    Verdict,
+    DeadLetterAction, ExternalBroker, Filter, NewMessage, PublishError, Reader, Received,
+    SubscribeOptions, Verdict,
     dead_letter::{CAUSE, ORIGINAL, REDRIVE_GROUP},
 };
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
@@ -217,6 +217,23 @@ async fn the_marks_of_a_redrive_and_of_a_schema_version_are_never_excluded() {
     let metadata = read(&*reader, 1).await.remove(0).metadata;
     assert!(metadata[REDRIVE_GROUP] == "g" && !metadata.contains_key("color"));
     assert_eq!(metadata["outriggerschema"], "1");
+}
+
+#[tokio::test]
+async fn an_invalid_record_fails_no_other_and_lets_no_stored_one_overtake() {
+    let server = server();
+    server.topic_with("strict", 1, &[("cleanup.policy", "compact")]).await.unwrap();
+    let broker = open_broker(server);
+    let keyed = |key: usize| message("x", &[("partitionKey", &key.to_string())]);
+    let mut bulk: Vec<_> = (0..20).map(keyed).collect();
+    bulk[5] = message("no key", &[]);
+    let each = PublishError::each(broker.publish("strict", bulk, due()).await, 20);
+    assert!(each.iter().map(Result::is_err).eq((0..20).map(|at| at == 5)), "{each:?}");
+    // So large that the client cuts them into several batches.
+    let large = message(vec![b'x'; 40_000], &[("partitionKey", "k")]);
+    let stored = vec![message("no key", &[]), large.clone(), large.clone(), large];
+    let each = PublishError::each(broker.publish_stored("strict", stored, due()).await, 4);
+    assert!(each[0].is_err() && each[1..].is_sorted_by_key(Result::is_err), "{each:?}");
 }
 
 #[tokio::test]

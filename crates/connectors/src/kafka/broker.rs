@@ -2,14 +2,18 @@
 
 use super::{
     cluster::Cluster,
-    reader, record,
+    reader,
+    record::{self, Record},
     registry::{Registry, SCHEMA_TYPE, Versions},
 };
 use crate::ConnectorContext;
 use outrigger_events::{ExternalBroker, NewMessage, PublishError, Reader, SubscribeError};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// The topics of a Kafka cluster.
 pub struct KafkaBroker {
@@ -38,11 +42,46 @@ impl KafkaBroker {
         for message in messages {
             records.push(record::outgoing(&self.cluster, topic, message, versions).await?);
         }
-        let sending = self.cluster.send(topic, &records);
+        let sending = async {
+            match versions {
+                Versions::Latest => self.cluster.send(topic, &records).await,
+                Versions::Recent => self.send_in_order(topic, &records, due).await,
+            }
+        };
         match within(&*self.cluster.context.world, due, sending).await {
             Ok(sent) => sent,
             Err(elapsed) => Err(PublishError::Unknown(elapsed.to_string())),
         }
+    }
+
+    /// Sends a record only once the brokers have the earlier ones of its key. Kafka may refuse a batch for a record of any
+    /// publisher, and take the next batch all the same.
+    async fn send_in_order(
+        &self,
+        topic: &str,
+        records: &[Record],
+        due: Deadline,
+    ) -> Result<(), PublishError> {
+        let world = &*self.cluster.context.world;
+        // The outcome of the last records must be known in time.
+        let end = Deadline::after(world, due.remaining(world.mono()) / 2);
+        let mut results = Vec::with_capacity(records.len());
+        while results.len() < records.len() {
+            let (left, mut keys) = (&records[results.len()..], BTreeSet::new());
+            let count = left
+                .iter()
+                .take_while(|it| it.key.as_ref().is_none_or(|key| keys.insert(key)))
+                .count();
+            let sent = self.cluster.send(topic, &left[..count]).await;
+            let goes_on = sent.is_ok() && !end.expired(world.mono());
+            results.extend(PublishError::each(sent, count));
+            if !goes_on {
+                let why =
+                    "it was not sent, since earlier events have failed or were slow".to_owned();
+                results.resize(records.len(), Err(PublishError::Unavailable(why)));
+            }
+        }
+        PublishError::of_each(results)
     }
 }
 

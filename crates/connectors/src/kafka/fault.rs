@@ -65,8 +65,10 @@ impl KafkaFault {
 
     /// Whether the record was not written, and the cause may be another one in its batch.
     pub(super) fn is_of_batch(&self) -> bool {
+        use Code::{InvalidDifferentRecord, InvalidRecord, MessageSizeTooLarge};
+        // An idempotent producer may give each record of the batch the error of the invalid one.
         !self.is_uncertain
-            && [Code::MessageSizeTooLarge, Code::InvalidDifferentRecord].contains(&self.code)
+            && [MessageSizeTooLarge, InvalidRecord, InvalidDifferentRecord].contains(&self.code)
     }
 
     /// The fault with the names of the brokers and of the component.
