@@ -268,7 +268,7 @@ impl Search<'_> {
         let due = instance
             .timers
             .iter()
-            .filter(|timer| timer.fires_by(self.now_us))
+            .filter(|timer| timer.due_us <= self.now_us && timer.number != PURGE_TIMER)
             .map(|timer| timer.due_us);
         Ok(due.chain(sent_us).chain(instance.needs_worker().then_some(instance.updated_us)).min())
     }

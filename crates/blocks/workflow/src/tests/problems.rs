@@ -98,6 +98,20 @@ async fn a_request_to_another_app_is_a_problem_only_while_its_workflow_waits() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_scheduled_start_without_a_worker_is_a_problem_from_its_time() {
+    let setup = Setup::new();
+    let workflows = setup.without_worker(i64::MAX);
+    let mut later = start("a", "sequence", "1");
+    later.at = Some(crate::time::timestamp(workflows.0.now_us() + 100_000_000));
+    workflows.start(later).await.unwrap();
+    for (seconds, kinds) in [(90, ""), (20, "workflow-stuck")] {
+        setup.pass(seconds).await;
+        let found = problems(&workflows, &Apps::default(), &[].into()).await.unwrap();
+        assert_eq!(found.into_iter().map(|one| one.kind).collect::<String>(), kinds);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn code_that_does_not_end_its_turn_is_a_problem() {
     let setup = Setup::new();
     let workflows = setup.without_worker(i64::MAX);
