@@ -24,7 +24,7 @@ type Version = { version: string; at: string; author?: string; note?: string; va
 type Item = { value: string; version?: string };
 
 const servesOnlyOff = (flag: Flag["flag"]): boolean =>
-  (flag.default ?? "off") === "off" && !flag.rules?.length && !flag.rollout;
+  (flag.default ?? "off") === "off" && !flag.rules?.length && (!flag.rollout || !!flag.rollout.stopped);
 const isOn = (flag: Flag["flag"]): boolean => flag.enabled && !servesOnlyOff(flag);
 
 /** The flag after `outrigger flag on`: a stopped roll-out is removed, and a flag that could only serve `off` serves `on`. */

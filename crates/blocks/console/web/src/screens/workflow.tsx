@@ -69,9 +69,11 @@ function sentence(it: Instance, steps: Step[]): string {
 function Actions({ app, it, act }: { app: string; it: Instance; act: Act }) {
   const id = it.instanceID;
   if (hasEnded(it)) return null;
-  // The API accepts an action on an instance that has ended, and does nothing.
+  // The API acts on whichever instance has the id, and accepts an action on one that has ended without doing anything.
   const checkOpen = async (...allowed: string[]) => {
     const now = await getExactly<Instance>(route(app, ["workflows", COMPONENT, id])).catch(() => it);
+    if (now.createdAt !== it.createdAt && !allowed.length)
+      throw new Error(`${id} is another instance by now. Look at it first.`);
     if (hasEnded(now) && !allowed.includes(now.runtimeStatus))
       throw new Error(`${id} had ended already (${now.runtimeStatus.toLowerCase()}), so this had no effect on it.`);
   };
@@ -81,6 +83,7 @@ function Actions({ app, it, act }: { app: string; it: Instance; act: Act }) {
     return `${id} is resumed.`;
   };
   const halt = (verb: string, status: string) => async () => {
+    await checkOpen();
     await act([verb]);
     await checkOpen(status);
     return `${id} is ${status.toLowerCase()}.`;
