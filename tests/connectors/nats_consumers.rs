@@ -5,7 +5,7 @@ use crate::{
     nats::connector_with,
     pubsub::{Recorder, message, open},
 };
-use outrigger_events::{Received, SubscribeOptions, Verdict};
+use outrigger_events::{Receipt, Received, SubscribeOptions, Verdict};
 use outrigger_kernel::World;
 use outrigger_resilience::{Backoff, Retry};
 use outrigger_tests::{eventually, servers::Nats, wait::Stopwatch};
@@ -161,7 +161,7 @@ async fn an_event_in_flight_is_acknowledged_after_its_reader_was_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_receipt_of_a_deleted_consumer_settles_nothing() {
+async fn a_receipt_settles_no_other_message_with_its_number() {
     let (url, server) = (address("renewed"), Nats::shared().unwrap());
     let broker = connector_with(&[("natsURL", &url)]);
     let read = async || {
@@ -170,11 +170,16 @@ async fn a_receipt_of_a_deleted_consumer_settles_nothing() {
         (reader.next(1).await.unwrap()[0].receipt, reader)
     };
     let (old, _) = read().await;
+    // The same number at another time, as after a restore.
+    let reader = broker.read("renewed.a", "g", "m").await.unwrap();
+    reader.settle(vec![Receipt { group: old.group - 1, ..old }]).await.unwrap();
+    let pending =
+        || server.ask("CONSUMER.INFO.renewed.renewed=2Ea@g", "").unwrap()["num_ack_pending"].take();
+    assert_eq!(pending(), 1);
     server.ask("STREAM.DELETE.renewed", "").unwrap();
     server.make_stream("renewed").unwrap();
     read().await.1.settle(vec![old]).await.unwrap();
-    let info = server.ask("CONSUMER.INFO.renewed.renewed=2Ea@g", "").unwrap();
-    assert_eq!(info["num_ack_pending"], 1);
+    assert_eq!(pending(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -49,11 +49,6 @@ impl Known {
         }
     }
 
-    /// What the receipts of its messages have in common, and those of an earlier consumer of its name have not.
-    pub(super) fn receipt_group(&self) -> u64 {
-        u64::try_from(self.created.unix_timestamp_nanos()).unwrap_or_default()
-    }
-
     /// Asks the server how far the group has got. Only the server knows what its other members have left to do.
     pub(super) async fn note_progress(&self) {
         if let Ok(stream) = self.jetstream.get_stream_no_info(&self.stream).await

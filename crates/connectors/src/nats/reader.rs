@@ -32,6 +32,8 @@ const PULL_EXPIRY: Duration = Duration::from_secs(5);
 const LEASE_MAX: Duration = Duration::from_secs(2);
 /// The least time between two looks at the group's progress, and the timeout of each.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the answer to an acknowledgement is waited for if an earlier reader has read the message.
+const LATE_ACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of acknowledgements in flight.
 const BATCH_MAX: usize = 500;
 /// The most messages, and bytes, of a push consumer that are kept from redelivery while they wait for their turn.
@@ -156,7 +158,7 @@ pub(super) struct JetStreamReader {
     /// With the disconnects, and the time before which the rate limit allows no request.
     source: tokio::sync::Mutex<(Source, watch::Receiver<u64>, Mono)>,
     unsettled: Unsettled,
-    receipt_group: u64,
+    opened_at: Mono,
     /// Messages that arrived when the subscription had no room for them.
     ahead: Mutex<VecDeque<Received>>,
     pull_size: Mutex<PullSize>,
@@ -188,7 +190,7 @@ impl JetStreamReader {
         Self {
             source,
             unsettled: consumer.unsettled.clone(),
-            receipt_group: consumer.receipt_group(),
+            opened_at: server.world.mono(),
             ahead,
             pull_size,
             terms,
@@ -263,9 +265,10 @@ impl JetStreamReader {
         }
         let info = message.info().map_err(|error| error_text(&*error))?;
         self.pull_size().record_message(self.server.world.mono());
-        let receipt = Receipt { group: self.receipt_group, number: info.stream_sequence };
         let (published, redelivery) =
             (info.published.unix_timestamp_nanos(), self.terms.redelivery(info.delivered));
+        let group = u64::try_from(published).unwrap_or_default();
+        let receipt = Receipt { group, number: info.stream_sequence };
         let (message, acker) = message.split();
         let is_last = redelivery.as_ref().is_some_and(|own| own.is_last);
         self.unsettled.add(receipt, acker, is_last, self.server.world.mono());
@@ -299,7 +302,15 @@ impl JetStreamReader {
     ) -> Result<(), String> {
         for chunk in receipts.chunks(BATCH_MAX) {
             let handles = self.unsettled.ackers(chunk, self.server.world.mono());
-            let acks = handles.iter().map(|acker| acker.double_ack_with(kind));
+            let acks = handles.iter().map(|(acker, read_at)| async move {
+                let (ack, world) = (acker.double_ack_with(kind), &*self.server.world);
+                if *read_at >= self.opened_at {
+                    return ack.await;
+                }
+                // A server that has forgotten a delivery does not answer, and delivers the message again.
+                drop(within(world, Deadline::after(world, LATE_ACK_TIMEOUT), ack).await);
+                Ok(())
+            });
             for ack in self.permitted(join_all(acks)).await? {
                 ack.map_err(|error| error_text(&*error))?;
             }
@@ -386,7 +397,7 @@ impl Reader for JetStreamReader {
             while let Some(message) = source.try_next_buffered() {
                 receipts.extend(self.track(message).ok().flatten().map(|message| message.receipt));
             }
-            receipts.sort_unstable();
+            receipts.sort_unstable_by_key(|receipt| receipt.number);
             let is_last = |one: &&Receipt| self.unsettled.is_last(**one);
             let lost: Vec<u64> = receipts.iter().filter(is_last).map(|one| one.number).collect();
             if !lost.is_empty() {

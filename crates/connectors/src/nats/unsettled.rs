@@ -15,44 +15,58 @@ use std::{
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 
 struct Entry {
+    /// The [`Receipt::group`]. A server that is restored from a backup gives a sequence number to a second message.
+    group: u64,
     acker: Arc<Acker>,
     /// Whether this is its last delivery.
     is_last: bool,
+    read_at: Mono,
     used_at: Mono,
 }
 
-/// The unsettled messages by their receipts. Clones share them.
+/// The unsettled messages by their sequence numbers. Clones share them.
 #[derive(Clone, Default)]
-pub(super) struct Unsettled(Arc<Mutex<HashMap<Receipt, Entry>>>);
+pub(super) struct Unsettled(Arc<Mutex<HashMap<u64, Entry>>>);
 
 impl Unsettled {
-    fn all(&self) -> MutexGuard<'_, HashMap<Receipt, Entry>> {
+    fn all(&self) -> MutexGuard<'_, HashMap<u64, Entry>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn add(&self, receipt: Receipt, acker: Acker, is_last: bool, now: Mono) {
-        self.all().insert(receipt, Entry { acker: Arc::new(acker), is_last, used_at: now });
+        let entry = Entry {
+            group: receipt.group,
+            acker: Arc::new(acker),
+            is_last,
+            read_at: now,
+            used_at: now,
+        };
+        self.all().insert(receipt.number, entry);
     }
 
-    /// The handles for acknowledging those of `receipts` that are unsettled.
-    pub(super) fn ackers(&self, receipts: &[Receipt], now: Mono) -> Vec<Arc<Acker>> {
+    /// The handles for acknowledging those of `receipts` that are unsettled, each with the time at which it was read.
+    pub(super) fn ackers(&self, receipts: &[Receipt], now: Mono) -> Vec<(Arc<Acker>, Mono)> {
         let mut all = self.all();
-        let acker = |receipt| {
-            let entry = all.get_mut(receipt)?;
+        let acker = |receipt: &Receipt| {
+            let entry = all.get_mut(&receipt.number).filter(|it| it.group == receipt.group)?;
             entry.used_at = now;
-            Some(Arc::clone(&entry.acker))
+            Some((Arc::clone(&entry.acker), entry.read_at))
         };
         receipts.iter().filter_map(acker).collect()
     }
 
     /// Whether the server will not deliver this message again.
     pub(super) fn is_last(&self, receipt: Receipt) -> bool {
-        self.all().get(&receipt).is_some_and(|entry| entry.is_last)
+        self.all().get(&receipt.number).is_some_and(|entry| entry.is_last)
     }
 
     pub(super) fn remove(&self, receipts: &[Receipt]) {
         let mut all = self.all();
-        receipts.iter().for_each(|receipt| drop(all.remove(receipt)));
+        for Receipt { group, number } in receipts {
+            if all.get(number).is_some_and(|entry| entry.group == *group) {
+                all.remove(number);
+            }
+        }
     }
 
     /// Removes what lost readers have left behind.
