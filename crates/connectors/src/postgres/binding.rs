@@ -235,18 +235,34 @@ impl Text {
     }
 }
 
-/// The text of one value. Some languages write every number with a fraction, which the server refuses for an integer.
+/// The text of one value. Some languages write every number with a fraction or an exponent, which the server refuses for an integer.
 fn scalar(value: Json, kind: Option<&Type>) -> String {
     let text = value.into_text();
     let is_integer = kind.is_some_and(|kind| [Type::INT2, Type::INT4, Type::INT8].contains(kind));
-    match without_zero_fraction(&text) {
-        Some(whole) if is_integer => whole.to_owned(),
-        _ => text,
-    }
+    let literal = match kind {
+        Some(&Type::INTERVAL) => interval(&text),
+        _ if is_integer => whole_number(&text),
+        _ => None,
+    };
+    literal.unwrap_or(text)
 }
 
-fn without_zero_fraction(number: &str) -> Option<&str> {
-    number.trim_end_matches('0').strip_suffix('.')
+/// The digits of a whole number that is written with a fraction or an exponent.
+fn whole_number(number: &str) -> Option<String> {
+    let Some((digits, exponent)) = number.split_once(['e', 'E']) else {
+        return number.trim_end_matches('0').strip_suffix('.').map(str::to_owned);
+    };
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let fraction = fraction.trim_end_matches('0');
+    let zeros = usize::from(exponent.parse::<u8>().ok()?).checked_sub(fraction.len())?;
+    Some([whole, fraction, &"0".repeat(zeros)].concat())
+}
+
+/// The literal for an interval in the form in which a query returns it.
+fn interval(json: &str) -> Option<String> {
+    let parts: Value = serde_json::from_str(json).ok()?;
+    let [months, days, micros] = ["Months", "Days", "Microseconds"].map(|it| parts[it].as_i64());
+    Some(format!("{:+} months {:+} days {:+} microseconds", months?, days?, micros?))
 }
 
 /// Whether the text of `value` depends on the type of its parameter.
@@ -254,8 +270,9 @@ fn needs_type(value: &Json) -> bool {
     match value {
         Json::Array(_) => true,
         Json::Plain(Value::Number(_)) | Json::Digits(_) => {
-            without_zero_fraction(&value.to_string()).is_some()
+            whole_number(&value.to_string()).is_some()
         }
+        Json::Object(members) => members.contains_key("Microseconds"),
         _ => false,
     }
 }
@@ -317,5 +334,22 @@ fn only_a_commit_before_the_end_can_outlast_a_failure() {
         ("UPDATE t SET n = CASE WHEN n > 0 THEN 0 END", false),
     ] {
         assert_eq!(may_commit_a_part(sql), expected, "{sql}");
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_value_is_written_as_its_type_wants_it() {
+    let interval = r#"{"Months": 1, "Days": -2, "Microseconds": 3, "Valid": true}"#;
+    for (json, kind, literal) in [
+        ("5.0", Type::INT4, "5"),
+        ("1.25e+18", Type::INT8, "1250000000000000000"),
+        ("1.5", Type::INT8, "1.5"),
+        (interval, Type::INTERVAL, "+1 months -2 days +3 microseconds"),
+        (r#"["(1,1),(0,0)", "(2,2),(0,0)"]"#, Type::BOX_ARRAY, r#"{"(1,1),(0,0)";"(2,2),(0,0)"}"#),
+    ] {
+        let value = serde_json::from_str(json).unwrap();
+        assert!(needs_type(&value) || json == literal, "{json}");
+        assert_eq!(Text::of(value, Some(&kind)).0.unwrap(), literal);
     }
 }
