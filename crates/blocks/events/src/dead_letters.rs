@@ -161,7 +161,9 @@ impl Broker {
             (is_own && filter.fits(&letter.notes)).then_some(letter)
         });
         let (Some(candidate), Some(text)) = (&letter, &filter.text) else { return Ok(letter) };
-        if candidate.stored.blob.is_some() {
+        if candidate.metadata.values().any(|value| value.contains(text)) {
+            return Ok(letter);
+        } else if candidate.stored.blob.is_some() {
             *scanned += DOWNLOAD_COST;
         }
         match self.payload(candidate).await {

@@ -1,7 +1,17 @@
 //! Searches a payload for text, as it is stored or as JSON is displayed.
 
+use crate::envelope::Envelope;
+use bytes::Bytes;
+use outrigger_resources::spellings;
+
+/// Whether `payload` has `text`, or the data that it has in Base64.
+pub(crate) fn contains(payload: &Bytes, text: &str) -> bool {
+    let decoded = || spellings::base64(Envelope::parse(payload).ok()?.text("data_base64")?);
+    has_text(payload, text) || decoded().is_some_and(|data| has_text(&data, text))
+}
+
 /// Whether `payload` has `text`, whatever JSON's escapes of letters and the space after a member's name.
-pub(crate) fn contains(payload: &[u8], text: &str) -> bool {
+fn has_text(payload: &[u8], text: &str) -> bool {
     let payload = String::from_utf8_lossy(payload);
     payload.contains(text) || normalised(&payload).contains(&normalised(text))
 }
@@ -27,9 +37,10 @@ fn normalised(mut json: &str) -> String {
 #[cfg(test)]
 #[test]
 fn text_is_found_as_it_is_displayed() {
+    assert!(contains(&r#"{"data_base64":"Sm9uZXM="}"#.into(), "Jones"));
     let payload = br#"{"id":239,"n":"M\u00fcller \ud83d\ude00 a\/b \\u0041"} \"#;
     for text in ["M\u{fc}ller \u{1f600} a/b", r#""id": 239"#, r"M\u00fc"] {
-        assert!(contains(payload, text), "{text}");
+        assert!(has_text(payload, text), "{text}");
     }
-    assert!(!contains(payload, "A") && !contains(payload, r#""id": 238"#));
+    assert!(!has_text(payload, "A") && !has_text(payload, r#""id": 238"#));
 }

@@ -103,7 +103,7 @@ function Actions({ app, it, act }: { app: string; it: Instance; act: Act }) {
           {
             name: "name",
             label: "Name",
-            value: it.waitsFor?.find((wait) => wait.kind === "event")?.name,
+            value: it.waitsFor?.findLast((wait) => wait.kind === "event")?.name,
             isRequired: true,
           },
           { name: "data", label: "Data, as JSON", isLong: true },
