@@ -124,7 +124,12 @@ impl Broker {
         let keys = GroupKeys::new(&self.shared.name, topic, group);
         let body = async |tx: Tx| {
             let Some(registered) = tx.get_raw(&keys.group).await? else { return Ok(false) };
-            let value = Group { paused, ..Group::decode_record(registered.bytes)? }.encode_record();
+            let mut group = Group::decode_record(registered.bytes)?;
+            if group.paused != paused {
+                let paused_at_ms = if paused { space.world().wall().0 } else { 0 };
+                group = Group { paused, paused_at_ms, ..group };
+            }
+            let value = group.encode_record();
             tx.write(Write::Put { key: keys.group.clone(), value, expires_at: None });
             tx.write(notice::wake_up(&keys));
             // A backlog that has filled the store leaves it only if its group can go on.

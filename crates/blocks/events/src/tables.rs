@@ -430,6 +430,9 @@ pub(crate) struct Group {
     /// [`Group::reads_since`] for those messages.
     #[prost(uint64, tag = "5")]
     pub(crate) unreached_since_ms: u64,
+    /// When it was paused; 0 if it is not, or if that is not known.
+    #[prost(uint64, tag = "6")]
+    pub(crate) paused_at_ms: u64,
 }
 
 impl Group {

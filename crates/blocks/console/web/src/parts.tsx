@@ -224,6 +224,8 @@ export function Find(props: {
   value?: string;
   suggestions?: string[];
   isExact?: boolean;
+  /** Whether it also leads there when it is left, since what stands beside it acts on the result. */
+  isEager?: boolean;
   to: (text: string) => string;
 }) {
   const submit = (text: string) => go(props.to(props.isExact ? text : text.trim()));
@@ -238,6 +240,7 @@ export function Find(props: {
         placeholder={props.label}
         defaultValue={props.value}
         onKeyDown={(event) => event.key === "Enter" && submit(event.currentTarget.value)}
+        onChange={(event) => props.isEager && submit(event.currentTarget.value)}
       />
       {list && (
         <datalist id={list}>

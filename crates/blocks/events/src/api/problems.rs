@@ -236,7 +236,8 @@ impl Findings {
                         counted(lag.events, "event")
                     ))
                     .next(command_line("topic resume", &[broker, topic, group], asked));
-                found.push(lag.oldest.into_iter().fold(problem, ListedProblem::since));
+                let since = (record.paused_at_ms > 0).then_some(Wall(record.paused_at_ms));
+                found.push(since.into_iter().fold(problem, ListedProblem::since));
             } else {
                 found.extend(
                     lag.failing

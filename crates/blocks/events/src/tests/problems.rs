@@ -66,6 +66,10 @@ async fn trouble_is_named_until_its_cause_is_gone() {
         (kinds().await, backlog(&readers, "shop").await),
         (vec!["group-paused".to_owned()], Ok(0))
     );
+    let paused_at = outrigger_server::clock::rfc3339(setup.world.wall());
+    setup.pass(Duration::from_secs(100)).await;
+    broker.set_paused("t", "g", true).await.unwrap();
+    assert_eq!(problems().await[0].since, Some(paused_at));
 }
 
 #[tokio::test(start_paused = true)]

@@ -69,6 +69,7 @@ pub(super) async fn run(args: TraceArgs, context: Context) -> Outcome {
                 .failure
                 .as_ref()
                 .map_or_else(|| it.title.clone(), |failure| format!("failed: {failure}"));
+            let what = what.replace(['\r', '\n'], " ");
             json!({ "id": it.id, "took": time(it.duration_us), "what": what })
         });
         output::rows(format, &columns, &rows.collect::<Vec<_>>());

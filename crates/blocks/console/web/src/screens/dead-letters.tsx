@@ -186,7 +186,12 @@ export function DeadLetters({ at: given, isExpected, ...of }: TopicName & { at: 
   const open = letters.find((it) => it.id === at.letter);
   const tools = (
     <>
-      <Find label="Text in the event" value={at.text} to={(text) => here({ list: listOf(of), text, after: "" })} />
+      <Find
+        label="Text in the event"
+        isEager
+        value={at.text}
+        to={(text) => here({ list: listOf(of), text, after: "" })}
+      />
       <Pages list={listOf(of)} after={at.after} next={list.data?.next ?? null} />
       {reasons.size > 1 && <Settle of={of} letters={letters} />}
     </>
