@@ -510,60 +510,54 @@ async fn a_partition_is_followed_in_a_group_whose_leader_reads_another_topic() {
     }
 }
 
-#[tokio::test]
-async fn a_partition_moves_after_its_message_in_hand_and_nothing_more_of_it_begins() {
-    let server = server();
-    server.topic("moving", 2).await.unwrap();
-    let quick = [("heartbeatInterval", "200ms")];
-    let first = reader_with("moving", &quick).await.unwrap();
+/// A second reader joins while the first has begun the message "0" of two partitions, and finishes it only after `meanwhile`.
+/// Returns both, and the messages "1" that the first had read.
+async fn join_during_handling(
+    topic: &str,
+    entries: &[(&str, &str)],
+    meanwhile: impl Future<Output = ()>,
+) -> ([Arc<dyn Reader>; 2], Vec<Received>) {
+    server().topic(topic, 2).await.unwrap();
+    let first = reader_with(topic, entries).await.unwrap();
     let placed = |n: usize| message((n / 2).to_string(), &[("partitionNumber", ["0", "1"][n % 2])]);
-    open_broker(server).publish("moving", (0..4).map(placed).collect(), due()).await.unwrap();
+    open_broker(server()).publish(topic, (0..4).map(placed).collect(), due()).await.unwrap();
     let mut held = Vec::new();
     while held.len() < 4 {
         held.extend(soon("a message", first.next(4)).await.unwrap());
     }
-    let (begun, waiting): (Vec<_>, Vec<_>) = held.iter().partition(|one| one.data == "0");
+    let (begun, waiting): (Vec<_>, Vec<_>) = held.into_iter().partition(|one| one.data == "0");
     assert!(begun.iter().all(|one| first.begin(one.receipt)));
     let finishing = soon("the revocation", async {
         while first.begin(waiting[0].receipt) {
             first.put_off(waiting[0].receipt);
             world().sleep(Duration::from_millis(10)).await;
         }
-        world().sleep(Duration::from_millis(500)).await;
+        meanwhile.await;
         first.settle(begun.iter().map(|one| one.receipt).collect()).await.unwrap();
     });
-    let (second, ()) = tokio::join!(reader_with("moving", &quick), finishing);
-    assert_eq!(texts(&*second.unwrap(), 1).await, ["1"]);
+    let (second, ()) = tokio::join!(reader_with(topic, entries), finishing);
+    ([first, second.unwrap()], waiting)
+}
+
+#[tokio::test]
+async fn a_partition_moves_after_its_message_in_hand_and_nothing_more_of_it_begins() {
+    let quick = [("heartbeatInterval", "200ms")];
+    let pause = async { world().sleep(Duration::from_millis(500)).await };
+    let ([first, second], waiting) = join_during_handling("moving", &quick, pause).await;
+    assert_eq!(texts(&*second, 1).await, ["1"]);
     assert_eq!(texts(&*first, 1).await, ["1"]);
     assert!(waiting.iter().all(|one| !first.begin(one.receipt)));
 }
 
 #[tokio::test]
 async fn partitions_that_are_added_do_not_cut_a_revocation_short() {
-    let server = server();
-    server.topic("widening", 2).await.unwrap();
     let quick =
         [("heartbeatInterval", "200ms"), ("clientConnectionTopicMetadataRefreshInterval", "300ms")];
-    let first = reader_with("widening", &quick).await.unwrap();
-    let placed = |n: usize| message((n / 2).to_string(), &[("partitionNumber", ["0", "1"][n % 2])]);
-    open_broker(server).publish("widening", (0..4).map(placed).collect(), due()).await.unwrap();
-    let mut held = Vec::new();
-    while held.len() < 4 {
-        held.extend(soon("a message", first.next(4)).await.unwrap());
-    }
-    let (begun, waiting): (Vec<_>, Vec<_>) = held.iter().partition(|one| one.data == "0");
-    assert!(begun.iter().all(|one| first.begin(one.receipt)));
-    let finishing = soon("the revocation", async {
-        while first.begin(waiting[0].receipt) {
-            first.put_off(waiting[0].receipt);
-            world().sleep(Duration::from_millis(10)).await;
-        }
-        server.grow("widening", 3).await.unwrap();
+    let growing = async {
+        server().grow("widening", 3).await.unwrap();
         world().sleep(Duration::from_secs(3)).await;
-        first.settle(begun.iter().map(|one| one.receipt).collect()).await.unwrap();
-    });
-    let (second, ()) = tokio::join!(reader_with("widening", &quick), finishing);
-    let second = second.unwrap();
+    };
+    let ([first, second], _) = join_during_handling("widening", &quick, growing).await;
     let next = tokio::select! { one = texts(&*first, 1) => one, one = texts(&*second, 1) => one };
     assert_eq!(next, ["1"]);
 }
