@@ -107,12 +107,14 @@ const journeys = {
     await see("It waits for the event approved");
     await act("Raise event", "approved was sent");
     await see(`The activity pay_back failed (3 attempts): ValueError: the bank refused ${MARKUP}`);
-    await page.locator(".facts").getByText("failed").waitFor();
+    await page.locator(".page-head").getByText("failed").waitFor();
     await see(ACCOUNT);
     await inspect("workflow");
     await act("Rerun from here", "has started");
     await open("Workflows");
     await inspect("workflows");
+    await follow("Running");
+    await page.getByRole("link", { name: "refund-1" }).waitFor({ state: "detached" });
     await follow("refund-2");
     await act("Suspend", "is suspended");
     await act("Resume", "is resumed");
@@ -143,6 +145,9 @@ const journeys = {
     await page.getByLabel("Neighbours of").selectOption(MARKUP);
     await page.locator(".node").first().waitFor();
     await inspect("neighbours");
+    await open("Overview");
+    await page.getByLabel("Name of an app").fill("APP-11");
+    await see("11 of 125");
     await page.unroute(/\/edges\?/);
   },
   async "an answer that cannot be renewed is marked as old"() {
@@ -237,6 +242,7 @@ try {
   console.error(shop.log.slice(-1_500), complaints, await page.locator("body").innerText());
   throw error;
 } finally {
+  await page.unrouteAll({ behavior: "ignoreErrors" });
   await browser.close();
   await shop.close();
 }

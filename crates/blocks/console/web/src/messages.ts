@@ -50,3 +50,4 @@ export type Metadata = {
 /** The name of an instance's app, as counts and problems spell it. */
 export const appOf = (it: Instance) =>
   ["", "default"].includes(it.namespace) ? it.appId : `${it.namespace}/${it.appId}`;
+export const isUp = (it: Instance) => ["ready", "not-callable"].includes(it.health);

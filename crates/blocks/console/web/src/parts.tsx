@@ -11,11 +11,14 @@ export type Tone = "good" | "warn" | "bad" | "busy" | "plain";
 /** A heading, how a row fills the cell, and the class of both. */
 export type Column<T> = [string, (row: T) => Children, string?];
 const ROWS_AT_ONCE = 100;
+/** A longer table gets a filter, if it says what to filter by. */
+const ROWS_AT_A_GLANCE = 15;
 const SHOWN_CHARACTERS_MAX = 200_000;
 
 export function Page(props: {
   title: string;
   parent?: [string, string];
+  badge?: Children;
   cli: string;
   tools?: Children;
   children: Children;
@@ -32,6 +35,7 @@ export function Page(props: {
           </a>
         )}
         <h1>{props.title}</h1>
+        {props.badge}
         <div class="tools">{props.tools}</div>
       </div>
       {props.children}
@@ -54,29 +58,40 @@ export function Card(props: { title: string; tools?: Children; children: Childre
   );
 }
 
-export function Command({ text }: { text: string }) {
+function Copy({ text }: { text: string }) {
   const [copied, setCopied] = useState("");
   const copy = () =>
-    navigator.clipboard?.writeText(text).then(
+    navigator.clipboard.writeText(text).then(
       () => setCopied(text),
       () => setCopied(""),
     );
+  return navigator.clipboard ? (
+    <button type="button" class="quiet copy" onClick={copy}>
+      {copied === text ? "Copied" : "Copy"}
+    </button>
+  ) : null;
+}
+
+export const Command = ({ text }: { text: string }) => (
+  <span class="command">
+    <code>{text}</code>
+    <Copy text={text} />
+  </span>
+);
+
+/** Says why a view is empty. A command at the end of the text, after a colon, can be copied. */
+export function Empty({ children }: { children: Children }) {
+  const [, text, next] = (typeof children === "string" && /^(.*?:) (outrigger .*)$/.exec(children)) || [];
   return (
-    <span class="command">
-      <code>{text}</code>
-      {navigator.clipboard && (
-        <button type="button" class="quiet" onClick={copy}>
-          {copied === text ? "Copied" : "Copy"}
-        </button>
-      )}
-    </span>
+    <p class="empty">
+      {text ?? children} {next && <Command text={next} />}
+    </p>
   );
 }
 
 export const Badge = (props: { tone: Tone; children: Children }) => (
   <span class={`badge ${props.tone}`}>{props.children}</span>
 );
-export const Empty = (props: { children: Children }) => <p class="empty">{props.children}</p>;
 export const Notice = (props: { tone: Tone; children: Children }) => (
   <div class={`notice ${props.tone}`}>{props.children}</div>
 );
@@ -95,14 +110,15 @@ export const Missing = ({ missing }: { missing: string[] }) =>
 export function Payload({ text }: { text: string }) {
   const isLong = text.length > SHOWN_CHARACTERS_MAX;
   return (
-    <>
+    <div class="payload">
+      <Copy text={text} />
       <pre tabIndex={0}>
         {isLong ? `${text.slice(0, SHOWN_CHARACTERS_MAX)}\n… cut here; the command shows all of it` : indented(text)}
       </pre>
       {text.includes("\ufffd") && (
         <div class="muted">This may be binary: {"\ufffd"} stands for bytes that are not text.</div>
       )}
-    </>
+    </div>
   );
 }
 
@@ -129,11 +145,28 @@ export function Table<T>(props: {
   empty: Children;
   id?: (row: T) => string;
   first?: number;
+  filter?: [label: string, (row: T) => string];
 }) {
   const [shown, setShown] = useState(props.first ?? ROWS_AT_ONCE);
+  const [wanted, setWanted] = useState("");
   if (!props.rows.length) return <Empty>{props.empty}</Empty>;
+  const [label, textOf] = props.filter ?? [];
+  const rows = props.rows.filter((row) => textOf?.(row).toLowerCase().includes(wanted.trim().toLowerCase()) ?? true);
   return (
     <div class="scroll" tabIndex={0}>
+      {label && (wanted || props.rows.length > ROWS_AT_A_GLANCE) && (
+        <p class="filter">
+          <input
+            type="search"
+            aria-label={label}
+            placeholder={label}
+            onInput={(event) => setWanted(event.currentTarget.value)}
+          />
+          <span class="muted">
+            {count(rows.length)} of {count(props.rows.length)}
+          </span>
+        </p>
+      )}
       <table>
         <thead>
           <tr>
@@ -145,7 +178,7 @@ export function Table<T>(props: {
           </tr>
         </thead>
         <tbody>
-          {props.rows.slice(0, shown).map((row, at) => (
+          {rows.slice(0, shown).map((row, at) => (
             <tr key={props.id?.(row) ?? at}>
               {props.columns.map(([, cell, kind]) => (
                 <td class={kind}>{cell(row)}</td>
@@ -154,9 +187,9 @@ export function Table<T>(props: {
           ))}
         </tbody>
       </table>
-      {props.rows.length > shown && (
+      {rows.length > shown && (
         <button type="button" class="more" onClick={() => setShown(shown + ROWS_AT_ONCE)}>
-          Show more of {count(props.rows.length)}
+          Show more of {count(rows.length)}
         </button>
       )}
     </div>
@@ -257,7 +290,7 @@ export function Tabs(props: { name: string; value?: string; tabs: [string, strin
   return (
     <div class="tabs">
       {props.tabs.map(([value, label]) => (
-        <a href={here({ [props.name]: value })} aria-current={value === (props.value ?? "")}>
+        <a href={here({ [props.name]: value, after: "" })} aria-current={value === (props.value ?? "")}>
           {label}
         </a>
       ))}

@@ -6,8 +6,8 @@ use super::{
     grpc::{event_data, text},
     list::list,
     messages::{
-        RerunBody, StartedWorkflow, StuckWorkflow, StuckWorkflows, WorkflowHistory, WorkflowPage,
-        WorkflowStatus,
+        ParentWorkflow, RerunBody, StartedWorkflow, StuckWorkflow, StuckWorkflows, WorkflowHistory,
+        WorkflowPage, WorkflowStatus,
     },
     operation::{counted, fault, find, properties, start_instance, status, unknown},
     parameters::{
@@ -154,7 +154,12 @@ async fn get(
     } else {
         None
     };
+    let parent = found.instance.parent.clone().filter(|_| waits.is_some());
     Ok(Json(WorkflowStatus {
+        parent: parent.map(|parent| ParentWorkflow {
+            id: parent.workflow_instance.unwrap_or_default().instance_id,
+            app_id: parent.app_id.unwrap_or_else(|| workflows.app().to_owned()),
+        }),
         id: id.into_owned(),
         runtime_status: status(&found.instance).to_owned(),
         created_at: rfc3339(Wall(found.instance.created_us / 1_000)),

@@ -47,6 +47,21 @@ pub struct WorkflowStatus {
     /// What it waits for; only if that was asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<Vec<WorkflowWait>>,
+    /// The instance that has started it as a child; only together with `waitsFor`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parent: Option<ParentWorkflow>,
+}
+
+/// The parent of a child workflow.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ParentWorkflow {
+    /// The id of the instance.
+    #[serde(rename = "instanceID")]
+    pub id: String,
+    /// Its app.
+    #[serde(rename = "appID")]
+    pub app_id: String,
 }
 
 /// Something that an instance waits for. Fields that do not apply are left out.

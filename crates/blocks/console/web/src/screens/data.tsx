@@ -161,6 +161,7 @@ function Configuration({ app, store }: { app: string; store: string }) {
         {(all) => (
           <Table
             rows={Object.entries(all).sort(([a], [b]) => a.localeCompare(b))}
+            filter={["Name of a value", ([key]) => key]}
             empty={`There are no values. Add one with: ${command("config", "set", store)}`}
             columns={[
               [

@@ -3,7 +3,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { Action } from "../action";
 import { ApiError, getExactly, type Polled, post, route, usePoll } from "../api";
 import { parseExactly } from "../json";
-import { Badge, Card, Command, Empty, Facts, Find, Loaded, Pages, Payload, Table, Time } from "../parts";
+import { Badge, Card, Command, Empty, Facts, Find, Loaded, Notice, Pages, Payload, Table, Time } from "../parts";
 import { here, link, type Parameters } from "../place";
 import { appOption, command, count, counted } from "../words";
 
@@ -119,6 +119,7 @@ function Message({ of, letter }: { of: TopicName; letter: Letter }) {
             ["First reason", letter.firstReason || letter.reason],
             [`Id in ${letter.topic}`, letter.event],
             ["Attempts", letter.attempts],
+            ["Payload", messageBase64 ? "binary, shown as Base64" : contentType],
             ...Object.entries(details.data?.metadata ?? {}),
             ["Trace", trace ? <a href={link("trace", { id: trace })}>Open trace</a> : "none"],
           ]}
@@ -225,10 +226,24 @@ export function DeadLetters({ at: given, isExpected, ...of }: TopicName & { at: 
           </p>
         )}
         <p class="legend">
-          <Command text={command("dead-letter", "list", of.pubsub, of.topic, appOption(of.app))} />
+          <Command
+            text={command(
+              "dead-letter",
+              "list",
+              of.pubsub,
+              of.topic,
+              at.text && `--text=${at.text}`,
+              appOption(of.app),
+            )}
+          />
         </p>
       </Card>
       {open && <Message key={open.id} of={of} letter={open} />}
+      {at.letter && list.data && !open && (
+        <Notice tone="plain">
+          The dead letter {at.letter} is not on this page. It may have been redriven or discarded.
+        </Notice>
+      )}
     </>
   );
 }

@@ -24,6 +24,7 @@ function Topics({ app, pubsub }: { app: string; pubsub: string }) {
           <Table
             rows={topics}
             id={(it) => it.topic}
+            filter={["Name of a topic", (it) => it.topic]}
             empty="A topic appears with its first event or subscription."
             columns={[
               [
@@ -169,6 +170,7 @@ export function Topic({ at }: { at: Parameters }) {
   const name = { app: at.app ?? "-", pubsub: at.pubsub ?? "", topic: at.topic ?? "" };
   const { app, pubsub, topic } = name;
   const mayRead = useRole("read");
+  const apps = appsIn(useRegistry().data);
   const details = usePoll<{ groups: Group[]; stored: number }>(route(app, ["topics", pubsub, topic]));
   // Another app may have another broker under the same name.
   const dead = useDeadLetterTopics(name, details.data?.groups ?? []).filter(
@@ -179,7 +181,11 @@ export function Topic({ at }: { at: Parameters }) {
       title={`${pubsub}/${topic}`}
       parent={["Events", link("events", { app })]}
       cli={command("topic", "show", pubsub, topic, appOption(app))}
+      tools={<Choice label="As seen by the app" name="app" value={app} options={apps} />}
     >
+      {details.error && apps.length > 0 && !apps.includes(app) && app !== "-" && (
+        <Notice tone="warn">{app} does not run. Choose another app that uses this broker.</Notice>
+      )}
       {mayRead && <DeadLetters {...name} at={at} isExpected={false} />}
       {dead.map((it) => (
         <DeadLetters key={listOf(it)} {...it} at={at} isExpected />

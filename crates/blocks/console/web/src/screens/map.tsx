@@ -206,7 +206,7 @@ export function ServiceMap({ at }: { at: Parameters }) {
           <Loaded from={list}>{(data) => <Services list={data} at={at} />}</Loaded>
         )}
       </Card>
-      {at.from && at.kind && (
+      {at.from && at.kind && at.view !== "flow" && (
         <div ref={details} class="details">
           <EdgeDetails app={at.from} kind={at.kind} target={at.target ?? ""} />
         </div>

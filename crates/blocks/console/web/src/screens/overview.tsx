@@ -1,14 +1,14 @@
 // The first screen: what is wrong, and how each app does.
 import { insight, route, usePoll } from "../api";
 import { Sparkline } from "../charts";
-import { appOf, type EdgeList, type Figures, type Instance, type ProblemList } from "../messages";
+import { appOf, type EdgeList, type Figures, type Instance, isUp, type ProblemList } from "../messages";
 import { AppLink, appsIn, Badge, Card, Facts, figureColumns, Loaded, Notice, Page, Table, useRegistry } from "../parts";
 import { since } from "../place";
 import { count, NONE, percent, rate } from "../words";
 import { Problems } from "./problems";
 
 function Health({ instances }: { instances: Instance[] }) {
-  const up = instances.filter((it) => ["ready", "not-callable"].includes(it.health)).length;
+  const up = instances.filter(isUp).length;
   if (!instances.length) return <Badge tone="plain">none running</Badge>;
   return (
     <Badge tone={up === instances.length ? "good" : up ? "warn" : "bad"}>
@@ -23,8 +23,9 @@ export function Overview() {
   const registry = useRegistry();
   const served = new Map(traffic.data?.apps.map((it) => [it.app, it]));
   const failing = (app: string) => (served.get(app)?.figures.failed ?? 0) / (served.get(app)?.figures.total || 1);
+  const troubled = new Set(registry.data?.instances.filter((it) => !isUp(it)).map(appOf));
   const apps = [...new Set([...appsIn(registry.data), ...served.keys()])].sort(
-    (a, b) => failing(b) - failing(a) || a.localeCompare(b),
+    (a, b) => Number(troubled.has(b)) - Number(troubled.has(a)) || failing(b) - failing(a) || a.localeCompare(b),
   );
   const sum = (of: (it: Figures) => number) => [...served.values()].reduce((sum, it) => sum + of(it.figures), 0);
   const total = sum((it) => it.total);
@@ -58,6 +59,7 @@ export function Overview() {
             <Table
               rows={rows}
               id={(it) => it.app}
+              filter={["Name of an app", (it) => it.app]}
               empty="No app runs. Start one with: outrigger run -- COMMAND"
               columns={[
                 [

@@ -1,6 +1,6 @@
 // The review of the architecture, the store, the processes, and the audit trail.
 import { insight, route, usePoll } from "../api";
-import { appOf, type Instance } from "../messages";
+import { appOf, type Instance, isUp } from "../messages";
 import {
   AppLink,
   Badge,
@@ -39,7 +39,8 @@ const HEALTH: Record<string, Tone> = { ready: "good", "partly-ready": "warn", "n
 export function Instances({ instances }: { instances: Instance[] }) {
   return (
     <Table
-      rows={instances}
+      rows={instances.toSorted((a, b) => Number(isUp(a)) - Number(isUp(b)) || appOf(a).localeCompare(appOf(b)))}
+      filter={["App, process, version or zone", (it) => [appOf(it), it.process, it.version, it.zone].join(" ")]}
       empty="No instance runs."
       columns={[
         ["Health", (it) => <Badge tone={HEALTH[it.health] ?? "bad"}>{it.health.replace("-", " ")}</Badge>, "narrow"],

@@ -1,4 +1,5 @@
 // One instance of a workflow: why it stands as it does, its timeline, its payloads, and what an operator can do.
+import type { ComponentChildren } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { Action } from "../action";
 import { getExactly, post, route, usePoll } from "../api";
@@ -8,7 +9,7 @@ import { AppLink, Badge, Card, Empty, Facts, Loaded, Notice, Page, Payload, Tabs
 import { go, link, type Parameters } from "../place";
 import { fold, type HistoryEvent, STEP_TONES, type Step } from "../steps";
 import { Waterfall } from "../waterfall";
-import { ago, appOption, command, counted, duration, utc } from "../words";
+import { ago, appOption, command, counted, duration, NONE, utc } from "../words";
 
 type Wait = { kind: string; name?: string; attempt?: number; state?: string; until?: string };
 export type Instance = {
@@ -19,6 +20,7 @@ export type Instance = {
   lastUpdatedAt: string;
   properties?: Record<string, string>;
   waitsFor?: Wait[];
+  parent?: { instanceID: string; appID: string };
 };
 type Act = <T>(segments: string[], body?: unknown) => Promise<T>;
 
@@ -195,6 +197,26 @@ function Payloads({ all }: { all: (string | null | undefined)[][] }) {
   );
 }
 
+function Summary({ app, it, end }: { app: string; it: Instance; end: number }) {
+  const facts: [string, ComponentChildren][] = [
+    ["Workflow", <a href={link("workflows", { app, name: it.workflowName })}>{it.workflowName}</a>],
+    ["App", <AppLink app={app} />],
+    ["Began", utc(it.createdAt)],
+    ["Ended", hasEnded(it) ? utc(end) : NONE],
+    ["Duration", duration(Math.max(0, end - Date.parse(it.createdAt)))],
+    ["Traces", <a href={link("traces", { subject: it.instanceID, involving: app })}>Find them</a>],
+  ];
+  if (it.parent) {
+    const { appID, instanceID: id } = it.parent;
+    facts.push(["Parent", <a href={link("workflow", { app: appID, id })}>{id}</a>]);
+  }
+  return (
+    <div class="head-facts">
+      <Facts facts={facts} />
+    </div>
+  );
+}
+
 function Story({ app, it, act, only }: { app: string; it: Instance; act: Act; only?: string }) {
   const history = usePoll<{ events: HistoryEvent[] }>(
     route(app, ["workflows", COMPONENT, it.instanceID, "history"]),
@@ -229,6 +251,7 @@ function Story({ app, it, act, only }: { app: string; it: Instance; act: Act; on
   const step = steps[selected];
   return (
     <>
+      <Summary app={app} it={it} end={end} />
       <Notice tone={TONES[it.runtimeStatus] ?? "plain"}>{sentence(it, all)}</Notice>
       <Card
         title={`Timeline of ${counted(history.data?.events.length ?? 0, "event")}`}
@@ -243,15 +266,6 @@ function Story({ app, it, act, only }: { app: string; it: Instance; act: Act; on
           />
         }
       >
-        <Facts
-          facts={[
-            ["State", <Status of={it} />],
-            ["Workflow", it.workflowName],
-            ["App", <AppLink app={app} />],
-            ["Began", utc(it.createdAt)],
-            ["Traces", <a href={link("traces", { subject: it.instanceID, involving: app })}>Find them</a>],
-          ]}
-        />
         <Loaded from={history}>
           {() =>
             rows.length ? (
@@ -270,9 +284,9 @@ function Story({ app, it, act, only }: { app: string; it: Instance; act: Act; on
             ["Output", property(it, "output")],
             ["Custom status", property(it, "custom_status")],
             ["Failure", property(it, "failure.error_message")],
-            ["Stack", property(it, "failure.stack_trace")],
           ]}
         />
+        <Payloads all={[["Stack", property(it, "failure.stack_trace")]]} />
       </Card>
     </>
   );
@@ -286,6 +300,7 @@ export function Workflow({ at: { app = "-", id = "", only } }: { at: Parameters 
   return (
     <Page
       title={id}
+      badge={instance.data && <Status of={instance.data} />}
       parent={["Workflows", link("workflows", { app })]}
       cli={command("workflow", "show", appOption(app), id.startsWith("-") && "--", id)}
       tools={instance.data && <Actions app={app} it={instance.data} act={act} />}

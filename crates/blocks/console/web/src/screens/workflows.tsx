@@ -2,12 +2,13 @@
 import { insight, route, usePoll } from "../api";
 import { now } from "../clock";
 import type { EdgeList } from "../messages";
-import { appsIn, Card, Choice, Find, Loaded, Page, Pages, Table, Time, useRegistry } from "../parts";
+import { appsIn, Card, Choice, Find, Loaded, Page, Pages, Table, Tabs, Time, useRegistry } from "../parts";
 import { here, link, type Parameters } from "../place";
-import { appOption, command, count, duration } from "../words";
+import { appOption, command, duration } from "../words";
 import { hasEnded, type Instance, Status } from "./workflow";
 
-const STATES = ["RUNNING", "FAILED", "COMPLETED", "SUSPENDED", "TERMINATED", "PENDING", "STALLED"];
+const STATES = ["Running", "Failed", "Completed", "Suspended", "Terminated", "Pending", "Stalled"];
+const TABS: [string, string][] = [["", "All"], ...STATES.map((it): [string, string] => [it.toUpperCase(), it])];
 
 export function Workflows({ at }: { at: Parameters }) {
   const registry = useRegistry();
@@ -18,7 +19,7 @@ export function Workflows({ at }: { at: Parameters }) {
   )?.app;
   const app = at.app ?? busy ?? (traffic.data || traffic.error ? apps[0] : undefined) ?? "";
   const { status, name, after } = at;
-  const list = usePoll<{ workflows: (Instance & { events: number })[]; next: string | null }>(
+  const list = usePoll<{ workflows: Instance[]; next: string | null }>(
     app && route(app, ["workflows"], { order: "newest", status, name, after }),
   );
   const stuck =
@@ -37,12 +38,15 @@ export function Workflows({ at }: { at: Parameters }) {
     <>
       <Find label="Id of an instance" to={(id) => link(id ? "workflow" : "workflows", { app, id })} />
       <Find label="Name of a workflow" value={name} suggestions={names} to={(name) => here({ name, after: "" })} />
-      <Choice label="State" name="status" value={status} options={STATES} any="All states" />
       <Choice label="App" name="app" value={app} options={apps} />
     </>
   );
   return (
-    <Page title="Workflows" cli={command("workflow", "list", app && appOption(app))} tools={tools}>
+    <Page
+      title="Workflows"
+      cli={command("workflow", "list", status && `--status=${status}`, name && `--name=${name}`, app && appOption(app))}
+      tools={tools}
+    >
       {stuck.length > 0 && (
         <Card title="Making no progress">
           <Table
@@ -56,18 +60,29 @@ export function Workflows({ at }: { at: Parameters }) {
           />
         </Card>
       )}
-      <Card title={`Instances of ${app}`} tools={<Pages after={after} next={list.data?.next ?? null} />}>
+      <Card
+        title={`Instances of ${app}`}
+        tools={
+          <>
+            <Pages after={after} next={list.data?.next ?? null} />
+            <Tabs name="status" value={status} tabs={TABS} />
+          </>
+        }
+      >
         <Loaded from={app ? list : { error: registry.error }}>
           {({ workflows }) => (
             <Table
               rows={workflows}
               id={(it) => it.instanceID}
-              empty="No instance matches. Choose another app, or start one with: outrigger workflow start NAME"
+              empty={
+                status || name || after
+                  ? "No instance matches."
+                  : `This app has no instances. Choose another app, or start one with: ${command("workflow", "start", "NAME", appOption(app))}`
+              }
               columns={[
                 ["State", (it) => <Status of={it} />, "narrow"],
                 ["Instance", open, "text"],
                 ["Workflow", (it) => it.workflowName],
-                ["Events", (it) => count(it.events), "number wide-only"],
                 [
                   "Duration",
                   (it) => duration((hasEnded(it) ? Date.parse(it.lastUpdatedAt) : now()) - Date.parse(it.createdAt)),
