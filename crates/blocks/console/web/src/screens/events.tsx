@@ -142,7 +142,7 @@ function GroupActions({
 
 const isOfExternalBroker = (error?: { status: number }) => error?.status === 501;
 
-/** The dead-letter topics of a topic's subscribers, each with an app that subscribes. An app that does not answer is left out. */
+/** The dead-letter topics of a topic's subscribers, each with an app that can list them. For an app that does not answer, the list of problems tells. */
 function useDeadLetterTopics({ app, pubsub, topic }: TopicName, groups: Group[]): TopicName[] {
   const running = appsIn(useRegistry().data);
   const handled =
@@ -163,7 +163,13 @@ function useDeadLetterTopics({ app, pubsub, topic }: TopicName, groups: Group[])
       setFound((known) => [...new Map([...known, ...all.flat()].map((it) => [listOf(it), it])).values()]),
     );
   }, [apps.join(), pubsub]);
-  return found.filter((it) => it.pubsub === pubsub && it.topic !== topic);
+  const problems = usePoll<ProblemList>(useRole("read") ? route("-", ["problems"]) : null).data?.problems ?? [];
+  const listed = problems
+    .filter((it) => it.kind === "dead-letters" && it.about.pubsub === pubsub && !running.includes(it.app ?? ""))
+    .filter((it) => it.about.origin === topic || groups.some(({ group }) => group === it.about.group))
+    .map((it) => ({ app, pubsub, topic: it.about.topic ?? "", isExternal: false }));
+  const all = new Map([...found, ...listed].map((it) => [listOf(it), it]));
+  return [...all.values()].filter((it) => it.pubsub === pubsub && it.topic !== topic);
 }
 
 export function Topic({ at }: { at: Parameters }) {
@@ -186,7 +192,11 @@ export function Topic({ at }: { at: Parameters }) {
       {details.error && apps.length > 0 && !apps.includes(app) && app !== "-" && (
         <Notice tone="warn">{app} does not run. Choose another app that uses this broker.</Notice>
       )}
-      {mayRead && <DeadLetters {...name} at={at} isExpected={false} />}
+      {mayRead ? (
+        <DeadLetters {...name} at={at} isExpected={false} />
+      ) : (
+        <Notice tone="plain">Dead letters are shown to a token with the role read.</Notice>
+      )}
       {dead.map((it) => (
         <DeadLetters key={listOf(it)} {...it} at={at} isExpected />
       ))}

@@ -40,7 +40,7 @@ export function Instances({ instances }: { instances: Instance[] }) {
   return (
     <Table
       rows={instances.toSorted((a, b) => Number(isUp(a)) - Number(isUp(b)) || appOf(a).localeCompare(appOf(b)))}
-      filter={["App, process, version or zone", (it) => [appOf(it), it.process, it.version, it.zone].join(" ")]}
+      filter={["App, process, version or zone", (it) => [appOf(it), it.process, it.pid, it.version, it.zone].join(" ")]}
       empty="No instance runs."
       columns={[
         ["Health", (it) => <Badge tone={HEALTH[it.health] ?? "bad"}>{it.health.replace("-", " ")}</Badge>, "narrow"],
