@@ -27,7 +27,8 @@ pub fn full(content: impl Into<Bytes>) -> Body {
 }
 
 /// A body of known content, followed by trailers.
-pub(crate) fn with_trailers(content: Bytes, trailers: HeaderMap) -> Body {
+#[must_use]
+pub fn with_trailers(content: Bytes, trailers: HeaderMap) -> Body {
     let frames = [Frame::data(content), Frame::trailers(trailers)].map(Ok::<_, BoxError>);
     streamed(StreamBody::new(futures_util::stream::iter(frames)))
 }

@@ -74,8 +74,8 @@ pub use http_client::{
 };
 pub use invoke::{
     AccessList, AttemptLog, BadPath, CallOptions, CallPolicy, Caller, CanonicalPath, FAILURES,
-    Forwarding, HeaderEdits, Inbound, Invocation, Invoker, Over, PATH_BYTES_MAX, RETRY, Refusal,
-    StickyBy, access, grpc,
+    Forwarding, Gate, GatedCall, HeaderEdits, Inbound, Invocation, Invoker, Over, PATH_BYTES_MAX,
+    RETRY, Refusal, StickyBy, access, grpc,
 };
 pub use opaque::Opaque;
 pub use outbound::{

@@ -34,22 +34,22 @@ const TYPES: [&str; 11] = [
 /// error.
 pub(super) fn on_own_thread(
     rule: &str,
-    variable: &'static str,
+    variables: &[&'static str],
 ) -> Result<IdedExpr, ConditionError> {
-    on_stack_of(STACK_BYTES, rule, variable)
+    on_stack_of(STACK_BYTES, rule, variables)
 }
 
 fn on_stack_of(
     stack_bytes: usize,
     rule: &str,
-    variable: &'static str,
+    variables: &[&'static str],
 ) -> Result<IdedExpr, ConditionError> {
     let syntax = |message: String| ConditionError::Syntax { rule: rule.to_owned(), message };
     thread::scope(|scope| {
         let work = || {
             let program = ENV.compile(rule).map_err(|errors| syntax(errors.to_string()))?;
-            validate(program.expression(), &mut vec![variable], 1)
-                .map_err(|invalid| invalid.into_error(rule, variable))?;
+            validate(program.expression(), &mut variables.to_vec(), 1)
+                .map_err(|invalid| invalid.into_error(rule, variables.first().unwrap_or(&"")))?;
             Ok(program.expression().clone())
         };
         let thread =
@@ -162,7 +162,8 @@ mod tests {
     #[test]
     fn a_rule_is_not_blamed_when_no_thread_can_be_started() {
         let more_than_any_machine_has = 1 << 47;
-        let error = on_stack_of(more_than_any_machine_has, "event.id == '1'", "event").unwrap_err();
+        let error =
+            on_stack_of(more_than_any_machine_has, "event.id == '1'", &["event"]).unwrap_err();
         assert!(matches!(error, ConditionError::NoThread { .. }), "{error:?}");
         assert!(error.to_string().contains("no thread could be started"), "{error}");
     }

@@ -144,7 +144,14 @@ impl<'a> Subject<'a> {
     fn execute(&self, rule: &IdedExpr, variable: &'static str) -> cel::ResolveResult {
         let make = || {
             let mut context = Context::with_env(Arc::clone(&ENV));
-            context.add_variable_as_val(variable, convert(self.document));
+            match self.document {
+                Value::Object(members) if variable == MEMBERS => {
+                    for (name, value) in members {
+                        context.add_variable_as_val(name.as_str(), convert(value));
+                    }
+                }
+                document => context.add_variable_as_val(variable, convert(document)),
+            }
             context
         };
         let (name, context) = &**self.context.get_or_init(|| Box::new((variable, make())));
@@ -161,6 +168,9 @@ impl fmt::Debug for Subject<'_> {
         write!(f, "Subject({})", self.document)
     }
 }
+
+/// Stands for the variable of a condition whose variables are the members of the document.
+const MEMBERS: &str = "";
 
 static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| Arc::new(meter::environment()));
 
@@ -180,6 +190,22 @@ impl Condition {
     /// # Errors
     /// See [`ConditionError`].
     pub fn compile(rule: &str, variable: &'static str) -> Result<Self, ConditionError> {
+        Self::compile_in(rule, variable, &[variable])
+    }
+
+    /// Compiles `rule` for a document whose `members` are its variables.
+    ///
+    /// # Errors
+    /// See [`ConditionError`].
+    pub fn compile_over(rule: &str, members: &[&'static str]) -> Result<Self, ConditionError> {
+        Self::compile_in(rule, MEMBERS, members)
+    }
+
+    fn compile_in(
+        rule: &str,
+        variable: &'static str,
+        scope: &[&'static str],
+    ) -> Result<Self, ConditionError> {
         let rule = rule.trim();
         if rule.is_empty() {
             return Err(ConditionError::Empty);
@@ -187,7 +213,7 @@ impl Condition {
         if rule.len() > TEXT_BYTES_MAX {
             return Err(ConditionError::TooLong { bytes: rule.len() });
         }
-        let expression = compile::on_own_thread(rule, variable)?;
+        let expression = compile::on_own_thread(rule, scope)?;
         let plain = Plain::new(&expression, variable);
         let metered = Metered::new(expression).map_err(|error| ConditionError::Syntax {
             rule: rule.to_owned(),

@@ -265,6 +265,8 @@ fn kind(body: &Body) -> &'static str {
         Body::Resiliency(_) => "resiliency",
         Body::HttpEndpoint(_) => "HTTP endpoint",
         Body::WorkflowAccessPolicy(_) => "workflow access policy",
+        Body::Workflow(it) if it.saga.is_some() => "saga",
+        Body::Workflow(_) => "workflow",
         Body::Other(_) => "resource",
     }
 }

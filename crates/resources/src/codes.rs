@@ -54,7 +54,7 @@ codes! {
         "Add `apiVersion: dapr.io/v1alpha1` and a `kind`, or move the file out of the resources folder."
     UNKNOWN_KIND "OUTR-0109" "Unknown kind"
         "A document has a `kind` that does not exist in its API."
-        "Use Component, Configuration, Subscription, Resiliency, HTTPEndpoint or WorkflowAccessPolicy."
+        "Use Component, Configuration, Subscription, Resiliency, HTTPEndpoint or WorkflowAccessPolicy; with outrigger.dev/v1, Saga or Workflow."
     UNKNOWN_VERSION "OUTR-0110" "Unknown version of a kind"
         "A document has an `apiVersion` in which its kind does not exist."
         "Use dapr.io/v1alpha1; subscriptions exist in dapr.io/v2alpha1 too."
@@ -181,6 +181,15 @@ codes! {
     CURLY_QUOTES "OUTR-0152" "Typographic quotes"
         "A value stands in curly quotes, as word processors and web pages write them. YAML takes them for a part of the value."
         "Type straight quotes, or none."
+    BAD_EXPRESSION "OUTR-0153" "Invalid expression"
+        "An expression of a saga or a trigger is not valid CEL, or uses a variable or a step that its place does not have."
+        "Correct it. A value is written as ${input.id}, and a condition that begins with ! needs quotes."
+    BAD_SAGA "OUTR-0154" "Saga cannot run"
+        "A saga or one of its steps has a field that is unknown, or parts that do not fit together."
+        "Correct the document; docs/reference/saga.schema.json lists its fields."
+    SAGA_CYCLE "OUTR-0155" "Saga runs itself"
+        "A saga runs itself as a step, directly or through other sagas, so it would never end."
+        "Remove one of these steps. A loop belongs in a workflow in code."
 }
 
 #[cfg(test)]

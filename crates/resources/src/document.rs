@@ -9,6 +9,7 @@ use crate::{
     issue::{Issue, Severity},
     load::{Body, Other, Resource},
     resiliency::Resiliency,
+    saga::{self, WorkflowResource},
     spellings::nearest,
     subscription::{Subscription, SubscriptionVersion},
     value::Head,
@@ -19,6 +20,9 @@ use crate::{
 const GROUP: &str = "dapr.io/";
 
 const ACCESS_POLICY: &str = "WorkflowAccessPolicy";
+
+/// The kinds of [`saga::API_VERSION`] that are resources.
+const OWN_KINDS: [&str; 2] = ["Saga", "Workflow"];
 
 /// Kinds and the versions in which they exist.
 const KINDS: [(&str, &[&str]); 7] = [
@@ -43,6 +47,7 @@ fn protections(kind: &str) -> &'static [&'static str] {
             "spec.appHttpPipeline",
             "spec.components",
             "spec.mtls",
+            "spec.idempotency",
         ],
         ACCESS_POLICY => &["spec"],
         _ => &[],
@@ -61,6 +66,7 @@ pub(crate) fn read(report: &mut Report, root: &Node, base: &Configuration) -> Op
     let mut fields = Fields::open(report, root, String::new())?;
     let (kind, version) = identify(report, &mut fields)?;
     report.protect(protections(kind));
+    report.is_strict = OWN_KINDS.contains(&kind);
     let head = Head::read(report, &mut fields, kind != "Configuration");
     let origin = report.origin(root.position);
     let body = match kind {
@@ -87,6 +93,8 @@ pub(crate) fn read(report: &mut Report, root: &Node, base: &Configuration) -> Op
             HttpEndpoint::read(report, &mut fields, head)
                 .map(|endpoint| Body::HttpEndpoint(Box::new(endpoint)))
         }
+        "Saga" | "Workflow" => WorkflowResource::read(report, &mut fields, head, kind == "Saga")
+            .map(|workflow| Body::Workflow(Box::new(workflow))),
         ACCESS_POLICY => {
             let policy = WorkflowAccessPolicy::read(report, &mut fields, head);
             Some(Body::WorkflowAccessPolicy(Box::new(policy)))
@@ -110,7 +118,8 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
     let api_version = fields.text(report, "apiVersion");
     let kind = fields.text(report, "kind");
     // Without a document that was meant as a resource, the app would be open, or keep its data in a default store.
-    let is_meant = api_version.is_some_and(|version| version.starts_with(GROUP))
+    let is_meant = api_version.is_some_and(|it| it.starts_with(GROUP) || it == saga::API_VERSION)
+        || kind == Some("Saga")
         || kind.is_some_and(|kind| nearest(kind, KINDS.iter().map(|(known, _)| *known)).is_some());
     let severity = if is_meant { Severity::Error } else { Severity::Warning };
     let (Some(api_version), Some(kind)) = (api_version, kind) else {
@@ -121,6 +130,11 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
         report.push(fields.suggest_misspelt_key(issue, missing));
         return None;
     };
+    let is_own =
+        nearest(api_version.split('/').next().unwrap_or_default(), ["outrigger.dev"]).is_some();
+    if is_own && kind != "SLO" || OWN_KINDS.contains(&kind) && api_version.starts_with(GROUP) {
+        return own(report, fields, api_version, kind);
+    }
     let Some(version) = api_version.strip_prefix(GROUP) else {
         return foreign(report, fields, api_version, kind, severity);
     };
@@ -140,6 +154,32 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
         return None;
     }
     Some((known, version))
+}
+
+/// The same for a document that is meant as a saga or a workflow.
+fn own<'n>(
+    report: &mut Report,
+    fields: &Fields<'_>,
+    api_version: &'n str,
+    kind: &str,
+) -> Option<(&'static str, &'n str)> {
+    let issue = match OWN_KINDS.into_iter().find(|known| *known == kind) {
+        Some(known) if api_version == saga::API_VERSION => return Some((known, api_version)),
+        Some(_) => {
+            let message = format!("the kind {kind} does not exist in {api_version}");
+            let origin = report.origin(fields.position_of("apiVersion"));
+            let issue = Issue::error(codes::UNKNOWN_VERSION, origin, message);
+            issue.remedy(format!("Write apiVersion: {}.", saga::API_VERSION))
+        }
+        None => {
+            let message = format!("there is no kind {kind} in {api_version}");
+            let origin = report.origin(fields.position_of("kind"));
+            Issue::error(codes::UNKNOWN_KIND, origin, message)
+                .did_you_mean(nearest(kind, OWN_KINDS))
+        }
+    };
+    report.push(issue);
+    None
 }
 
 fn foreign<T>(

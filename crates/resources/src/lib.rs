@@ -55,6 +55,7 @@ mod report;
 mod resiliency;
 mod resolve;
 pub mod run_file;
+pub mod saga;
 mod settings;
 pub mod spellings;
 mod subscription;
@@ -67,8 +68,8 @@ mod yaml;
 pub use component::{Component, INIT_TIMEOUT_DEFAULT};
 pub use configuration::{
     AccessControl, Action, ApiAccess, ApiLogging, ApiProtocol, ApiRule, AppPolicy, Configuration,
-    Feature, Handler, Metrics, Mtls, NameResolution, Operation, Otel, OtelProtocol, SecretScope,
-    Tracing, Workflow,
+    Feature, Handler, Idempotency, Metrics, Mtls, NameResolution, Operation, Otel, OtelProtocol,
+    SecretScope, Tracing, Workflow,
 };
 pub use http_endpoint::{
     ClientTls, ConnectionLimits, EndpointRecords, HttpEndpoint, Renegotiation,

@@ -10,6 +10,7 @@ use crate::{
     issue::{Issue, Origin, Severity},
     resiliency::Resiliency,
     resolve::EnvReader,
+    saga::WorkflowResource,
     spellings::{self, NotText},
     subscription::Subscription,
     value::Head,
@@ -27,6 +28,7 @@ use std::{
 mod together;
 
 pub use together::check_together;
+pub(crate) use together::overlap;
 
 /// The maximum size of a file in bytes.
 pub(crate) const FILE_BYTES_MAX: usize = 1024 * 1024;
@@ -53,6 +55,7 @@ impl Body {
             Self::Resiliency(resiliency) => &resiliency.head,
             Self::HttpEndpoint(endpoint) => &endpoint.head,
             Self::WorkflowAccessPolicy(policy) => &policy.head,
+            Self::Workflow(workflow) => &workflow.head,
             Self::Other(other) => &other.head,
         }
     }
@@ -107,6 +110,8 @@ pub enum Body {
     HttpEndpoint(Box<HttpEndpoint>),
     /// Kind `WorkflowAccessPolicy`.
     WorkflowAccessPolicy(Box<WorkflowAccessPolicy>),
+    /// Kind `Saga` or `Workflow`.
+    Workflow(Box<WorkflowResource>),
     /// A kind that is known to exist but not served.
     Other(Box<Other>),
 }

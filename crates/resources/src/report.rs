@@ -18,11 +18,19 @@ pub(crate) struct Report {
     errors: usize,
     /// The parts of the document being read that restrict access: ignoring a key in them would weaken a restriction.
     protections: &'static [&'static str],
+    /// Whether the document being read is a saga, in which an unknown field may be a lost compensation.
+    pub(crate) is_strict: bool,
 }
 
 impl Report {
     pub(crate) fn new(file: &Path) -> Self {
-        Self { file: file.into(), issues: Vec::new(), errors: 0, protections: &[] }
+        Self {
+            file: file.into(),
+            issues: Vec::new(),
+            errors: 0,
+            protections: &[],
+            is_strict: false,
+        }
     }
 
     /// Sets the parts of the document that is read next that restrict access.

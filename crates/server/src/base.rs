@@ -6,13 +6,15 @@ use crate::{
     grpc::Rpc,
     health,
     http::{openapi, route::Route},
-    metadata,
+    idempotency, metadata,
     metrics::{self, Sample},
     policies,
     problems::{self, Apps, ListedProblem},
     registry, unsupported,
 };
 use futures_util::future::join;
+use outrigger_kernel::BoxFuture;
+use outrigger_keyspace::Space;
 use std::sync::Arc;
 
 pub(crate) struct Base;
@@ -41,8 +43,17 @@ impl Block for Base {
             errors,
             metrics,
             gauges: &[problems::GAUGE, backlog::GAUGE],
+            tables: Some(0x0b00..=0x0bff),
             ..Description::default()
         }
+    }
+
+    fn open(&self, host: &Host, space: &Space) {
+        idempotency::open(host, space);
+    }
+
+    fn closed<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
+        Box::pin(idempotency::finish(host))
     }
 
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {

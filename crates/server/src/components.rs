@@ -9,7 +9,9 @@ use crate::{
     middleware::Pipeline,
     policies::{CallPolicies, ComponentPolicy},
 };
-use outrigger_resources::{Subscription, WorkflowAccessPolicy, type_catalog::HostPort};
+use outrigger_resources::{
+    Subscription, WorkflowAccessPolicy, saga::WorkflowResource, type_catalog::HostPort,
+};
 use std::{any::Any, collections::BTreeMap, fmt::Debug, sync::Arc};
 
 /// A kind of component, such as a state store. Each block defines its own.
@@ -98,6 +100,8 @@ pub struct Components {
     pub resiliencies: Vec<String>,
     /// The policies for what other apps may do with the app's workflows.
     pub workflow_access: Vec<WorkflowAccessPolicy>,
+    /// The app's sagas, and what starts its workflows.
+    pub workflows: Vec<WorkflowResource>,
     /// The reason why a configured component is not served, by type and name.
     pub left_out: BTreeMap<(String, String), String>,
     /// The middleware for requests to the HTTP API.

@@ -106,6 +106,8 @@ pub struct Settings {
     pub app: AppConnection,
     /// Whether the app is asked for its subscriptions when it starts.
     pub ask_for_subscriptions: bool,
+    /// Whether idempotency keys are checked, whatever the configuration says.
+    pub idempotency_keys: bool,
     /// Names of the features switched on, for `metadata`.
     pub features: Vec<String>,
 }
@@ -129,6 +131,7 @@ impl Default for Settings {
             log_requests: false,
             app: AppConnection::default(),
             ask_for_subscriptions: true,
+            idempotency_keys: false,
             features: Vec::new(),
         }
     }
@@ -282,7 +285,7 @@ impl Host {
     #[must_use]
     pub fn new(parts: HostParts) -> Arc<Self> {
         let caller = CallerIdentity::new(&parts);
-        Arc::new(Self(Opaque::new(HostState {
+        let host = Arc::new(Self(Opaque::new(HostState {
             blocks: parts.blocks,
             caller,
             started: parts.world.wall(),
@@ -302,7 +305,9 @@ impl Host {
             registry: OnceLock::new(),
             parts: TypeMap::default(),
             on_shutdown: parts.on_shutdown,
-        })))
+        })));
+        crate::idempotency::guard_app(&host);
+        host
     }
 
     /// Replaces the components, and counts the new ones in the metrics.

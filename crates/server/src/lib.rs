@@ -16,6 +16,7 @@
 //! | [`http`], [`grpc`] | the pipeline that all requests share, and the context of a handler |
 //! | [`middleware`] | the configured handlers that requests pass before they are served |
 //! | `calls`, `health`, `metadata`, `policies`, `registry` | the routes and methods that every runtime has |
+//! | [`idempotency`] | the header `Idempotency-Key`, for calls of the app and for its own requests |
 //! | [`errors`] | how an error is rendered, and the codes that belong to no block |
 //! | [`problems`], `backlog` | what is wrong and what waits, gathered from all blocks |
 //! | [`metrics`], [`trace`], [`observation`] | metrics, spans, and the reports from which counts are made |
@@ -35,6 +36,7 @@ pub mod grpc;
 pub mod health;
 mod host;
 pub mod http;
+pub mod idempotency;
 pub mod key_prefix;
 mod listener;
 pub mod metadata;

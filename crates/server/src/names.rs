@@ -80,6 +80,28 @@ pub const STAMP: &str = "outrigger-stamp";
 /// Header of an app's response: the feature flag variants that produced it, as `flag=variant, flag=variant`. The app's
 /// runtime reads and removes it.
 pub const FLAGS: &str = "outrigger-flags";
+/// Header: the key under which a request is handled once.
+pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
+/// Header of a response that was stored for an earlier request with the same key.
+pub const IDEMPOTENT_REPLAYED: &str = "idempotent-replayed";
+/// Header of a response: why a request was refused for its key.
+pub const IDEMPOTENCY: &str = "outrigger-idempotency";
+/// Header: the key of the request that this one undoes.
+pub const COMPENSATES: &str = "outrigger-compensates";
+/// The request header with the id of the saga instance that makes a call.
+pub const SAGA_ID: &str = "outrigger-saga-id";
+/// The response header with the saga instance for which a state key is pending.
+pub const PENDING: &str = "outrigger-pending";
+/// The metadata with which a state request chooses what happens if a key is pending.
+pub const ON_PENDING: &str = "onPending";
+/// The metadata with which a state request names the saga instance that it belongs to.
+pub const OWN_SAGA: &str = "sagaId";
+/// The attribute that all events of one process share.
+pub const CORRELATION_ID: &str = "correlationid";
+/// The attribute with the id of the event that has caused this one.
+pub const CAUSATION_ID: &str = "causationid";
+/// Header of a response that a fallback has given in place of the callee.
+pub const DEGRADED: &str = "outrigger-degraded";
 /// gRPC metadata of a response that grants a lock: its fencing token.
 pub const FENCING_TOKEN: &str = "outrigger-fencing-token";
 

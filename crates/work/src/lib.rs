@@ -13,6 +13,7 @@
 //! | `tracker.rs` | [`Tracker`]: lists what is under way in this process, so that it can be reported |
 //! | `streak.rs` | [`Streak`]: remembers a failure that keeps recurring, so that it can be reported |
 //! | `once.rs` | [`once`]: reserves an id, and keeps the result of its work for a while |
+//! | `idempotency.rs` | [`idempotency`]: handles the first request with a key, and gives its response to the others |
 //! | `planted.rs` | bugs that tests switch on, to show that they find them |
 //!
 //! **Work outlasts ownership.** Slots move whenever a process joins, and a handler may run for days. So an owner does not
@@ -25,6 +26,7 @@
 
 mod caller;
 mod drain;
+pub mod idempotency;
 pub mod once;
 pub mod planted;
 mod scan;

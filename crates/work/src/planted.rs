@@ -41,6 +41,14 @@ pub enum Bug {
     ExpireDeadLetters,
     /// An event that is published when delayed events of its key are due does not wait for them.
     OvertakeDelayed,
+    /// Each attempt at a step of a saga has another idempotency key.
+    ChangeSagaKeys,
+    /// A step whose outcome is unknown is not compensated.
+    ForgetUnknownSteps,
+    /// The participants of a transaction are told to commit before the decision is stored.
+    CommitBeforeDecision,
+    /// Prepared transactions that arrive after their abort are not looked for.
+    IgnoreLatePrepares,
 }
 
 #[cfg(feature = "planted")]

@@ -78,6 +78,11 @@ pub trait Output: Send + Sync + 'static {
         true
     }
 
+    /// The system as a participant of two-phase commit, if it can be one.
+    fn two_phase(&self) -> Option<Arc<dyn TwoPhase>> {
+        None
+    }
+
     /// Performs an operation, with the deadline `due`.
     ///
     /// # Errors
@@ -87,6 +92,47 @@ pub trait Output: Send + Sync + 'static {
         request: Request,
         due: Deadline,
     ) -> BoxFuture<'_, Result<Response, BindingError>>;
+}
+
+/// An SQL statement of a transaction.
+#[derive(Clone, Debug)]
+pub struct Statement {
+    /// Its text.
+    pub sql: String,
+    /// The values of its parameters.
+    pub params: Vec<outrigger_resources::json::Json>,
+    /// How many rows it must affect.
+    pub rows_affected: Option<u64>,
+}
+
+/// A database that has prepared transactions. Their names consist of letters, digits and `-_.:`.
+pub trait TwoPhase: Send + Sync + 'static {
+    /// Runs `statements` in a transaction, and prepares that as `name`. Returns a token for [`TwoPhase::finish`].
+    ///
+    /// # Errors
+    /// [`BindingError::Unknown`] if it may be prepared all the same.
+    fn prepare<'a>(
+        &'a self,
+        name: &'a str,
+        statements: Vec<Statement>,
+        due: Deadline,
+    ) -> BoxFuture<'a, Result<String, BindingError>>;
+
+    /// Commits or rolls back the transaction with this name and token, which may be empty. That may have been done before.
+    ///
+    /// # Errors
+    /// Why it is not known to have ended that way.
+    fn finish<'a>(
+        &'a self,
+        transaction: (&'a str, &'a str),
+        commits: bool,
+    ) -> BoxFuture<'a, Result<(), String>>;
+
+    /// The names of the prepared transactions that begin with `prefix`.
+    ///
+    /// # Errors
+    /// The system's error message.
+    fn prepared<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<String>, String>>;
 }
 
 /// An event of an input binding.

@@ -14,7 +14,10 @@ use crate::{
 use futures_util::future::try_join_all;
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Stamp, StoreFault, TransactError, Tx};
-use outrigger_work::once::{Remembered, recall, remember};
+use outrigger_work::{
+    idempotency::Receipt,
+    once::{Remembered, recall, remember},
+};
 use std::collections::HashMap;
 
 /// The position of a message.
@@ -30,11 +33,16 @@ enum Position {
 pub(crate) async fn publish(
     shared: &Shared,
     topic: &str,
-    prepared: &Prepared,
+    (prepared, receipt): (&Prepared, Option<&Receipt>),
     announce: bool,
     deadline: Deadline,
 ) -> Result<Vec<Stamp>, PublishError> {
-    let body = |tx| write(shared, tx, topic, prepared, announce);
+    let body = |tx: Tx| async move {
+        match receipt {
+            Some(receipt) if !receipt.add_to(&tx).await? => Ok(Vec::new()),
+            _ => write(shared, tx, topic, prepared, announce).await,
+        }
+    };
     let published = shared.space.transact(deadline, body).await;
     let (places, committed) = published.map_err(TransactError::into_error)?;
     let stamp = |place| match place {

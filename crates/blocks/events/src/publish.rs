@@ -21,6 +21,7 @@ use outrigger_kernel::{
     within,
 };
 use outrigger_keyspace::{Record, Stamp, Write};
+use outrigger_work::idempotency::Receipt;
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, PoisonError},
@@ -45,15 +46,30 @@ impl Broker {
         messages: Vec<NewMessage>,
         deadline: Deadline,
     ) -> Result<Vec<Stamp>, PublishError> {
+        self.publish_with(topic, messages, None, deadline).await
+    }
+
+    /// Like [`Broker::publish`], and stores an idempotency key in the same commit. If that is taken, nothing is published.
+    pub(crate) async fn publish_with(
+        &self,
+        topic: &str,
+        messages: Vec<NewMessage>,
+        receipt: Option<&Receipt>,
+        deadline: Deadline,
+    ) -> Result<Vec<Stamp>, PublishError> {
         let count = u16::try_from(messages.len()).unwrap_or(u16::MAX);
         let dues = self.shared.delayed.dues_with_keys(&messages);
         let (mut prepared, announce) = self.prepare(topic, messages, deadline).await?;
-        if prepared.writes.is_empty() || prepared.is_immediate() && !self.shared.keeps(topic) {
+        if prepared.is_immediate() && !self.shared.keeps(topic) {
+            prepared.writes.clear();
+        }
+        if prepared.writes.is_empty() && receipt.is_none() {
             return Ok(Vec::new());
         }
-        let places = if prepared.ids.iter().any(Option::is_some) {
+        let places = if receipt.is_some() || prepared.ids.iter().any(Option::is_some) {
             // Boxed, like the other rare paths: the future of a publish is copied several times.
-            Box::pin(once::publish(&self.shared, topic, &prepared, announce, deadline)).await?
+            Box::pin(once::publish(&self.shared, topic, (&prepared, receipt), announce, deadline))
+                .await?
         } else {
             let writes = std::mem::take(&mut prepared.writes);
             let writes = prepared.finish_writes(writes, announce);
@@ -62,7 +78,7 @@ impl Broker {
             let commit = commit.map_err(|elapsed| PublishError::Unknown(elapsed.to_string()))??;
             (0..count).map(|index| commit.stamp(index)).collect()
         };
-        if announce {
+        if announce && !places.is_empty() {
             self.shared.known_topics.insert(topic, prepared.keys);
         }
         if !dues.is_empty() {

@@ -14,6 +14,7 @@ use outrigger_kernel::{
     within,
 };
 use outrigger_keyspace::{Committed, Record, StoreFault, TransactError, Tx, Write, limits};
+use outrigger_work::idempotency::Receipt;
 use prost::Message;
 
 /// Most changes of one request.
@@ -27,6 +28,33 @@ struct Plan {
     writes: Vec<Write>,
     conditions: Vec<Condition>,
     fences: Vec<Fence>,
+    guard: Guard,
+}
+
+/// Conditions of a commit that lie outside the store's own keys, in the same key space.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Guard {
+    /// The idempotency key of the request, which must be new.
+    pub(crate) receipt: Option<Receipt>,
+    /// Keys that must be absent.
+    pub(crate) absent: Vec<Bytes>,
+}
+
+impl Guard {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.receipt.is_none() && self.absent.is_empty()
+    }
+
+    async fn check(&self, tx: &Tx) -> Result<(), TransactError<ApplyError>> {
+        let mut holds = true;
+        for key in &self.absent {
+            holds &= tx.get_raw(key).await?.is_none();
+        }
+        if let Some(receipt) = &self.receipt {
+            holds &= receipt.add_to(tx).await?;
+        }
+        if holds { Ok(()) } else { Err(TransactError::Refused(ApplyError::Overtaken)) }
+    }
 }
 
 /// The condition that a key must meet before the request.
@@ -73,22 +101,35 @@ impl Store {
         also: Vec<Write>,
         deadline: Deadline,
     ) -> Result<Committed, ApplyError> {
+        self.apply_guarded(changes, (fences, Guard::default()), also, deadline).await
+    }
+
+    /// Like [`Store::apply_with`], if the guard holds too.
+    pub(crate) async fn apply_guarded(
+        &self,
+        changes: Vec<Change>,
+        (fences, guard): (Vec<Fence>, Guard),
+        also: Vec<Write>,
+        deadline: Deadline,
+    ) -> Result<Committed, ApplyError> {
         if let Some(fence) = fences.iter().find(|fence| !fence.is_of(self.space())) {
             return Err(ApplyError::FenceElsewhere { what: fence.to_string() });
         }
-        let mut plan = Plan { fences, ..self.plan(changes)? };
+        let mut plan = Plan { fences, guard, ..self.plan(changes)? };
         plan.writes.extend(also);
         self.commit_plan(plan, deadline).await
     }
 
     async fn commit_plan(&self, plan: Plan, deadline: Deadline) -> Result<Committed, ApplyError> {
         self.check_deadline(deadline)?;
-        let is_blind = plan.conditions.is_empty() && plan.fences.is_empty();
+        let is_blind =
+            plan.conditions.is_empty() && plan.fences.is_empty() && plan.guard.is_empty();
         if is_blind && !plan.writes.is_empty() {
             return self.commit_blind(plan.writes, deadline).await;
         }
         let plan = &plan;
         let body = |tx: Tx| async move {
+            plan.guard.check(&tx).await?;
             for fence in &plan.fences {
                 if !fence.holds(&tx).await? {
                     let (what, token) = (fence.to_string(), fence.token());
@@ -131,6 +172,7 @@ impl Store {
             writes: Vec::with_capacity(changes.len()),
             conditions: Vec::new(),
             fences: Vec::new(),
+            guard: Guard::default(),
         };
         for change in changes {
             let stored_key = self.stored_key(change.key()).map_err(ApplyError::Key)?;

@@ -1,6 +1,8 @@
 //! The description of the block.
 
-use crate::api;
+use crate::api::{self, pending::Marks};
+use outrigger_kernel::BoxFuture;
+use outrigger_keyspace::Space;
 use outrigger_server::{Block, Description, Host, problems::ListedProblem};
 
 /// The block of state stores.
@@ -18,6 +20,15 @@ impl Block for StateBlock {
             tables: Some(0x0100..=0x01ff),
             ..Description::default()
         }
+    }
+
+    fn open(&self, host: &Host, space: &Space) {
+        host.part().get_or_init(|| Marks::open(space));
+    }
+
+    fn closed<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
+        host.part().get().into_iter().for_each(|marks: &Marks| marks.closed.cancel());
+        Box::pin(async {})
     }
 
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {

@@ -71,6 +71,9 @@ pub enum ApplyError {
         /// A description of the lock or slot.
         what: String,
     },
+    /// A saga has marked one of the keys, or a request with the same idempotency key was first.
+    #[error("a saga has just marked one of the keys as pending")]
+    Overtaken,
     /// The etag does not have the form of this store's etags.
     #[error("the etag {etag:?} given for {key:?} is malformed: expected a decimal number")]
     EtagMalformed {

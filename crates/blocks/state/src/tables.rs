@@ -3,6 +3,7 @@
 //! | number | key | value |
 //! |---|---|---|
 //! | `0x0100` | region (string), key (raw bytes to the end) | [`Entry`] |
+//! | `0x0101` | namespace and name of a store, key | [`Mark`]: the key is pending for a saga |
 //!
 //! The key comes last and without a terminator, so every string prefix of a key is a byte prefix of its stored form:
 //! listing by prefix reads one range.
@@ -15,6 +16,18 @@ use outrigger_keyspace::{Corrupt, KeyPart, KeyRange, KeyReader, Table, limits};
 
 /// Every state entry of every region.
 pub(crate) const ENTRIES: Table<(String, Tail), Entry> = Table::new(0x0100);
+
+/// The keys that sagas have marked as pending, of stores of any kind.
+pub(crate) const MARKS: Table<(String, Tail), Mark> = Table::new(0x0101);
+
+/// The saga instance for which a key is pending.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Mark {
+    #[prost(string, tag = "1")]
+    pub(crate) app: String,
+    #[prost(string, tag = "2")]
+    pub(crate) saga: String,
+}
 
 /// The last part of a key: UTF-8 to the end, unescaped.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! The description of the block, and its part in the life of an app.
 
 use crate::{Limit, Limits, Retention, Workflows, api, command::Command};
+use futures_util::{FutureExt, future::join_all};
 use outrigger_command::CommandSet;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
@@ -33,7 +34,9 @@ impl Block for WorkflowBlock {
     fn open(&self, host: &Host, space: &Space) {
         let workflows =
             host.part().get_or_init(|| Workflows::new(space.clone(), &host.storage_name()));
-        workflows.observe(Box::new(api::Telemetry::of(host)));
+        for engine in [workflows, workflows.sagas()] {
+            engine.observe(Box::new(api::Telemetry::of(host)));
+        }
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
@@ -45,23 +48,15 @@ impl Block for WorkflowBlock {
     }
 
     fn withdraw(&self, host: &Host) {
-        Workflows::of(host).into_iter().for_each(Workflows::expect_stop);
+        engines(host).for_each(Workflows::expect_stop);
     }
 
     fn drain<'a>(&self, host: &'a Host, grace: Duration) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            if let Some(workflows) = Workflows::of(host) {
-                workflows.drain(grace).await;
-            }
-        })
+        Box::pin(join_all(engines(host).map(|engine| engine.drain(grace))).map(drop))
     }
 
     fn close<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
-        Box::pin(async {
-            if let Some(workflows) = Workflows::of(host) {
-                workflows.close().await;
-            }
-        })
+        Box::pin(join_all(engines(host).map(Workflows::close)).map(drop))
     }
 
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
@@ -91,7 +86,11 @@ impl Block for WorkflowBlock {
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
         Box::pin(async move {
             let Some(workflows) = Workflows::of(host) else { return Ok(vec![("workflows", 0)]) };
-            Ok(vec![("workflows", api::problems::backlog(workflows, app).await?)])
+            let mut count = 0;
+            for name in crate::sagas::names_of(app) {
+                count += api::problems::backlog(workflows, &name).await?;
+            }
+            Ok(vec![("workflows", count)])
         })
     }
 
@@ -114,6 +113,11 @@ impl Workflows {
     }
 }
 
+/// The engines of the app's workflows and of its sagas.
+fn engines(host: &Host) -> impl Iterator<Item = &Workflows> {
+    Workflows::of(host).into_iter().flat_map(|workflows| [workflows, workflows.sagas()])
+}
+
 fn use_settings(workflows: &Workflows, settings: outrigger_resources::Workflow) {
     let some = |max: Option<u32>| max.filter(|max| *max > 0);
     let limit = |process, all, mut by_name: BTreeMap<String, u32>| {
@@ -131,9 +135,11 @@ fn use_settings(workflows: &Workflows, settings: outrigger_resources::Workflow) 
         ),
         activity_timeouts: timeouts.filter(|(_, timeout)| !timeout.is_zero()).collect(),
     });
-    workflows.set_retention(Retention {
+    let retention = Retention {
         completed: settings.completed_kept,
         failed: settings.failed_kept,
         terminated: settings.terminated_kept,
-    });
+    };
+    workflows.set_retention(retention);
+    workflows.sagas().set_retention(retention);
 }

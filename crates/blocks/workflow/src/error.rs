@@ -51,6 +51,9 @@ pub enum WorkflowError {
     /// The position of a listing is not one that a page has returned.
     #[error("{0:?} is not a position that a list of workflows has returned")]
     Position(String),
+    /// The operation does not apply to a saga.
+    #[error("a saga cannot be {0}: use `outrigger saga retry`, or start another one")]
+    NotForSagas(&'static str),
     /// The store failed.
     #[error(transparent)]
     Store(StoreFault),

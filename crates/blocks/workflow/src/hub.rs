@@ -4,11 +4,13 @@ use crate::{
     access::{Access, Action},
     activity::Activities,
     admission::{Admission, Budget},
+    announcements::Destination,
     error::WorkflowError,
     limits::{Limits, PermitSession},
     namespace,
     ownership::{self, Ownership},
     runner::{Runner, Signal},
+    sagas::Sagas,
     tables::{Instance, slot_of},
     work_stream::WorkStream,
     workers::{Response, Workers},
@@ -66,6 +68,8 @@ pub(crate) struct Hub {
     pub(crate) locks: Locks,
     pub(crate) permit_session: tokio::sync::Mutex<Option<PermitSession>>,
     pub(crate) observer: OnceLock<Box<dyn Observer>>,
+    pub(crate) sagas: Sagas,
+    pub(crate) destinations: Mutex<BTreeMap<String, Destination>>,
 }
 
 /// Receives the outcomes of workflows and activities, for metrics and traces.
@@ -124,7 +128,7 @@ impl Workflows {
         Self::for_client(space, (app, app), lease)
     }
 
-    fn for_client(space: Space, (client, app): (&str, &str), lease: Duration) -> Self {
+    pub(crate) fn for_client(space: Space, (client, app): (&str, &str), lease: Duration) -> Self {
         Self(Arc::new(Hub {
             client: client.to_owned(),
             access: Access::default(),
@@ -144,6 +148,8 @@ impl Workflows {
             locks: Locks::new(space.clone(), ownership::STORE),
             permit_session: tokio::sync::Mutex::default(),
             observer: OnceLock::new(),
+            sagas: Sagas::default(),
+            destinations: Mutex::default(),
             space,
         }))
     }

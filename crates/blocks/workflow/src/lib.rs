@@ -23,6 +23,7 @@
 //! | `ownership.rs`, `offers.rs` | which instances this process drives, and what wakes them |
 //! | `family.rs`, `namespace.rs` | which instances are children; which apps an id reaches |
 //! | `operations.rs`, `purge.rs`, `rerun.rs`, `read.rs`, `waits.rs`, `listing.rs`, `stuck.rs` | client operations |
+//! | `sagas.rs`, `announcements.rs` | the second engine of an app, for its sagas; events for the start and end of instances |
 //! | `api/`, `command/` | the routes and gRPC services; the command `workflow` |
 //!
 //! **One owner per instance.** The instances of an app are spread over [slots](outrigger_work::Slots), which the
@@ -37,6 +38,7 @@
 mod access;
 mod activity;
 mod admission;
+mod announcements;
 pub mod api;
 mod block;
 mod command;
@@ -57,6 +59,7 @@ mod read;
 mod refusal;
 mod rerun;
 mod runner;
+mod sagas;
 mod stuck;
 mod tables;
 #[cfg(test)]
@@ -69,6 +72,7 @@ mod work_stream;
 mod workers;
 
 pub use access::Action;
+pub use announcements::{ANNOUNCEMENTS, Announcement, Destination};
 pub use block::WorkflowBlock;
 pub use error::WorkflowError;
 pub use hub::{Observer, Retention, Workflows};
@@ -78,6 +82,7 @@ pub use operations::Start;
 pub use purge::Purge;
 pub use read::{Found, Until};
 pub use rerun::Rerun;
+pub use sagas::{COMMAND_PREFIX, REPEATED};
 pub use stuck::{Obstacle, Stuck};
 pub use tables::{Claim, Instance, Offer, PendingTimer, Replacement};
 pub use time::{micros, timestamp};

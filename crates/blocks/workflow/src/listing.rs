@@ -21,7 +21,7 @@ const PAGE: Limit = Limit { rows: 1_024, bytes: 4 << 20 };
 const BATCH_SIZE: usize = 16;
 
 /// Instances with their ids, and whether more follow.
-type Page = (Vec<(String, Instance)>, bool);
+pub(crate) type Page = (Vec<(String, Instance)>, bool);
 
 /// The order of a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,6 +15,7 @@ use outrigger_keyspace::{KeyRange, Level, StoreFault};
 use outrigger_proto::workflows::{
     self as pb, HistoryEvent, TaskRouter, TraceContext, history_event::EventType,
 };
+use outrigger_work::idempotency::Receipt;
 use prost_types::Timestamp;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::oneshot;
@@ -54,6 +55,33 @@ impl Workflows {
     /// # Errors
     /// [`WorkflowError::Exists`] while there is an instance with that id that has not ended; see [`WorkflowError`].
     pub async fn start(&self, start: Start) -> Result<String, WorkflowError> {
+        self.start_with(start, None).await
+    }
+
+    /// Like [`Workflows::start`], and stores an idempotency key in the same commit. If that is taken, the instance exists.
+    pub(crate) async fn start_with(
+        &self,
+        mut start: Start,
+        receipt: Option<Receipt>,
+    ) -> Result<String, WorkflowError> {
+        let (mut engine, mut other) = (self, self.used_sagas());
+        if let Some(version) = self.saga_version(&start.name).await? {
+            (start.version, start.is_unique) = (Some(version), true);
+            (engine, other) = (self.sagas(), Some(self));
+        }
+        if let Some(other) = other
+            && Box::pin(other.has(&start.id)).await?
+        {
+            return Err(WorkflowError::Exists(start.id));
+        }
+        engine.create(start, receipt).await
+    }
+
+    async fn create(
+        &self,
+        start: Start,
+        receipt: Option<Receipt>,
+    ) -> Result<String, WorkflowError> {
         let hub = &self.0;
         let id = if start.id.is_empty() { hub.new_id() } else { start.id };
         check(&id)?;
@@ -91,7 +119,7 @@ impl Workflows {
         let (response, created) = oneshot::channel();
         hub.signal(
             &id,
-            Signal::Start(StartRequest { event, is_unique: start.is_unique, response }),
+            Signal::Start(StartRequest { event, is_unique: start.is_unique, receipt, response }),
         );
         match created.await {
             Ok(created) => created.map(|()| id),
@@ -111,6 +139,9 @@ impl Workflows {
         name: &str,
         input: Option<String>,
     ) -> Result<(), WorkflowError> {
+        if self.0.has_sagas() && name.starts_with(crate::COMMAND_PREFIX) {
+            return Err(WorkflowError::NotForSagas("sent an event with such a name"));
+        }
         let raised = pb::EventRaisedEvent { name: name.to_owned(), input };
         let instance = self.existing(id, Action::Raise).await?;
         if !instance.has_ended() {
@@ -251,7 +282,7 @@ impl Workflows {
     }
 
     /// Writes an event to the inbox of `instance`, and a notice for its owner. Returns the key of the message.
-    async fn send(
+    pub(crate) async fn send(
         &self,
         id: &str,
         instance: &Instance,

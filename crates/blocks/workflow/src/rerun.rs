@@ -44,6 +44,9 @@ impl Workflows {
     /// [`WorkflowError::NoEvent`] if no activity, timer or child workflow has that event number; see [`WorkflowError`].
     pub async fn rerun(&self, rerun: Rerun) -> Result<String, WorkflowError> {
         let hub = &self.0;
+        if hub.has_sagas() {
+            return Err(WorkflowError::NotForSagas("rerun"));
+        }
         let id = if rerun.id.is_empty() { hub.new_id() } else { rerun.id.clone() };
         check(&id)?;
         rerun.child.as_deref().filter(|child| !child.is_empty()).map_or(Ok(()), check)?;

@@ -2,7 +2,7 @@
 
 use super::{Requirements, target::REQUIREMENTS};
 use crate::{
-    AccessList, Body, CallError, Caller, ClientTls, Inbound, Phase, Timeouts, body,
+    AccessList, Body, CallError, Caller, ClientTls, Gate, Inbound, Phase, Timeouts, body,
     http_client::{
         Address, Admission, Host, Outgoing, Pool, PoolSettings, Protocol, Security, Spare,
     },
@@ -187,6 +187,7 @@ pub struct AppChannel {
     access: ArcSwapOption<AccessList>,
     /// The filter that invocations pass first.
     request_filter: ArcSwapOption<Arc<dyn RequestFilter>>,
+    gate: OnceLock<Box<dyn Gate>>,
     /// The app's inbound limits.
     inbound: ArcSwapOption<Opaque<Arc<Inbound>>>,
     response_hook: OnceLock<ResponseHook>,
@@ -311,6 +312,7 @@ impl AppChannel {
             unready: ArcSwapOption::empty(),
             access: ArcSwapOption::empty(),
             request_filter: ArcSwapOption::empty(),
+            gate: OnceLock::new(),
             inbound: ArcSwapOption::empty(),
             response_hook: OnceLock::new(),
             no_retry: NoRetryTraces::default(),
@@ -454,6 +456,11 @@ impl AppChannel {
         self.request_filter.store(request_filter.map(Arc::new));
     }
 
+    /// Sets the gate that invocations pass after the filter. Only the first call has an effect.
+    pub fn set_gate(&self, gate: Box<dyn Gate>) {
+        drop(self.gate.set(gate));
+    }
+
     /// Replaces the app's inbound limits.
     pub fn set_inbound(&self, inbound: Option<Arc<Inbound>>) {
         self.inbound.store(inbound.map(|inbound| Arc::new(Opaque::new(inbound))));
@@ -465,7 +472,7 @@ impl AppChannel {
         self.inbound.load().as_ref().map(|inbound| Arc::clone(&***inbound))
     }
 
-    /// Sends an invocation through the request filter and the app's inbound limits.
+    /// Sends an invocation through the request filter, the gate and the app's inbound limits.
     pub(crate) async fn send_invocation(
         &self,
         request: &mut Outgoing,
@@ -482,10 +489,27 @@ impl AppChannel {
         {
             return Ok(response);
         }
+        if let Some(gate) = self.gate.get().filter(|gate| gate.applies(&request.head, None)) {
+            let sending: BoxFuture<'_, _> = Box::pin(self.send_through(&**gate, request, timeouts));
+            return sending.await;
+        }
+        self.send_past_gate(request, timeouts).await
+    }
+
+    /// Sends an invocation through the app's inbound limits.
+    pub(crate) async fn send_past_gate(
+        &self,
+        request: &mut Outgoing,
+        timeouts: Timeouts,
+    ) -> Result<Response<Body>, CallError> {
         match self.inbound() {
             None => self.send_to_app(request, timeouts).await,
             // Boxed, to keep the future small for apps without inbound limits, which are most.
-            Some(inbound) => Box::pin(self.send_with_limits(&inbound, request, timeouts)).await,
+            Some(inbound) => {
+                let sending: BoxFuture<'_, _> =
+                    Box::pin(self.send_with_limits(&inbound, request, timeouts));
+                sending.await
+            }
         }
     }
 

@@ -102,11 +102,16 @@ pub(crate) fn named_deadline(headers: &HeaderMap, now: Mono) -> Option<Deadline>
 /// Replaces the timeout headers, if there are any, with the time left until `deadline`: for a new call made from one
 /// that has already used some of its time.
 pub(crate) fn rewrite_timeout_headers(headers: &mut HeaderMap, deadline: Deadline, now: Mono) {
-    let names = [&GRPC_TIMEOUT, &TIMEOUT_MS, &ENVOY_TIMEOUT_MS, &REQUEST_TIMEOUT];
-    if names.into_iter().filter(|name| headers.remove(*name).is_some()).count() > 0 {
+    if remove_timeout_headers(headers) {
         let left = u64::try_from(deadline.remaining(now).as_millis()).unwrap_or(u64::MAX);
         headers.insert(TIMEOUT_MS, HeaderValue::from(left));
     }
+}
+
+/// Removes the timeout headers, and returns whether there were any.
+pub(super) fn remove_timeout_headers(headers: &mut HeaderMap) -> bool {
+    let names = [&GRPC_TIMEOUT, &TIMEOUT_MS, &ENVOY_TIMEOUT_MS, &REQUEST_TIMEOUT];
+    names.into_iter().filter(|name| headers.remove(*name).is_some()).count() > 0
 }
 
 #[cfg(test)]

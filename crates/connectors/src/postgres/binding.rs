@@ -6,15 +6,18 @@
 //! Each request stands alone. A connection that one leaves in a transaction is closed, since the statements of later
 //! requests would join that transaction and be lost with it. On any other, the session is reset.
 
-use super::{client::PostgresClient, columns, fault::PostgresFault, lease::Lease};
+use super::{
+    client::PostgresClient, columns, fault::PostgresFault, lease::Lease,
+    two_phase::PreparedTransactions,
+};
 use crate::ConnectorContext;
 use bytes::{BufMut, BytesMut};
 use jiff::Timestamp;
-use outrigger_bindings::{BindingError, Metadata, Output, Request, Response};
+use outrigger_bindings::{BindingError, Metadata, Output, Request, Response, TwoPhase};
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_resources::{Issue, Settings, json::Json};
 use serde_json::Value;
-use std::error::Error;
+use std::{error::Error, sync::Arc};
 use tokio_postgres::{
     SimpleQueryMessage,
     types::{Format, IsNull, Kind, ToSql, Type, to_sql_checked},
@@ -26,12 +29,12 @@ const IS_OPEN: &str = "SELECT transaction_timestamp() <> statement_timestamp()";
 const HAS_CHANGES: &str = "SELECT txid_current_if_assigned() IS NOT NULL";
 
 /// `DISCARD ALL`, but for the prepared statements, some of which are the driver's.
-const RESET: &str = "CLOSE ALL; SET SESSION AUTHORIZATION DEFAULT; RESET ALL; UNLISTEN *; \
+pub(super) const RESET: &str = "CLOSE ALL; SET SESSION AUTHORIZATION DEFAULT; RESET ALL; UNLISTEN *; \
     SELECT pg_catalog.pg_advisory_unlock_all(); DISCARD TEMP; DISCARD SEQUENCES";
 
 /// The output binding that runs an app's SQL statements.
 #[derive(Debug)]
-pub struct SqlBinding(PostgresClient);
+pub struct SqlBinding(PostgresClient, Arc<PreparedTransactions>);
 
 impl SqlBinding {
     /// Reads the settings without connecting.
@@ -40,7 +43,10 @@ impl SqlBinding {
     /// If a setting is missing or invalid.
     pub fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
         let client = PostgresClient::open(settings, context)?.with_leasing_ping();
-        Ok(Self(if settings.text("outboxTable").is_some() { client.for_writes() } else { client }))
+        let client =
+            if settings.text("outboxTable").is_some() { client.for_writes() } else { client };
+        let (work, endings) = (client.clone(), PostgresClient::open(settings, context)?);
+        Ok(Self(client, Arc::new(PreparedTransactions { work, endings })))
     }
 
     /// Runs a statement, and returns the number of affected rows; for a query, also the rows.
@@ -179,6 +185,10 @@ impl Output for SqlBinding {
         vec!["exec", "query", "close"]
     }
 
+    fn two_phase(&self) -> Option<Arc<dyn TwoPhase>> {
+        Some(Arc::clone(&self.1) as _)
+    }
+
     fn is_repeatable(&self, _: &Request) -> bool {
         false
     }
@@ -223,11 +233,11 @@ fn complete(message: &SimpleQueryMessage) -> Option<u64> {
 
 /// A value as text, for the server to read.
 #[derive(Debug)]
-struct Text(Option<String>);
+pub(super) struct Text(Option<String>);
 
 impl Text {
     /// `value` for a parameter of the type `kind`, if that is known.
-    fn of(value: Json, kind: Option<&Type>) -> Self {
+    pub(super) fn of(value: Json, kind: Option<&Type>) -> Self {
         Self(match (value, kind.and_then(element_of)) {
             (Json::Array(elements), Some(element)) => Some(array_literal(elements, element)),
             (value, _) => (!value.is_null()).then(|| scalar(value, kind)),
@@ -266,7 +276,7 @@ fn interval(json: &str) -> Option<String> {
 }
 
 /// Whether the text of `value` depends on the type of its parameter.
-fn needs_type(value: &Json) -> bool {
+pub(super) fn needs_type(value: &Json) -> bool {
     match value {
         Json::Array(_) => true,
         Json::Plain(Value::Number(_)) | Json::Digits(_) => {
@@ -300,7 +310,7 @@ fn array_literal(elements: Vec<Json>, kind: &Type) -> String {
     format!("{{{}}}", elements.into_iter().map(literal).collect::<Vec<_>>().join(separator))
 }
 
-fn typed(values: &[Text]) -> Vec<(&(dyn ToSql + Sync), Type)> {
+pub(super) fn typed(values: &[Text]) -> Vec<(&(dyn ToSql + Sync), Type)> {
     values.iter().map(|value| (value as &(dyn ToSql + Sync), Type::UNKNOWN)).collect()
 }
 

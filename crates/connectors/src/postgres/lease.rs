@@ -119,6 +119,24 @@ impl Lease {
         self.batch(&format!("BEGIN ISOLATION LEVEL READ COMMITTED; {first}")).await
     }
 
+    /// Begins a transaction with the server's default isolation, whose statements have time until `due`. Until [`Lease::prepare`],
+    /// dropping the lease closes the connection.
+    pub(super) async fn begin_until(
+        &mut self,
+        first: &str,
+        due: Deadline,
+    ) -> Result<(), PostgresFault> {
+        (self.is_suspect, self.due) = (true, due);
+        self.batch(&format!("BEGIN; {first}")).await
+    }
+
+    /// Prepares the transaction of [`Lease::begin_until`] under a quoted name.
+    pub(super) async fn prepare(&mut self, name: &str) -> Result<(), PostgresFault> {
+        self.batch(&format!("PREPARE TRANSACTION {name}")).await?;
+        self.is_suspect = false;
+        Ok(())
+    }
+
     /// Sends the statement `last`, which may be empty, together with the commit. Returns the number of rows it changed.
     pub(super) async fn commit(mut self, last: &str) -> Result<u64, PostgresFault> {
         let text = format!("{last}; COMMIT");

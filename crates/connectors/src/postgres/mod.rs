@@ -9,6 +9,7 @@
 //! | `state.rs`, `tables.rs` | state stores, in the tables that Dapr makes |
 //! | `configuration.rs` | configuration, in a table of the user's own |
 //! | `binding.rs`, `columns.rs` | the SQL output binding |
+//! | `two_phase.rs` | that binding as a participant of two-phase commit |
 //! | `outbox.rs` | events that an app's own transaction writes |
 //! | `server.rs` | connections for the store in PostgreSQL |
 
@@ -27,6 +28,7 @@ mod state;
 mod tables;
 mod target;
 mod tls;
+mod two_phase;
 
 pub use binding::SqlBinding;
 pub use client::PostgresClient;

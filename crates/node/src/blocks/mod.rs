@@ -18,6 +18,8 @@ pub static BLOCKS: LazyLock<Blocks> = LazyLock::new(|| {
         &outrigger_configuration::ConfigurationBlock,
         &outrigger_secrets::SecretsBlock,
         &outrigger_bindings::BindingsBlock,
+        &outrigger_sagas::SagasBlock,
+        &outrigger_transactions::TransactionsBlock,
         &outrigger_cryptography::CryptographyBlock,
         &outrigger_insight::InsightBlock,
         &outrigger_console::ConsoleBlock,

@@ -145,6 +145,7 @@ pub(super) async fn build(
             Body::WorkflowAccessPolicy(policy) => {
                 builder.built.workflow_access.push((**policy).clone());
             }
+            Body::Workflow(workflow) => builder.built.workflows.push((**workflow).clone()),
             Body::Other(other) => builder.notices.push(format!(
                 "{} {} is left out: this build does not serve that kind",
                 other.kind, other.head.name

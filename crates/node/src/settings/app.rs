@@ -155,6 +155,7 @@ fn api(layers: &Layers) -> Settings {
         call_timeout: layers.duration("calls.timeout").unwrap_or(Duration::MAX),
         stream_idle_timeout: layers.duration("calls.stream-silence").unwrap_or(Duration::MAX),
         allowed_origins: origins.map(ToOwned::to_owned).collect(),
+        idempotency_keys: layers.switch("app.idempotency-keys"),
         log_requests: layers.switch("api.logging"),
         ask_for_subscriptions: !layers
             .list("app.disable-init-endpoints")

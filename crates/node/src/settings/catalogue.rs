@@ -191,6 +191,9 @@ pub static CATALOGUE: &[Setting] = &[
     number("app.max-concurrency", "app-max-concurrency")
         .default("-1")
         .help("Maximum number of concurrent calls to the app; -1 for no limit."),
+    switch("app.idempotency-keys", "idempotency-keys")
+        .default("false")
+        .help("Handle each Idempotency-Key once, and answer repeats with the stored response."),
     text("app.api-token", "app-api-token")
         .env(&["APP_API_TOKEN"])
         .secret()

@@ -5,12 +5,14 @@
 //! this version does not use are validated and discarded.
 
 mod access;
+mod idempotency;
 mod read;
 mod telemetry;
 
 pub use access::{
     AccessControl, Action, ApiAccess, ApiProtocol, ApiRule, AppPolicy, Operation, SecretScope,
 };
+pub use idempotency::Idempotency;
 pub use telemetry::{Metrics, Otel, OtelProtocol, Tracing};
 
 use crate::{issue::Origin, value::Head};
@@ -45,6 +47,8 @@ pub struct Configuration {
     pub components_deny: Option<Vec<String>>,
     /// `workflow`.
     pub workflow: Workflow,
+    /// `idempotency`, if it is enabled.
+    pub idempotency: Option<Idempotency>,
     /// `logging.apiLogging`.
     pub api_logging: ApiLogging,
     /// The position of each document that was merged into this configuration, in reading order.

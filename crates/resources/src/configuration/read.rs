@@ -1,8 +1,8 @@
 //! Reading kind `Configuration`.
 
 use super::{
-    Action, ApiProtocol, ApiRule, AppPolicy, Configuration, Feature, Handler, Mtls, Operation,
-    SecretScope, Workflow,
+    Action, ApiProtocol, ApiRule, AppPolicy, Configuration, Feature, Handler, Idempotency, Mtls,
+    Operation, SecretScope, Workflow,
     telemetry::{read_metrics, read_tracing},
 };
 use crate::{
@@ -83,6 +83,14 @@ impl Configuration {
                 set(&mut logging.obfuscate_urls, fields.switch(report, "obfuscateURLs"));
                 set(&mut logging.omit_health_checks, fields.switch(report, "omitHealthChecks"));
             });
+        });
+        self.read_features(report, spec);
+    }
+
+    /// Reads the sections of single features.
+    fn read_features(&mut self, report: &mut Report, spec: &mut Fields<'_>) {
+        section(report, spec, "idempotency", |report, fields| {
+            self.idempotency = Idempotency::read(report, fields, self.idempotency.take());
         });
         section(report, spec, "wasm", |report, fields| {
             fields.switch(report, "strictSandbox");

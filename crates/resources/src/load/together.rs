@@ -10,7 +10,7 @@ use crate::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks resources against each other: two components of one name (the later is removed), a second actor state store,
-/// targets that name undefined policies, a second subscription to a topic.
+/// targets that name undefined policies, a second subscription to a topic. It also links sagas that run others.
 #[must_use]
 pub fn check_together(resources: &mut Vec<Resource>) -> Vec<Issue> {
     let mut issues = Vec::new();
@@ -18,6 +18,7 @@ pub fn check_together(resources: &mut Vec<Resource>) -> Vec<Issue> {
     check_actor_stores(resources, &mut issues);
     check_policies(resources, &mut issues);
     check_subscriptions(resources, &mut issues);
+    crate::saga::link(resources, &mut issues);
     issues
 }
 
@@ -87,7 +88,7 @@ fn check_actor_stores(resources: &[Resource], issues: &mut Vec<Issue>) {
 }
 
 /// Whether some app is in both scopes.
-fn overlap(a: &[String], b: &[String]) -> bool {
+pub(crate) fn overlap(a: &[String], b: &[String]) -> bool {
     a.is_empty() || b.is_empty() || a.iter().any(|app| b.contains(app))
 }
 

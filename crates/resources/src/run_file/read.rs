@@ -39,7 +39,8 @@ const APP_ONLY: [Row; 9] = [
 ];
 
 /// The fields that `common` and every app may have.
-const SHARED: [Row; 13] = [
+const SHARED: [Row; 14] = [
+    ("idempotencyKeys", "app.idempotency-keys", Shape::Switch),
     ("appProtocol", "app.protocol", Shape::Protocol),
     ("appSSL", "app.ssl", Shape::Switch),
     ("appMaxConcurrency", "app.max-concurrency", Shape::Count(-1, 2_147_483_647)),

@@ -10,7 +10,8 @@ use super::{
     operation::{Callee, FallbackTargets, fault, invocation, record_result, resolve},
 };
 use crate::{
-    errors::{Fault, catalogue, http_of},
+    Host,
+    errors::{Fault, catalogue, http_of, malformed},
     http::{
         Exchange, Reply, Request,
         answer::Answer,
@@ -19,14 +20,17 @@ use crate::{
         openapi::Responses,
         route::{Route, unlisted},
     },
-    names,
+    idempotency, names,
+    trace::Trace,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
-use http::{HeaderMap, StatusCode, header};
+use http::{HeaderMap, Method, StatusCode, header};
 use outrigger_calls::{
-    Body, CallError, CanonicalPath, Invocation, split_invocation, strip_hop_by_hop,
+    Body, CallError, CanonicalPath, Invocation, body, split_invocation, strip_hop_by_hop,
 };
+use outrigger_kernel::Deadline;
 use serde_json::json;
+use std::{fmt, sync::Arc};
 
 crate::routes! {
     /// Calls another app or an HTTP endpoint, with any method. Query, headers and body are passed on, and the response is
@@ -66,7 +70,10 @@ async fn by_path(
 ) -> Result<Forwarded, Fault> {
     let [address, method] =
         split_raw_path(x.path).map_or_else(|| x.matched.values(), <[&str; 2]>::from);
-    call(x, address, method, x.parts.headers.clone(), request.into_body()).await.map(Forwarded)
+    HttpCall::of(x)
+        .send(address, method, x.parts.headers.clone(), request.into_body())
+        .await
+        .map(Forwarded)
 }
 
 /// The target app and path, from the raw path: normalising would remove slashes that may matter to the app. Extra slashes
@@ -84,12 +91,12 @@ async fn by_header(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let mut headers = x.parts.headers.clone();
     if let Some(address) = headers.remove(names::APP_ID) {
         let address = address.to_str().map_err(|_| no_target())?;
-        return call(x, address, x.path, headers, body).await;
+        return HttpCall::of(x).send(address, x.path, headers, body).await;
     }
     let address =
         headers.get(header::AUTHORIZATION).and_then(basic_target).ok_or_else(no_target)?;
     headers.remove(header::AUTHORIZATION);
-    call(x, &address, x.path, headers, body).await
+    HttpCall::of(x).send(&address, x.path, headers, body).await
 }
 
 fn no_target() -> Fault {
@@ -107,53 +114,98 @@ fn basic_target(value: &header::HeaderValue) -> Option<String> {
     named.then(|| password.to_owned())
 }
 
-async fn call(
-    x: &Exchange<'_>,
-    address: &str,
-    path: &str,
-    headers: HeaderMap,
-    body: Body,
-) -> Result<Reply, Fault> {
-    let mut observed =
-        ObservedCall::begin(x.host, x.trace, address, (x.parts.method.as_str(), path));
-    let callee = resolve(x.host, address, x.named_deadline).await;
-    let callee = callee.inspect_err(|error| observed.unresolved(error));
-    let callee = callee.map_err(|error| fault(address, &error))?;
-    let mut answer = match CanonicalPath::parse(path) {
-        Err(bad) => Err(fault(address, &CallError::BadPath(bad))),
-        Ok(path) if callee.is_grpc_app() => {
-            send_to_grpc(x, address, &callee, &path, &headers, body).await
+/// A call of an app or an endpoint, with the access list, policy and telemetry of the app of `host`.
+#[derive(Clone, Copy)]
+pub struct HttpCall<'a> {
+    host: &'a Arc<Host>,
+    trace: &'a Trace,
+    method: &'a Method,
+    query: &'a str,
+    named_deadline: Option<Deadline>,
+    /// The request that asks for the call; `None` if the runtime makes it.
+    exchange: Option<&'a Exchange<'a>>,
+}
+
+impl fmt::Debug for HttpCall<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "HttpCall({})", self.method)
+    }
+}
+
+impl<'a> HttpCall<'a> {
+    /// A call that the runtime makes for the app. No fallback sends it to another target.
+    #[must_use]
+    pub fn new(
+        host: &'a Arc<Host>,
+        trace: &'a Trace,
+        (method, query): (&'a Method, &'a str),
+        named_deadline: Option<Deadline>,
+    ) -> Self {
+        Self { host, trace, method, query, named_deadline, exchange: None }
+    }
+
+    fn of(x: &'a Exchange<'a>) -> Self {
+        Self {
+            exchange: Some(x),
+            ..Self::new(x.host, x.trace, (&x.parts.method, x.query.0), x.named_deadline)
         }
-        Ok(path) => {
-            let fallback_targets = FallbackTargets { host: x.host, trace: x.trace, is_grpc: false };
-            let answer = x.host.invoker.invoke(Invocation {
-                method: x.parts.method.clone(),
-                query: Some(x.query.0).filter(|query| !query.is_empty()),
-                headers,
-                body,
-                alternates: Some(&fallback_targets),
-                ..invocation(x.host, x.trace, &callee, &path, x.named_deadline)
-            });
-            let answer = answer.await;
-            record_result(x.host, x.trace, &callee, &answer);
-            answer.map_err(|error| fault(address, &callee.reported_error(error)))
-        }
-    };
-    let status = answer.as_ref().map_or_else(Fault::http, Reply::status);
-    observed.end(&callee, (&x.parts.method, status), answer.as_mut().ok());
-    answer
+    }
+
+    /// Makes the call. A response is returned whatever its status.
+    pub async fn send(
+        self,
+        address: &str,
+        path: &str,
+        headers: HeaderMap,
+        body: Body,
+    ) -> Result<Reply, Fault> {
+        let x = &self;
+        let mut observed = ObservedCall::begin(x.host, x.trace, address, (x.method.as_str(), path));
+        let callee = resolve(x.host, address, x.named_deadline).await;
+        let callee = callee.inspect_err(|error| observed.unresolved(error));
+        let callee = callee.map_err(|error| fault(address, &error))?;
+        let mut answer = match CanonicalPath::parse(path) {
+            Err(bad) => Err(fault(address, &CallError::BadPath(bad))),
+            Ok(path) if callee.is_grpc_app() => {
+                send_to_grpc(x, address, &callee, &path, &headers, body).await
+            }
+            Ok(path) => {
+                let fallback_targets =
+                    FallbackTargets { host: x.host, trace: x.trace, is_grpc: false };
+                let answer = x.host.invoker.invoke(Invocation {
+                    method: x.method.clone(),
+                    query: Some(x.query).filter(|query| !query.is_empty()),
+                    headers,
+                    body,
+                    alternates: x.exchange.map(|_| &fallback_targets as _),
+                    ..invocation(x.host, x.trace, &callee, &path, x.named_deadline)
+                });
+                let answer = answer.await;
+                record_result(x.host, x.trace, &callee, &answer);
+                answer.map_err(|error| fault(address, &callee.reported_error(error)))
+            }
+        };
+        let status = answer.as_ref().map_or_else(Fault::http, Reply::status);
+        observed.end(&callee, (x.method, status), answer.as_mut().ok());
+        answer
+    }
 }
 
 async fn send_to_grpc(
-    x: &Exchange<'_>,
+    x: &HttpCall<'_>,
     address: &str,
     callee: &Callee,
     path: &CanonicalPath,
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Reply, Fault> {
-    let content = x.read(body).await?;
-    let request = app_grpc::http_request(&x.parts.method, path, x.query.0, headers, content);
+    let content = match x.exchange {
+        Some(exchange) => exchange.read(body).await?,
+        None => {
+            body::collect(body, usize::MAX).await.map_err(|error| malformed(&error.to_string()))?
+        }
+    };
+    let request = app_grpc::http_request(x.method, path, x.query, headers, content);
     let call = app_grpc::OnInvoke {
         host: x.host,
         trace: x.trace,
@@ -175,10 +227,20 @@ async fn send_to_grpc(
             if let Some(error) = app_grpc::call_error(&status) {
                 return Err(fault(address, error));
             }
+            if let Some(refusal) =
+                idempotency::relayed(status.metadata().as_ref(), status.message())
+            {
+                return Ok(refusal.into_reply());
+            }
             let http = http_of(status.code());
             let http = if http.is_success() { StatusCode::INTERNAL_SERVER_ERROR } else { http };
             let (code, message) = (status.code() as i32, status.message());
-            json_as(http, &json!({ "code": code, "message": message, "details": [] }))
+            let mut reply =
+                json_as(http, &json!({ "code": code, "message": message, "details": [] }))?;
+            if let Some(replayed) = status.metadata().as_ref().get(names::IDEMPOTENT_REPLAYED) {
+                reply.headers_mut().insert(names::IDEMPOTENT_REPLAYED, replayed.clone());
+            }
+            Ok(reply)
         }
     }
 }

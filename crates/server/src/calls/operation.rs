@@ -3,7 +3,7 @@
 
 use super::observed::{Ending, callee_span};
 use crate::{
-    errors::{Fault, catalogue},
+    errors::{Effect, Fault, catalogue},
     health,
     host::{Host, HostParts, Settings},
     metrics::policies::Direction,
@@ -34,7 +34,7 @@ static RUNTIME_HEADERS: [HeaderName; 4] = [
     HeaderName::from_static(names::FORCE_SHUTDOWN),
 ];
 
-static DEGRADED: HeaderName = HeaderName::from_static("outrigger-degraded");
+static DEGRADED: HeaderName = HeaderName::from_static(names::DEGRADED);
 static CALLER_APP_ID: HeaderName = HeaderName::from_static(names::CALLER_APP_ID);
 static CALLER_NAMESPACE: HeaderName = HeaderName::from_static(names::CALLER_NAMESPACE);
 static CALLEE_APP_ID: HeaderName = HeaderName::from_static(names::CALLEE_APP_ID);
@@ -326,7 +326,8 @@ pub(crate) fn fault(address: &str, error: &CallError) -> Fault {
         _ => &catalogue::DIRECT_INVOKE,
     };
     let fault = Fault::new(entry, format!("failed to invoke {address}: {error}"));
-    let fault = fault.headers(error.advice());
+    let effect = if error.nothing_sent() { Effect::Nothing } else { Effect::Unknown };
+    let fault = fault.headers(error.advice()).with_effect(effect);
     match (error.root(), error.kind()) {
         (CallError::NotAdmitted { retry_after: Some(wait), .. }, _) => fault.retry_after(*wait),
         // The other process's retry advice is in the headers already.

@@ -47,6 +47,20 @@ catalogue! {
         "Send less, or raise --max-body-size.";
     BODY_MEMORY = "ERR_BODY_MEMORY", "", 503, ResourceExhausted,
         "Send it again in a moment, send less at once, or raise --max-body-memory.";
+    IDEMPOTENCY_KEY = "ERR_IDEMPOTENCY_KEY", "", 400, InvalidArgument,
+        "Send one header Idempotency-Key with up to 255 characters, such as a UUID.";
+    IDEMPOTENCY_IN_PROGRESS = "ERR_IDEMPOTENCY_IN_PROGRESS", "", 409, Aborted,
+        "Send it again in a moment to get the response.";
+    IDEMPOTENCY_MISMATCH = "ERR_IDEMPOTENCY_MISMATCH", "", 422, InvalidArgument,
+        "Repeat a request byte for byte, and give each new request a new key.";
+    IDEMPOTENCY_UNDONE = "ERR_IDEMPOTENCY_UNDONE", "", 410, FailedPrecondition,
+        "Do not send it again.";
+    IDEMPOTENCY_INTERRUPTED = "ERR_IDEMPOTENCY_INTERRUPTED", "", 500, DataLoss,
+        "Find out whether it took effect; if it did not, send it with a new key.";
+    IDEMPOTENCY_NOT_STORED = "ERR_IDEMPOTENCY_RESPONSE_NOT_STORED", "", 500, DataLoss,
+        "Do not send it with a new key: ask the app for the result.";
+    IDEMPOTENCY_STORE = "ERR_IDEMPOTENCY_STORE", "", 503, Unavailable,
+        "Send it again with the same key.";
     ADMIN_TOKEN = "ERR_ADMIN_TOKEN_REQUIRED", "", 403, PermissionDenied,
         "Send the runtime's admin token in the header outrigger-admin-token; commands take it from OUTRIGGER_ADMIN_TOKEN.";
     UNIMPLEMENTED = "ERR_API_UNIMPLEMENTED", "", 501, Unimplemented,

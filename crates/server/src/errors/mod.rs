@@ -33,7 +33,18 @@ struct Details {
     violations: Vec<(String, String)>,
     retry_after: Option<Duration>,
     refused: bool,
+    /// Whether the request has had an effect, if that is known not to follow from the statuses.
+    effect: Option<Effect>,
     headers: Vec<(HeaderName, HeaderValue)>,
+}
+
+/// What a request that has failed may have done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Certainly nothing.
+    Nothing,
+    /// It may have been carried out, wholly or in part.
+    Unknown,
 }
 
 /// The resource that a fault concerns.
@@ -69,6 +80,7 @@ impl Fault {
             violations: Vec::new(),
             retry_after: None,
             refused: false,
+            effect: None,
             headers: Vec::new(),
         }))
     }
@@ -100,9 +112,23 @@ impl Fault {
         self.0.refused || self.0.http.is_client_error() || self.0.grpc == Code::InvalidArgument
     }
 
+    /// Says what the request may have done.
+    #[must_use]
+    pub fn with_effect(mut self, effect: Effect) -> Self {
+        self.0.effect = Some(effect);
+        self
+    }
+
+    /// What the request may have done, if that was said. After a timeout it is unknown.
+    #[must_use]
+    pub fn effect(&self) -> Option<Effect> {
+        self.0.effect.or((self.0.grpc == Code::DeadlineExceeded).then_some(Effect::Unknown))
+    }
+
     /// Sets the statuses that a store failure has in every block.
     #[must_use]
-    pub fn of_store(self, failure: &StoreFault) -> Self {
+    pub fn of_store(mut self, failure: &StoreFault) -> Self {
+        self.0.effect = failure.is_uncertain().then_some(Effect::Unknown);
         match failure {
             StoreFault::Full(_) => {
                 self.status(StatusCode::INSUFFICIENT_STORAGE, Code::ResourceExhausted)

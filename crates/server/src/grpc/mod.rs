@@ -19,6 +19,7 @@ use crate::{
     errors::{Fault, catalogue},
     health::GrpcHealth,
     host::Host,
+    idempotency,
     listener::body_memory::Sending,
     telemetry::access_log,
     trace::{Started, Trace},
@@ -156,6 +157,11 @@ impl Call {
             method: None,
             host,
         }
+    }
+
+    /// The name of the method.
+    pub(crate) fn name(&self) -> &'static str {
+        self.method.map_or("", |(_, rpc)| rpc.name)
     }
 
     /// Serves a unary call.
@@ -354,7 +360,14 @@ impl GrpcRouter {
         {
             let mut call = Call::new(self, request.headers());
             call.method = Some((path, rpc));
-            let answer = (rpc.serve)(call, request).await;
+            let answer =
+                if rpc.api != "invoke" && idempotency::has_key(&self.host, request.headers()) {
+                    Box::pin(idempotency::detached(&self.host, request, |it| (rpc.serve)(call, it)))
+                        .await
+                        .unwrap_or_else(|fault| fault.into_status().into_http())
+                } else {
+                    (rpc.serve)(call, request).await
+                };
             // Replace the codec's `OUT_OF_RANGE` for an oversized message with an error that has a code and a remedy.
             if answer.headers().get("grpc-status").is_none_or(|status| status != "11") {
                 return with_metadata_first(answer);

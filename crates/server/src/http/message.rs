@@ -19,7 +19,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The path without empty segments, `.` and `..`, and without a trailing slash. Borrowed when it was clean already, as
 /// nearly all are.
-pub(super) fn clean(path: &str) -> Cow<'_, str> {
+pub(crate) fn clean(path: &str) -> Cow<'_, str> {
     let segments = path.strip_prefix('/');
     let is_clean = |path: &str| {
         path.as_bytes().split(|byte| *byte == b'/').all(|s| !matches!(s, b"" | b"." | b".."))

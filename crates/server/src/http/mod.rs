@@ -22,6 +22,7 @@ pub mod typed;
 pub use admin::{AdminToken, OperatorTokens};
 pub use call::Call;
 pub use message::{ErrorCode, Query, Reply, data, empty, reply, set_header};
+pub(crate) use message::{clean, read};
 pub use typed::{Operation, Request};
 
 use crate::{
@@ -42,7 +43,7 @@ use http::{
     request::Parts,
 };
 use http_body::Body as _;
-use message::{clean, decode, read};
+use message::decode;
 use outrigger_calls::{Body, body};
 use outrigger_coordination::WAIT_MAX;
 use outrigger_kernel::Deadline;
@@ -139,7 +140,7 @@ pub fn handle(
     surface: Surface,
     request: http::Request<Body>,
 ) -> impl Future<Output = Response<Body>> + Send {
-    handle_from(None, host, surface, request)
+    crate::idempotency::handle_from(None, host, surface, request)
 }
 
 /// Answers one request of the client at this address.

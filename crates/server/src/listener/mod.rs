@@ -24,7 +24,7 @@ mod streams;
 mod timeouts;
 mod unread_response;
 
-use crate::{Surface, grpc::GrpcRouter, host::Host, http::handle_from};
+use crate::{Surface, grpc::GrpcRouter, host::Host, idempotency::handle_from};
 use connection::{Limits, builder, connection, serve_until_end};
 use hyper::{Request, body::Incoming};
 use hyper_util::server::graceful::GracefulConnection;

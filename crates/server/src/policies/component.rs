@@ -100,7 +100,8 @@ pub fn given_up(fault: Fault, gave_up: &GaveUp) -> Fault {
         GaveUp::NotAdmitted { retry_after, .. } => fault
             .status(StatusCode::SERVICE_UNAVAILABLE, Code::ResourceExhausted)
             .retry_after(retry_after.unwrap_or(Duration::from_secs(1))),
-        _ => fault,
+        GaveUp::Open(_) => fault,
+        _ => fault.with_effect(crate::errors::Effect::Unknown),
     }
 }
 

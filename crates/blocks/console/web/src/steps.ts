@@ -95,7 +95,7 @@ export function fold(events: HistoryEvent[], end: number, hasEnded: boolean): St
     }
   }
   for (const step of steps.filter((it) => hasEnded && it.state === "open")) {
-    step.state = "abandoned";
+    step.state = "unfinished";
     Object.assign(step.bars.at(-1) ?? {}, { tone: "plain" });
   }
   return steps.filter((step) => !backoffs.has(step));

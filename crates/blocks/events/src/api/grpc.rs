@@ -29,6 +29,7 @@ use outrigger_proto::runtime::v1::{
 use outrigger_server::{
     errors::Fault,
     grpc::{Answer, Call, Rpc, rpc},
+    idempotency::RequestKey,
 };
 use std::{
     collections::HashSet,
@@ -49,19 +50,19 @@ pub(crate) static RPCS: &[Rpc] = &[
 ];
 
 async fn publish(x: Call, request: Request<pb::PublishEventRequest>) -> Answer<()> {
-    let request = request.into_inner();
+    let (key, request) = (RequestKey::of_grpc(&x, &request)?, request.into_inner());
     let topic = Topic::find(&x.host, &request.pubsub_name, &request.topic)?;
     let (data, content_type) = (request.data, request.data_content_type);
     let event =
         NewMessage { data, content_type, metadata: request.metadata, ..NewMessage::default() };
-    Ok(Response::new(topic.publish(event, &x.trace, x.deadline).await?))
+    Ok(Response::new(topic.publish_once((key, event), &x.trace, x.deadline).await?))
 }
 
 async fn publish_all(
     x: Call,
     request: Request<pb::BulkPublishRequest>,
 ) -> Answer<pb::BulkPublishResponse> {
-    let request = request.into_inner();
+    let (key, request) = (RequestKey::of_grpc(&x, &request)?, request.into_inner());
     let topic = Topic::find(&x.host, &request.pubsub_name, &request.topic)?;
     let mut seen = HashSet::new();
     let mut events = Vec::with_capacity(request.entries.len());
@@ -76,7 +77,10 @@ async fn publish_all(
         events.push(NewMessage { data, content_type, metadata, ..NewMessage::default() });
     }
     // Any failure is an error, as in Dapr: an app that looks for no failed entries would take a response for success.
-    topic.publish_all(events, &x.trace, x.deadline).await.map_err(|failure| failure.fault)?;
+    topic
+        .publish_all_once((key, events), &x.trace, x.deadline)
+        .await
+        .map_err(|failure| failure.fault)?;
     Ok(Response::new(pb::BulkPublishResponse::default()))
 }
 

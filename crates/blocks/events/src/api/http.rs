@@ -18,6 +18,7 @@ use outrigger_server::{
         json::{Metadata, any_case, json_as, why_unread},
         openapi::Responses,
     },
+    idempotency::RequestKey,
     names, routes,
 };
 use percent_encoding::percent_decode;
@@ -30,6 +31,7 @@ use std::collections::{BTreeMap, HashSet};
 routes! {
     /// Publishes several events. If that fails, the response lists every entry as failed.
     BulkPublishEvent: App WRITE V1_AND_ALPHA1 "publish/bulk/{pubsub}/{topic+}" {
+        headers: ["Idempotency-Key"],
         json: Vec<BulkEntry<'a>>,
         answer: Result<Empty, BulkPublishFailure>,
         handler: bulk,
@@ -37,6 +39,7 @@ routes! {
     /// Publishes an event. The body is wrapped in a CloudEvent, unless `Content-Type` says that it is one or a batch of
     /// them, or `metadata.rawPayload` is `true`. A header `ce-NAME` sets an attribute of the CloudEvent.
     PublishEvent: App WRITE V1 "publish/{pubsub?}/{topic*}" {
+        headers: ["Idempotency-Key"],
         content: "*/*",
         answer: Empty,
         handler: one,
@@ -111,7 +114,7 @@ async fn one(x: &Exchange<'_>, request: Request<'_, PublishEvent>) -> Result<Emp
         metadata.entry(format!("{}{name}", names::CLOUD_EVENT_METADATA)).or_insert(value);
     }
     let event = NewMessage { data, content_type, metadata, ..NewMessage::default() };
-    topic.publish(event, x.trace, x.deadline).await?;
+    topic.publish_once((RequestKey::of_http(x)?, event), x.trace, x.deadline).await?;
     Ok(Empty)
 }
 
@@ -130,7 +133,7 @@ async fn bulk(
     });
     let entries = reading.await?;
     let (ids, events) = events(&topic, &entries, &x.metadata())?;
-    match topic.publish_all(events, x.trace, x.deadline).await {
+    match topic.publish_all_once((RequestKey::of_http(x)?, events), x.trace, x.deadline).await {
         Ok(()) => Ok(Ok(Empty)),
         Err(failure) => refused(failure, &ids).map(Err),
     }

@@ -2,12 +2,14 @@
 
 pub mod asyncapi;
 pub(crate) mod codes;
+mod correlation;
 pub mod dead_letters;
 mod deliver;
 mod event_types;
 pub(crate) mod external_problems;
 mod grpc;
 pub mod http;
+mod keyed;
 pub mod messages;
 mod observed;
 mod operation;

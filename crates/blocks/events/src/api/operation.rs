@@ -4,7 +4,7 @@
 use super::EventTypes;
 use crate::{
     AnyBroker, NewMessage, Once, PublishError, Relay,
-    api::{codes, schema_check},
+    api::{codes, correlation, schema_check},
     envelope::{self, Envelope, EnvelopeError, Origin},
     metrics,
 };
@@ -17,7 +17,7 @@ use outrigger_resources::{TopicScopes, json::without_bom, spellings};
 use outrigger_schemas::{Checker, Mismatch};
 use outrigger_server::{
     Component, Host, clock,
-    errors::{Entry, Fault},
+    errors::{Effect, Entry, Fault},
     fresh_id,
     http::json::why_unread,
     names,
@@ -25,11 +25,12 @@ use outrigger_server::{
     policies::{ComponentPolicy, given_up},
     trace::Trace,
 };
+use outrigger_work::idempotency::Receipt;
 use serde_json::value::RawValue;
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 use tonic::Code;
@@ -90,10 +91,12 @@ impl fmt::Debug for PubsubComponent {
 /// A topic that the app may publish to.
 pub struct Topic<'a> {
     host: &'a Host,
-    component: Arc<PubsubComponent>,
+    pub(super) component: Arc<PubsubComponent>,
     pub(super) name: String,
     /// Whether the request came over HTTP, so that a policy matches the broker's errors as HTTP statuses.
     is_http: bool,
+    /// The request's idempotency key, if its commit is to store it.
+    pub(super) receipt: OnceLock<Receipt>,
 }
 
 /// A publish that has failed, for all of its events or some.
@@ -148,8 +151,13 @@ impl<'a> Topic<'a> {
     }
 
     fn check_access(host: &'a Host, pubsub: &str, name: &str) -> Result<Self, Fault> {
-        let topic =
-            Self { host, component: find(host, pubsub)?, name: name.to_owned(), is_http: false };
+        let topic = Self {
+            host,
+            component: find(host, pubsub)?,
+            name: name.to_owned(),
+            is_http: false,
+            receipt: OnceLock::new(),
+        };
         if name.is_empty() {
             let message = format!("topic is empty in pubsub {pubsub}");
             return Err(topic.fault(&codes::TOPIC_EMPTY, message));
@@ -462,7 +470,8 @@ impl<'a> Topic<'a> {
         };
         let wrapped = envelope_names(self.host).wrap(&origin, &content_type, &data, &metadata);
         let data = wrapped.map_err(|error| refused(self, &by_encoding(error, &data)))?;
-        let content_type = envelope::CONTENT_TYPE.to_owned();
+        let (data, content_type) =
+            (correlation::apply(baggage, data), envelope::CONTENT_TYPE.into());
         Ok(NewMessage { data, content_type, metadata, ..delivery_options })
     }
 
@@ -494,7 +503,7 @@ impl<'a> Topic<'a> {
         mut messages: Vec<NewMessage>,
         deadline: Deadline,
     ) -> (Result<(), NotPublished>, Duration) {
-        let Self { host, component, name, is_http } = self;
+        let Self { host, component, name, is_http, receipt } = self;
         let class = if *is_http { http_class } else { class };
         let once = component.outbound.is_idle();
         // The result of each message, once they differ.
@@ -506,7 +515,12 @@ impl<'a> Topic<'a> {
             open.retain(|_| known.next() != Some(Ok(())));
             async move {
                 let sent = open.len();
-                let result = component.broker.publish(name, open, due).await;
+                let result = match (&component.broker, receipt.get()) {
+                    (AnyBroker::Embedded(broker), receipt @ Some(_)) => {
+                        Box::pin(broker.publish_with(name, open, receipt, due)).await.map(drop)
+                    }
+                    (broker, _) => broker.publish(name, open, due).await,
+                };
                 let mut all = results();
                 if all.is_empty() && !matches!(result, Err(PublishError::Partly(_))) {
                     return result;
@@ -538,7 +552,10 @@ impl<'a> Topic<'a> {
     }
 
     fn not_published(&self, error: &PublishError) -> Fault {
-        let fault = self.failed(error);
+        let mut fault = self.failed(error);
+        if matches!(error, PublishError::Partly(_)) {
+            fault = fault.with_effect(Effect::Unknown);
+        }
         match error.gravest() {
             PublishError::Topic(_) | PublishError::TooLong { .. } | PublishError::Invalid(_) => {
                 fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
@@ -556,7 +573,7 @@ impl<'a> Topic<'a> {
             }
             PublishError::External(_) => fault.refused(),
             PublishError::Unknown(_) | PublishError::Status { .. } | PublishError::Partly(_) => {
-                fault
+                fault.with_effect(Effect::Unknown)
             }
         }
     }

@@ -329,7 +329,8 @@ fn dead(readers: &Readers, app: &str, letters: &DeadLetters) -> ListedProblem {
             "the last one came from {} ({}): {}",
             newest.topic, newest.cause, newest.reason
         ))
-        .next(command_line("dead-letter list", &[broker, topic], asked));
+        .next(command_line("dead-letter list", &[broker, topic], asked))
+        .about("origin", &newest.topic);
     about(problem, asked, [broker, topic, group])
 }
 

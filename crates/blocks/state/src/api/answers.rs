@@ -29,11 +29,13 @@ use std::{borrow::Cow, collections::BTreeMap};
 pub struct AtRevision<A> {
     answer: A,
     revision: Option<u64>,
+    /// The saga for which one of the keys is pending.
+    pending: Option<String>,
 }
 
 impl<A> AtRevision<A> {
     pub(super) fn of(store: &StateStore<'_>, answer: A) -> Self {
-        Self { answer, revision: store.revision() }
+        Self { answer, revision: store.revision(), pending: store.pending.seen.get().cloned() }
     }
 }
 
@@ -43,6 +45,9 @@ impl<A: Answer> Answer for AtRevision<A> {
         if let Some(revision) = self.revision {
             let name = const { HeaderName::from_static(names::REVISION) };
             reply.headers_mut().insert(name, revision.into());
+        }
+        if let Some(saga) = &self.pending {
+            set_header(&mut reply, HeaderName::from_static(names::PENDING), saga);
         }
         Ok(reply)
     }

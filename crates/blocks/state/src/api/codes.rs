@@ -23,6 +23,8 @@ outrigger_server::catalogue! {
         "Use upsert or delete.";
     STATE_FENCED = "ERR_STATE_FENCED", "", 412, FailedPrecondition,
         "Take the lock (or wait for the slot) again, and read what it protects again before writing.";
+    STATE_PENDING = "ERR_STATE_PENDING", "", 409, Aborted,
+        "Try again when the saga has ended, or send the metadata onPending=wait or onPending=proceed.";
     STATE_DECRYPT = "ERR_STATE_DECRYPT", "", 500, FailedPrecondition,
         "Give the component that key as primaryEncryptionKey or secondaryEncryptionKey.";
     STATE_ENCRYPT = "ERR_STATE_ENCRYPT", "", 400, InvalidArgument,

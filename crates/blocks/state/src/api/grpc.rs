@@ -22,6 +22,7 @@ use outrigger_server::{
     Host,
     errors::{Fault, malformed},
     grpc::{Answer, Call, Rpc, rpc},
+    idempotency::{RequestKey, once},
     names,
     trace::Trace,
 };
@@ -85,11 +86,12 @@ async fn get_many(
 
 async fn save(x: Call, request: Request<pb::SaveStateRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
+    let key = RequestKey::of_grpc(&x, &request)?;
     let request = request.into_inner();
     let store = find(&x.host, &x.trace, &request.store_name)?;
     let changes = request.states.into_iter().map(|item| set(&store, item, &BTreeMap::new()));
     let changes = changes.collect::<Result<_, _>>()?;
-    store.apply(SAVE, changes, fences, x.deadline).await?;
+    once(key, store.commit(), x.deadline, |due| store.apply(SAVE, changes, fences, due)).await?;
     Ok(respond(&store, ()))
 }
 
@@ -108,27 +110,32 @@ pub async fn save_items(
 
 async fn delete(x: Call, request: Request<pb::DeleteStateRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
+    let key = RequestKey::of_grpc(&x, &request)?;
     let request = request.into_inner();
     let store = find(&x.host, &x.trace, &request.store_name)?;
     let write_options =
         write_options(request.etag, request.options, request.metadata, &BTreeMap::new());
     let change = store.delete(&request.key, write_options)?;
-    store.apply(DELETE, vec![change], fences, x.deadline).await?;
+    once(key, store.commit(), x.deadline, |due| store.apply(DELETE, vec![change], fences, due))
+        .await?;
     Ok(respond(&store, ()))
 }
 
 async fn delete_many(x: Call, request: Request<pb::DeleteBulkStateRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
+    let key = RequestKey::of_grpc(&x, &request)?;
     let request = request.into_inner();
     let store = find(&x.host, &x.trace, &request.store_name)?;
     let changes = request.states.into_iter().map(|item| remove(&store, item, &BTreeMap::new()));
     let changes = changes.collect::<Result<_, _>>()?;
-    store.apply(BULK_DELETE, changes, fences, x.deadline).await?;
+    once(key, store.commit(), x.deadline, |due| store.apply(BULK_DELETE, changes, fences, due))
+        .await?;
     Ok(respond(&store, ()))
 }
 
 async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
+    let key = RequestKey::of_grpc(&x, &request)?;
     let request = request.into_inner();
     let store = find(&x.host, &x.trace, &request.store_name)?.with_metadata(&request.metadata);
     let mut changes = Transaction::new(&store);
@@ -139,7 +146,7 @@ async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>)
         let metadata = || operation::merged(own, &request.metadata);
         changes.add(change(&store, item, &request.metadata)?, metadata)?;
     }
-    let committing = changes.commit_once(&request.metadata, fences, &x.trace, x.deadline);
+    let committing = changes.commit_with((key, &request.metadata), fences, &x.trace, x.deadline);
     let is_duplicate = committing.await?;
     let mut response = respond(&store, ());
     if is_duplicate {
@@ -158,6 +165,9 @@ fn respond<T>(store: &StateStore<'_>, message: T) -> Response<T> {
     let mut response = Response::new(message);
     if let Some(revision) = store.revision() {
         response.metadata_mut().insert(names::REVISION, revision.into());
+    }
+    if let Some(saga) = store.pending.seen.get().and_then(|saga| saga.parse().ok()) {
+        response.metadata_mut().insert(names::PENDING, saga);
     }
     response
 }

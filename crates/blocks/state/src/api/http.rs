@@ -19,6 +19,7 @@ use outrigger_server::{
         answer::{Empty, WithHeaders},
         json::{Metadata, parse_list},
     },
+    idempotency::{RequestKey, once},
     names, routes,
     trace::Trace,
 };
@@ -38,7 +39,7 @@ routes! {
     /// Deletes a key. The header `If-Match` names the etag that it must have, and `If-Fence` a lock that must still be
     /// held. The response has the header `outrigger-revision`.
     DeleteState: App DELETE V1 "state/{store}/{key+}" {
-        headers: ["If-Match", "If-Fence"],
+        headers: ["If-Match", "If-Fence", "Idempotency-Key"],
         query: DeleteQuery,
         answer: AtRevision<Empty>,
         handler: delete,
@@ -46,7 +47,7 @@ routes! {
     /// Sets the values of keys. The header `If-Fence` names a lock that must still be held. The response has the header
     /// `outrigger-revision`.
     SaveState: App WRITE V1 "state/{store}" {
-        headers: ["If-Fence"],
+        headers: ["If-Fence", "Idempotency-Key"],
         json: Vec<StateItem<'a>>,
         answer: AtRevision<Empty>,
         handler: save,
@@ -62,7 +63,7 @@ routes! {
     /// Sets and deletes keys atomically. The header `If-Fence` names a lock that must still be held. The response has the
     /// header `outrigger-revision`, and `outrigger-already-done` if the inbox has seen the transaction before.
     ExecuteStateTransaction: App WRITE V1 "state/{store}/transaction" {
-        headers: ["If-Fence"],
+        headers: ["If-Fence", "Idempotency-Key"],
         json: TransactionBody<'a>,
         answer: AtRevision<WithHeaders<Empty>>,
         handler: transact,
@@ -106,7 +107,9 @@ async fn delete(
     let write_options =
         WriteOptions { etag: etag.transpose()?, concurrency, is_strong, metadata: x.metadata() };
     let fences = fences(x.host, &x.parts.headers)?;
-    store.apply(DELETE, vec![store.delete(&key, write_options)?], fences, x.deadline).await?;
+    let changes = vec![store.delete(&key, write_options)?];
+    let change = |deadline| store.apply(DELETE, changes, fences, deadline);
+    once(RequestKey::of_http(x)?, store.commit(), x.deadline, change).await?;
     Ok(AtRevision::of(&store, Empty))
 }
 
@@ -118,7 +121,8 @@ async fn save(
     let items = request.json_with(parse_list).await?;
     let changes = changes(&store, items, x.content(), &x.metadata())?;
     let fences = fences(x.host, &x.parts.headers)?;
-    store.apply(SAVE, changes, fences, x.deadline).await?;
+    let change = |deadline| store.apply(SAVE, changes, fences, deadline);
+    once(RequestKey::of_http(x)?, store.commit(), x.deadline, change).await?;
     Ok(AtRevision::of(&store, Empty))
 }
 
@@ -164,7 +168,8 @@ async fn transact(
         })?;
     }
     let fences = fences(x.host, &x.parts.headers)?;
-    let is_duplicate = changes.commit_once(&metadata, fences, x.trace, x.deadline).await?;
+    let key = RequestKey::of_http(x)?;
+    let is_duplicate = changes.commit_with((key, &metadata), fences, x.trace, x.deadline).await?;
     let mut answer = WithHeaders::new(Empty);
     if is_duplicate {
         answer.set(HeaderName::from_static(names::ALREADY_DONE), "true");

@@ -8,16 +8,39 @@ use crate::Concurrency;
 use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_kernel::Deadline;
-use outrigger_server::{errors::Fault, names, trace::Trace};
+use outrigger_server::{
+    errors::Fault,
+    idempotency::{RequestKey, once},
+    names,
+    trace::Trace,
+};
 use std::collections::BTreeMap;
 
 /// How long an id is kept by default, in seconds: a week, as long as a topic without groups keeps its events.
 const DEFAULT_TTL: &str = "604800";
 
 impl Transaction<'_> {
+    /// Like [`Self::commit_once`], unless the request has an idempotency key that is known.
+    pub(super) async fn commit_with(
+        self,
+        (key, metadata): (Option<Box<RequestKey>>, &BTreeMap<String, String>),
+        fences: Vec<Fence>,
+        trace: &Trace,
+        deadline: Deadline,
+    ) -> Result<bool, Fault> {
+        let (store, mut is_duplicate) = (self.store, false);
+        let found = &mut is_duplicate;
+        let change = |deadline| async move {
+            *found = self.commit_once(metadata, fences, trace, deadline).await?;
+            Ok(())
+        };
+        once(key, store.commit(), deadline, change).await?;
+        Ok(is_duplicate)
+    }
+
     /// Commits the transaction, unless `metadata` has an id that was committed before. Returns true for such a
     /// duplicate.
-    pub(super) async fn commit_once(
+    async fn commit_once(
         mut self,
         metadata: &BTreeMap<String, String>,
         fences: Vec<Fence>,

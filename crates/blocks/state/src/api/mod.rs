@@ -9,6 +9,7 @@ pub mod messages;
 mod operation;
 mod outbox;
 mod outbox_publisher;
+pub(crate) mod pending;
 pub(crate) mod problems;
 mod telemetry;
 
@@ -17,6 +18,7 @@ pub use http::save_json;
 pub use operation::{CAPABILITIES as STATE_CAPABILITIES, StateComponent};
 pub use outbox::Outbox;
 pub use outbox_publisher::OutboxPublisher;
+pub use pending::{marked_by, marks};
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 

@@ -1,14 +1,14 @@
 //! State operations shared by HTTP and gRPC: applies key prefix, TTL and encryption, the store's resiliency policy, and metrics.
 
-use super::{outbox::Outbox, telemetry};
+use super::{outbox::Outbox, pending::Pending, telemetry};
 use crate::{
     AnyStore, ApplyError, Change, Concurrency, Delete, Encryption, EncryptionError, GetError,
-    IllegalKey, Item, KeyPrefix, Set, StoreStatus, Ttl, api::codes,
+    IllegalKey, Item, KeyPrefix, Set, StoreStatus, Ttl, api::codes, apply::Guard,
 };
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use outrigger_coordination::Fence;
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::{Space, StoreFault, Write};
 use outrigger_resilience::{Class, GaveUp};
 use outrigger_resources::spellings;
@@ -16,17 +16,18 @@ use outrigger_server::{
     Component, Host,
     clock::lifetime,
     components,
-    errors::{Entry, Fault, malformed},
+    errors::{Effect, Entry, Fault, malformed},
     names,
     observation::{EdgeKind, Observation},
     policies::{ComponentPolicy, given_up},
     trace::Trace,
 };
+use outrigger_work::idempotency::Receipt;
 use std::{
     collections::BTreeMap,
     fmt::{self, Display},
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
 };
@@ -39,6 +40,9 @@ pub const CAPABILITIES: &[&str] = &["ETAG", "TRANSACTIONAL", "TTL"];
 const METADATA_BYTES_MAX: usize = 32 << 20;
 /// What an entry of metadata takes besides its text.
 const METADATA_ENTRY_BYTES: usize = 64;
+
+/// How often a request that yields to sagas reads values that keep changing, with a look at the marks after each read.
+const READS_MAX: u32 = 3;
 
 /// A state store.
 pub struct StateComponent {
@@ -91,6 +95,9 @@ pub(super) struct StateStore<'a> {
     request_bytes: usize,
     /// The size of all metadata for the store so far.
     passed_bytes: AtomicUsize,
+    pub(super) pending: Pending,
+    /// The request's idempotency key, if its commit is to store it.
+    receipt: OnceLock<Receipt>,
 }
 
 /// The options of a change, besides key and value.
@@ -105,6 +112,7 @@ pub(super) struct WriteOptions {
 }
 
 /// The kind of write: its name in metrics, its error code, and the start of its error message.
+#[derive(Clone, Copy)]
 pub(super) struct WriteKind(&'static str, &'static Entry, &'static str);
 
 pub(super) const SAVE: WriteKind =
@@ -138,6 +146,8 @@ pub(super) fn find<'a>(
         for_request: None,
         request_bytes: 0,
         passed_bytes: AtomicUsize::new(0),
+        pending: Pending::default(),
+        receipt: OnceLock::new(),
     };
     Ok(store.with_metadata(&BTreeMap::new()))
 }
@@ -197,6 +207,7 @@ impl StateStore<'_> {
 
     /// Passes the metadata of a read or a transaction, and the consistency set before, to a store that takes them.
     pub(super) fn with_metadata(self, metadata: &BTreeMap<String, String>) -> Self {
+        self.pending.choose(metadata);
         let AnyStore::External(store) = &self.component.store else { return self };
         let Some(store) = store.for_request(metadata, self.is_strong) else { return self };
         Self { for_request: Some(AnyStore::External(store)), request_bytes: size(metadata), ..self }
@@ -211,6 +222,7 @@ impl StateStore<'_> {
         &self,
         metadata: BTreeMap<String, String>,
     ) -> Result<BTreeMap<String, String>, Fault> {
+        self.pending.choose(&metadata);
         if self.for_request.is_none() {
             return Ok(BTreeMap::new());
         }
@@ -245,6 +257,11 @@ impl StateStore<'_> {
         }
     }
 
+    /// Where a change can store the request's idempotency key, for [`once`](outrigger_server::idempotency::once).
+    pub(super) fn commit(&self) -> (Option<&Space>, &OnceLock<Receipt>) {
+        (self.space(), &self.receipt)
+    }
+
     /// The error for the unsupported query API.
     pub(super) fn no_queries(&self) -> Fault {
         let message = "state store does not support querying";
@@ -263,10 +280,47 @@ impl StateStore<'_> {
         key: &str,
         deadline: Deadline,
     ) -> Result<Option<Item>, Fault> {
-        let physical = [self.physical(key)?];
-        let reading = |_| self.store().read(&physical, self.oldest);
-        let result = self.run("get", deadline, read_class, reading).await;
-        Ok(self.read(result, &codes::STATE_GET, &format!("get {key} from"))?.pop().flatten())
+        Ok(self.fetch(&[self.physical(key)?], Some(key), deadline).await?.pop().flatten())
+    }
+
+    /// Reads the `physical` keys. `single` is the key of a request that is no bulk read.
+    async fn fetch(
+        &self,
+        physical: &[String],
+        single: Option<&str>,
+        deadline: Deadline,
+    ) -> Result<Vec<Option<Item>>, Fault> {
+        let (mut earlier, mut attempts) = (None, 0);
+        loop {
+            let reading = |_| self.store().read(physical, self.oldest);
+            let operation = if single.is_some() { "get" } else { "bulk_get" };
+            let result = self.run(operation, deadline, read_class, reading).await;
+            let items = match single {
+                Some(key) => self.read(result, &codes::STATE_GET, &format!("get {key} from"))?,
+                None => self.read(result, &codes::STATE_BULK_GET, "get keys from")?,
+            };
+            // Values that were the same before and after a look at the marks were free at that moment.
+            if !self.pending.matters(self.host) || earlier.as_ref() == Some(&items) {
+                return Ok(items);
+            }
+            let (_, has_waited) =
+                self.pass(physical.iter().map(|it| &**it).collect(), deadline).await?;
+            attempts = if has_waited { 0 } else { attempts + 1 };
+            if !self.pending.yields() || attempts == READS_MAX {
+                return Ok(items);
+            }
+            earlier = Some(items).filter(|_| !has_waited);
+        }
+    }
+
+    /// See [`Pending::pass`].
+    fn pass<'a>(
+        &'a self,
+        physical: Vec<&'a str>,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<(Vec<Bytes>, bool), Fault>> {
+        let store = (&*self.component.name, self.space());
+        Box::pin(async move { self.pending.pass(self.host, store, &physical, deadline).await })
     }
 
     /// Reads several keys in one snapshot, in the order asked for. A value that cannot be decrypted is an error of its key.
@@ -277,9 +331,7 @@ impl StateStore<'_> {
     ) -> Result<Vec<Result<Option<Item>, Fault>>, Fault> {
         self.count_metadata(self.request_bytes.saturating_mul(keys.len()))?;
         let physical = keys.iter().map(|key| self.physical(key)).collect::<Result<Vec<_>, _>>()?;
-        let reading = |_| self.store().read(&physical, self.oldest);
-        let result = self.run("bulk_get", deadline, read_class, reading).await;
-        let items = self.read(result, &codes::STATE_BULK_GET, "get keys from")?;
+        let items = self.fetch(&physical, None, deadline).await?;
         Ok(keys.iter().zip(items).map(|(key, item)| self.decrypt(key, item)).collect())
     }
 
@@ -350,13 +402,37 @@ impl StateStore<'_> {
         &self,
         kind: WriteKind,
         mut changes: Vec<Change>,
-        fences: Vec<Fence>,
+        mut fences: Vec<Fence>,
         mut also: Vec<Write>,
         deadline: Deadline,
     ) -> Result<(), Fault> {
-        if changes.is_empty() {
-            return Ok(());
+        while !changes.is_empty() {
+            let mut guard = Guard { receipt: self.receipt.get().cloned(), absent: Vec::new() };
+            if self.pending.matters(self.host) {
+                guard.absent =
+                    self.pass(changes.iter().map(Change::key).collect(), deadline).await?.0;
+            }
+            let again =
+                self.pending.waits().then(|| (changes.clone(), fences.clone(), also.clone()));
+            let Err(fault) = self.write(kind, changes, (fences, guard), also, deadline).await
+            else {
+                break;
+            };
+            let is_marked = fault.code() == codes::STATE_PENDING.code
+                && !self.receipt.get().is_some_and(Receipt::is_taken);
+            (changes, fences, also) = again.filter(|_| is_marked).ok_or(fault)?;
         }
+        Ok(())
+    }
+
+    async fn write(
+        &self,
+        kind: WriteKind,
+        mut changes: Vec<Change>,
+        (fences, guard): (Vec<Fence>, Guard),
+        mut also: Vec<Write>,
+        deadline: Deadline,
+    ) -> Result<(), Fault> {
         let store = self.store();
         if kind.0 == TRANSACT.0 && !store.is_transactional() {
             let name = &self.component.name;
@@ -379,8 +455,14 @@ impl StateStore<'_> {
                 (changes.clone(), also.clone())
             };
             let (is_plain, fences) = (fences.is_empty() && also.is_empty(), fences.clone());
+            let guard = &guard;
             async move {
                 match store {
+                    AnyStore::Embedded(store) if !guard.is_empty() => {
+                        let conditions = (fences, guard.clone());
+                        let applying = store.apply_guarded(changes, conditions, also, deadline);
+                        Ok(Box::pin(applying).await?.revision)
+                    }
                     AnyStore::External(store) if is_plain && operation != TRANSACT.0 => {
                         store.apply_bulk(changes, deadline).await.map(|()| 0)
                     }
@@ -501,6 +583,7 @@ impl StateStore<'_> {
             ApplyError::Fenced { .. } => {
                 Fault::new(&codes::STATE_FENCED, format!("{what}: {error}"))
             }
+            ApplyError::Overtaken => Fault::new(&codes::STATE_PENDING, format!("{what}: {error}")),
             ApplyError::SomeEtagMismatch => {
                 fault(&error).status(StatusCode::CONFLICT, Code::Aborted)
             }
@@ -525,7 +608,11 @@ impl StateStore<'_> {
                 fault(&error).status(StatusCode::GATEWAY_TIMEOUT, Code::DeadlineExceeded)
             }
             ApplyError::Store(ref failure) => fault(&error).of_store(failure),
-            ApplyError::Status(ref status) => with_status(fault(&error), status),
+            ApplyError::Status(ref status) => {
+                let is_certain = status.may_retry || status.http < 500;
+                let effect = if is_certain { Effect::Nothing } else { Effect::Unknown };
+                with_status(fault(&error), status).with_effect(effect)
+            }
         }
     }
 }

@@ -1,12 +1,13 @@
 //! gRPC methods of the workflow management API: start, get, pause, resume, terminate, purge, raise an event.
 
-use super::operation::{counted, fault, find_for, properties, start_instance, status, unknown};
+use super::operation::{counted, fault, find_for, holder, properties, start_once, status, unknown};
 use crate::{Start, Until, WorkflowError, Workflows, api::codes};
 use bytes::Bytes;
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_server::{
     errors::{Entry, Fault, malformed},
     grpc::{Answer, Call, Rpc, rpc},
+    idempotency::RequestKey,
 };
 use prost_types::Timestamp;
 use std::str::FromStr;
@@ -60,7 +61,7 @@ async fn start(
     x: Call,
     request: Request<pb::StartWorkflowRequest>,
 ) -> Answer<pb::StartWorkflowResponse> {
-    let request = request.into_inner();
+    let (key, request) = (RequestKey::of_grpc(&x, &request)?, request.into_inner());
     let at = request.options.get(START_TIME).map(|time| {
         let why = |_| {
             malformed(&format!("{START_TIME} is a time like 2026-01-31T12:00:00Z, not {time:?}"))
@@ -75,13 +76,13 @@ async fn start(
         ..Start::default()
     };
     let workflows = find_for(&x, request.app_id.as_deref())?;
-    let instance_id = start_instance(&x.host, &x.trace, &workflows, start).await?;
+    let instance_id = start_once((&x.host, &x.trace), &workflows, key, start).await?;
     Ok(Response::new(pb::StartWorkflowResponse { instance_id }))
 }
 
 async fn get(x: Call, request: Request<pb::GetWorkflowRequest>) -> Answer<pb::GetWorkflowResponse> {
     let request = request.into_inner();
-    let workflows = find_for(&x, request.app_id.as_deref())?;
+    let workflows = holder(find_for(&x, request.app_id.as_deref())?, &request.instance_id).await?;
     let found = workflows.get(&request.instance_id, Until::Now, true).await;
     let found = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
     let found = found.ok_or_else(|| unknown(&request.instance_id))?;
@@ -98,11 +99,11 @@ async fn get(x: Call, request: Request<pb::GetWorkflowRequest>) -> Answer<pb::Ge
 /// Runs an operation whose response is empty.
 async fn run_operation<F: Future<Output = Result<(), WorkflowError>>>(
     x: &Call,
-    app: Option<&str>,
+    (app, id): (Option<&str>, &str),
     entry: &'static Entry,
     act: impl FnOnce(Workflows) -> F,
 ) -> Answer<()> {
-    counted(&x.host, entry, act(find_for(x, app)?)).await?;
+    counted(&x.host, entry, act(holder(find_for(x, app)?, id).await?)).await?;
     Ok(Response::new(()))
 }
 
@@ -110,25 +111,25 @@ async fn purge(x: Call, request: Request<pb::PurgeWorkflowRequest>) -> Answer<()
     let pb::PurgeWorkflowRequest { instance_id, app_id, .. } = request.into_inner();
     let act =
         async |workflows: Workflows| workflows.purge(&instance_id, true, false).await.map(drop);
-    run_operation(&x, app_id.as_deref(), &codes::WORKFLOW_PURGE, act).await
+    run_operation(&x, (app_id.as_deref(), &instance_id), &codes::WORKFLOW_PURGE, act).await
 }
 
 async fn terminate(x: Call, request: Request<pb::TerminateWorkflowRequest>) -> Answer<()> {
     let pb::TerminateWorkflowRequest { instance_id, app_id, .. } = request.into_inner();
     let act = async |workflows: Workflows| workflows.terminate(&instance_id, None, true).await;
-    run_operation(&x, app_id.as_deref(), &codes::WORKFLOW_TERMINATE, act).await
+    run_operation(&x, (app_id.as_deref(), &instance_id), &codes::WORKFLOW_TERMINATE, act).await
 }
 
 async fn pause(x: Call, request: Request<pb::PauseWorkflowRequest>) -> Answer<()> {
     let pb::PauseWorkflowRequest { instance_id, app_id, .. } = request.into_inner();
     let act = async |workflows: Workflows| workflows.suspend(&instance_id, None).await;
-    run_operation(&x, app_id.as_deref(), &codes::WORKFLOW_PAUSE, act).await
+    run_operation(&x, (app_id.as_deref(), &instance_id), &codes::WORKFLOW_PAUSE, act).await
 }
 
 async fn resume(x: Call, request: Request<pb::ResumeWorkflowRequest>) -> Answer<()> {
     let pb::ResumeWorkflowRequest { instance_id, app_id, .. } = request.into_inner();
     let act = async |workflows: Workflows| workflows.resume(&instance_id, None).await;
-    run_operation(&x, app_id.as_deref(), &codes::WORKFLOW_RESUME, act).await
+    run_operation(&x, (app_id.as_deref(), &instance_id), &codes::WORKFLOW_RESUME, act).await
 }
 
 async fn raise(x: Call, request: Request<pb::RaiseEventWorkflowRequest>) -> Answer<()> {
@@ -141,7 +142,13 @@ async fn raise(x: Call, request: Request<pb::RaiseEventWorkflowRequest>) -> Answ
     let act = async |workflows: Workflows| {
         workflows.raise(&request.instance_id, &request.event_name, input).await
     };
-    run_operation(&x, request.app_id.as_deref(), &codes::WORKFLOW_RAISE, act).await
+    run_operation(
+        &x,
+        (request.app_id.as_deref(), &request.instance_id),
+        &codes::WORKFLOW_RAISE,
+        act,
+    )
+    .await
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use super::{
         ParentWorkflow, RerunBody, StartedWorkflow, StuckWorkflow, StuckWorkflows, WorkflowHistory,
         WorkflowPage, WorkflowStatus,
     },
-    operation::{counted, fault, find, properties, start_instance, status, unknown},
+    operation::{counted, fault, find, holder, properties, start_once, status, unknown},
     parameters::{
         AppQuery, PurgeQuery, SearchQuery, StartQuery, StatusQuery, SuspendQuery, TerminateQuery,
     },
@@ -27,12 +27,14 @@ use outrigger_server::{
         query::Parameter,
         route::Route,
     },
+    idempotency::RequestKey,
     routes,
 };
 
 routes! {
     /// Starts an instance of a workflow. The body is its input. The component in the path may have any name.
     StartWorkflow: App POST ["v1.0", "v1.0-beta1", "v1.0-alpha1"] "workflows/{component}/{name}/start" {
+        headers: ["Idempotency-Key"],
         query: StartQuery,
         content: "application/json",
         answer: Json<StartedWorkflow, 202>,
@@ -135,7 +137,7 @@ async fn start(
         ..Start::default()
     };
     let workflows = find(x.host, query.app_id.get())?;
-    let id = start_instance(x.host, x.trace, &workflows, start).await?;
+    let id = start_once((x.host, x.trace), &workflows, RequestKey::of_http(x)?, start).await?;
     Ok(Json(StartedWorkflow { id }))
 }
 
@@ -144,7 +146,7 @@ async fn get(
     request: Request<'_, GetWorkflow>,
 ) -> Result<Json<WorkflowStatus>, Fault> {
     let ([_, id], query) = (request.path()?, request.query());
-    let workflows = find(x.host, query.app_id.get())?;
+    let workflows = holder(find(x.host, query.app_id.get())?, &id).await?;
     let failed = |error| fault(&codes::WORKFLOW_GET, &error);
     let found = workflows.get(&id, Until::Now, true).await.map_err(failed)?;
     let found = found.ok_or_else(|| unknown(&id))?;
@@ -155,7 +157,10 @@ async fn get(
         None
     };
     let parent = found.instance.parent.clone().filter(|_| waits.is_some());
+    let trace = found.instance.trace.as_ref().filter(|_| waits.is_some());
     Ok(Json(WorkflowStatus {
+        is_saga: workflows.0.has_sagas(),
+        trace_id: trace.and_then(|trace| trace.trace_parent.split('-').nth(1)).map(str::to_owned),
         parent: parent.map(|parent| ParentWorkflow {
             id: parent.workflow_instance.unwrap_or_default().instance_id,
             app_id: parent.app_id.unwrap_or_else(|| workflows.app().to_owned()),
@@ -174,8 +179,13 @@ async fn stuck(
     x: &Exchange<'_>,
     request: Request<'_, ListStuckWorkflows>,
 ) -> Result<Json<StuckWorkflows>, Fault> {
-    let found = find(x.host, request.query().app_id.get())?.stuck().await;
-    let (stuck, is_complete) = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
+    let (workflows, mut stuck, mut is_complete) =
+        (find(x.host, request.query().app_id.get())?, Vec::new(), true);
+    for engine in [Some(&workflows), workflows.used_sagas()].into_iter().flatten() {
+        let found = engine.stuck().await.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
+        stuck.extend(found.0);
+        is_complete &= found.1;
+    }
     let shown =
         |Stuck { id, name, why }| StuckWorkflow { id, workflow_name: name, why: why.to_string() };
     Ok(Json(StuckWorkflows { workflows: stuck.into_iter().map(shown).collect(), is_complete }))
@@ -186,7 +196,8 @@ async fn history(
     request: Request<'_, GetWorkflowHistory>,
 ) -> Result<Json<WorkflowHistory>, Fault> {
     let [_, id] = request.path()?;
-    let events = find(x.host, request.query().app_id.get())?.history(&id).await;
+    let workflows = holder(find(x.host, request.query().app_id.get())?, &id).await?;
+    let events = workflows.history(&id).await;
     let events = events.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
     Ok(Json(WorkflowHistory { events: timeline(&events) }))
 }
@@ -204,7 +215,7 @@ async fn rerun(
         input: parsed.input.map(|input| Some(input.get().to_owned())),
         child: None,
     };
-    let started = find(x.host, query.app_id.get())?.rerun(rerun).await;
+    let started = holder(find(x.host, query.app_id.get())?, &rerun.of).await?.rerun(rerun).await;
     let id = started.map_err(|error| fault(&codes::WORKFLOW_START, &error))?;
     Ok(Json(StartedWorkflow { id }))
 }
@@ -214,7 +225,7 @@ async fn terminate(
     request: Request<'_, TerminateWorkflow>,
 ) -> Result<Empty<202>, Fault> {
     let ([_, id], query) = (request.path()?, request.query());
-    let workflows = find(x.host, query.app_id.get())?;
+    let workflows = holder(find(x.host, query.app_id.get())?, &id).await?;
     let terminating = workflows.terminate(&id, None, !is_true(&query.non_recursive));
     counted(x.host, &codes::WORKFLOW_TERMINATE, terminating).await?;
     Ok(Empty)
@@ -222,7 +233,7 @@ async fn terminate(
 
 async fn pause(x: &Exchange<'_>, request: Request<'_, PauseWorkflow>) -> Result<Empty<202>, Fault> {
     let ([_, id], query) = (request.path()?, request.query());
-    let workflows = find(x.host, query.app_id.get())?;
+    let workflows = holder(find(x.host, query.app_id.get())?, &id).await?;
     let pausing = workflows.set_suspended(&id, true, is_true(&query.recursive));
     counted(x.host, &codes::WORKFLOW_PAUSE, pausing).await?;
     Ok(Empty)
@@ -233,7 +244,7 @@ async fn resume(
     request: Request<'_, ResumeWorkflow>,
 ) -> Result<Empty<202>, Fault> {
     let ([_, id], query) = (request.path()?, request.query());
-    let workflows = find(x.host, query.app_id.get())?;
+    let workflows = holder(find(x.host, query.app_id.get())?, &id).await?;
     let resuming = workflows.set_suspended(&id, false, is_true(&query.recursive));
     counted(x.host, &codes::WORKFLOW_RESUME, resuming).await?;
     Ok(Empty)
@@ -241,7 +252,7 @@ async fn resume(
 
 async fn purge(x: &Exchange<'_>, request: Request<'_, PurgeWorkflow>) -> Result<Empty<202>, Fault> {
     let ([_, id], query) = (request.path()?, request.query());
-    let workflows = find(x.host, query.app_id.get())?;
+    let workflows = holder(find(x.host, query.app_id.get())?, &id).await?;
     let purging = workflows.purge(&id, !is_true(&query.non_recursive), is_true(&query.force));
     counted(x.host, &codes::WORKFLOW_PURGE, purging).await?;
     Ok(Empty)
@@ -261,7 +272,7 @@ async fn raise(
         return Err(Fault::new(&codes::WORKFLOW_EVENT_UNNAMED, message));
     };
     let input = event_data(request.bytes().await?)?;
-    let workflows = find(x.host, query.app_id.get())?;
+    let workflows = holder(find(x.host, query.app_id.get())?, id).await?;
     counted(x.host, &codes::WORKFLOW_RAISE, workflows.raise(id, event, input)).await?;
     Ok(Empty)
 }

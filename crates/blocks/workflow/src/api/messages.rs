@@ -50,6 +50,12 @@ pub struct WorkflowStatus {
     /// The instance that has started it as a child; only together with `waitsFor`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent: Option<ParentWorkflow>,
+    /// The trace that it belongs to; only together with `waitsFor`.
+    #[serde(rename = "traceID", skip_serializing_if = "Option::is_none")]
+    pub trace_id: Option<String>,
+    /// Whether it is an instance of a saga.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_saga: bool,
 }
 
 /// The parent of a child workflow.

@@ -14,6 +14,7 @@ mod timeline;
 mod waits;
 
 pub(crate) use observer::Telemetry;
+pub use operation::{fault, find, start_once, status};
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 

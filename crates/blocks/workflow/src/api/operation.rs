@@ -3,22 +3,42 @@
 use super::observer::{Span, Step, Telemetry, below, start_trace};
 use crate::{Found, Instance, Start, WorkflowError, Workflows, api::codes, metrics};
 use http::StatusCode;
+use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::StoreFault;
 use outrigger_proto::workflows::OrchestrationStatus;
 use outrigger_server::{
     Host,
     errors::{Entry, Fault},
     grpc::Call,
+    idempotency::RequestKey,
     trace::Trace,
 };
-use std::{collections::BTreeMap, time::Duration};
+use outrigger_work::idempotency::Receipt;
+use std::{collections::BTreeMap, sync::OnceLock, time::Duration};
 use tonic::Code;
 
 /// The workflows of `app`, or of the app itself.
-pub(super) fn find(host: &Host, app: Option<&str>) -> Result<Workflows, Fault> {
+pub fn find(host: &Host, app: Option<&str>) -> Result<Workflows, Fault> {
     let own = Workflows::of(host)
         .ok_or_else(|| Fault::new(&codes::WORKFLOW_ENGINE, "the workflow engine has no store"))?;
-    own.for_app(app).map_err(|error| fault(&codes::WORKFLOW_GET, &error))
+    found(own, own.for_app(app))
+}
+
+fn found(own: &Workflows, found: Result<Workflows, WorkflowError>) -> Result<Workflows, Fault> {
+    let found = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
+    if found.app() != own.app() {
+        found.expect_sagas();
+    }
+    Ok(found)
+}
+
+/// The engine that has the instance `id`: `workflows`, or that of their sagas.
+pub(super) async fn holder(workflows: Workflows, id: &str) -> Result<Workflows, Fault> {
+    if workflows.used_sagas().is_none() {
+        return Ok(workflows);
+    }
+    let holding: BoxFuture<'_, _> = Box::pin(workflows.holding(id));
+    holding.await.map_err(|error| fault(&codes::WORKFLOW_GET, &error))
 }
 
 /// Like [`find`], for a gRPC call, which can change another app's instances only as an operator's or by that app's policy.
@@ -26,21 +46,45 @@ pub(super) fn find_for(x: &Call, app: Option<&str>) -> Result<Workflows, Fault> 
     if x.is_of_operator {
         return find(&x.host, app);
     }
-    let found = find(&x.host, None)?.for_app_as_granted(app);
-    found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))
+    let own = find(&x.host, None)?;
+    found(&own, own.for_app_as_granted(app))
 }
 
-/// Starts an instance for a request with this trace. `start.trace` is the parent context that the client sent, if any.
-pub(super) async fn start_instance(
+/// Starts an instance for a request with this trace, unless the request has a `key` that is known. Returns its id.
+pub async fn start_once(
+    (host, request): (&Host, &Trace),
+    workflows: &Workflows,
+    key: Option<Box<RequestKey>>,
+    mut start: Start,
+) -> Result<String, Fault> {
+    let receipt = &OnceLock::new();
+    let Some(key) = key else {
+        return start_instance(host, request, workflows, start, receipt).await;
+    };
+    if start.id.is_empty() {
+        start.id = workflows.0.new_id();
+    }
+    let result = (start.id.clone(), Deadline::after(&*host.world, host.settings.request_timeout));
+    let starting =
+        async { start_instance(host, request, workflows, start, receipt).await.map(drop) };
+    let commit = (Some(&workflows.0.space), receipt);
+    Box::pin(key.once(commit, result, Box::new(|_| Box::pin(starting)))).await
+}
+
+/// `start.trace` is the parent context that the client sent, if any.
+async fn start_instance(
     host: &Host,
     request: &Trace,
     workflows: &Workflows,
     mut start: Start,
+    receipt: &OnceLock<Receipt>,
 ) -> Result<String, Fault> {
     let (began, trace) = (host.world.mono(), start_trace(host, request, start.trace.as_ref()));
     start.trace = Some(below(&*host.world, trace.context, trace.state_text().map(str::to_owned)));
     let (name, version, id) = (start.name.clone(), start.version.clone(), start.id.clone());
-    let started = counted(host, &codes::WORKFLOW_START, workflows.start(start)).await;
+    let started =
+        counted(host, &codes::WORKFLOW_START, workflows.start_with(start, receipt.get().cloned()))
+            .await;
     if trace.context.sampled {
         let span = Span {
             step: Step::Start,
@@ -73,7 +117,7 @@ pub(super) async fn counted<T>(
 }
 
 /// Converts a workflow error to a fault. `entry` is the operation's code, used unless the error has its own.
-pub(super) fn fault(entry: &'static Entry, error: &WorkflowError) -> Fault {
+pub fn fault(entry: &'static Entry, error: &WorkflowError) -> Fault {
     let fault = Fault::new(entry, error.to_string());
     match error {
         WorkflowError::Id(_) => Fault::new(&codes::WORKFLOW_ID, error.to_string()),
@@ -85,6 +129,7 @@ pub(super) fn fault(entry: &'static Entry, error: &WorkflowError) -> Fault {
         WorkflowError::Namespace(_) => Fault::new(&codes::WORKFLOW_NAMESPACE, error.to_string()),
         WorkflowError::NoEvent { .. }
         | WorkflowError::NotReplaceable { .. }
+        | WorkflowError::NotForSagas(_)
         | WorkflowError::Position(_) => {
             fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
         }
@@ -101,7 +146,8 @@ pub(super) fn fault(entry: &'static Entry, error: &WorkflowError) -> Fault {
 const STATUS: &str = "ORCHESTRATION_STATUS_";
 
 /// The status of an instance as clients name it, such as `RUNNING`.
-pub(super) fn status(instance: &Instance) -> &'static str {
+#[must_use]
+pub fn status(instance: &Instance) -> &'static str {
     let name = instance.status().as_str_name();
     name.strip_prefix(STATUS).unwrap_or(name)
 }

@@ -7,6 +7,7 @@ use crate::{
     Obstacle, Workflows,
     history::decoded,
     read::current_record,
+    sagas::{names_of, owner_of},
     stuck::{TURNS_MAX, failing, failing_in_runs, interrupted, last_events},
     tables::{BY_STATUS, Caller, INBOX, Instance, Keys, MARKS, PURGE_TIMER, SLOTS, TIMERS, listed},
     time::micros,
@@ -56,10 +57,11 @@ pub(crate) async fn problems(
     let (snapshot, now_us, mut problems) = (&*snapshot, workflows.0.now_us(), Vec::new());
     let mut active = stored_apps(snapshot, &MARKS, |key| key.0).await?;
     active.extend(stored_apps(snapshot, &TIMERS, |key| key.0).await?);
-    active.retain(|app| apps.contains(app));
+    active.retain(|app| apps.contains(owner_of(app)));
     for app in &active {
         let has_workers = !workflows.0.members(app).await?.is_empty();
-        let search = Search { snapshot, app, now_us, has_workers, runs: running.contains(app) };
+        let runs = running.contains(owner_of(app));
+        let (search, app) = (Search { snapshot, app, now_us, has_workers, runs }, owner_of(app));
         let slots = try_join_all((0..SLOTS).map(|slot| search.slot(slot))).await?;
         if has_workers && slots.iter().any(|(_, is_complete)| !is_complete) {
             let what = "not all workflow instances were checked";
@@ -138,19 +140,19 @@ impl Search<'_> {
         if instance.has_ended() || instance.is_suspended {
             return Ok(None);
         }
-        let is_request = request.is_some();
+        let (is_request, app) = (request.is_some(), owner_of(self.app));
         let subject = match &request {
             Some((caller, _)) => format!("the workflow {} of {}", caller.instance, caller.app),
             None => format!("the workflow {id} ({})", instance.name),
         };
         let problem = |severity, kind, what: &str, since_us: u64| {
-            let problem = ListedProblem::new(severity, kind, self.app, format!("{subject} {what}"));
+            let problem = ListedProblem::new(severity, kind, app, format!("{subject} {what}"));
             let problem = problem.since(Wall(since_us / 1_000));
             match (is_request, self.runs) {
                 (true, _) => problem.next("outrigger list"),
                 (false, false) => problem.next("outrigger list").about("workflow", id),
                 (false, true) => problem
-                    .next(command_line("workflow history", &[id], Some(self.app)))
+                    .next(command_line("workflow history", &[id], Some(app)))
                     .about("workflow", id),
             }
         };
@@ -340,11 +342,16 @@ pub(crate) async fn gauges(
     mut running: BTreeSet<String>,
 ) -> Result<Vec<Sample>, StoreFault> {
     let snapshot = workflows.0.space.snapshot(Level::Linearizable).await?;
-    running.extend(stored_apps(&*snapshot, &BY_STATUS, |key| key.0).await?);
+    let stored = stored_apps(&*snapshot, &BY_STATUS, |key| key.0).await?;
+    running.extend(stored.iter().map(|name| owner_of(name).to_owned()));
     running.retain(|app| apps.contains(app));
     let mut samples = Vec::new();
     for app in running {
-        let value = with_status(&*snapshot, &app, OrchestrationStatus::Running).await?.len() as f64;
+        let mut value = 0.0;
+        for name in names_of(&app).iter().filter(|name| stored.contains(*name)) {
+            value +=
+                with_status(&*snapshot, name, OrchestrationStatus::Running).await?.len() as f64;
+        }
         samples.push(Sample { gauge: &GAUGES[0], labels: vec![app], value });
     }
     Ok(samples)

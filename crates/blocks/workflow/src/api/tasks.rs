@@ -1,9 +1,9 @@
 //! The durabletask gRPC service (`TaskHubSidecarService`), which the workflow SDKs use as workers and as clients.
 
-use super::operation::{counted, fault, find, find_for, start_instance};
+use super::operation::{counted, fault, find, find_for, holder, start_once};
 use crate::{
     Found, Order, Purge, Rerun, Start, Until, WORKER_CONCURRENCY, WorkItem, WorkflowError,
-    api::codes, micros, timestamp,
+    Workflows, api::codes, micros, timestamp,
 };
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -14,6 +14,7 @@ use outrigger_proto::workflows::{
 use outrigger_server::{
     errors::{Fault, catalogue},
     grpc::{Answer, Call, Rpc, Serve, rpc},
+    idempotency::RequestKey,
 };
 use std::{fmt, pin::Pin};
 use tonic::{Request, Response, Status};
@@ -59,15 +60,22 @@ fn target(router: Option<&pb::TaskRouter>) -> Option<String> {
     Some(if app.is_empty() || namespace.is_empty() { app } else { format!("{namespace}/{app}") })
 }
 
+/// The engine that has the instance `id` of the app that `router` names.
+async fn engine(x: &Call, router: Option<&pb::TaskRouter>, id: &str) -> Result<Workflows, Fault> {
+    holder(find_for(x, target(router).as_deref())?, id).await
+}
+
 async fn hello(_: Call, _: Request<()>) -> Answer<()> {
     Ok(Response::new(()))
 }
 
 async fn start(
     x: Call,
-    request: Request<pb::CreateInstanceRequest>,
+    mut request: Request<pb::CreateInstanceRequest>,
 ) -> Answer<pb::CreateInstanceResponse> {
-    let request = request.into_inner();
+    // A repeated request has another span.
+    let trace = request.get_mut().parent_trace_context.take();
+    let (key, request) = (RequestKey::of_grpc(&x, &request)?, request.into_inner());
     let workflows = find_for(&x, target(request.router.as_ref()).as_deref())?;
     let start = Start {
         id: request.instance_id,
@@ -77,9 +85,9 @@ async fn start(
         at: request.scheduled_start_timestamp,
         tags: request.tags,
         is_unique: request.enforce_unique_instance_id,
-        trace: request.parent_trace_context,
+        trace,
     };
-    let instance_id = start_instance(&x.host, &x.trace, &workflows, start).await?;
+    let instance_id = start_once((&x.host, &x.trace), &workflows, key, start).await?;
     Ok(Response::new(pb::CreateInstanceResponse { instance_id }))
 }
 
@@ -106,7 +114,7 @@ async fn find_instance(
     request: pb::GetInstanceRequest,
     until: Until,
 ) -> Answer<pb::GetInstanceResponse> {
-    let workflows = find_for(x, target(request.router.as_ref()).as_deref())?;
+    let workflows = engine(x, request.router.as_ref(), &request.instance_id).await?;
     let with_payloads = request.get_inputs_and_outputs;
     let finding = workflows.get(&request.instance_id, until, with_payloads);
     let found = match x.named_deadline {
@@ -153,7 +161,7 @@ fn state(instance_id: String, found: Found, with_payloads: bool) -> pb::Workflow
 
 async fn raise(x: Call, request: Request<pb::RaiseEventRequest>) -> Answer<pb::RaiseEventResponse> {
     let request = request.into_inner();
-    let workflows = find_for(&x, target(request.router.as_ref()).as_deref())?;
+    let workflows = engine(&x, request.router.as_ref(), &request.instance_id).await?;
     let raised = workflows.raise(&request.instance_id, &request.name, request.input);
     counted(&x.host, &codes::WORKFLOW_RAISE, raised).await?;
     Ok(Response::new(pb::RaiseEventResponse {}))
@@ -164,7 +172,7 @@ async fn terminate(
     request: Request<pb::TerminateRequest>,
 ) -> Answer<pb::TerminateResponse> {
     let request = request.into_inner();
-    let workflows = find_for(&x, target(request.router.as_ref()).as_deref())?;
+    let workflows = engine(&x, request.router.as_ref(), &request.instance_id).await?;
     let ended = workflows.terminate(&request.instance_id, request.output, request.recursive);
     counted(&x.host, &codes::WORKFLOW_TERMINATE, ended).await?;
     Ok(Response::new(pb::TerminateResponse {}))
@@ -172,7 +180,7 @@ async fn terminate(
 
 async fn suspend(x: Call, request: Request<pb::SuspendRequest>) -> Answer<pb::SuspendResponse> {
     let request = request.into_inner();
-    let workflows = find_for(&x, target(request.router.as_ref()).as_deref())?;
+    let workflows = engine(&x, request.router.as_ref(), &request.instance_id).await?;
     let suspended = workflows.suspend(&request.instance_id, request.reason);
     counted(&x.host, &codes::WORKFLOW_PAUSE, suspended).await?;
     Ok(Response::new(pb::SuspendResponse {}))
@@ -180,7 +188,7 @@ async fn suspend(x: Call, request: Request<pb::SuspendRequest>) -> Answer<pb::Su
 
 async fn resume(x: Call, request: Request<pb::ResumeRequest>) -> Answer<pb::ResumeResponse> {
     let request = request.into_inner();
-    let workflows = find_for(&x, target(request.router.as_ref()).as_deref())?;
+    let workflows = engine(&x, request.router.as_ref(), &request.instance_id).await?;
     let resumed = workflows.resume(&request.instance_id, request.reason);
     counted(&x.host, &codes::WORKFLOW_RESUME, resumed).await?;
     Ok(Response::new(pb::ResumeResponse {}))
@@ -196,13 +204,19 @@ async fn purge(
     let purging = async {
         match request.request {
             Some(purge_request::Request::InstanceId(id)) => {
+                let workflows = workflows.holding(&id).await?;
                 workflows.purge(&id, request.recursive, force).await.map(|count| (count, true))
             }
             Some(purge_request::Request::PurgeInstanceFilter(filter)) => {
                 let states = filter.runtime_status().collect();
                 let from_us = filter.created_time_from.as_ref().map(micros);
                 let to_us = filter.created_time_to.as_ref().map(micros);
-                workflows.purge_all(Purge { from_us, to_us, states }).await
+                let (purge, mut all) = (Purge { from_us, to_us, states }, (0, true));
+                for engine in [Some(&workflows), workflows.used_sagas()].into_iter().flatten() {
+                    let (count, is_complete) = engine.purge_all(purge.clone()).await?;
+                    all = (all.0 + count, all.1 && is_complete);
+                }
+                Ok(all)
             }
             None => Err(WorkflowError::Id(0)),
         }
@@ -294,7 +308,7 @@ async fn rerun(
     request: Request<pb::RerunWorkflowFromEventRequest>,
 ) -> Answer<pb::RerunWorkflowFromEventResponse> {
     let request = request.into_inner();
-    let workflows = find_for(&x, target(request.router.as_ref()).as_deref())?;
+    let workflows = engine(&x, request.router.as_ref(), &request.source_instance_id).await?;
     let rerun = Rerun {
         of: request.source_instance_id,
         event: request.event_id,
@@ -315,7 +329,8 @@ async fn list(
     let max =
         request.page_size.and_then(|size| usize::try_from(size).ok()).unwrap_or(DEFAULT_PAGE_SIZE);
     let after = request.continuation_token;
-    let listed = find(&x.host, None)?.list((Order::Oldest, after.as_deref()), max, None).await;
+    let workflows = find(&x.host, None)?;
+    let listed = workflows.list_with_sagas((Order::Oldest, after.as_deref()), max, None).await;
     let (instances, more) = listed.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
     let last = instances.last().filter(|_| more);
     let continuation_token = last.map(|(id, instance)| Order::Oldest.position(id, instance));
@@ -324,7 +339,8 @@ async fn list(
 }
 
 async fn history(x: Call, request: Request<pb::GetInstanceHistoryRequest>) -> Answer<History> {
-    let events = find(&x.host, None)?.history(&request.into_inner().instance_id).await;
+    let id = request.into_inner().instance_id;
+    let events = holder(find(&x.host, None)?, &id).await?.history(&id).await;
     let events = events.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
     Ok(Response::new(History { events }))
 }

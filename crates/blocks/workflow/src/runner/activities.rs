@@ -175,7 +175,10 @@ impl Runner {
             let Some(EventType::TaskScheduled(task)) = event.event_type else { continue };
             let history =
                 propagated_history(app, id, record, task.history_propagation_scope, past, &[]);
-            let request = activity::request((id, &record.run), event.event_id, task, history);
+            let mut request = activity::request((id, &record.run), event.event_id, task, history);
+            if self.hub.has_sagas() && record.interruptions.contains_key(&event.event_id) {
+                request.version = Some(crate::REPEATED.to_owned());
+            }
             self.hub.start_activity(id, ticket, request, event.timestamp);
         }
         Ok(())

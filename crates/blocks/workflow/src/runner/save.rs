@@ -102,6 +102,9 @@ impl Runner {
         }
         let deleted = cleared.iter().map(|timer| Write::Delete { key: self.keys.timer(*timer) });
         commit.writes.extend(deleted.chain(timers.iter().map(|it| self.keys.timer_write(*it))));
+        let was_noted = self.record().is_some_and(|it| it.custom_status.is_some());
+        commit.writes.extend(self.hub.saga_writes(&self.keys, was_noted, &mut record));
+        commit.writes.extend(self.hub.announce(&self.keys.instance, &mut record, is_first));
         let taken = self.release_claims(&mut record, &mut commit);
         if commit.is_fenced {
             self.add_claims(&mut record, &taken, &mut commit);
@@ -300,6 +303,11 @@ impl Runner {
         }
         if let Some((row, expected)) = &commit.required
             && revision(row).await?.is_none_or(|found| expected.is_some_and(|it| it != found))
+        {
+            return changed();
+        }
+        if let Some(receipt) = self.receipt().filter(|_| commit.record.is_some())
+            && !receipt.add_to(&tx).await?
         {
             return changed();
         }

@@ -21,7 +21,7 @@ use outrigger_proto::workflows::{
     ChildWorkflowInstanceFailedEvent, ExecutionStartedEvent, HistoryEvent, OrchestrationStatus,
     PropagatedHistory, history_event::EventType,
 };
-use outrigger_work::planted::Bug;
+use outrigger_work::{idempotency::Receipt, planted::Bug};
 use prost::Message as _;
 use tokio::sync::oneshot;
 
@@ -30,6 +30,8 @@ pub(crate) struct StartRequest {
     pub(crate) event: HistoryEvent,
     /// Whether to reject the id even if the instance that has it has ended.
     pub(crate) is_unique: bool,
+    /// The request's idempotency key, which the first commit stores.
+    pub(crate) receipt: Option<Receipt>,
     pub(crate) response: oneshot::Sender<Result<(), WorkflowError>>,
 }
 
@@ -98,6 +100,12 @@ impl Runner {
         !self.inbox.starts.is_empty() || !self.start_requests.is_empty()
     }
 
+    /// The idempotency key of the request for an instance that is not stored yet.
+    pub(super) fn receipt(&self) -> Option<&Receipt> {
+        let creating = self.creating.as_ref().filter(|it| it.unstored.is_some());
+        creating?.client.as_ref()?.receipt.as_ref()
+    }
+
     /// Takes the next request to start the instance. Those in the inbox are first, since clients have seen them.
     pub(super) async fn begin(&mut self) -> Result<Next, StoreFault> {
         let is_over = |known: &Instance| {
@@ -125,8 +133,9 @@ impl Runner {
             let orphans = self.orphans().await?;
             self.prepare(start.event, &start.ancestry, None, (orphans, start.row));
         } else if let Some(request) = self.start_requests.pop_front() {
+            let is_repeated = request.receipt.as_ref().is_some_and(Receipt::is_taken);
             let allowed = match replaced {
-                _ if !is_free || exists && request.is_unique => {
+                _ if !is_free || exists && request.is_unique || is_repeated => {
                     Err(WorkflowError::Exists(self.keys.instance.clone()))
                 }
                 Some(name) => self.hub.authorize(Action::Schedule, Subject::Named(&name)).await,

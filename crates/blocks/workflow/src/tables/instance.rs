@@ -1,6 +1,7 @@
 //! The stored record of an instance, and its parts.
 
 use super::START_TIMER;
+use crate::Destination;
 use outrigger_proto::workflows::{
     ExecutionStalledEvent, OrchestrationStatus, ParentInstanceInfo, PropagatedHistory,
     TaskFailureDetails, TraceContext,
@@ -118,6 +119,12 @@ pub struct Instance {
     /// The activity that has failed, and never succeeded, in the last runs before this one.
     #[prost(message, optional, boxed, tag = "36")]
     pub failing: Option<Box<FailingActivity>>,
+    /// Where its start and its end are announced.
+    #[prost(message, optional, boxed, tag = "37")]
+    pub destination: Option<Box<Destination>>,
+    /// The keys that are deleted when it ends; see [`Workflows::hold`](crate::Workflows::hold).
+    #[prost(bytes = "bytes", repeated, tag = "38")]
+    pub held: Vec<bytes::Bytes>,
 }
 
 /// An activity whose failures are no longer in the history, since the workflow has continued as new.

@@ -16,6 +16,8 @@
 //! | `0x060a` | app | [`Mark`]: the index by time is complete, and the status index has the times |
 //! | `0x060b` | app, instance, run, event number | [`Child`]: a child of a run that has continued as new, or an adopted descendant |
 //! | `0x060c` | app, instance | [`Offered`]: the instance has work that any process may do |
+//! | `0x060d` | app, stamp | [`Announcement`](crate::Announcement): a start or an end that is not published yet |
+//! | `0x060e` | app, instance | [`Mark`]: the saga has a custom status |
 //! | `0x0610` | app, process | [`Policy`]: the access policy of a process of the app |
 //!
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used again.
@@ -46,6 +48,7 @@ pub(crate) const BY_TIME: Table<(String, u64, String), Mark> = Table::new(0x0609
 pub(crate) const ALL_BY_TIME: Table<(String,), Mark> = Table::new(0x060a);
 pub(crate) const EARLIER_CHILDREN: Table<(String, String, String, u32), Child> = Table::new(0x060b);
 pub(crate) const OFFERS: Table<(String, String), Offered> = Table::new(0x060c);
+pub(crate) const NOTED: Table<(String, String), Mark> = Table::new(0x060e);
 pub(crate) const POLICIES: Table<(String, String), Policy> = Table::new(0x0610);
 
 /// The number of slots over which an app's instances are spread. It is part of keys, so it must never change.

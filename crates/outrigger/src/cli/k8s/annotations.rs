@@ -8,7 +8,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, fmt::Display};
 
 /// Annotations that are settings, with the key of each.
-const SETTINGS: [(&str, &str); 25] = [
+const SETTINGS: [(&str, &str); 26] = [
     ("app-id", "app.id"),
     ("app-port", "app.port"),
     ("app-protocol", "app.protocol"),
@@ -21,6 +21,7 @@ const SETTINGS: [(&str, &str); 25] = [
     ("app-health-probe-timeout", "app.health.timeout"),
     ("app-health-threshold", "app.health.threshold"),
     ("disable-init-endpoints", "app.disable-init-endpoints"),
+    ("idempotency-keys", "app.idempotency-keys"),
     ("grpc-port", "grpc.port"),
     ("sidecar-listen-addresses", "listen-addresses"),
     ("enable-metrics", "metrics.enabled"),

@@ -18,6 +18,7 @@ const POLICIES: LabelNames<1> = of_component(["name"]);
 const POLICY: LabelNames<5> =
     of_component(["flow_direction", "name", "policy", "status", "target"]);
 const DECISION: LabelNames<3> = of_component(["flow_direction", "reason", "target"]);
+const OUTCOME: LabelNames<1> = plain(["outcome"]);
 const ERROR: LabelNames<2> = plain(["category", "error_code"]);
 
 crate::families! {
@@ -49,5 +50,13 @@ crate::families! {
     policies_activated: Counters<5> = "dapr_resiliency_activations_total", POLICY, "Policy activations: a timeout expired, a retry was made, a breaker changed state";
     policy_decisions: Counters<3> = "outrigger_policy_decisions_total", DECISION, "Policy decisions other than the default, by reason";
     breaker_state: Gauges<5> = "dapr_resiliency_cb_state", POLICY, "1 for the state that a circuit breaker is in, 0 for the others";
+    idempotency: Counters<1> = "outrigger_idempotency_requests_total", OUTCOME, "Requests with an idempotency key: handled, replayed, or why they were refused";
     errors: Counters<2> = "dapr_error_code_total", ERROR, "Errors returned, by code";
+}
+
+impl super::AppMetrics {
+    /// Counts a request with an idempotency key.
+    pub(crate) fn keyed(&self, outcome: &'static str) {
+        self.families::<Families>().idempotency.of(self.labels(), [outcome.into()]).add(1);
+    }
 }

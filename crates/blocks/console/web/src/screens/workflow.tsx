@@ -20,6 +20,8 @@ export type Instance = {
   lastUpdatedAt: string;
   properties?: Record<string, string>;
   waitsFor?: Wait[];
+  traceID?: string;
+  isSaga?: boolean;
   parent?: { instanceID: string; appID: string };
 };
 type Act = <T>(segments: string[], body?: unknown) => Promise<T>;
@@ -50,7 +52,14 @@ const property = (it: Instance, name: string) =>
   Object.entries(it.properties ?? {}).find(([key]) => key.endsWith(`.workflow.${name}`))?.[1];
 const tookOf = (it: Step) => duration((it.bars.at(-1)?.end ?? 0) - (it.bars[0]?.start ?? 0));
 
+/** What a saga says of a compensation or a step after its pivot that fails. */
+type Trouble = { step?: string; cause?: string; needsOperator?: boolean };
+const troubleOf = (it: Instance): Trouble => JSON.parse((it.isSaga && property(it, "custom_status")) || "{}");
+
 function sentence(it: Instance, steps: Step[]): string {
+  const trouble = troubleOf(it);
+  if (trouble.needsOperator) return `It waits for an operator to retry or skip ${trouble.step}: ${trouble.cause}`;
+  if (it.isSaga && it.runtimeStatus === "FAILED") return `It failed: ${property(it, "failure.error_message")}`;
   const step = steps.findLast((step) => step.state === "failed" || (step.state === "open" && step.error));
   const failure = step
     ? ` The ${step.kind} ${step.name} failed${step.bars.length > 1 ? ` (${step.bars.length} attempts)` : ""}: ${step.error}`
@@ -64,8 +73,37 @@ function sentence(it: Instance, steps: Step[]): string {
     [WAITS[kind] ?? `the ${kind}`, name, state && `(${state})`, until && `(due ${ago(until)})`]
       .filter(Boolean)
       .join(" ");
-  const waits = it.waitsFor ?? [];
-  return `It waits for ${waits.slice(0, 3).map(wait).join(" and ") || "an event"}${waits.length > 3 ? ` and ${waits.length - 3} more` : ""}.${failure}`;
+  const alike = new Map<string, number>();
+  for (const text of (it.waitsFor ?? []).map(wait)) alike.set(text, (alike.get(text) ?? 0) + 1);
+  const waits = [...alike].map(([text, times]) => (times > 1 ? `${text} (${times} of them)` : text));
+  return `It waits for ${waits.slice(0, 3).join(" and ") || "an event"}${waits.length > 3 ? ` and ${waits.length - 3} more` : ""}.${failure}`;
+}
+
+function SagaActions({ app, it }: { app: string; it: Instance }) {
+  const [id, { step }] = [it.instanceID, troubleOf(it)];
+  const order = (verb: string, done: string) => () => post(route(app, ["sagas", id, verb])).then(() => done);
+  return (
+    <>
+      {step && (
+        <>
+          <Action label="Retry" question={`Try ${step} again?`} run={order("retry", `${step} is tried again.`)} />
+          <Action
+            label="Skip"
+            isDestructive
+            question={`Take ${step} as done?`}
+            detail="It is not tried again, so do by hand what it would have done."
+            run={order("skip", `${step} is skipped.`)}
+          />
+        </>
+      )}
+      <Action
+        label="Compensate"
+        isDestructive
+        question={`Cancel ${id} and compensate its steps?`}
+        run={order("cancel", `${id} is cancelled, unless it passes its pivot first.`)}
+      />
+    </>
+  );
 }
 
 function Actions({ app, it, act }: { app: string; it: Instance; act: Act }) {
@@ -97,6 +135,7 @@ function Actions({ app, it, act }: { app: string; it: Instance; act: Act }) {
   };
   return (
     <>
+      {it.isSaga && <SagaActions app={app} it={it} />}
       <Action
         label="Raise event"
         question={`Send an event to ${id}`}
@@ -141,7 +180,7 @@ function StepDetails({ app, it, step, act }: { app: string; it: Instance; step: 
     go(link("workflow", { app, id: copy.instanceID }));
     return `The copy ${copy.instanceID} has started.`;
   };
-  const tools = hasEnded(it) && step.number !== undefined && (
+  const tools = hasEnded(it) && !it.isSaga && step.number !== undefined && (
     <Action
       label="Rerun from here"
       question={`Start a copy of ${it.instanceID} from ${step.kind} ${step.name}?`}
@@ -206,6 +245,7 @@ function Summary({ app, it, end }: { app: string; it: Instance; end: number }) {
     ["Duration", duration(Math.max(0, end - Date.parse(it.createdAt)))],
     ["Traces", <a href={link("traces", { subject: it.instanceID, involving: app })}>Find them</a>],
   ];
+  if (it.traceID) facts.splice(-1, 1, ["Trace", <a href={link("trace", { id: it.traceID })}>Open it</a>]);
   if (it.parent) {
     const { appID, instanceID: id } = it.parent;
     facts.push(["Parent", <a href={link("workflow", { app: appID, id })}>{id}</a>]);
@@ -239,6 +279,7 @@ function Story({ app, it, act, only }: { app: string; it: Instance; act: Act; on
     label: (
       <>
         <span class="muted">{step.kind}</span> <strong>{step.name}</strong>{" "}
+        {step.kind === "child" && <span class="muted">{step.input}</span>}{" "}
         {step.bars.length > 1 && <span class="muted">{step.bars.length} attempts</span>}{" "}
         {step.state && step.state !== "done" && <Badge tone={STEP_TONES[step.state] ?? "warn"}>{step.state}</Badge>}
       </>

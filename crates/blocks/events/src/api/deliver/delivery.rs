@@ -40,7 +40,6 @@ use outrigger_resilience::{Class, Matching, Part, Policy, PolicyState, Watch};
 pub(super) use outrigger_server::calls::presence::is_unreachable;
 use outrigger_server::{
     metrics::{AppMetrics, policies::Direction},
-    names,
     observation::{self, EdgeKind, Observation},
     trace::{
         AttributeValue, FinishedSpan, SamplingRate, SpanKind, SpanStatus, Started, TelemetrySink,
@@ -440,7 +439,8 @@ impl Context {
         }
         let state = events.first().and_then(|event| event.envelope.trace_state());
         let mut trace = Trace::from_event(world, parents.next().as_deref(), state.as_deref(), rate);
-        let baggage = events.first().and_then(|event| event.envelope.text(names::BAGGAGE));
+        let baggage =
+            events.first().and_then(|event| crate::api::correlation::baggage_of(&event.envelope));
         trace.baggage = baggage.and_then(|baggage| HeaderValue::try_from(baggage).ok());
         Span { trace, started, links: Vec::new() }
     }

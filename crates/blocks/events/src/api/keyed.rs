@@ -1,0 +1,49 @@
+//! Publishes with an idempotency key.
+
+use super::operation::{NotPublished, Topic};
+use crate::{AnyBroker, NewMessage};
+use outrigger_kernel::Deadline;
+use outrigger_keyspace::Space;
+use outrigger_server::{
+    errors::Fault,
+    idempotency::{RequestKey, once},
+    trace::Trace,
+};
+
+impl Topic<'_> {
+    fn space(&self) -> Option<&Space> {
+        match &self.component.broker {
+            AnyBroker::Embedded(broker) => Some(&broker.shared.space),
+            AnyBroker::External(_) => None,
+        }
+    }
+
+    /// Publishes `event`, unless the request has a key that is known.
+    pub(super) fn publish_once<'a>(
+        &'a self,
+        (key, event): (Option<Box<RequestKey>>, NewMessage),
+        trace: &'a Trace,
+        deadline: Deadline,
+    ) -> impl Future<Output = Result<(), Fault>> + Send {
+        once(key, (self.space(), &self.receipt), deadline, |due| self.publish(event, trace, due))
+    }
+
+    /// The same for several events.
+    pub(super) async fn publish_all_once(
+        &self,
+        (key, events): (Option<Box<RequestKey>>, Vec<NewMessage>),
+        trace: &Trace,
+        deadline: Deadline,
+    ) -> Result<(), NotPublished> {
+        let mut results = Vec::new();
+        let found = &mut results;
+        let publish = |deadline| async move {
+            self.publish_all(events, trace, deadline).await.map_err(|failure| {
+                *found = failure.results;
+                failure.fault
+            })
+        };
+        let published = once(key, (self.space(), &self.receipt), deadline, publish).await;
+        published.map_err(|fault| NotPublished { fault, results })
+    }
+}

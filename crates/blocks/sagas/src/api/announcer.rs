@@ -1,0 +1,140 @@
+//! Publishes the stored announcements of an app, and deletes them. One process does that; the event ids make a repetition harmless.
+
+use super::actions::{event, trace_below};
+use crate::facts::parsed;
+use futures_util::future::join_all;
+use outrigger_events::api::Topic;
+use outrigger_kernel::{Deadline, Wall};
+use outrigger_keyspace::{KeyRange, Level, Space, Stamp, StoreFault, Write};
+use outrigger_resources::json::Json;
+use outrigger_server::{
+    Host,
+    clock::rfc3339,
+    errors::Fault,
+    names,
+    problems::{ListedProblem, Severity, report},
+};
+use outrigger_work::{Limit, Row, Scan, Slots, until_done};
+use outrigger_workflow::{ANNOUNCEMENTS, Announcement, api::status};
+use serde_json::json;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio_util::sync::CancellationToken;
+
+const PAGE: Limit = Limit { rows: 256, bytes: 4 << 20 };
+/// The timeout of a publish, and the pause after one that has failed.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_secs(1);
+
+type Stored = Row<(String, Stamp), Announcement>;
+
+/// Takes part from the first announcement on, until `stop`.
+pub(super) async fn run(host: Arc<Host>, space: Space, stop: CancellationToken) {
+    let (app, all) = (host.storage_name(), ANNOUNCEMENTS.range(&(host.storage_name(),)));
+    let first = async {
+        let mut changes = space.watch(all.clone());
+        while page(&space, &all).await.is_empty() {
+            changes.changed().await;
+        }
+    };
+    if stop.run_until_cancelled(first).await.is_some() {
+        let task = |slot: outrigger_work::Slot| {
+            let serving = slot.draining.run_until_cancelled_owned(serve(
+                Arc::clone(&host),
+                space.clone(),
+                all.clone(),
+            ));
+            async { serving.await.unwrap_or(()) }
+        };
+        Slots::new(&space, "announcements", &app, 1).run(stop.cancelled(), task).await;
+    }
+}
+
+async fn page(space: &Space, range: &KeyRange) -> Vec<Stored> {
+    let read = || async {
+        let snapshot = space.snapshot(Level::Linearizable).await?;
+        Scan::new(&*snapshot, &ANNOUNCEMENTS, range.clone()).limit(PAGE).rows().await
+    };
+    until_done(&**space.world(), "announcements", read).await
+}
+
+async fn serve(host: Arc<Host>, space: Space, all: KeyRange) {
+    let (mut changes, mut problem) = (space.watch(all.clone()), None);
+    loop {
+        // Why each instance is held up in this pass. The others go on.
+        let (mut left, mut failed) = (all.clone(), BTreeMap::new());
+        while let [rows @ .., last] = &page(&space, &left).await[..] {
+            left = all.after(&last.stored_key);
+            let mut by_instance = BTreeMap::<_, Vec<_>>::new();
+            for row in rows
+                .iter()
+                .chain([last])
+                .filter(|row| !failed.contains_key(&row.value.instance.first_run))
+            {
+                by_instance.entry(&row.value.instance.first_run).or_default().push(row);
+            }
+            let mut deletes = Vec::new();
+            for (run, (done, failure)) in by_instance
+                .keys()
+                .zip(join_all(by_instance.values().map(|it| publish_all(&host, it))).await)
+            {
+                deletes.extend(done);
+                failed.extend(failure.map(|why| ((*run).clone(), why)));
+            }
+            let delete = || async {
+                space.write_making_room(deletes.clone()).await.map_err(StoreFault::from)
+            };
+            if !deletes.is_empty() {
+                until_done(&*host.world, "announcements", delete).await;
+            }
+        }
+        let Some(why) = failed.into_values().next() else {
+            problem = None;
+            changes.changed().await;
+            continue;
+        };
+        let what = "the starts and ends of workflows are not announced";
+        let listed =
+            ListedProblem::new(Severity::Error, "announcements-stuck", &host.storage_name(), what);
+        problem.get_or_insert_with(|| {
+            report(&host, listed.since(host.world.wall()).cause(why).next("outrigger saga check"))
+        });
+        host.world.sleep(PAUSE).await;
+    }
+}
+
+/// Publishes those of one instance in order. Returns the deletes of those that are published, and why the next one is not.
+async fn publish_all(host: &Host, rows: &[&Stored]) -> (Vec<Write>, Option<String>) {
+    let mut done = Vec::new();
+    for row in rows {
+        if let Err(fault) = publish(host, &row.value).await {
+            return (done, Some(fault.message().to_owned()));
+        }
+        done.push(Write::Delete { key: row.stored_key.clone() });
+    }
+    (done, None)
+}
+
+async fn publish(host: &Host, Announcement { id, instance }: &Announcement) -> Result<(), Fault> {
+    let (status, stage, at_us) = match instance.has_ended() {
+        true => (status(instance), status(instance).to_lowercase(), instance.ended_us),
+        false => ("RUNNING", "started".to_owned(), instance.started_us),
+    };
+    let data = json!({
+        "instanceID": id,
+        "workflowName": instance.name,
+        "runtimeStatus": status,
+        "time": rfc3339(Wall(at_us / 1_000)),
+        "error": instance.failure.as_ref().map(|it| &it.error_message),
+    });
+    let data = Json::from(data).with("output", parsed(instance.output.as_ref()));
+    let (event_id, event_type) =
+        (format!("{}:{stage}", instance.first_run), format!("outrigger.workflow.{stage}"));
+    let attributes = [("type", &*event_type), ("subject", id), (names::CORRELATION_ID, id)];
+    let (event, to) = (
+        event(&data, (&event_id, &instance.first_run), &attributes),
+        instance.destination.clone().unwrap_or_default(),
+    );
+    let (trace, deadline) =
+        (trace_below(host, instance.trace.as_ref()), Deadline::after(&*host.world, TIMEOUT));
+    Topic::find(host, &to.pubsub, &to.topic)?.publish(event, &trace, deadline).await
+}

@@ -1,0 +1,9 @@
+//! The error codes of sagas.
+
+outrigger_server::catalogue! {
+    SAGA_NOT_FOUND = "ERR_SAGA_NOT_FOUND", "", 404, NotFound,
+        "Check the name with outrigger saga list, and that the app is in the scopes of the document.";
+    SAGA_STATE = "ERR_SAGA_STATE", "", 409, FailedPrecondition,
+        "See with outrigger workflow show what the saga is doing.";
+    SAGA = "ERR_SAGA", "", 500, Internal, "";
+}

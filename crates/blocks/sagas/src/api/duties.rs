@@ -1,0 +1,206 @@
+//! What a runtime does in the background for sagas and workflows: one task for each trigger and each reply topic.
+
+use super::{actions::HostActions, announcer, schedules, topics};
+use crate::Sagas;
+use futures_util::future::join_all;
+use outrigger_kernel::{Deadline, within};
+use outrigger_keyspace::Space;
+use outrigger_resources::saga::{TopicName, Trigger};
+use outrigger_server::Host;
+use outrigger_workflow::{Destination, Workflows};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// How long a start or a reload waits for the store and the brokers, and a stop for the tasks.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// What one task serves.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Duty {
+    /// A trigger of the saga or workflow `name`. `number` counts its triggers with the same topic or schedule, from 1.
+    Trigger {
+        name: String,
+        number: usize,
+        trigger: Box<Trigger>,
+    },
+    Replies(TopicName),
+}
+
+/// The stages of a task.
+#[derive(Clone, Default)]
+pub(super) struct Stages {
+    /// Cancelled once it misses nothing that happens from then on.
+    pub(super) ready: CancellationToken,
+    pub(super) stop: CancellationToken,
+    ended: CancellationToken,
+}
+
+/// The sagas of an app, and its tasks.
+pub(crate) struct Duties {
+    pub(crate) sagas: Sagas,
+    /// The version of each saga that can be started. It changes at each reload.
+    pub(super) versions: watch::Sender<BTreeMap<String, String>>,
+    running: Mutex<Vec<(Duty, Stages)>>,
+    stopping: CancellationToken,
+    announcer_ended: CancellationToken,
+}
+
+impl Duties {
+    pub(crate) fn of(host: &Host) -> Option<&Self> {
+        host.part().get()
+    }
+
+    /// Puts the documents of the host's components in force.
+    pub(crate) async fn reload(host: &Arc<Host>, space: &Space) {
+        let Some(workflows) = Workflows::of(host) else { return };
+        let is_first = Self::of(host).is_none();
+        let duties = host.part().get_or_init(|| Self {
+            sagas: Sagas::new(space, workflows, Box::new(HostActions(Arc::downgrade(host)))),
+            versions: watch::Sender::default(),
+            running: Mutex::default(),
+            stopping: CancellationToken::new(),
+            announcer_ended: CancellationToken::new(),
+        });
+        let documents = &host.components.load_full().workflows;
+        let destinations = documents.iter().filter_map(|it| {
+            let TopicName { pubsub, topic } = it.announce.clone()?;
+            Some((it.head.name.clone(), Destination { pubsub, topic }))
+        });
+        workflows.set_destinations(&destinations.collect());
+        // A trigger whose saga has gone would start a workflow in code.
+        duties.retain(&duties.wanted(host));
+        let sagas = documents.iter().filter_map(|it| Some((&*it.head.name, it.saga.as_ref()?)));
+        duties.versions.send_replace(duties.sagas.define(sagas));
+        let ready = duties.reconcile(host);
+        if is_first {
+            duties.begin(host);
+        }
+        let (world, mut topics) = (&*host.world, duties.sagas.reply_topics());
+        let settled = async {
+            drop(topics.wait_for(Option::is_some).await);
+            join_all(ready.iter().map(CancellationToken::cancelled)).await;
+        };
+        // An app without documents does not wait for a store that may be away.
+        let patience =
+            if documents.is_empty() && space.can_be_away() { Duration::ZERO } else { PATIENCE };
+        within(world, Deadline::after(world, patience), settled).await.unwrap_or_default();
+    }
+
+    fn begin(&self, host: &Arc<Host>) {
+        let (own, mut topics) = (Arc::clone(host), self.sagas.reply_topics());
+        self.sagas.spawn(async move {
+            while let (Ok(()), Some(duties)) = (topics.changed().await, Self::of(&own)) {
+                duties.reconcile(&own);
+            }
+        });
+        let announcing =
+            announcer::run(Arc::clone(host), self.sagas.space().clone(), self.stopping.clone());
+        let ended = self.announcer_ended.clone().drop_guard();
+        self.sagas.spawn(async move {
+            announcing.await;
+            drop(ended);
+        });
+    }
+
+    fn running(&self) -> MutexGuard<'_, Vec<(Duty, Stages)>> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wanted(&self, host: &Host) -> Vec<Duty> {
+        let documents = &host.components.load_full().workflows;
+        let mut replies: BTreeSet<_> =
+            documents.iter().flat_map(|it| &it.saga).flat_map(|it| it.reply_topics()).collect();
+        replies.extend(self.sagas.reply_topics().borrow().iter().flatten().cloned());
+        let mut duties: Vec<_> = replies.into_iter().map(Duty::Replies).collect();
+        let source = |trigger: &Trigger| match trigger {
+            Trigger::Topic { topic, .. } => (topic.pubsub.clone(), topic.topic.clone()),
+            Trigger::Schedule { schedule, .. } => (String::new(), schedule.clone()),
+        };
+        for document in documents {
+            for (at, trigger) in document.triggers.iter().enumerate() {
+                let number = document.triggers[..=at]
+                    .iter()
+                    .filter(|it| source(it) == source(trigger))
+                    .count();
+                duties.push(Duty::Trigger {
+                    name: document.head.name.clone(),
+                    number,
+                    trigger: trigger.clone().into(),
+                });
+            }
+        }
+        duties
+    }
+
+    fn retain(&self, wanted: &[Duty]) {
+        let mut running = self.running();
+        running
+            .extract_if(.., |(duty, _)| !wanted.contains(duty))
+            .for_each(|(_, stages)| stages.stop.cancel());
+    }
+
+    /// Starts the tasks that are missing. Returns the tokens that tell when those are ready.
+    fn reconcile(&self, host: &Arc<Host>) -> Vec<CancellationToken> {
+        let (mut running, mut ready) = (self.running(), Vec::new());
+        for duty in self.wanted(host) {
+            // While a reload is under way, the saga of a new trigger may not be defined yet.
+            let is_saga = |name: &String| {
+                host.components
+                    .load()
+                    .workflows
+                    .iter()
+                    .any(|it| it.head.name == *name && it.saga.is_some())
+            };
+            let is_early = matches!(&duty, Duty::Trigger { name, .. } if is_saga(name) && !self.versions.borrow().contains_key(name));
+            if is_early || running.iter().any(|(known, _)| *known == duty) {
+                continue;
+            }
+            let stages = Stages { stop: self.stopping.child_token(), ..Stages::default() };
+            running.push((duty.clone(), stages.clone()));
+            ready.push(stages.ready.clone());
+            let (host, space) = (Arc::clone(host), self.sagas.space().clone());
+            self.sagas.spawn(async move {
+                match &duty {
+                    Duty::Trigger { name, number, trigger }
+                        if matches!(**trigger, Trigger::Schedule { .. }) =>
+                    {
+                        let running = schedules::run(
+                            (&host, &space),
+                            (name, *number),
+                            trigger,
+                            &stages.ready,
+                        );
+                        stages.stop.run_until_cancelled(Box::pin(running)).await;
+                    }
+                    _ => topics::run(&host, &duty, &stages).await,
+                }
+                stages.ended.cancel();
+            });
+        }
+        ready
+    }
+
+    /// Whether this process has subscribed to a reply topic, so that no reply there is missed.
+    pub(super) fn has_read(&self, topic: &TopicName) -> bool {
+        let is_read = |(duty, stages): &(Duty, Stages)| {
+            matches!(duty, Duty::Replies(it) if it == topic) && stages.ready.is_cancelled()
+        };
+        self.running().iter().any(is_read)
+    }
+
+    /// Starts no more instances, and leaves the topics to other processes.
+    pub(crate) async fn stop(&self, host: &Host) {
+        self.stopping.cancel();
+        let mut ended: Vec<_> =
+            self.running().iter().map(|(_, stages)| stages.ended.clone()).collect();
+        ended.push(self.announcer_ended.clone());
+        let (world, ending) =
+            (&*host.world, join_all(ended.iter().map(CancellationToken::cancelled)));
+        drop(within(world, Deadline::after(world, PATIENCE), ending).await);
+    }
+}

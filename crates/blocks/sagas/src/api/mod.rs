@@ -1,0 +1,23 @@
+//! Sagas in a runtime: their actions, what starts them, and their routes.
+//!
+//! | file | what |
+//! |---|---|
+//! | `actions.rs` | calls, publishes and marks, and what their answers mean |
+//! | `duties.rs` | which triggers and reply topics are served, from one reload to the next |
+//! | `topics.rs`, `schedules.rs` | serving one of them |
+//! | `announcer.rs` | publishing the starts and ends of instances |
+//! | `http.rs`, `problems.rs` | the routes; sagas that need an operator or are overdue |
+
+mod actions;
+mod announcer;
+pub(crate) mod codes;
+mod duties;
+pub mod http;
+mod problems;
+mod schedules;
+mod topics;
+
+pub(crate) use duties::Duties;
+pub(crate) use problems::problems;
+
+pub(crate) static ROUTES: &[&[outrigger_server::http::route::Route]] = &[http::ROUTES];

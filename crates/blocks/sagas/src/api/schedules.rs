@@ -1,0 +1,89 @@
+//! Starts instances on a schedule. Every process of the app follows the stored time, and the id of the instance is made from that,
+//! so each time starts one. Of the times at which no runtime ran, the first is made up for.
+
+use super::topics::start;
+use crate::tables::{Due, SCHEDULES};
+use outrigger_kernel::{Deadline, Wall};
+use outrigger_keyspace::{Space, StoreFault, TransactError, Tx};
+use outrigger_resources::{json::Json, saga::Trigger, spellings::Schedule};
+use outrigger_server::{
+    Host,
+    clock::rfc3339,
+    problems::{ListedProblem, Severity, report},
+    trace::Trace,
+};
+use outrigger_work::until_done;
+use serde_json::json;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// The longest sleep, since the wall clock may be changed meanwhile.
+const SLEEP_MAX: Duration = Duration::from_secs(60);
+/// The timeout of a commit, and the pause after a start that has failed.
+const PAUSE: Duration = Duration::from_secs(2);
+
+pub(super) async fn run(
+    (host, space): (&Host, &Space),
+    (name, number): (&str, usize),
+    trigger: &Trigger,
+    ready: &CancellationToken,
+) {
+    let Trigger::Schedule { schedule: text, input } = trigger else { return };
+    let (Ok(schedule), world) = (Schedule::parse(text), &*host.world) else { return };
+    let suffix = if number == 1 { String::new() } else { format!("-{number}") };
+    let (key, schedule) =
+        (&(host.storage_name(), name.to_owned(), format!("{text}{suffix}")), &schedule);
+    // Two schedules of a saga may be due at the same time.
+    let tag = &crate::engine::short_hash([key.2.as_bytes()])[..4];
+    let (mut started, mut problem) = (None, None);
+    loop {
+        let advance = |tx: Tx| async move {
+            let next = match tx.get(&SCHEDULES, key).await?.map(|(due, _)| Wall(due.at_ms)) {
+                None => schedule.after(world.wall()),
+                Some(due) if Some(due) == started => schedule.following(due, world.wall()),
+                due => return Ok(due),
+            };
+            tx.put(&SCHEDULES, key, &Due { at_ms: next.map_or(u64::MAX, |next| next.0) }, None);
+            Ok::<_, TransactError<StoreFault>>(next)
+        };
+        let advancing = || async {
+            space
+                .transact(Deadline::after(world, PAUSE), advance)
+                .await
+                .map_err(TransactError::into_error)
+        };
+        let (due, _) = until_done(world, "schedule", advancing).await;
+        ready.cancel();
+        let Some(due) = due else { return };
+        if due > world.wall() {
+            world.sleep(due.since(world.wall()).min(SLEEP_MAX)).await;
+            continue;
+        }
+        let (time, trace) = (
+            rfc3339(Wall(due.0 - due.0 % 1_000)),
+            Trace::root(world, host.settings.sampling_rate.get()),
+        );
+        let id = format!("{name}-{}-{tag}", time.replace(['-', ':'], ""));
+        let starting = async {
+            let input = input
+                .as_ref()
+                .map_or(Ok(Json::NULL), |it| it.value(&json!({ "time": time }).into()))?;
+            start(host, &trace, (name, id), &input)
+                .await
+                .map_err(|fault| fault.message().to_owned())
+        };
+        match starting.await {
+            Ok(()) => (started, problem) = (Some(due), None),
+            Err(why) => {
+                let what = format!("the schedule of {name} cannot start an instance");
+                let listed =
+                    ListedProblem::new(Severity::Error, "trigger-not-served", &key.0, what)
+                        .since(due);
+                problem.get_or_insert_with(|| {
+                    report(host, listed.cause(why).next("outrigger saga check"))
+                });
+                world.sleep(PAUSE).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Reads a topic for the runtime itself: its events start instances, or are replies to the events of sagas.
+
+use super::duties::{Duties, Duty, Stages};
+use crate::engine::short_hash;
+use futures_util::future::join_all;
+use outrigger_events::{
+    Consumer, Delivery, SubscribeOptions, SubscriptionHandle, Verdict, api::PubsubComponent,
+};
+use outrigger_kernel::BoxFuture;
+use outrigger_resources::{
+    json::{Json, without_bom},
+    saga::{TopicName, Trigger},
+};
+use outrigger_server::{
+    Host, names,
+    problems::{ListedProblem, Severity, report},
+    trace::Trace,
+};
+use outrigger_workflow::{Start, WorkflowError, api};
+use serde_json::{Value, json};
+use std::{sync::Arc, time::Duration};
+use tokio_util::sync::CancellationToken;
+
+/// How many events of a topic are handled at once.
+const IN_FLIGHT: u32 = 64;
+/// The pause before another attempt to subscribe, and how long the events in flight have at a stop.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Subscribes until the duty stops: again when the broker changes, or the subscription ends.
+pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
+    let (topic, purpose, dead_letter_topic) = match duty {
+        Duty::Replies(topic) => (topic, "saga-replies".to_owned(), None),
+        Duty::Trigger { name, number, trigger } => {
+            let Trigger::Topic { topic, dead_letter_topic, .. } = &**trigger else { return };
+            (
+                topic,
+                if *number == 1 { name.clone() } else { format!("{name}-{number}") },
+                dead_letter_topic.clone(),
+            )
+        }
+    };
+    let Some(mut reloads) = Duties::of(host).map(|it| it.versions.subscribe()) else { return };
+    let find = || host.components.load().of::<PubsubComponent>().get(&topic.pubsub).cloned();
+    let reader =
+        Arc::new(Reader { host: Arc::clone(host), duty: duty.clone(), stop: stages.stop.clone() });
+    let mut problem = None;
+    while !stages.stop.is_cancelled() {
+        let subscribing = subscribe(&reader, find(), topic, (&purpose, dead_letter_topic.clone()));
+        let Some(subscribed) = stages.stop.run_until_cancelled(subscribing).await else { return };
+        let (component, handle) = match subscribed {
+            Ok(subscribed) => subscribed,
+            Err(why) => {
+                let is_current = |it: &outrigger_resources::saga::WorkflowResource| {
+                    it.saga.as_ref().is_some_and(|saga| saga.reply_topics().contains(topic))
+                };
+                // The broker of an earlier version of a saga may have been removed for good.
+                let is_needed = !matches!(duty, Duty::Replies(_))
+                    || host.components.load().workflows.iter().any(is_current);
+                if problem.is_none() && is_needed {
+                    let what =
+                        format!("{}/{} is not read for {purpose}", topic.pubsub, topic.topic);
+                    tracing::warn!(app_id = &*host.app_id, "{what}: {why}");
+                    let listed = ListedProblem::new(
+                        Severity::Error,
+                        "trigger-not-served",
+                        &host.storage_name(),
+                        what,
+                    );
+                    problem = Some(report(
+                        host,
+                        listed.since(host.world.wall()).cause(why).next("outrigger saga check"),
+                    ));
+                }
+                stages.stop.run_until_cancelled(host.world.sleep(PAUSE)).await;
+                continue;
+            }
+        };
+        problem = None;
+        stages.ready.cancel();
+        let is_same = |new: Arc<PubsubComponent>| {
+            new.broker.is(&component.broker)
+                && (&new.consumer_group, &new.scopes)
+                    == (&component.consumer_group, &component.scopes)
+        };
+        let changed =
+            async { while find().is_some_and(is_same) && reloads.changed().await.is_ok() {} };
+        tokio::select! {
+            biased;
+            () = stages.stop.cancelled() => {}
+            () = handle.ended() => {}
+            () = changed => {}
+        }
+        handle.stop(PAUSE).await;
+    }
+}
+
+async fn subscribe(
+    reader: &Arc<Reader>,
+    component: Option<Arc<PubsubComponent>>,
+    TopicName { pubsub, topic }: &TopicName,
+    (purpose, dead_letter_topic): (&str, Option<String>),
+) -> Result<(Arc<PubsubComponent>, SubscriptionHandle), String> {
+    let app = &*reader.host.app_id;
+    let component =
+        component.ok_or_else(|| format!("the app has no pub/sub component {pubsub}"))?;
+    if !component.scopes.can_subscribe(app, topic) {
+        return Err(
+            "the scopes of the component do not allow the app to subscribe to it".to_owned()
+        );
+    }
+    // Several apps may have the same `consumerID`.
+    let group = match &component.consumer_group {
+        own if own == app => format!("{app}--{purpose}"),
+        shared => format!("{shared}--{app}--{purpose}"),
+    };
+    let (app, plain) = (component.app.clone(), SubscribeOptions::new(topic, group));
+    let options = SubscribeOptions { max_in_flight: IN_FLIGHT, dead_letter_topic, app, ..plain };
+    let handle = component.broker.subscribe(options, Arc::clone(reader) as _).await;
+    Ok((component, handle.map_err(|error| error.to_string())?))
+}
+
+struct Reader {
+    host: Arc<Host>,
+    duty: Duty,
+    stop: CancellationToken,
+}
+
+impl Consumer for Reader {
+    fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
+        Box::pin(join_all(batch.into_iter().map(async |delivery| {
+            let event = event_of(&delivery);
+            match &self.duty {
+                _ if self.stop.is_cancelled() => Verdict::Release,
+                Duty::Replies(_) => self.reply(&event).await,
+                Duty::Trigger { name, number, trigger } => {
+                    self.start((name, *number), trigger, event).await
+                }
+            }
+        })))
+    }
+}
+
+/// The message as a CloudEvent. One that is none is the data of an event, whose attributes may be in the metadata.
+fn event_of(delivery: &Delivery) -> Json {
+    let content = Json::or_text(without_bom(&delivery.data));
+    let event = Json::from(json!({ "id": delivery.id, "topic": &*delivery.topic }));
+    match content {
+        Json::Object(members) if members.contains_key("specversion") => {
+            members.into_iter().fold(event, |event, (name, value)| event.with(&name, value))
+        }
+        data => delivery.metadata.iter().fold(event.with("data", data), |event, (name, value)| {
+            match name.strip_prefix("ce_").or(name.strip_prefix(names::CLOUD_EVENT_METADATA)) {
+                Some(name) => event.with(name, Value::from(&**value)),
+                None => event,
+            }
+        }),
+    }
+}
+
+impl Reader {
+    async fn reply(&self, event: &Json) -> Verdict {
+        let cause = event[names::CAUSATION_ID].clone().into_text();
+        let Some(((key, id), duties)) = cause.split_once('@').zip(Duties::of(&self.host)) else {
+            return Verdict::Ack;
+        };
+        match duties.sagas.reply(id, key, event).await {
+            Err(error @ WorkflowError::Store(_)) => Verdict::retry(error.to_string()),
+            _ => Verdict::Ack,
+        }
+    }
+
+    async fn start(
+        &self,
+        (name, number): (&str, usize),
+        trigger: &Trigger,
+        event: Json,
+    ) -> Verdict {
+        let Trigger::Topic { when, id, input, dead_letter_topic, .. } = trigger else {
+            return Verdict::Ack;
+        };
+        // Without a dead-letter topic the event stays, and is a listed problem.
+        let unusable = |why: String| {
+            if dead_letter_topic.is_some() { Verdict::drop(why) } else { Verdict::retry(why) }
+        };
+        let text = |name: &str| event[name].clone().into_text();
+        let (host, scope) = (&self.host, Json::from(json!({})).with("event", event.clone()));
+        if when.as_ref().is_some_and(|when| when.holds(&scope) != Ok(true)) {
+            return Verdict::Ack;
+        }
+        let parts = [text("topic"), text("source"), text("id"), number.to_string()];
+        let default_id =
+            || Ok(format!("{name}-{}", short_hash(parts.each_ref().map(String::as_bytes))));
+        let id = id.as_ref().map_or_else(default_id, |id| id.text(&scope));
+        let input =
+            input.as_ref().map_or_else(|| Ok(event["data"].clone()), |input| input.value(&scope));
+        let (id, input) = match id.and_then(|id| Ok((id, input?))) {
+            Ok((id, _)) if id.is_empty() => {
+                return unusable("the id of the instance is empty".to_owned());
+            }
+            Ok(both) => both,
+            Err(why) => return unusable(why),
+        };
+        let trace = Trace::from_event(
+            &*host.world,
+            Some(&text(names::TRACEPARENT)),
+            None,
+            host.settings.sampling_rate.get(),
+        );
+        match start(host, &trace, (name, id), &input).await {
+            Ok(()) => Verdict::Ack,
+            Err(fault) if fault.is_refusal() => unusable(fault.message().to_owned()),
+            Err(fault) => Verdict::retry(fault.message()),
+        }
+    }
+}
+
+/// Starts the instance `id` of a saga or workflow, unless there is one.
+pub(super) async fn start(
+    host: &Host,
+    trace: &Trace,
+    (name, id): (&str, String),
+    input: &Json,
+) -> Result<(), outrigger_server::Fault> {
+    let input = (!input.is_null()).then(|| input.to_string());
+    let start = Start { id, name: name.to_owned(), input, is_unique: true, ..Start::default() };
+    match api::start_once((host, trace), &api::find(host, None)?, None, start).await {
+        Err(fault) if fault.http() != http::StatusCode::CONFLICT => Err(fault),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,66 @@
+//! The description of the block, and its part in the life of an app.
+
+use crate::{
+    api::{self, Duties},
+    command::Command,
+};
+use outrigger_command::CommandSet;
+use outrigger_kernel::BoxFuture;
+use outrigger_keyspace::Space;
+use outrigger_server::{
+    Block, Description, FromStore, Host,
+    problems::{Apps, ListedProblem},
+};
+use std::{sync::Arc, time::Duration};
+
+/// The block of sagas, and of what starts workflows.
+#[derive(Debug)]
+pub struct SagasBlock;
+
+struct Store(Space);
+
+impl Block for SagasBlock {
+    fn describe(&self) -> Description {
+        Description {
+            name: "sagas",
+            routes: api::ROUTES,
+            errors: api::codes::ALL,
+            commands: Some(CommandSet::of::<Command>()),
+            tables: Some(0x0c00..=0x0cff),
+            ..Description::default()
+        }
+    }
+
+    fn open(&self, host: &Host, space: &Space) {
+        host.part().get_or_init(|| Store(space.clone()));
+    }
+
+    fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
+        Box::pin(async {
+            if let Some(Store(space)) = host.part().get() {
+                Duties::reload(host, space).await;
+            }
+        })
+    }
+
+    fn drain<'a>(&self, host: &'a Host, _: Duration) -> BoxFuture<'a, ()> {
+        Box::pin(async {
+            if let Some(duties) = Duties::of(host) {
+                duties.stop(host).await;
+            }
+        })
+    }
+
+    fn closed<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
+        Duties::of(host).into_iter().for_each(|duties| duties.sagas.close());
+        Box::pin(async {})
+    }
+
+    fn stored_problems<'a>(
+        &self,
+        host: &'a Arc<Host>,
+        apps: &'a Apps,
+    ) -> FromStore<'a, ListedProblem> {
+        Box::pin(api::problems(host, apps))
+    }
+}

@@ -1,0 +1,185 @@
+//! `outrigger saga`: checks and draws documents, starts instances, and steers those that are in trouble.
+
+mod graph;
+
+use crate::api::http::{CancelSaga, ListSagas, RetrySaga, SagaQuery, SkipSaga, StartSaga};
+use outrigger_command::{
+    Commands, Context, Outcome,
+    failure::{Exit, Failure, source},
+    output::{self, Column},
+    target::{ClientArgs, data, seconds},
+};
+use outrigger_resources::{Body, Severity, json::Json, render, saga::WorkflowResource};
+use outrigger_server::http::Operation;
+use std::{path::PathBuf, process::ExitCode, time::Duration};
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Check, draw, start and steer sagas. `workflow` lists and shows their instances.
+    #[command(subcommand)]
+    Saga(SagaCommand),
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum SagaCommand {
+    /// Check the documents of sagas and workflows, without a runtime.
+    Check {
+        /// Files or folders; together they must have the sagas that these run.
+        #[arg(required = true, value_name = "PATH")]
+        paths: Vec<PathBuf>,
+    },
+    /// Print sagas as Mermaid flowcharts.
+    Graph {
+        /// Files or folders.
+        #[arg(required = true, value_name = "PATH")]
+        paths: Vec<PathBuf>,
+        /// Only this saga.
+        #[arg(long)]
+        name: Option<String>,
+    },
+    /// Print the sagas that an app can start.
+    #[command(alias = "ls")]
+    List(ClientArgs),
+    /// Start an instance.
+    Start {
+        /// The saga.
+        name: String,
+        /// The input: JSON, `@file` or `-`.
+        #[arg(long, short = 'x', value_name = "JSON")]
+        input: Option<String>,
+        /// The id of the instance [default: generated].
+        #[arg(long, short = 'i', value_name = "ID")]
+        id: Option<String>,
+        /// Wait this long for its end, and fail unless it has completed.
+        #[arg(long, value_name = "DURATION", value_parser = seconds, num_args = 0..=1, default_missing_value = "60s")]
+        wait: Option<Duration>,
+        #[command(flatten)]
+        client_args: ClientArgs,
+    },
+    /// Try a failing compensation, or a failing step after the pivot, again.
+    Retry(Instance),
+    /// Take a failing compensation, or a failing step after the pivot, as done.
+    Skip(Instance),
+    /// Stop an instance and compensate its steps.
+    Cancel(Instance),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Instance {
+    /// The instance.
+    id: String,
+    #[command(flatten)]
+    client_args: ClientArgs,
+}
+
+impl Commands for Command {
+    async fn run(self, context: Context) -> Outcome {
+        let Self::Saga(command) = self;
+        match &command {
+            SagaCommand::Check { paths } => {
+                let names: Vec<_> = documents(paths)?.into_iter().map(|it| it.head.name).collect();
+                output::line(&format!("valid: {}", names.join(", ")));
+            }
+            SagaCommand::Graph { paths, name } => {
+                let wanted = documents(paths)?
+                    .into_iter()
+                    .filter(|it| name.as_ref().is_none_or(|name| *name == it.head.name));
+                let graphs: Vec<_> = wanted
+                    .filter_map(|it| Some(graph::mermaid(&it.head.name, &it.saga?)))
+                    .collect();
+                if graphs.is_empty() {
+                    return Err(Failure::new(
+                        "OUTR-0001",
+                        Exit::Usage,
+                        "there is no such saga in these files",
+                    ));
+                }
+                output::line(&graphs.join("\n\n"));
+            }
+            SagaCommand::List(args) => {
+                let list =
+                    ListSagas::call(&args.runtime.client(&context)?, []).send("sagas").await?;
+                output::rows(
+                    args.output.format(),
+                    &[Column("NAME", "name"), Column("VERSION", "version")],
+                    &list.sagas,
+                );
+            }
+            SagaCommand::Start { name, input, id, wait, client_args } => {
+                let input = input.as_deref().map(data).transpose()?.unwrap_or_default();
+                return start(client_args, &context, (name, id.clone(), *wait), input).await;
+            }
+            SagaCommand::Retry(it) | SagaCommand::Skip(it) | SagaCommand::Cancel(it) => {
+                let (client, id, what) = (
+                    it.client_args.runtime.client(&context)?,
+                    [&*it.id],
+                    format!("saga {}", it.id),
+                );
+                let (order, verb) = match command {
+                    SagaCommand::Retry(_) => {
+                        (RetrySaga::call(&client, id).send(&what).await?, "retries")
+                    }
+                    SagaCommand::Skip(_) => {
+                        (SkipSaga::call(&client, id).send(&what).await?, "skips")
+                    }
+                    _ => (
+                        CancelSaga::call(&client, id).send(&what).await?,
+                        "compensates, unless it passes its pivot first:",
+                    ),
+                };
+                let message = format!("{} {verb} {}", it.id, order.step);
+                output::done(
+                    it.client_args.output.format(),
+                    message.trim_end_matches([' ', ':']),
+                    "step",
+                    &order,
+                );
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+async fn start(
+    args: &ClientArgs,
+    context: &Context,
+    (name, id, wait): (&str, Option<String>, Option<Duration>),
+    input: bytes::Bytes,
+) -> Outcome {
+    let client = args.runtime.client(context)?;
+    let client =
+        wait.map_or_else(|| client.clone(), |wait| client.within(wait + Duration::from_secs(30)));
+    let query = SagaQuery { id: id.into(), wait: wait.map(|it| it.as_secs_f64()).into() };
+    let started = StartSaga::call(&client, [name])
+        .query(&query)
+        .content(input)
+        .send(&format!("saga {name}"))
+        .await?;
+    if wait.is_none() {
+        output::done(args.output.format(), &started.id, "instanceID", &started);
+        return Ok(ExitCode::SUCCESS);
+    }
+    output::detail(args.output.format(), "instanceID", &Json::of(&started));
+    Ok(if started.runtime_status == "COMPLETED" { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The sagas and workflows at `paths`. Mistakes in any document there are printed.
+fn documents(paths: &[PathBuf]) -> Result<Vec<WorkflowResource>, Failure> {
+    let (resources, issues) = outrigger_resources::load(paths);
+    issues.iter().for_each(|issue| output::note(&render(issue, &source(&issue.origin))));
+    let errors = issues.iter().filter(|issue| issue.severity == Severity::Error).count();
+    let found = resources
+        .into_iter()
+        .filter_map(|it| if let Body::Workflow(it) = it.body { Some(*it) } else { None });
+    match (errors, found.collect::<Vec<_>>()) {
+        (0, found) if found.is_empty() => {
+            Err(Failure::new("OUTR-0001", Exit::Usage, "these files have no saga and no workflow"))
+        }
+        (0, found) => Ok(found),
+        (errors, _) => Err(Failure::new(
+            "OUTR-0016",
+            Exit::Usage,
+            format!("mistakes in these files: {errors}"),
+        )),
+    }
+}

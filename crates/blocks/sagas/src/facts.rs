@@ -1,0 +1,150 @@
+//! What the history of a saga says. A *position* is the index of an event, which orders the facts whatever the clocks have said.
+
+use crate::task::{Failure, FailureKind};
+use bytes::Bytes;
+use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
+use outrigger_resources::json::{Json, without_bom};
+use outrigger_workflow::{COMMAND_PREFIX, micros};
+use prost::Message;
+use std::collections::BTreeMap;
+
+/// What the name of a compensation adds to that of its step.
+pub(crate) const UNDO: &str = ":undo";
+
+#[derive(Debug, Default)]
+pub(crate) struct Facts {
+    pub(crate) id: String,
+    pub(crate) run: String,
+    pub(crate) name: String,
+    pub(crate) version: String,
+    pub(crate) input: Option<String>,
+    /// The time of the turn. It never goes back, so what has timed out stays so.
+    pub(crate) now_us: u64,
+    /// The event number of the next task or timer.
+    pub(crate) next_number: i32,
+    /// The position at which compensation has begun.
+    pub(crate) first_undo: Option<usize>,
+    /// By the name of their action.
+    pub(crate) tries: BTreeMap<String, Vec<Try>>,
+    pub(crate) timers: BTreeMap<String, Timer>,
+    pub(crate) events: Vec<Raised>,
+}
+
+/// An attempt that was scheduled.
+#[derive(Debug)]
+pub(crate) struct Try {
+    pub(crate) position: usize,
+    pub(crate) at_us: u64,
+    pub(crate) key: String,
+    pub(crate) task: String,
+    pub(crate) end: Option<End<Option<String>>>,
+}
+
+/// How and when something has ended.
+#[derive(Debug)]
+pub(crate) struct End<T> {
+    pub(crate) position: usize,
+    pub(crate) at_us: u64,
+    pub(crate) result: Result<T, Failure>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timer {
+    pub(crate) due_us: u64,
+    /// The position at which it has fired.
+    pub(crate) fired: Option<usize>,
+}
+
+/// A signal, a reply, or an operator's command.
+#[derive(Debug)]
+pub(crate) struct Raised {
+    pub(crate) position: usize,
+    pub(crate) at_us: u64,
+    pub(crate) name: String,
+    pub(crate) data: Option<String>,
+}
+
+/// A payload as JSON.
+pub(crate) fn parsed(text: Option<&String>) -> Json {
+    text.map_or(Json::NULL, |text| Json::or_text(without_bom(text.as_bytes())))
+}
+
+impl Facts {
+    pub(crate) fn of<'a>(history: impl IntoIterator<Item = &'a Bytes>) -> Self {
+        // The name, and the index among its attempts, of each task and timer by number.
+        let (mut facts, mut numbered) = (Self::default(), BTreeMap::new());
+        let events = history.into_iter().filter_map(|it| HistoryEvent::decode(it.clone()).ok());
+        for (position, event) in events.enumerate() {
+            facts.next_number = facts.next_number.max(event.event_id + 1);
+            facts.add(position, event, &mut numbered);
+        }
+        facts
+    }
+
+    fn add(
+        &mut self,
+        position: usize,
+        event: HistoryEvent,
+        numbered: &mut BTreeMap<i32, (String, usize)>,
+    ) {
+        let at_us = event.timestamp.as_ref().map_or(0, micros);
+        let mut end = |number, result| {
+            let (name, index) = numbered.get(&number)?;
+            self.tries.get_mut(name)?.get_mut(*index)?.end = Some(End { position, at_us, result });
+            Some(())
+        };
+        match event.event_type {
+            Some(EventType::TaskCompleted(it)) => drop(end(it.task_scheduled_id, Ok(it.result))),
+            Some(EventType::TaskFailed(it)) => {
+                let details = it.failure_details.unwrap_or_default();
+                let failure =
+                    Failure(FailureKind::named(&details.error_type), details.error_message);
+                end(it.task_scheduled_id, Err(failure));
+            }
+            Some(EventType::WorkflowStarted(_)) => self.now_us = self.now_us.max(at_us),
+            Some(EventType::ExecutionStarted(it)) => {
+                let instance = it.workflow_instance.unwrap_or_default();
+                (self.id, self.run) =
+                    (instance.instance_id, instance.execution_id.unwrap_or_default());
+                (self.name, self.version, self.input) =
+                    (it.name, it.version.unwrap_or_default(), it.input);
+            }
+            Some(EventType::TaskScheduled(it)) => {
+                self.first_undo = self.first_undo.or(it.name.ends_with(UNDO).then_some(position));
+                let tries = self.tries.entry(it.name.clone()).or_default();
+                numbered.insert(event.event_id, (it.name, tries.len()));
+                let (key, task) = (it.task_execution_id, it.input.unwrap_or_default());
+                tries.push(Try { position, at_us, key, task, end: None });
+            }
+            Some(EventType::TimerCreated(it)) => {
+                let (name, due_us) =
+                    (it.name.unwrap_or_default(), it.fire_at.as_ref().map_or(0, micros));
+                numbered.insert(event.event_id, (name.clone(), 0));
+                self.timers.insert(name, Timer { due_us, fired: None });
+            }
+            Some(EventType::TimerFired(it)) => {
+                let timer =
+                    numbered.get(&it.timer_id).and_then(|(name, _)| self.timers.get_mut(name));
+                timer.into_iter().for_each(|timer| timer.fired = Some(position));
+            }
+            Some(EventType::EventRaised(it)) => {
+                self.events.push(Raised { position, at_us, name: it.name, data: it.input });
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether an operator who has seen the failure of the attempt `number` at the action `name` has had it tried again.
+    pub(crate) fn is_retried(&self, name: &str, number: usize) -> bool {
+        self.commands(&format!("{name}#{number}")).any(|(word, _)| word == "retry")
+    }
+
+    /// The commands of operators, each with its word and position. All but `cancel` are for the action `name` only.
+    pub(crate) fn commands(&self, name: &str) -> impl Iterator<Item = (&str, usize)> {
+        self.events.iter().filter_map(move |event| {
+            let word = event.name.strip_prefix(COMMAND_PREFIX)?;
+            let is_meant = word == "cancel" || parsed(event.data.as_ref()).into_text() == name;
+            is_meant.then_some((word, event.position))
+        })
+    }
+}

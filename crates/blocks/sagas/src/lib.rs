@@ -1,0 +1,37 @@
+//! # Sagas: steps in several services that all happen, or are undone
+//!
+//! A saga is a [document](outrigger_resources::saga). Its instances are those of the workflow engine, and their worker is this crate:
+//!
+//! ```text
+//!   history --> facts --> walk over the steps --> tasks and timers --> Actions: calls, publishes, marks
+//!      ^                                                                   |
+//!      '--------------------------- the engine's commit <------------------'
+//! ```
+//!
+//! | file | what |
+//! |---|---|
+//! | `facts.rs` | what a history says, by the names of actions and timers |
+//! | `walk.rs` | a turn: forward through the steps, and backward after a failure; pure |
+//! | `attempts.rs` | the attempts at one action: repeated, given up, or handed to an operator; pure |
+//! | `task.rs` | what an attempt is given, and how it can fail |
+//! | `engine.rs`, `tables.rs` | the stored definitions, and the worker |
+//! | `api/` | the real actions, triggers, replies, announcements and routes; the first three also for workflows in code |
+//!
+//! **Guarantees.** An instance keeps the definition that it has started with. All attempts at an action have one idempotency key, until
+//! it has certainly been refused. Compensation begins when no attempt is in flight, and covers every step that may have had an effect.
+#![forbid(unsafe_code)]
+
+pub mod api;
+mod attempts;
+mod block;
+mod command;
+mod engine;
+mod facts;
+mod tables;
+mod task;
+mod walk;
+
+pub use block::SagasBlock;
+pub use engine::{Order, Refusal, Sagas};
+pub use task::{Actions, Attempt, Failure, FailureKind, Task, Work};
+pub use walk::Status;

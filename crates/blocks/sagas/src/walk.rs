@@ -1,0 +1,457 @@
+//! A turn of a saga: a walk over its steps that follows the facts as far as they go, and asks for what is missing.
+//!
+//! Each turn walks from the start. After a failure the walk asks for nothing more; once no attempt is in flight, the steps that it has
+//! passed are compensated. Signals and timers that come after that are not seen, so every later walk passes the same steps.
+
+use crate::{
+    attempts::{Act, Mode, judged},
+    facts::{Facts, UNDO, parsed},
+    task::{Failure, PAYLOAD_BYTES_MAX, Work},
+};
+use outrigger_kernel::Wall;
+use outrigger_proto::workflows::{
+    self as pb, OrchestrationStatus, create_timer_action::Origin,
+    workflow_action::WorkflowActionType,
+};
+use outrigger_resources::{
+    json::Json,
+    saga::{Action, Definition, Step, StepKind, Template},
+    spellings,
+};
+use outrigger_server::clock;
+use outrigger_workflow::timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::time::Duration;
+
+/// The time of a timer that never fires: the end of the year 9999.
+const NEVER_US: u64 = 253_402_300_799_000_000;
+/// How long a step waits for keys that another saga has marked, by default.
+const LOCK_WAIT: Duration = Duration::from_secs(60);
+
+pub(crate) fn in_micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(NEVER_US).min(NEVER_US)
+}
+
+/// The custom status of a saga that is in trouble.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Status {
+    /// The action that has failed and cannot be given up; empty if there is none.
+    pub step: String,
+    /// Why it has failed.
+    pub cause: String,
+    /// Whether it is no longer tried.
+    pub needs_operator: bool,
+    /// Whether the saga is past its deadline.
+    pub is_overdue: bool,
+    /// The time of the last failure, or else of the deadline.
+    pub since: String,
+}
+
+/// The result of a turn.
+#[derive(Debug)]
+pub(crate) struct Decision {
+    pub(crate) actions: Vec<WorkflowActionType>,
+    pub(crate) status: Status,
+    pub(crate) is_past_pivot: bool,
+    pub(crate) is_compensating: bool,
+}
+
+/// How far a step has come.
+pub(crate) enum Progress {
+    Done(Json),
+    Waiting,
+    Failed,
+}
+
+/// A step that has to be compensated if the saga fails.
+struct Begun<'a> {
+    name: String,
+    compensation: &'a Action,
+    scope: usize,
+}
+
+/// Where a step stands.
+#[derive(Clone, Copy)]
+struct Place<'p> {
+    /// The names of the steps that run its saga, each followed by a slash.
+    prefix: &'p str,
+    /// The index of its saga's variables.
+    scope: usize,
+    /// When it must have ended.
+    limit_us: u64,
+}
+
+pub(crate) struct Walk<'a> {
+    pub(crate) facts: &'a Facts,
+    /// The position from which signals, replies and timers are not seen.
+    pub(crate) horizon: usize,
+    /// The variables of the saga, and of each that it runs.
+    pub(crate) scopes: Vec<Json>,
+    pub(crate) wanted: Vec<WorkflowActionType>,
+    /// Whether an attempt is in flight.
+    pub(crate) is_busy: bool,
+    is_past_pivot: bool,
+    /// The position at which the steps so far were done.
+    reached: usize,
+    /// The first failure, with its position.
+    failure: Option<(usize, String)>,
+    begun: Vec<Begun<'a>>,
+    status: Status,
+}
+
+/// Decides a turn.
+pub(crate) fn decide(saga: &Definition, facts: &Facts) -> Decision {
+    let mut walk = Walk {
+        facts,
+        horizon: usize::MAX,
+        scopes: Vec::new(),
+        wanted: Vec::new(),
+        is_busy: false,
+        is_past_pivot: false,
+        reached: 0,
+        failure: None,
+        begun: Vec::new(),
+        status: Status::default(),
+    };
+    let deadline_us =
+        saga.deadline.map(|it| walk.timer("deadline", facts.now_us + in_micros(it), None));
+    let limit_us = deadline_us.filter(|_| saga.compensates_at_deadline).unwrap_or(NEVER_US);
+    walk.horizon = facts.first_undo.unwrap_or(usize::MAX);
+    let progress = walk.saga(saga, parsed(facts.input.as_ref()), ("", limit_us));
+    walk.horizon = usize::MAX;
+    let progress = match progress {
+        Progress::Done(output) => walk.cancelled().unwrap_or(Progress::Done(output)),
+        other => other,
+    };
+    let is_compensating = walk.failure.is_some();
+    if let Some((_, why)) = walk.failure.take() {
+        walk.wanted.clear();
+        if !walk.is_busy {
+            walk.compensate(why);
+        }
+    } else if let Progress::Done(output) = progress {
+        let result = Some(output.to_string()).filter(|it| it.len() <= PAYLOAD_BYTES_MAX);
+        walk.end(OrchestrationStatus::Completed, result, None);
+    }
+    let Walk { wanted: actions, mut status, is_past_pivot, .. } = walk;
+    if let Some(due_us) = deadline_us.filter(|due_us| *due_us <= facts.now_us) {
+        status.is_overdue = !(is_compensating && saga.compensates_at_deadline);
+        if status.is_overdue && status.step.is_empty() {
+            status.since = clock::rfc3339(Wall(due_us / 1_000));
+        }
+    }
+    Decision { actions, status, is_past_pivot, is_compensating }
+}
+
+impl<'a> Walk<'a> {
+    fn saga(
+        &mut self,
+        saga: &'a Definition,
+        input: Json,
+        (prefix, limit_us): (&str, u64),
+    ) -> Progress {
+        fn names(steps: &[Step]) -> Vec<(String, Json)> {
+            let of_step = |step: &Step| match &step.kind {
+                StepKind::Parallel(steps) | StepKind::Sequence(steps) => names(steps),
+                _ => vec![(step.name.clone(), Json::NULL)],
+            };
+            steps.iter().flat_map(of_step).collect()
+        }
+        let own = Json::from(json!({ "saga": { "id": self.facts.id, "name": self.facts.name } }));
+        let steps = Json::Object(names(&saga.steps).into_iter().collect());
+        let place = Place { prefix, scope: self.scopes.len(), limit_us };
+        self.scopes.push(own.with("input", input).with("steps", steps));
+        match (self.sequence(&saga.steps, place), &saga.output) {
+            (Progress::Done(_), None) => Progress::Done(self.scopes[place.scope]["steps"].clone()),
+            (Progress::Done(_), Some(output)) => match output.value(&self.scopes[place.scope]) {
+                Ok(output) => Progress::Done(output),
+                Err(why) => self.invalid(&format!("{prefix}saga:output"), place, &why),
+            },
+            (other, _) => other,
+        }
+    }
+
+    fn sequence(&mut self, steps: &'a [Step], place: Place<'_>) -> Progress {
+        let mut progress = steps.iter().map(|step| self.step(step, place));
+        progress.find(|it| !matches!(it, Progress::Done(_))).unwrap_or(Progress::Done(Json::NULL))
+    }
+
+    fn step(&mut self, step: &'a Step, place: Place<'_>) -> Progress {
+        let name = &format!("{}{}", place.prefix, step.name);
+        match step.when.as_ref().map_or(Ok(true), |when| when.holds(&self.scopes[place.scope])) {
+            Ok(true) => {}
+            Ok(false) => return Progress::Done(Json::NULL),
+            Err(why) => return self.invalid(&format!("{name}:when"), place, &why),
+        }
+        if let Some(locks) = &step.locks {
+            let (name, timeout) = (format!("{name}:lock"), locks.wait.or(Some(LOCK_WAIT)));
+            let act = Act { timeout, ..self.plain(&name, place) };
+            if let stop @ (Progress::Waiting | Progress::Failed) =
+                self.act(&act, &|scope| Work::lock(locks, scope)).0
+            {
+                return stop;
+            }
+        }
+        let (before, mut may_have_effect) = (self.begun.len(), false);
+        let progress = match &step.kind {
+            StepKind::Act(action) => {
+                let mut act = Act {
+                    action: Some(action),
+                    timeout: action.timeout,
+                    ..self.plain(name, place)
+                };
+                if step.is_pivot && !self.is_past_pivot {
+                    act.mode = Mode::Pivot;
+                }
+                let (progress, tally) = self.act(&act, &|scope| Work::of(action, scope));
+                may_have_effect = tally.may_have_effect;
+                progress
+            }
+            StepKind::Signal { name: signal, fails_if } => {
+                self.signal(step, (name, signal), fails_if.as_ref(), place)
+            }
+            _ => self.inner(step, name, place),
+        };
+        if let Progress::Done(output) = &progress {
+            (self.is_past_pivot, may_have_effect) = (self.is_past_pivot || step.is_pivot, true);
+            if let Json::Object(scope) = &mut self.scopes[place.scope]
+                && let Some(Json::Object(outputs)) = scope.get_mut("steps")
+                && let Some(own) = outputs.get_mut(&step.name)
+            {
+                own.clone_from(output);
+            }
+        }
+        if let Some(compensation) = step.compensation.as_ref().filter(|_| may_have_effect) {
+            // It stands for the compensations of the steps inside.
+            self.begun.truncate(before);
+            self.begun.push(Begun { name: name.clone(), compensation, scope: place.scope });
+        }
+        progress
+    }
+
+    /// A step whose timeout is a limit for what is inside it.
+    fn inner(&mut self, step: &'a Step, name: &str, mut place: Place<'_>) -> Progress {
+        let of_saga = match &step.kind {
+            StepKind::Saga { definition: it, .. } => {
+                it.deadline.filter(|_| it.compensates_at_deadline)
+            }
+            _ => None,
+        };
+        if let Some(timeout) =
+            step.timeout.into_iter().chain(of_saga).min().filter(|_| !self.is_past_pivot)
+        {
+            let due_us = self.timer(
+                &format!("{name}:timeout"),
+                self.facts.now_us + in_micros(timeout),
+                None,
+            );
+            place.limit_us = place.limit_us.min(due_us);
+        }
+        let scope = &self.scopes[place.scope];
+        match &step.kind {
+            StepKind::Sleep(time) => self.sleep(name, time, place),
+            StepKind::Saga { input, definition, .. } => {
+                match input
+                    .as_ref()
+                    .map_or_else(|| Ok(scope["input"].clone()), |it| it.value(scope))
+                {
+                    Ok(input) => {
+                        self.saga(definition, input, (&format!("{name}/"), place.limit_us))
+                    }
+                    Err(why) => self.invalid(name, place, &why),
+                }
+            }
+            StepKind::Parallel(steps) => {
+                let all: Vec<_> = steps.iter().map(|step| self.step(step, place)).collect();
+                all.into_iter()
+                    .find(|it| !matches!(it, Progress::Done(_)))
+                    .unwrap_or(Progress::Done(Json::NULL))
+            }
+            _ => self.sequence(step.inner(), place),
+        }
+    }
+
+    fn sleep(&mut self, name: &str, time: &Template, place: Place<'_>) -> Progress {
+        let end_us = time.text(&self.scopes[place.scope]).and_then(|text| {
+            let after = spellings::duration(&text).map(|it| self.facts.now_us + in_micros(it)).ok();
+            let at = after.or_else(|| Some(clock::instant(&text)?.0.saturating_mul(1_000)));
+            at.ok_or_else(|| format!("{text:.100} is neither a duration nor a time with its zone"))
+        });
+        let limit_us = if self.is_past_pivot { NEVER_US } else { place.limit_us };
+        let due_us = match end_us {
+            Ok(end_us) => self.timer(name, end_us.min(limit_us), None),
+            Err(why) => return self.invalid(name, place, &why),
+        };
+        match self.fired(name) {
+            Some(position) if due_us < limit_us => self.done(name, position, Json::NULL),
+            Some(position) => self.fail(position, format!("the step {name} has timed out")),
+            None => self.cancelled().unwrap_or(Progress::Waiting),
+        }
+    }
+
+    fn signal(
+        &mut self,
+        step: &Step,
+        (name, signal): (&str, &str),
+        fails_if: Option<&Template>,
+        place: Place<'_>,
+    ) -> Progress {
+        let (facts, fired) = (self.facts, self.fired(name));
+        let before = fired.filter(|_| !self.is_past_pivot).unwrap_or(self.horizon);
+        let is_meant = |name: &str| name.to_lowercase() == signal.to_lowercase();
+        let mut failure = None;
+        for event in facts.events.iter().filter(|it| it.position < before && is_meant(&it.name)) {
+            let cancel = facts.commands("").find(|(word, _)| *word == "cancel");
+            let is_late = cancel.is_some_and(|(_, at)| at < event.position.max(self.reached));
+            if let Some(cancelled) = is_late.then(|| self.cancelled()).flatten() {
+                return cancelled;
+            }
+            match judged(fails_if, || self.scopes[place.scope].clone(), parsed(event.data.as_ref()))
+            {
+                Ok(output) => return self.done(name, event.position, output),
+                Err(Failure(_, why)) if self.is_past_pivot => failure = Some((why, event.at_us)),
+                Err(Failure(_, why)) => {
+                    return self
+                        .fail(event.position, format!("the step {name} was refused: {why}"));
+                }
+            }
+        }
+        let limit_us = if self.is_past_pivot { NEVER_US } else { place.limit_us };
+        let due_us = step.timeout.map_or(limit_us, |it| limit_us.min(facts.now_us + in_micros(it)));
+        let due_us = self.await_event(name, signal, due_us);
+        let late = || format!("the signal {signal} has not come in time");
+        if !self.is_past_pivot {
+            let timed_out =
+                fired.map(|at| self.fail(at, format!("the step {name} has timed out: {}", late())));
+            return timed_out.or_else(|| self.cancelled()).unwrap_or(Progress::Waiting);
+        }
+        if let Some((why, at_us)) = failure.or_else(|| fired.map(|_| (late(), due_us))) {
+            if let Some((_, at)) = facts.commands(name).find(|(word, _)| *word == "skip") {
+                return self.done(name, at, Json::NULL);
+            }
+            self.note(name, &why, at_us, true);
+        }
+        Progress::Waiting
+    }
+
+    /// An action without settings of its own.
+    fn plain<'n>(&self, name: &'n str, Place { scope, limit_us, .. }: Place<'_>) -> Act<'n> {
+        let mode = if self.is_past_pivot { Mode::Required } else { Mode::Abortable };
+        Act { name, mode, action: None, timeout: None, limit_us, scope, compensates: None }
+    }
+
+    /// Fails like an action, because an expression has no value.
+    fn invalid(&mut self, name: &str, place: Place<'_>, why: &str) -> Progress {
+        self.act(&self.plain(name, place), &|_| Err(why.to_owned())).0
+    }
+
+    fn compensate(&mut self, mut report: String) {
+        for Begun { name, compensation, scope } in std::mem::take(&mut self.begun).into_iter().rev()
+        {
+            let undone = self.facts.tries.get(&name).and_then(|tries| tries.last());
+            let act = Act {
+                name: &format!("{name}{UNDO}"),
+                mode: Mode::Required,
+                action: Some(compensation),
+                timeout: compensation.timeout,
+                limit_us: NEVER_US,
+                scope,
+                compensates: Some(undone.map_or("", |it| &it.key)),
+            };
+            let (Progress::Done(_), tally) = self.act(&act, &|scope| Work::of(compensation, scope))
+            else {
+                return;
+            };
+            report += &format!(
+                "; {name} {}",
+                if tally.is_skipped { "is left to the operator" } else { "is compensated" }
+            );
+        }
+        let error_type = "Compensated".to_owned();
+        let failure =
+            pb::TaskFailureDetails { error_type, error_message: report, ..Default::default() };
+        self.end(OrchestrationStatus::Failed, None, Some(failure));
+    }
+
+    fn end(
+        &mut self,
+        status: OrchestrationStatus,
+        result: Option<String>,
+        failure_details: Option<pb::TaskFailureDetails>,
+    ) {
+        let end = pb::CompleteWorkflowAction {
+            workflow_status: status.into(),
+            result,
+            failure_details,
+            ..Default::default()
+        };
+        self.wanted = vec![WorkflowActionType::CompleteWorkflow(end)];
+    }
+
+    pub(crate) fn done(&mut self, name: &str, position: usize, output: Json) -> Progress {
+        self.reached = self.reached.max(position);
+        if self.status.step == name {
+            self.status = Status::default();
+        }
+        Progress::Done(output)
+    }
+
+    pub(crate) fn fail(&mut self, position: usize, why: String) -> Progress {
+        if self.failure.as_ref().is_none_or(|(first, _)| position < *first) {
+            self.failure = Some((position, why));
+        }
+        self.status = Status::default();
+        Progress::Failed
+    }
+
+    /// Fails if an operator has cancelled the saga, and it can still be undone.
+    pub(crate) fn cancelled(&mut self) -> Option<Progress> {
+        let (_, position) = self.facts.commands("").find(|(word, _)| *word == "cancel")?;
+        (!self.is_past_pivot).then(|| self.fail(position, "the saga was cancelled".to_owned()))
+    }
+
+    /// Fails if it is too late for the action `name`, which has last failed for the reason `why`.
+    pub(crate) fn timed_out(&mut self, name: &str, due_us: u64, why: &str) -> Option<Progress> {
+        let separator = if why.is_empty() { "" } else { ": " };
+        (due_us <= self.facts.now_us).then(|| {
+            self.fail(usize::MAX, format!("the step {name} has timed out{separator}{why}"))
+        })
+    }
+
+    /// Sets the status to a failure of an action that cannot be given up. One that needs an operator comes first.
+    pub(crate) fn note(&mut self, name: &str, why: &str, at_us: u64, needs_operator: bool) {
+        if !self.status.needs_operator {
+            let (step, cause, since) =
+                (name.to_owned(), why.to_owned(), clock::rfc3339(Wall(at_us / 1_000)));
+            self.status = Status { step, cause, needs_operator, is_overdue: false, since };
+        }
+    }
+
+    /// The position at which a timer has fired.
+    pub(crate) fn fired(&self, name: &str) -> Option<usize> {
+        self.facts.timers.get(name)?.fired.filter(|position| *position < self.horizon)
+    }
+
+    /// When the timer `name` is due. If it is not set yet, it is set to `due_us`.
+    pub(crate) fn timer(&mut self, name: &str, due_us: u64, origin: Option<Origin>) -> u64 {
+        if let Some(timer) = self.facts.timers.get(name) {
+            return timer.due_us;
+        }
+        let origin = origin.or(Some(Origin::CreateTimer(Default::default())));
+        let (fire_at, name) = (Some(timestamp(due_us.min(NEVER_US))), Some(name.to_owned()));
+        self.wanted.push(WorkflowActionType::CreateTimer(pb::CreateTimerAction {
+            fire_at,
+            name,
+            origin,
+        }));
+        due_us.min(NEVER_US)
+    }
+
+    /// The same for the timeout of a wait for the event `event`.
+    pub(crate) fn await_event(&mut self, name: &str, event: &str, due_us: u64) -> u64 {
+        let origin = Origin::ExternalEvent(pb::TimerOriginExternalEvent { name: event.to_owned() });
+        self.timer(name, due_us, Some(origin))
+    }
+}

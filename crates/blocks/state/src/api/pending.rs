@@ -1,0 +1,197 @@
+//! Semantic locks: keys that a saga has marked as pending, and what a request does when it meets one.
+//!
+//! The marks are in the embedded key space, whatever the kind of their store. The commit that ends their saga deletes them.
+
+use super::{StateComponent, codes};
+use crate::tables::{MARKS, Mark, Tail};
+use bytes::Bytes;
+use outrigger_kernel::{Deadline, within};
+use outrigger_keyspace::{Direction, KeyRange, Level, Record, Space, StoreFault, limits};
+use outrigger_server::{
+    Host, components,
+    errors::{Fault, malformed},
+    names, storage_name,
+};
+use outrigger_work::until_done;
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use tokio_util::sync::CancellationToken;
+
+/// How long a request that goes on in any case waits to learn of marks.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The marks, as the runtime of one app sees them.
+pub(crate) struct Marks {
+    space: Space,
+    /// Whether there has been one since the start. Until then a request that makes no choice reads none.
+    are_used: Arc<AtomicBool>,
+    pub(crate) closed: CancellationToken,
+}
+
+impl Marks {
+    pub(crate) fn open(space: &Space) -> Self {
+        let marks =
+            Self { space: space.clone(), are_used: Arc::default(), closed: Default::default() };
+        let (own, are_used) = (space.clone(), Arc::clone(&marks.are_used));
+        let watching = async move {
+            let all = MARKS.range(&());
+            let mut changes = own.watch(all.clone());
+            let any = || async {
+                let snapshot = own.snapshot(Level::Linearizable).await?;
+                Ok::<_, StoreFault>(snapshot.scan(&all, 1, Direction::Forward).await?.entries.len())
+            };
+            while until_done(&**own.world(), "pending keys", any).await == 0 {
+                changes.changed().await;
+            }
+            are_used.store(true, Ordering::Relaxed);
+        };
+        let watching = marks.closed.clone().run_until_cancelled_owned(watching);
+        drop(space.world().spawn("pending keys", Box::pin(async { watching.await.unwrap_or(()) })));
+        marks
+    }
+
+    async fn read(&self, keys: &[Bytes]) -> Result<Vec<Option<Mark>>, StoreFault> {
+        let values = self.space.snapshot(Level::Linearizable).await?.get_many(keys).await?;
+        let marks = values.into_iter().map(|it| it.map(|it| MARKS.decode(it.bytes)).transpose());
+        Ok(marks.collect::<Result<_, _>>()?)
+    }
+}
+
+/// The stored keys and the value with which the instance `saga` marks `keys` of `app` in the state store `store`.
+///
+/// # Errors
+/// If the app of `host` has no such store, or a key is illegal.
+pub fn marks(
+    host: &Host,
+    (store, app): (&str, &str),
+    keys: &[String],
+    saga: &str,
+) -> Result<(Vec<Bytes>, Bytes), Fault> {
+    let entries = [&codes::STATE_STORE_NOT_CONFIGURED, &codes::STATE_STORE_NOT_FOUND];
+    let found =
+        components::find::<StateComponent>(&host.components.load(), "state", store, entries)?;
+    let stored = keys.iter().map(|key| {
+        let physical = found.prefix.physical(app, &host.namespace, store, key);
+        let physical = physical.map_err(|why| malformed(&format!("the key {key:?}: {why}")))?;
+        mark_key(host, store, &physical).ok_or_else(|| malformed("a key is too long"))
+    });
+    let mark = Mark { app: host.app_id.to_string(), saga: saga.to_owned() };
+    Ok((stored.collect::<Result<_, _>>()?, mark.encode_record()))
+}
+
+/// Who has made a mark with this stored value, for messages.
+#[must_use]
+pub fn marked_by(value: Bytes) -> String {
+    let Mark { app, saga } = MARKS.decode(value).unwrap_or_default();
+    format!("the saga {saga} of {app}")
+}
+
+/// `None` for a key that is too long to be marked.
+fn mark_key(host: &Host, store: &str, physical: &str) -> Option<Bytes> {
+    let key = MARKS.key(&(storage_name(&host.namespace, store), Tail(physical.to_owned())));
+    (key.len() <= limits::KEY_BYTES_MAX).then_some(key)
+}
+
+/// What one request does about marks, and what it has seen of them.
+#[derive(Default)]
+pub(super) struct Pending {
+    choice: OnceLock<String>,
+    own_saga: OnceLock<String>,
+    /// The saga for which a key of the request is pending.
+    pub(super) seen: OnceLock<String>,
+}
+
+impl Pending {
+    /// Takes the choice from the metadata of the request or of one of its items. The first one counts for all.
+    pub(super) fn choose(&self, metadata: &BTreeMap<String, String>) {
+        for (name, value) in metadata.iter().filter(|(_, value)| !value.is_empty()) {
+            if name.eq_ignore_ascii_case(names::ON_PENDING) {
+                self.choice.get_or_init(|| value.trim().to_ascii_lowercase());
+            } else if name.eq_ignore_ascii_case(names::OWN_SAGA) {
+                self.own_saga.get_or_init(|| value.clone());
+            }
+        }
+    }
+
+    /// Whether the request has to look for marks.
+    pub(super) fn matters(&self, host: &Host) -> bool {
+        let are_used = |marks: &Marks| marks.are_used.load(Ordering::Relaxed);
+        self.choice.get().is_some() || host.part().get().is_some_and(are_used)
+    }
+
+    /// Whether it does not go on while a key is pending.
+    pub(super) fn yields(&self) -> bool {
+        self.choice.get().is_some_and(|choice| choice != "proceed")
+    }
+
+    pub(super) fn waits(&self) -> bool {
+        self.choice.get().is_some_and(|choice| choice == "wait")
+    }
+
+    /// Fails, waits or goes on, as the request has chosen. Returns the marks that must stay absent for a commit in `space`, and
+    /// whether it has waited.
+    pub(super) async fn pass(
+        &self,
+        host: &Host,
+        (store, space): (&str, Option<&Space>),
+        physical: &[&str],
+        deadline: Deadline,
+    ) -> Result<(Vec<Bytes>, bool), Fault> {
+        if let Some(other) =
+            self.choice.get().filter(|it| self.yields() && !self.waits() && *it != "fail")
+        {
+            return Err(malformed(&format!("onPending is fail, wait or proceed, not {other:?}")));
+        }
+        let Some(marks) = host.part::<Marks>().get() else { return Ok(Default::default()) };
+        let keys: Vec<_> = physical.iter().filter_map(|key| mark_key(host, store, key)).collect();
+        let is_foreign = |mark: &&Mark| self.own_saga.get() != Some(&mark.saga);
+        if !self.yields() {
+            let found = marks.space.unless_away(PATIENCE, marks.read(&keys)).await;
+            let found = found.ok().and_then(Result::ok).unwrap_or_default();
+            found.iter().flatten().find(is_foreign).map(|it| self.seen.set(it.saga.clone()));
+            return Ok(Default::default());
+        }
+        let (world, mut watch) = (&*host.world, None);
+        loop {
+            let found = within(world, deadline, marks.read(&keys)).await;
+            let found = found.unwrap_or(Err(StoreFault::Elapsed)).map_err(|fault| {
+                let message = format!("could not tell whether a key is pending: {fault}");
+                Fault::new(&codes::STATE_GET, message)
+            })?;
+            let mut marked = keys.iter().zip(&found);
+            let Some((key, mark)) =
+                marked.find_map(|(key, it)| Some((key, it.as_ref().filter(is_foreign)?)))
+            else {
+                let is_atomic =
+                    space.is_some_and(|it| Arc::ptr_eq(it.engine(), marks.space.engine()));
+                let free = keys.into_iter().zip(found).filter(|(_, it)| is_atomic && it.is_none());
+                return Ok((free.map(|(key, _)| key).collect(), watch.is_some()));
+            };
+            let is_over = match &mut watch {
+                _ if !self.waits() => true,
+                Some((watched, changes)) if watched == key => {
+                    let changed = outrigger_keyspace::Watch::changed(changes);
+                    within(world, deadline, changed).await.is_err()
+                }
+                _ => {
+                    watch = Some((key.clone(), marks.space.watch(KeyRange::prefix(key.clone()))));
+                    false
+                }
+            };
+            if is_over {
+                let message =
+                    format!("a key is pending for the saga {} of {}", mark.saga, mark.app);
+                let header = http::HeaderValue::try_from(&mark.saga).ok();
+                let header = header.map(|it| (http::HeaderName::from_static(names::PENDING), it));
+                return Err(Fault::new(&codes::STATE_PENDING, message)
+                    .headers(header.into_iter().collect()));
+            }
+        }
+    }
+}

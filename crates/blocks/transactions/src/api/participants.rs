@@ -1,0 +1,150 @@
+//! The participants in a runtime: apps and endpoints with three routes, and bindings whose system has prepared transactions.
+
+use super::messages::SqlStatement;
+use crate::{Branch, No, Participants};
+use futures_util::future::join_all;
+use http::{HeaderMap, HeaderValue, Method, header};
+use outrigger_bindings::{BindingError, Statement, TwoPhase, api::BindingComponent};
+use outrigger_calls::body;
+use outrigger_kernel::BoxFuture;
+use outrigger_resources::json::Json;
+use outrigger_server::{Host, calls::http::HttpCall, errors::Effect, names, trace::Trace};
+use serde_json::json;
+use std::sync::{Arc, Weak};
+
+/// How much of a response is read, for its reason.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
+
+pub(crate) struct HostParticipants(pub(crate) Weak<Host>);
+
+/// The system behind the binding `name`.
+pub(super) fn database(host: &Host, name: &str) -> Result<Arc<dyn TwoPhase>, String> {
+    let components = host.components.load();
+    let output = components.of::<BindingComponent>().get(name).and_then(|it| it.output.as_ref());
+    let output = output.ok_or_else(|| {
+        format!("there is no output binding {name}{}", components.why_left_out(name))
+    })?;
+    output.two_phase().ok_or_else(|| {
+        format!("the binding {name} has no prepared transactions; those of PostgreSQL have")
+    })
+}
+
+impl HostParticipants {
+    fn host(&self) -> Result<Arc<Host>, String> {
+        self.0.upgrade().ok_or_else(|| "the runtime is stopping".to_owned())
+    }
+
+    /// Posts to the route `verb` of an app.
+    async fn post(
+        &self,
+        branch: Branch<'_>,
+        (path, verb): (&str, &str),
+        data: Option<&Json>,
+    ) -> Result<(), No> {
+        let (host, Branch { name, transaction, party, deadline }) =
+            (self.host().map_err(No::Refused)?, branch);
+        let content = Json::from(
+            json!({ "branch": name, "transaction": transaction.id, "coordinator": &*host.app_id }),
+        );
+        let content =
+            data.into_iter().fold(content, |content, data| content.with("data", data.clone()));
+        let trace = Trace::from_event(
+            &*host.world,
+            Some(&transaction.trace),
+            None,
+            host.settings.sampling_rate.get(),
+        );
+        let headers =
+            HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static(names::JSON))]);
+        let (call, path) = (
+            HttpCall::new(&host, &trace, (&Method::POST, ""), Some(deadline)),
+            format!("{path}/{verb}"),
+        );
+        let (head, answer) =
+            match call.send(&party.name, &path, headers, body::full(content.to_string())).await {
+                Ok(response) => response.into_parts(),
+                Err(fault) if fault.effect() == Some(Effect::Nothing) => {
+                    return Err(No::Refused(fault.message().to_owned()));
+                }
+                Err(fault) => return Err(No::Unknown(fault.message().to_owned())),
+            };
+        let answer = body::collect(answer, ANSWER_BYTES_MAX).await.unwrap_or_default();
+        let why = format!(
+            "{path} answered {} {}",
+            head.status.as_u16(),
+            String::from_utf8_lossy(&answer).trim()
+        );
+        match head.status.as_u16() {
+            _ if head.headers.contains_key(names::DEGRADED) => {
+                Err(No::Unknown("a fallback has answered for it".to_owned()))
+            }
+            200..300 => Ok(()),
+            // A retry of a policy may meet one of these after an attempt that has prepared.
+            408 | 425 | 429 => Err(No::Unknown(why)),
+            400..500 => Err(No::Refused(why)),
+            _ => Err(No::Unknown(why)),
+        }
+    }
+}
+
+impl Participants for HostParticipants {
+    fn prepare<'a>(
+        &'a self,
+        branch: Branch<'a>,
+        work: &'a Json,
+    ) -> BoxFuture<'a, Result<String, No>> {
+        Box::pin(async move {
+            if let Some(path) = &branch.party.path {
+                return self
+                    .post(branch, (path, "prepare"), Some(work))
+                    .await
+                    .map(|()| String::new());
+            }
+            let database = self
+                .host()
+                .and_then(|host| database(&host, &branch.party.name))
+                .map_err(No::Refused)?;
+            let statements: Vec<SqlStatement> = serde_json::from_str(&work.to_string())
+                .map_err(|it| No::Refused(it.to_string()))?;
+            let statements =
+                statements.into_iter().map(|SqlStatement { sql, params, rows_affected }| {
+                    Statement { sql, params, rows_affected }
+                });
+            database.prepare(branch.name, statements.collect(), branch.deadline).await.map_err(
+                |error| match error {
+                    BindingError::Unknown(why) => No::Unknown(why),
+                    error => No::Refused(error.to_string()),
+                },
+            )
+        })
+    }
+
+    fn finish<'a>(
+        &'a self,
+        branch: Branch<'a>,
+        commits: bool,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let Some(path) = &branch.party.path else {
+                let database = database(&*self.host()?, &branch.party.name)?;
+                return database.finish((branch.name, &branch.party.token), commits).await;
+            };
+            let told =
+                self.post(branch, (path, if commits { "commit" } else { "abort" }), None).await;
+            told.map_err(|(No::Refused(why) | No::Unknown(why))| why)
+        })
+    }
+
+    fn prepared<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Vec<(String, String)>> {
+        Box::pin(async move {
+            let Ok(host) = self.host() else { return Vec::new() };
+            let names: Vec<_> =
+                host.components.load().of::<BindingComponent>().keys().cloned().collect();
+            let of_binding = async |name: &String| {
+                let branches = database(&host, name).ok()?.prepared(prefix).await.ok()?;
+                Some(branches.into_iter().map(|branch| (name.clone(), branch)).collect::<Vec<_>>())
+            };
+            join_all(names.iter().map(of_binding)).await.into_iter().flatten().flatten().collect()
+        })
+    }
+}

@@ -1,0 +1,71 @@
+//! The description of the block, and its part in the life of an app.
+
+use crate::{Coordinator, api, command::Command};
+use outrigger_command::CommandSet;
+use outrigger_kernel::BoxFuture;
+use outrigger_keyspace::Space;
+use outrigger_server::{
+    Block, Description, FromStore, Host,
+    problems::{Apps, ListedProblem},
+};
+use std::{sync::Arc, time::Duration};
+
+/// How long a runtime that stops waits for its transactions, after their requests have had their time.
+const GRACE: Duration = Duration::from_secs(2);
+
+/// The block of two-phase commit.
+#[derive(Debug)]
+pub struct TransactionsBlock;
+
+struct Store(Space);
+
+impl Block for TransactionsBlock {
+    fn describe(&self) -> Description {
+        Description {
+            name: "transactions",
+            routes: api::ROUTES,
+            errors: api::codes::ALL,
+            commands: Some(CommandSet::of::<Command>()),
+            tables: Some(0x0d00..=0x0dff),
+            ..Description::default()
+        }
+    }
+
+    fn open(&self, host: &Host, space: &Space) {
+        host.part().get_or_init(|| Store(space.clone()));
+    }
+
+    fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
+        if let Some(Store(space)) = host.part().get() {
+            let participants = || Box::new(api::HostParticipants(Arc::downgrade(host)));
+            host.part().get_or_init(|| {
+                Coordinator::new(space, &host.storage_name(), outrigger_work::LEASE, participants())
+            });
+        }
+        Box::pin(async {})
+    }
+
+    fn closed<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
+        Box::pin(async {
+            if let Some(coordinator) = host.part::<Coordinator>().get() {
+                coordinator.close(GRACE).await;
+            }
+        })
+    }
+
+    fn stored_problems<'a>(
+        &self,
+        host: &'a Arc<Host>,
+        apps: &'a Apps,
+    ) -> FromStore<'a, ListedProblem> {
+        Box::pin(api::problems(host, apps))
+    }
+
+    fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
+        Box::pin(async {
+            let Some(coordinator) = host.part::<Coordinator>().get() else { return Ok(Vec::new()) };
+            let open = coordinator.open(app).await?.len() as u64;
+            Ok((open > 0).then_some(("transactions", open)).into_iter().collect())
+        })
+    }
+}

@@ -1,0 +1,81 @@
+//! `outrigger transaction`: shows two-phase commits that are not settled, and gives them up.
+
+use crate::api::http::{ForgetTransaction, GetTransaction, ListTransactions};
+use outrigger_command::{
+    Commands, Context, Outcome,
+    output::{self, Column, OutputFormat},
+    target::ClientArgs,
+};
+use outrigger_server::http::Operation;
+use serde_json::json;
+use std::process::ExitCode;
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Inspect the two-phase commits that an app coordinates.
+    #[command(subcommand)]
+    Transaction(TransactionCommand),
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum TransactionCommand {
+    /// Print those that are being prepared, or have participants in doubt.
+    #[command(alias = "ls")]
+    List(ClientArgs),
+    /// Print one, with its participants in doubt and why they are.
+    Show(One),
+    /// Stop telling its participants in doubt, because they are gone or you have settled them.
+    Forget(One),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct One {
+    /// The transaction.
+    id: String,
+    #[command(flatten)]
+    client_args: ClientArgs,
+}
+
+const COLUMNS: [Column; 4] = [
+    Column("ID", "id"),
+    Column("STATUS", "status"),
+    Column("BEGAN", "beganAt"),
+    Column("IN DOUBT", "inDoubt"),
+];
+
+impl Commands for Command {
+    async fn run(self, context: Context) -> Outcome {
+        let Self::Transaction(command) = self;
+        match &command {
+            TransactionCommand::List(args) => {
+                let all = ListTransactions::call(&args.runtime.client(&context)?, [])
+                    .send("transactions")
+                    .await?
+                    .transactions;
+                let rows = all.iter().map(|it| {
+                    let names: Vec<_> = it.in_doubt.iter().map(|party| &*party.name).collect();
+                    json!({ "id": it.id, "status": it.status, "beganAt": it.began_at, "inDoubt": names.join(", ") })
+                });
+                match args.output.format() {
+                    format @ OutputFormat::Table => {
+                        output::rows(format, &COLUMNS, &rows.collect::<Vec<_>>())
+                    }
+                    format => output::rows(format, &COLUMNS, &all),
+                }
+            }
+            TransactionCommand::Show(One { id, client_args })
+            | TransactionCommand::Forget(One { id, client_args }) => {
+                let (client, what) =
+                    (client_args.runtime.client(&context)?, format!("transaction {id}"));
+                let shown = match command {
+                    TransactionCommand::Show(_) => {
+                        GetTransaction::call(&client, [id]).send(&what).await?
+                    }
+                    _ => ForgetTransaction::call(&client, [id]).send(&what).await?,
+                };
+                output::detail(client_args.output.format(), "id", &shown);
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}

@@ -1,0 +1,408 @@
+//! [`Coordinator`]: drives the transactions of one app through both phases.
+
+use crate::tables::{
+    Decision, IDENTITIES, Identity, Party, TIMERS, TRANSACTIONS, Timer, Transaction,
+};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
+use outrigger_keyspace::{Durability, Level, Space, StoreFault, TransactError, Tx};
+use outrigger_resources::json::Json;
+use outrigger_work::{Drain, RETRY_DELAY, planted::Bug};
+use std::{convert::Infallible, fmt, sync::Arc, time::Duration};
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+/// The timeout of a commit, and how often the commit of a decision is tried.
+const TIMEOUT: Duration = Duration::from_secs(4);
+const DECIDING_ATTEMPTS: u32 = 4;
+/// How long the record of a settled transaction is kept.
+const KEPT: Duration = Duration::from_secs(86_400);
+/// The shortest and the longest pause before participants in doubt are told again. In between it is a quarter of the time so far.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
+
+/// The part of a transaction that one participant has.
+#[derive(Clone, Copy, Debug)]
+pub struct Branch<'a> {
+    /// Its name, which is unique.
+    pub name: &'a str,
+    /// The transaction.
+    pub transaction: &'a Transaction,
+    /// The participant.
+    pub party: &'a Party,
+    /// When the request is dropped.
+    pub deadline: Deadline,
+}
+
+/// Why a participant is not prepared.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum No {
+    /// It holds nothing.
+    Refused(String),
+    /// It may be prepared all the same.
+    Unknown(String),
+}
+
+/// Reaches the participants.
+pub trait Participants: Send + Sync + 'static {
+    /// Asks a participant to do `work` so that it can still commit or abort. Returns the [token](Party::token).
+    fn prepare<'a>(
+        &'a self,
+        branch: Branch<'a>,
+        work: &'a Json,
+    ) -> BoxFuture<'a, Result<String, No>>;
+
+    /// Tells it the decision, perhaps again.
+    fn finish<'a>(&'a self, branch: Branch<'a>, commits: bool)
+    -> BoxFuture<'a, Result<(), String>>;
+
+    /// The prepared branches whose names begin with `prefix`, each after its binding, as far as bindings answer.
+    fn prepared<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Vec<(String, String)>>;
+}
+
+/// A request for a transaction.
+#[derive(Clone, Debug)]
+pub struct Proposal {
+    /// Its id.
+    pub id: String,
+    /// A hash of the request.
+    pub fingerprint: Bytes,
+    /// Each participant with its work.
+    pub parties: Vec<(Party, Json)>,
+    /// How long each phase may take.
+    pub timeout: Duration,
+    /// The `traceparent` of the request.
+    pub trace: String,
+}
+
+/// Why a request has no record to show.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RunError {
+    /// Its id belongs to another request.
+    Different,
+    /// The store has failed, and this request commits nothing.
+    NotBegun(StoreFault),
+    /// The store has failed while the decision was stored.
+    Unknown(StoreFault),
+}
+
+/// The coordinator of one app. Cheap to clone.
+#[derive(Clone)]
+pub struct Coordinator(pub(crate) Arc<Shared>);
+
+pub(crate) struct Shared {
+    pub(crate) space: Space,
+    pub(crate) app: String,
+    /// How long a transaction stays with a process that does not respond.
+    pub(crate) lease: Duration,
+    pub(crate) participants: Box<dyn Participants>,
+    pub(crate) tasks: Drain,
+    pub(crate) closed: CancellationToken,
+}
+
+impl Coordinator {
+    /// Coordinates for `app`, and takes over what its other processes have left, until [`Coordinator::close`].
+    #[must_use]
+    pub fn new(
+        space: &Space,
+        app: &str,
+        lease: Duration,
+        participants: Box<dyn Participants>,
+    ) -> Self {
+        let (space, app) = (space.clone().with_durability(Durability::Flush), app.to_owned());
+        let own = Self(Arc::new(Shared {
+            space,
+            app,
+            lease,
+            participants,
+            tasks: Drain::default(),
+            closed: CancellationToken::new(),
+        }));
+        let recovering = own.0.closed.clone().run_until_cancelled_owned(own.clone().recover());
+        drop(own.world().spawn("transactions", Box::pin(async { recovering.await.unwrap_or(()) })));
+        own
+    }
+
+    /// Takes over no more, and gives the transactions under way `grace` to be settled.
+    pub async fn close(&self, grace: Duration) {
+        self.0.closed.cancel();
+        self.0.tasks.finish(self.world(), grace).await;
+    }
+
+    pub(crate) fn world(&self) -> &dyn World {
+        &**self.0.space.world()
+    }
+
+    /// Runs a transaction in a task of its own, and returns its record once each participant has been told or has failed. If there is
+    /// a record with this id, that is returned as it stands.
+    ///
+    /// # Errors
+    /// See [`RunError`].
+    pub async fn run(&self, proposal: Proposal) -> Result<Transaction, RunError> {
+        let (own, (sender, result)) = (self.clone(), oneshot::channel());
+        self.0.tasks.spawn(self.world(), "transaction", async move {
+            drop(sender.send(own.drive(proposal).await))
+        });
+        let stopped = StoreFault::Unavailable("this runtime is stopping".to_owned());
+        result.await.unwrap_or(Err(RunError::Unknown(stopped)))
+    }
+
+    async fn drive(&self, mut proposal: Proposal) -> Result<Transaction, RunError> {
+        // All transactions take their participants in one order, so none waits for another in a circle.
+        proposal.parties.sort_by(|(a, _), (b, _)| (&a.name, &a.path).cmp(&(&b.name, &b.path)));
+        let (mut own, is_new) = self.begin(&proposal).await.map_err(RunError::NotBegun)?;
+        if !is_new {
+            return if own.fingerprint == proposal.fingerprint {
+                Ok(own)
+            } else {
+                Err(RunError::Different)
+            };
+        }
+        let (id, name) = (own.id.clone(), own.name.clone());
+        let deciding = async {
+            self.prepare(&mut own, &proposal).await;
+            if Bug::CommitBeforeDecision.is_planted() {
+                self.tell(&own).await;
+            }
+            self.decide(&own).await
+        };
+        match self.holding((&id, &name), deciding).await {
+            Ok(decided) => Ok(self.settle(decided).await),
+            // Only this process could have decided to commit.
+            Err(_) if own.decision() == Decision::Abort => Ok(self.settle(own).await),
+            Err(fault) => Err(RunError::Unknown(fault)),
+        }
+    }
+
+    /// Stores a new transaction. Returns the record, and whether it is that.
+    async fn begin(&self, proposal: &Proposal) -> Result<(Transaction, bool), StoreFault> {
+        let (app, random) = (&(self.0.app.clone(),), self.world().random());
+        let body = |tx: Tx| async move {
+            if let Some(known) = self.read(&tx, &proposal.id).await? {
+                return Ok((known, false));
+            }
+            let identity = tx.get(&IDENTITIES, app).await?.map(|(it, _)| it).unwrap_or_else(|| {
+                let identity =
+                    Identity { prefix: format!("outrigger:{:016x}:", self.world().random()) };
+                tx.put(&IDENTITIES, app, &identity, None);
+                identity
+            });
+            let mut new = Transaction {
+                id: proposal.id.clone(),
+                name: format!("{}{random:016x}", identity.prefix),
+                fingerprint: proposal.fingerprint.clone(),
+                parties: proposal.parties.iter().map(|(party, _)| party.clone()).collect(),
+                began_ms: self.0.space.now().0,
+                timeout_ms: u64::try_from(proposal.timeout.as_millis()).unwrap_or(u64::MAX),
+                trace: proposal.trace.clone(),
+                ..Transaction::default()
+            };
+            self.write(&tx, &mut new, self.0.lease);
+            Ok((new, true))
+        };
+        self.transact(body).await
+    }
+
+    /// Prepares the participants until one does not agree, and notes in `own` what this process would decide.
+    async fn prepare(&self, own: &mut Transaction, proposal: &Proposal) {
+        let deadline = Deadline::after(self.world(), proposal.timeout);
+        for (index, (party, work)) in proposal.parties.iter().enumerate() {
+            let branch = Branch { name: &own.branch(index), transaction: own, party, deadline };
+            let vote =
+                within(self.world(), deadline, self.0.participants.prepare(branch, work)).await;
+            let (asked, why) = match vote
+                .unwrap_or_else(|_| Err(No::Unknown("it has not answered in time".to_owned())))
+            {
+                Ok(token) => {
+                    own.parties[index].token = token;
+                    continue;
+                }
+                Err(No::Refused(why)) => (index, why),
+                Err(No::Unknown(why)) => (index + 1, why),
+            };
+            own.parties[asked..].iter_mut().for_each(|party| party.is_settled = true);
+            own.reason = format!("{} was not prepared: {why:.500}", party.name);
+            return own.set_decision(Decision::Abort);
+        }
+        own.set_decision(Decision::Commit);
+    }
+
+    /// Stores the decision in `own`, unless another process has aborted first. Returns the record.
+    async fn decide(&self, own: &Transaction) -> Result<Transaction, StoreFault> {
+        let body = |tx: Tx| async move {
+            let found = self.read(&tx, &own.id).await?.filter(|it| it.name == own.name);
+            let gone = || {
+                TransactError::Refused(StoreFault::Unavailable("the record has expired".to_owned()))
+            };
+            let mut record = found.ok_or_else(gone)?;
+            if record.decision() == Decision::Undecided {
+                (record.decision, record.reason) = (own.decision, own.reason.clone());
+            }
+            // Those that were told of an abort before this process had prepared them are told again.
+            record.parties.clone_from(&own.parties);
+            self.write(&tx, &mut record, self.0.lease);
+            Ok(record)
+        };
+        for _ in 1..DECIDING_ATTEMPTS {
+            match self.transact(body).await {
+                Err(_) if own.decision() == Decision::Commit => {
+                    self.world().sleep(RETRY_DELAY).await
+                }
+                decided => return decided,
+            }
+        }
+        self.transact(body).await
+    }
+
+    /// Tells the participants that are in doubt, and returns each as it stands then.
+    async fn tell(&self, record: &Transaction) -> Vec<Party> {
+        let deadline =
+            Deadline::after(self.world(), Duration::from_millis(record.timeout_ms).max(TIMEOUT));
+        let tell = async |(index, party): (usize, &Party)| {
+            if party.is_settled {
+                return party.clone();
+            }
+            let branch =
+                Branch { name: &record.branch(index), transaction: record, party, deadline };
+            let told = within(
+                self.world(),
+                deadline,
+                self.0.participants.finish(branch, record.decision() == Decision::Commit),
+            )
+            .await;
+            let error =
+                told.unwrap_or_else(|_| Err("it has not answered in time".to_owned())).err();
+            Party {
+                is_settled: error.is_none(),
+                error: format!("{:.500}", error.unwrap_or_default()),
+                ..party.clone()
+            }
+        };
+        join_all(record.parties.iter().enumerate().map(tell)).await
+    }
+
+    /// Tells the participants of a decided transaction, and stores who knows. If that fails, they are told again later.
+    pub(crate) async fn settle(&self, mut record: Transaction) -> Transaction {
+        record.parties = self.holding((&record.id, &record.name), self.tell(&record)).await;
+        let pause = (self.0.space.now().since(Wall(record.began_ms)) / 4).clamp(PAUSES.0, PAUSES.1);
+        let note = |stored: &mut Transaction| {
+            let open =
+                stored.parties.iter_mut().zip(&record.parties).filter(|(it, _)| !it.is_settled);
+            open.for_each(|(stored, told)| stored.clone_from(told));
+            (stored.decision == record.decision).then_some(pause)
+        };
+        drop(self.update((&record.id, &record.name), note).await);
+        record
+    }
+
+    /// Runs `work`, and keeps other processes from taking the transaction over meanwhile.
+    async fn holding<T>(&self, transaction: (&str, &str), work: impl Future<Output = T>) -> T {
+        let renewing = async {
+            loop {
+                self.world().sleep(self.0.lease / 3).await;
+                drop(self.update(transaction, |_| Some(self.0.lease)).await);
+            }
+        };
+        tokio::select! {
+            biased;
+            done = work => done,
+            never = renewing => { let never: Infallible = never; match never {} }
+        }
+    }
+
+    /// Changes the record of a transaction that is not settled, without waiting for the disk. `change` returns the time of its timer.
+    async fn update(
+        &self,
+        (id, name): (&str, &str),
+        change: impl Fn(&mut Transaction) -> Option<Duration>,
+    ) -> Result<(), StoreFault> {
+        let change = &change;
+        let body = |tx: Tx| async move {
+            if let Some(mut record) =
+                self.read(&tx, id).await?.filter(|it| it.name == name && it.due_ms > 0)
+                && let Some(pause) = change(&mut record)
+            {
+                tx.relaxed();
+                self.write(&tx, &mut record, pause);
+            }
+            Ok(())
+        };
+        self.transact(body).await
+    }
+
+    /// Stops telling the participants of a decided transaction. Returns its record, which is unchanged if it is undecided.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn forget(&self, id: &str) -> Result<Option<Transaction>, StoreFault> {
+        let body = |tx: Tx| async move {
+            let mut found = self.read(&tx, id).await?;
+            if let Some(record) =
+                found.as_mut().filter(|it| it.due_ms > 0 && it.decision() != Decision::Undecided)
+            {
+                record.is_forgotten = true;
+                self.write(&tx, record, Duration::ZERO);
+            }
+            Ok(found)
+        };
+        self.transact(body).await
+    }
+
+    /// The record of a transaction of `app`; `None` means that it is aborted, or settled for over a day.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn get(&self, app: &str, id: &str) -> Result<Option<Transaction>, StoreFault> {
+        let key = TRANSACTIONS.key(&(app.to_owned(), id.to_owned()));
+        let value = self.0.space.snapshot(Level::Linearizable).await?.get(&key).await?;
+        Ok(value.map(|it| TRANSACTIONS.decode(it.bytes)).transpose()?)
+    }
+
+    pub(crate) async fn read(
+        &self,
+        tx: &Tx,
+        id: &str,
+    ) -> Result<Option<Transaction>, TransactError<StoreFault>> {
+        Ok(tx
+            .get(&TRANSACTIONS, &(self.0.app.clone(), id.to_owned()))
+            .await?
+            .map(|(record, _)| record))
+    }
+
+    /// Writes `record`, with a timer after `pause` unless it is settled.
+    pub(crate) fn write(&self, tx: &Tx, record: &mut Transaction, pause: Duration) {
+        let (app, now) = (&self.0.app, self.0.space.now());
+        let timer = |record: &Transaction| (app.clone(), record.due_ms, record.id.clone());
+        if record.due_ms > 0 {
+            // A full disk must not keep participants in doubt.
+            tx.making_room();
+            tx.delete(&TIMERS, &timer(record));
+        }
+        let is_settled = record.decision() != Decision::Undecided
+            && record.parties.iter().all(|it| it.is_settled);
+        record.due_ms = if is_settled || record.is_forgotten { 0 } else { now.plus(pause).0 };
+        if record.due_ms > 0 {
+            tx.put(&TIMERS, &timer(record), &Timer {}, None);
+        }
+        tx.put(
+            &TRANSACTIONS,
+            &(app.clone(), record.id.clone()),
+            record,
+            is_settled.then(|| now.plus(KEPT)),
+        );
+    }
+
+    pub(crate) async fn transact<T, F: Future<Output = Result<T, TransactError<StoreFault>>>>(
+        &self,
+        body: impl FnMut(Tx) -> F,
+    ) -> Result<T, StoreFault> {
+        let deadline = Deadline::after(self.world(), TIMEOUT);
+        Ok(self.0.space.transact(deadline, body).await.map_err(TransactError::into_error)?.0)
+    }
+}
+
+impl fmt::Debug for Coordinator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Coordinator({})", self.0.app)
+    }
+}

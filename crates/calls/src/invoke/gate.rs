@@ -1,0 +1,90 @@
+//! [`Gate`]: sees whole invocations of an app, and decides whether they reach it. Idempotency keys are checked there.
+
+use super::headers::remove_timeout_headers;
+use crate::{
+    AppChannel, Body, CallError, Phase, Timeouts, body,
+    http_client::{Outgoing, Upload},
+};
+use bytes::Bytes;
+use http::{Response, request::Parts};
+use outrigger_kernel::{BoxFuture, within};
+use std::time::Duration;
+
+/// Stands between an app's request filter and its inbound limits.
+pub trait Gate: Send + Sync {
+    /// Whether the gate decides on this invocation. It is asked with the head, and after a yes again with the body.
+    fn applies(&self, head: &Parts, content: Option<&Bytes>) -> bool;
+
+    /// Reads a body within the gate's limits, or returns the response that refuses it.
+    fn read<'a>(
+        &'a self,
+        head: &'a Parts,
+        body: Body,
+    ) -> BoxFuture<'a, Result<Bytes, Response<Body>>>;
+
+    /// Answers the call, or sends it on. The future is dropped when the caller leaves.
+    fn pass(&self, call: GatedCall) -> BoxFuture<'static, Result<Response<Body>, CallError>>;
+}
+
+/// An invocation whose body is in memory.
+#[derive(Debug)]
+pub struct GatedCall {
+    request: Outgoing,
+    content: Bytes,
+}
+
+impl GatedCall {
+    /// Its head.
+    #[must_use]
+    pub fn head(&self) -> &Parts {
+        &self.request.head
+    }
+
+    /// Its body.
+    #[must_use]
+    pub fn content(&self) -> &Bytes {
+        &self.content
+    }
+
+    /// Sends it to the app without its caller's deadline, so that the app finishes it.
+    ///
+    /// # Errors
+    /// [`CallError`] when there is no response.
+    pub async fn send(mut self, app: &AppChannel) -> Result<Response<Body>, CallError> {
+        remove_timeout_headers(self.request.headers_mut());
+        app.send_past_gate(&mut self.request, Timeouts::stream(Duration::MAX)).await
+    }
+}
+
+impl AppChannel {
+    /// Reads the body and hands the call to `gate`. `request` keeps its body, so that it can go to another instance.
+    pub(crate) async fn send_through(
+        &self,
+        gate: &dyn Gate,
+        request: &mut Outgoing,
+        timeouts: Timeouts,
+    ) -> Result<Response<Body>, CallError> {
+        let mut upload = std::mem::replace(&mut request.upload, Upload::Gone);
+        let frames = futures_util::stream::poll_fn(move |cx| upload.poll_frame(cx));
+        let body = body::streamed(http_body_util::StreamBody::new(frames));
+        let content = match gate.read(&request.head, body).await {
+            Ok(content) => content,
+            Err(refusal) => return Ok(refusal),
+        };
+        let whole =
+            || if content.is_empty() { Upload::Empty } else { Upload::Whole(content.clone()) };
+        request.upload = whole();
+        if !gate.applies(&request.head, Some(&content)) {
+            return self.send_past_gate(request, timeouts).await;
+        }
+        let (head, info) = (request.head.clone(), request.info.clone());
+        let copy = Outgoing { head, upload: whole(), budget: None, info };
+        let passing = gate.pass(GatedCall { request: copy, content });
+        let Some(due) = timeouts.ends(&*self.world) else { return passing.await };
+        within(&*self.world, due, passing).await.unwrap_or_else(|_| {
+            let target = self.target();
+            let target = format!("{}:{}", target.host, target.port);
+            Err(CallError::Timeout { target, waiting_for: Phase::Answer })
+        })
+    }
+}

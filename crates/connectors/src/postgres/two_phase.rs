@@ -1,0 +1,185 @@
+//! The SQL binding as a participant of two-phase commit, through `PREPARE TRANSACTION`.
+
+use super::{
+    binding::{RESET, Text, needs_type, typed},
+    client::PostgresClient,
+    fault::PostgresFault,
+    lease::Lease,
+};
+use outrigger_bindings::{BindingError, Statement, TwoPhase};
+use outrigger_kernel::{BoxFuture, Deadline};
+use tokio_postgres::{SimpleQueryMessage, error::SqlState};
+
+/// The words with which a statement may begin. None of them can end its transaction.
+const WORDS: &str = "alter call create delete do drop insert lock merge select set table truncate update values with";
+
+#[derive(Debug)]
+pub(super) struct PreparedTransactions {
+    pub(super) work: PostgresClient,
+    /// A pool of its own: all connections of the other may wait for the locks of a prepared transaction.
+    pub(super) endings: PostgresClient,
+}
+
+/// The first word of a statement, after any comments and brackets.
+fn first_word(mut sql: &str) -> String {
+    loop {
+        sql = sql.trim_start_matches(|c: char| c.is_whitespace() || c == '(');
+        let after = |(open, close)| Some(sql.strip_prefix(open)?.split_once(close)?.1);
+        match [("--", "\n"), ("/*", "*/")].into_iter().find_map(after) {
+            Some(rest) => sql = rest,
+            None => {
+                return sql
+                    .chars()
+                    .take_while(char::is_ascii_alphabetic)
+                    .collect::<String>()
+                    .to_lowercase();
+            }
+        }
+    }
+}
+
+/// The first column of the rows of `sql`.
+async fn column(lease: &mut Lease, sql: &str) -> Result<Vec<String>, PostgresFault> {
+    let answers = lease.run(async |object| object.simple_query(sql).await).await?;
+    let first = |answer: &SimpleQueryMessage| match answer {
+        SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
+        _ => None,
+    };
+    Ok(answers.iter().filter_map(first).collect())
+}
+
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace(['\'', '\\'], ""))
+}
+
+impl PreparedTransactions {
+    /// Runs the statements, and returns the connection with their open transaction, and the id of that.
+    async fn execute(
+        &self,
+        statements: Vec<Statement>,
+        due: Deadline,
+    ) -> Result<(Lease, String), String> {
+        if let Some(at) = statements
+            .iter()
+            .position(|it| !WORDS.split(' ').any(|word| word == first_word(&it.sql)))
+        {
+            return Err(format!("statement {} must begin with one of: {WORDS}", at + 1));
+        }
+        let mut lease = self.work.lease(due).await.map_err(|fault| fault.to_string())?;
+        let mut ready = Vec::new();
+        for Statement { sql, params, rows_affected } in statements {
+            let describes = params.iter().any(needs_type);
+            let types = if describes {
+                lease.describe(&sql).await.map_err(|fault| fault.to_string())?
+            } else {
+                Vec::new()
+            };
+            let values: Vec<_> = params
+                .into_iter()
+                .enumerate()
+                .map(|(at, it)| Text::of(it, types.get(at)))
+                .collect();
+            ready.push((sql, values, rows_affected));
+        }
+        // The server gives up the locks by itself if this host vanishes.
+        let ms = due.remaining(self.work.context().world.mono()).as_millis() + 1_000;
+        let limits = format!(
+            "SET LOCAL statement_timeout = {ms}; SET LOCAL idle_in_transaction_session_timeout = {ms}"
+        );
+        lease.begin_until(&limits, due).await.map_err(|fault| fault.to_string())?;
+        for (number, (sql, values, expected)) in (1..).zip(&ready) {
+            let count =
+                lease.run(async |object| object.execute_typed(sql, &typed(values)).await).await;
+            let count = count.map_err(|fault| format!("statement {number}: {fault}"))?;
+            if let Some(expected) = expected.filter(|expected| *expected != count) {
+                return Err(format!(
+                    "statement {number} has affected {count} rows, not {expected}"
+                ));
+            }
+        }
+        let id = column(&mut lease, "SELECT txid_current()")
+            .await
+            .map_err(|fault| fault.to_string())?
+            .concat();
+        Ok((lease, id))
+    }
+
+    async fn end(
+        &self,
+        (name, id): (&str, &str),
+        commits: bool,
+    ) -> Result<Result<(), String>, PostgresFault> {
+        let mut lease = self.endings.lease(self.endings.due()).await?;
+        let (verb, opposite) =
+            if commits { ("COMMIT", "aborted") } else { ("ROLLBACK", "committed") };
+        match lease.batch(&format!("{verb} PREPARED {}", quoted(name))).await {
+            Err(fault) if fault.code() == Some(&SqlState::UNDEFINED_OBJECT) => {}
+            ended => return ended.map(Ok),
+        }
+        // It has ended before, and the server still knows how.
+        let status = if id.is_empty() {
+            Vec::new()
+        } else {
+            column(&mut lease, &format!("SELECT txid_status({})", quoted(id))).await?
+        };
+        Ok(match status.concat() {
+            status if status == opposite || status == "in progress" => Err(format!(
+                "PostgreSQL at {} has the prepared transaction as {status}, against the decision: somebody has ended it by hand, or a failover has lost it",
+                self.endings.place()
+            )),
+            _ => Ok(()),
+        })
+    }
+}
+
+impl TwoPhase for PreparedTransactions {
+    fn prepare<'a>(
+        &'a self,
+        name: &'a str,
+        statements: Vec<Statement>,
+        due: Deadline,
+    ) -> BoxFuture<'a, Result<String, BindingError>> {
+        Box::pin(async move {
+            let (mut lease, id) =
+                self.execute(statements, due).await.map_err(BindingError::Failed)?;
+            lease.prepare(&quoted(name)).await.map_err(|fault| match fault.is_uncertain() {
+                true => BindingError::Unknown(fault.to_string()),
+                false => BindingError::Failed(fault.to_string()),
+            })?;
+            lease.is_suspect = self.work.prepares() && lease.batch(RESET).await.is_err();
+            Ok(id)
+        })
+    }
+
+    fn finish<'a>(
+        &'a self,
+        transaction: (&'a str, &'a str),
+        commits: bool,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(
+            async move { self.end(transaction, commits).await.map_err(|fault| fault.to_string())? },
+        )
+    }
+
+    fn prepared<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<String>, String>> {
+        let sql = format!(
+            "SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND strpos(gid, {}) = 1 AND prepared < now() - interval '1 second'",
+            quoted(prefix)
+        );
+        Box::pin(async move {
+            let listing =
+                async { column(&mut self.endings.lease(self.endings.due()).await?, &sql).await };
+            listing.await.map_err(|fault| fault.to_string())
+        })
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn the_first_word_is_found_behind_comments() {
+    assert_eq!(first_word(" -- a\n /* b */ (Select 1)"), "select");
+    assert_eq!(
+        [first_word("/**/COMMIT"), first_word("; commit"), first_word("/* select")],
+        ["commit", "", ""]
+    );
+}

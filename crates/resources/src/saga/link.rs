@@ -1,0 +1,126 @@
+//! Puts the steps of each saga that another one runs into that one, and checks what only the whole shows.
+
+use super::{Definition, Step, StepKind};
+use crate::{
+    codes,
+    issue::Issue,
+    load::{Body, Resource, overlap},
+    spellings::nearest,
+    value::Head,
+};
+
+/// The most steps of a saga, with those of the sagas that it runs.
+const STEPS_MAX: usize = 200;
+/// How deeply sagas may be nested, the outermost included.
+const DEPTH_MAX: usize = 4;
+
+/// Links the sagas among `resources`, and removes those that cannot run.
+pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
+    let documents = resources.iter().filter_map(|resource| match &resource.body {
+        Body::Workflow(it) => Some((it.head.clone(), it.saga.clone(), resource.origin.clone())),
+        _ => None,
+    });
+    let documents: Vec<_> = documents.collect();
+    let mut index = 0;
+    resources.retain_mut(|Resource { origin, body }| {
+        let Body::Workflow(own) = body else { return true };
+        let head = &own.head;
+        let is_near = |other: &Head| {
+            overlap(&other.scopes, &head.scopes)
+                && other.namespace.as_ref().zip(head.namespace.as_ref()).is_none_or(|(a, b)| a == b)
+        };
+        index += 1;
+        let mut earlier = documents[..index - 1].iter();
+        if let Some((.., first)) = earlier.find(|(it, ..)| it.name == head.name && is_near(it)) {
+            let message =
+                format!("the saga or workflow {} is defined at {first} already", head.name);
+            issues.push(Issue::error(codes::DUPLICATE_NAME, origin.clone(), message));
+            return false;
+        }
+        let Some(saga) = &mut own.saga else { return true };
+        let near = documents.iter().filter(|(it, ..)| is_near(it));
+        let known: Vec<_> =
+            near.filter_map(|(it, saga, _)| Some((&*it.name, saga.as_ref()?))).collect();
+        let mut linker = Linker { known, callers: vec![head.name.clone()], count: 0 };
+        let whole = |why| {
+            Issue::error(codes::BAD_SAGA, origin.clone(), format!("the saga {} {why}", head.name))
+        };
+        let linked = linker.steps(&mut saga.steps).map_err(|issue| match issue {
+            Some(issue) => *issue,
+            None => whole(format!(
+                "has more than {STEPS_MAX} steps, or sagas in more than {DEPTH_MAX} levels"
+            )),
+        });
+        linked.and_then(|()| check(saga).map_err(whole)).map_err(|issue| issues.push(issue)).is_ok()
+    });
+}
+
+struct Linker<'a> {
+    known: Vec<(&'a str, &'a Definition)>,
+    /// The sagas whose steps are being linked, the outermost first.
+    callers: Vec<String>,
+    count: usize,
+}
+
+impl Linker<'_> {
+    /// Fails without an issue if the saga is too large.
+    fn steps(&mut self, steps: &mut [Step]) -> Result<(), Option<Box<Issue>>> {
+        for step in steps {
+            self.count += 1;
+            if self.count > STEPS_MAX || self.callers.len() > DEPTH_MAX {
+                return Err(None);
+            }
+            match &mut step.kind {
+                StepKind::Parallel(steps) | StepKind::Sequence(steps) => self.steps(steps)?,
+                StepKind::Saga { name, definition, origin: Some(origin), .. } => {
+                    if self.callers.contains(name) {
+                        let message = format!(
+                            "a saga runs itself: {} runs {name}",
+                            self.callers.join(" runs ")
+                        );
+                        return Err(Some(
+                            Issue::error(codes::SAGA_CYCLE, origin.clone(), message).into(),
+                        ));
+                    }
+                    let Some((_, found)) = self.known.iter().find(|(known, _)| known == name)
+                    else {
+                        let message = format!("there is no valid saga {name} for the same apps");
+                        let issue = Issue::error(codes::BAD_SAGA, origin.clone(), message);
+                        let near = nearest(name, self.known.iter().map(|(known, _)| *known));
+                        return Err(Some(issue.did_you_mean(near).into()));
+                    };
+                    **definition = (*found).clone();
+                    self.callers.push(name.clone());
+                    self.steps(&mut definition.steps)?;
+                    self.callers.pop();
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check(saga: &Definition) -> Result<(), String> {
+    let mut signals = Vec::new();
+    for step in saga.steps.iter().flat_map(Step::all) {
+        match &step.kind {
+            StepKind::Signal { name, .. } if signals.contains(&name.to_lowercase()) => {
+                return Err(format!(
+                    "waits for the signal {name} twice: give each wait a signal of its own"
+                ));
+            }
+            StepKind::Signal { name, .. } => signals.push(name.to_lowercase()),
+            StepKind::Parallel(_) => {
+                if let Some(pivot) = step.all().into_iter().find(|it| it.is_pivot) {
+                    return Err(format!(
+                        "has the pivot {} beside other steps: put it after them",
+                        pivot.name
+                    ));
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}

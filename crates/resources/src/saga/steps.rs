@@ -1,0 +1,262 @@
+//! Reads the steps of a saga.
+
+use super::{
+    Action, Locks, Retries, Step, StepKind, Target, Template, TopicName,
+    read::{OF_STEP, Reader},
+};
+use crate::{
+    codes,
+    fields::{Fields, alternatives},
+    issue::Issue,
+    spellings,
+};
+
+/// The fields of which a step has one.
+const KINDS: [&str; 6] = ["call", "publish", "wait", "saga", "parallel", "steps"];
+/// The variables of a condition on an answer.
+const OF_ANSWER: &[&str] = &["input", "steps", "saga", "output"];
+const OF_REPLY: &[&str] = &["input", "steps", "saga", "output", "event"];
+/// The longest name of a step or a signal. Names are parts of idempotency keys.
+const NAME_BYTES_MAX: usize = 40;
+const METHODS: [(&str, &str); 5] =
+    [("POST", "POST"), ("PUT", "PUT"), ("PATCH", "PATCH"), ("DELETE", "DELETE"), ("GET", "GET")];
+
+impl Reader<'_> {
+    /// Reads the list `name`. Steps that run in parallel do not see each other's outputs.
+    pub(super) fn steps(
+        &mut self,
+        fields: &mut Fields<'_>,
+        name: &'static str,
+        is_parallel: bool,
+    ) -> Vec<Step> {
+        let errors = self.report.errors();
+        let all = fields.objects(self.report, name).unwrap_or_default();
+        if all.is_empty() && errors == self.report.errors() {
+            fields.missing(self.report, name);
+        }
+        let (before, mut hidden, mut steps) = (self.visible.len(), Vec::new(), Vec::new());
+        for fields in all {
+            steps.extend(self.step(fields));
+            if is_parallel {
+                hidden.extend(self.visible.drain(before..));
+            }
+        }
+        self.visible.extend(hidden);
+        steps
+    }
+
+    fn step(&mut self, mut fields: Fields<'_>) -> Option<Step> {
+        let kind = self.one_of(&fields, &KINDS);
+        let is_group = matches!(kind, Some("parallel" | "steps"));
+        let name = self.name(&mut fields, is_group);
+        let when = self.condition(&mut fields, "when", OF_STEP);
+        let timeout = self.duration(&mut fields, "timeout");
+        let mut locks = fields.object(self.report, "locks").map(|it| self.locks(it));
+        let Some(kind) = kind else {
+            self.visible.push(name);
+            return None;
+        };
+        let kind = match kind {
+            "wait" => self.wait(&mut fields),
+            "saga" => Some(StepKind::Saga {
+                name: fields.required(self.report, "saga"),
+                input: self.template(&mut fields, "input", OF_STEP),
+                definition: Box::default(),
+                origin: Some(self.report.origin(fields.position_of("saga"))),
+            }),
+            "parallel" => Some(StepKind::Parallel(self.steps(&mut fields, "parallel", true))),
+            "steps" => Some(StepKind::Sequence(self.steps(&mut fields, "steps", false))),
+            _ => self.action(&mut fields, timeout).map(Box::new).map(StepKind::Act),
+        };
+        self.visible.extend((!is_group).then(|| name.clone()));
+        let (mut is_pivot, mut compensation) = (false, None);
+        if !is_group {
+            is_pivot = fields.switch(self.report, "pivot").unwrap_or_default();
+            compensation = fields
+                .object(self.report, "compensate")
+                .and_then(|it| self.compensation(it, &name));
+        }
+        let is_simple = matches!(kind, Some(StepKind::Act(_) | StepKind::Signal { .. }) | None);
+        if is_pivot && (compensation.is_some() || !is_simple) {
+            let message = format!(
+                "the pivot {name} must be a call, a publish or a signal, and has no compensation: the saga finds out whether it has happened"
+            );
+            self.report.error(codes::BAD_SAGA, fields.position_of("pivot"), message);
+        }
+        fields.finish(self.report);
+        if let Some(StepKind::Act(action)) = &kind {
+            if let Some(undo) = compensation.as_mut().filter(|undo| undo.input.is_none()) {
+                undo.input.clone_from(&action.input);
+            }
+            if let (Some(locks), Target::Call { app, .. }) = (&mut locks, &action.target) {
+                locks.app.get_or_insert_with(|| app.clone());
+            }
+        }
+        Some(Step { name, when, timeout, is_pivot, locks, kind: kind?, compensation })
+    }
+
+    /// The one of the fields `names` that is given.
+    fn one_of(&mut self, fields: &Fields<'_>, names: &[&'static str]) -> Option<&'static str> {
+        let given: Vec<_> = names.iter().copied().filter(|name| fields.has(name)).collect();
+        if let [one] = given[..] {
+            return Some(one);
+        }
+        let message = format!("{} needs exactly one of {}", fields.path(), alternatives(names));
+        let issue = Issue::error(codes::BAD_SAGA, self.report.origin(fields.position()), message);
+        let names = names.iter().filter(|_| given.is_empty());
+        self.report.push(names.fold(issue, |issue, name| fields.suggest_misspelt_key(issue, name)));
+        None
+    }
+
+    /// The name of a step. A group needs none.
+    fn name(&mut self, fields: &mut Fields<'_>, is_group: bool) -> String {
+        let name =
+            if is_group && !fields.has("name") {
+                format!("group.{}", self.names.len() + 1)
+            } else {
+                let name = fields.required(self.report, "name");
+                let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
+                if !is_plain
+                    || name.len() > NAME_BYTES_MAX
+                    || name.starts_with(|c: char| !c.is_alphabetic())
+                {
+                    let message = format!("\"{name}\" cannot be the name of a step");
+                    let issue = Issue::error(
+                        codes::BAD_NAME,
+                        self.report.origin(fields.position_of("name")),
+                        message,
+                    );
+                    self.report.push(issue.remedy(
+                        "Begin with a letter, and use at most 40 letters, digits, - and _.",
+                    ));
+                }
+                name
+            };
+        if !name.is_empty() && self.names.contains(&name) {
+            let message = format!("there is a step {name} already");
+            self.report.error(codes::DUPLICATE_NAME, fields.position_of("name"), message);
+        }
+        self.names.push(name.clone());
+        name
+    }
+
+    fn wait(&mut self, step: &mut Fields<'_>) -> Option<StepKind> {
+        let Some(mut fields) = step.object(self.report, "wait") else {
+            step.missing(self.report, "wait.signal");
+            return None;
+        };
+        let kind = match self.one_of(&fields, &["signal", "for", "until"])? {
+            "signal" => StepKind::Signal {
+                name: fields.required(self.report, "signal"),
+                fails_if: self.condition(step, "failsIf", OF_ANSWER),
+            },
+            name => {
+                let template = self.template(&mut fields, name, OF_STEP);
+                let is_valid = |text: &str| match name {
+                    "for" => spellings::duration(text).is_ok(),
+                    _ => text.parse::<jiff::Timestamp>().is_ok(),
+                };
+                if template.as_ref().is_none_or(|it| {
+                    matches!(it, Template::Literal(_)) && !is_valid(&it.to_string())
+                }) {
+                    let message = format!(
+                        "{} needs a duration such as 10m after for, or a time such as 2030-01-31T12:00:00Z after until",
+                        fields.path()
+                    );
+                    self.report.error(codes::BAD_VALUE, fields.position_of(name), message);
+                }
+                StepKind::Sleep(template?)
+            }
+        };
+        fields.finish(self.report);
+        Some(kind)
+    }
+
+    fn compensation(&mut self, mut fields: Fields<'_>, step: &str) -> Option<Action> {
+        self.one_of(&fields, &KINDS[..2])?;
+        self.undone = Some(step.to_owned());
+        let timeout = self.duration(&mut fields, "timeout");
+        let action = self.action(&mut fields, timeout);
+        self.undone = None;
+        fields.finish(self.report);
+        action
+    }
+
+    fn action(
+        &mut self,
+        fields: &mut Fields<'_>,
+        timeout: Option<std::time::Duration>,
+    ) -> Option<Action> {
+        let (name, errors) =
+            (if fields.has("call") { "call" } else { "publish" }, self.report.errors());
+        let target = fields.object(self.report, name).map(|it| match name {
+            "call" => self.call(it),
+            _ => self.publish(it),
+        });
+        if target.is_none() && errors == self.report.errors() {
+            fields.missing(self.report, if name == "call" { "call.app" } else { "publish.topic" });
+        }
+        let has_reply = matches!(target, Some(Target::Publish { reply_topic: Some(_), .. }));
+        let fails_if =
+            self.condition(fields, "failsIf", if has_reply { OF_REPLY } else { OF_ANSWER });
+        let retry = fields.object(self.report, "retry").map(|mut fields| {
+            let retry = Retries {
+                attempts: fields.integer(self.report, "attempts", 1..=1_000),
+                initial_interval: self.duration(&mut fields, "initialInterval"),
+                max_interval: self.duration(&mut fields, "maxInterval"),
+            };
+            fields.finish(self.report);
+            retry
+        });
+        let input = self.template(fields, "input", OF_STEP);
+        Some(Action { target: target?, input, fails_if, timeout, retry: retry.unwrap_or_default() })
+    }
+
+    fn call(&mut self, mut fields: Fields<'_>) -> Target {
+        let app = fields.required(self.report, "app");
+        if app.contains("${") {
+            let message = format!(
+                "{} cannot have an expression: use steps with conditions",
+                fields.path_of("app")
+            );
+            self.report.error(codes::BAD_EXPRESSION, fields.position_of("app"), message);
+        }
+        let method = fields.choice(self.report, "method", &METHODS).unwrap_or("POST").to_owned();
+        let path = self.template(&mut fields, "path", OF_STEP);
+        if path.as_ref().is_none_or(|it| matches!(it, Template::List(_) | Template::Map(_))) {
+            fields.missing(self.report, "path");
+        }
+        let headers = fields.entries(self.report, "headers").unwrap_or_default().into_iter();
+        let headers = headers
+            .map(|(name, node, path)| (name.to_owned(), self.template_at(node, &path, OF_STEP)));
+        let headers = headers.collect();
+        fields.finish(self.report);
+        Target::Call { app, method, path: path.unwrap_or(Template::Text(Vec::new())), headers }
+    }
+
+    fn publish(&mut self, mut fields: Fields<'_>) -> Target {
+        let target = Target::Publish {
+            topic: TopicName::read(self.report, &mut fields),
+            event_type: fields.string(self.report, "type"),
+            reply_topic: fields.string(self.report, "replyTopic"),
+            reply_when: self.condition(&mut fields, "replyWhen", OF_REPLY),
+        };
+        if fields.has("replyWhen") && !fields.has("replyTopic") {
+            fields.missing(self.report, "replyTopic");
+        }
+        fields.finish(self.report);
+        target
+    }
+
+    fn locks(&mut self, mut fields: Fields<'_>) -> Locks {
+        let (store, app) =
+            (fields.required(self.report, "store"), fields.string(self.report, "app"));
+        let keys = self.template(&mut fields, "keys", OF_STEP).unwrap_or_else(|| {
+            fields.missing(self.report, "keys");
+            Template::List(Vec::new())
+        });
+        let wait = self.duration(&mut fields, "wait");
+        fields.finish(self.report);
+        Locks { store, app, keys, wait }
+    }
+}

@@ -1,0 +1,256 @@
+//! Values with CEL expressions in them: `${input.amount}` stands for its value, and inside a longer text for its text.
+//!
+//! An expression that only selects a part of a variable passes it on unchanged, with all digits of its numbers.
+
+use crate::{json::Json, spellings::url};
+use outrigger_conditions::{Condition, ConditionError, Subject};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// Every variable that some place of a document has.
+const VARIABLES: [&str; 6] = ["input", "steps", "saga", "output", "event", "time"];
+
+/// A JSON value in which expressions may stand.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Template {
+    /// A value without expressions.
+    Literal(Value),
+    /// The value of an expression.
+    Value(Expression),
+    /// The texts of its parts, joined.
+    Text(Vec<Self>),
+    /// A list.
+    List(Vec<Self>),
+    /// An object.
+    Map(BTreeMap<String, Self>),
+}
+
+/// A compiled expression. It is stored as its text.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Expression {
+    text: String,
+    form: Form,
+}
+
+#[derive(Clone, Debug)]
+enum Form {
+    /// A variable, and the names of the members that are selected from it.
+    Selection(Vec<String>),
+    Cel(Arc<Condition>),
+}
+
+/// The variable and the members that `text` selects, if that is all it does.
+pub(super) fn selection(text: &str) -> Option<Vec<String>> {
+    let name = |text: &'_ str| {
+        let end = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len());
+        (end > 0 && !text.starts_with(|c: char| c.is_ascii_digit())).then_some(end)
+    };
+    let (first, mut rest) = text.split_at(name(text)?);
+    let mut names = vec![first.to_owned()];
+    while !rest.is_empty() {
+        let (member, after) = match rest.strip_prefix('.') {
+            Some(after) => after.split_at(name(after)?),
+            None => {
+                let (index, after) = rest.strip_prefix('[')?.split_once(']')?;
+                let quoted =
+                    ['"', '\''].iter().find_map(|q| index.strip_prefix(*q)?.strip_suffix(*q));
+                let quoted = quoted.filter(|name| !name.contains(['"', '\'', '\\']));
+                (quoted.or(index.parse::<u32>().is_ok().then_some(index))?, after)
+            }
+        };
+        names.push(member.to_owned());
+        rest = after;
+    }
+    Some(names)
+}
+
+impl Expression {
+    /// Compiles `text`, which may use `variables`.
+    pub(super) fn new(text: &str, variables: &[&'static str]) -> Result<Self, String> {
+        let text = text.trim();
+        let form = match selection(text).filter(|names| variables.contains(&&*names[0])) {
+            Some(names) => Form::Selection(names),
+            None => {
+                Form::Cel(Arc::new(Condition::compile_over(text, variables).map_err(|error| {
+                    let ConditionError::UnknownVariable { name, .. } = error else {
+                        return error.to_string().replacen("the rule", "the expression", 1);
+                    };
+                    let hint = if text.contains(&format!("-{name}")) {
+                        "; a member with a hyphen is written as [\"a-b\"]"
+                    } else {
+                        ""
+                    };
+                    format!(
+                        "`{text}` uses {name}, and the variables here are {}{hint}",
+                        variables.join(", ")
+                    )
+                })?))
+            }
+        };
+        Ok(Self { text: text.to_owned(), form })
+    }
+
+    fn value(&self, scope: &Json) -> Result<Json, String> {
+        let found = match &self.form {
+            Form::Cel(rule) => rule.value(&Subject::new(&scope.rounded())).map(Json::from),
+            Form::Selection(names) => names
+                .iter()
+                .try_fold(scope, |value, name| {
+                    let member = match value {
+                        Json::Object(members) => members.get(name),
+                        Json::Array(items) => name.parse().ok().and_then(|at: usize| items.get(at)),
+                        _ => return Err(format!("{:.40} has no member {name}", value.to_string())),
+                    };
+                    member.ok_or_else(|| format!("there is no member {name}"))
+                })
+                .cloned(),
+        };
+        found.map_err(|why| format!("`{}` cannot be evaluated: {why:.300}", self.text))
+    }
+}
+
+impl PartialEq for Expression {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl TryFrom<String> for Expression {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        Self::new(&text, &VARIABLES)
+    }
+}
+
+impl From<Expression> for String {
+    fn from(expression: Expression) -> Self {
+        expression.text
+    }
+}
+
+/// The length of the expression at the start of `text`, up to the brace that closes it.
+fn expression_length(text: &str) -> Option<usize> {
+    let (mut depth, mut quote, mut chars) = (0, None, text.char_indices());
+    while let Some((at, next)) = chars.next() {
+        match (quote, next) {
+            (Some(_), '\\') => drop(chars.next()),
+            (Some(open), _) => quote = Some(open).filter(|open| *open != next),
+            (None, '"' | '\'') => quote = Some(next),
+            (None, '{') => depth += 1,
+            (None, '}') if depth == 0 => return Some(at),
+            (None, '}') => depth -= 1,
+            _ => {}
+        }
+    }
+    None
+}
+
+impl Template {
+    /// Reads a text, in which `$${` stands for `${`.
+    pub(super) fn of_text(
+        text: &str,
+        compile: &mut dyn FnMut(&str) -> Result<Expression, String>,
+    ) -> Result<Self, String> {
+        // A block scalar ends with a line break.
+        let is_whole = text.trim().starts_with("${") && text.trim().ends_with('}');
+        let (mut parts, mut rest) = (Vec::new(), if is_whole { text.trim() } else { text });
+        while let Some((before, after)) = rest.split_once("${") {
+            if let Some(before) = before.strip_suffix('$') {
+                parts.push(Self::Literal(format!("{before}${{").into()));
+                rest = after;
+                continue;
+            }
+            let length = expression_length(after).ok_or("a ${ is not closed with }")?;
+            parts.extend((!before.is_empty()).then(|| Self::Literal(before.into())));
+            parts.push(Self::Value(compile(&after[..length])?));
+            rest = &after[length + 1..];
+        }
+        parts.extend((!rest.is_empty() || parts.is_empty()).then(|| Self::Literal(rest.into())));
+        Ok(if parts.len() == 1 { parts.remove(0) } else { Self::Text(parts) })
+    }
+
+    /// Its value, where the variables are the members of `scope`.
+    ///
+    /// # Errors
+    /// A message that names the expression that has failed.
+    pub fn value(&self, scope: &Json) -> Result<Json, String> {
+        Ok(match self {
+            Self::Literal(value) => value.clone().into(),
+            Self::Value(expression) => expression.value(scope)?,
+            Self::Text(parts) => {
+                let texts = parts.iter().map(|part| part.text(scope));
+                Json::Plain(texts.collect::<Result<String, _>>()?.into())
+            }
+            Self::List(items) => {
+                Json::Array(items.iter().map(|item| item.value(scope)).collect::<Result<_, _>>()?)
+            }
+            Self::Map(members) => {
+                let members = members.iter().map(|(name, it)| Ok((name.clone(), it.value(scope)?)));
+                Json::Object(members.collect::<Result<_, String>>()?)
+            }
+        })
+    }
+
+    /// Its value as text.
+    ///
+    /// # Errors
+    /// As [`Template::value`], and for null.
+    pub fn text(&self, scope: &Json) -> Result<String, String> {
+        match (self.value(scope)?, self) {
+            (value, Self::Value(it)) if value.is_null() => Err(format!("`{}` is null", it.text)),
+            (value, _) => Ok(value.into_text()),
+        }
+    }
+
+    /// Its value as a path with a query. The value of an expression is one segment, or one value of the query.
+    ///
+    /// # Errors
+    /// As [`Template::text`], and for a segment that would change the path.
+    pub fn path(&self, scope: &Json) -> Result<String, String> {
+        let parts = if let Self::Text(parts) = self { parts } else { std::slice::from_ref(self) };
+        parts.iter().try_fold(String::new(), |path, part| {
+            let text = part.text(scope)?;
+            let encoded = match part {
+                Self::Value(_) if path.contains('?') => url::query_value(&text),
+                Self::Value(it) if ["", ".", ".."].contains(&&*text) => {
+                    return Err(format!(
+                        "`{}` is {text:?}, which cannot be a part of a path",
+                        it.text
+                    ));
+                }
+                Self::Value(_) => url::segment(&text),
+                _ => url::legal(&text),
+            };
+            Ok(path + &encoded)
+        })
+    }
+
+    /// Whether it is true.
+    ///
+    /// # Errors
+    /// As [`Template::value`], and if it is neither true nor false.
+    pub fn holds(&self, scope: &Json) -> Result<bool, String> {
+        match self.value(scope)? {
+            Json::Plain(Value::Bool(holds)) => Ok(holds),
+            other => Err(format!("`{self}` is {:.40}, not true or false", other.to_string())),
+        }
+    }
+}
+
+/// A condition or a text as it was written; other values are left out.
+impl std::fmt::Display for Template {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Literal(value) => f.write_str(&Json::from(value.clone()).into_text()),
+            Self::Value(expression) => f.write_str(&expression.text),
+            Self::Text(parts) => parts.iter().try_for_each(|part| match part {
+                Self::Value(_) => write!(f, "${{{part}}}"),
+                _ => write!(f, "{part}"),
+            }),
+            Self::List(_) | Self::Map(_) => f.write_str("..."),
+        }
+    }
+}

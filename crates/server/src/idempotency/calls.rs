@@ -1,0 +1,150 @@
+//! Idempotency keys of calls of the app. They are checked where the app runs, after its access list and middleware.
+
+use super::{
+    KEY, digest, in_task, keys, refusal, request, response, store_fault, stored, with_settings,
+};
+use crate::{
+    Host,
+    errors::{Fault, catalogue},
+    http::{Reply, read},
+    listener::body_memory::{Held, Whole, held},
+    names,
+};
+use bytes::Bytes;
+use http::{Method, header, request::Parts};
+use outrigger_calls::{Body, CallError, Gate, GatedCall, body};
+use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_proto::common::v1::{InvokeRequest, http_extension::Verb};
+use outrigger_resources::Idempotency;
+use outrigger_work::idempotency::Ending;
+use prost::Message;
+use std::sync::{Arc, Weak};
+
+/// The gRPC method whose message names the app's own method and verb.
+const ON_INVOKE: &str = "/dapr.proto.runtime.v1.AppCallback/OnInvoke";
+
+/// Has the calls of the app of `host` pass the check of keys.
+pub(crate) fn guard_app(host: &Arc<Host>) {
+    if let Some(app) = &host.app {
+        app.set_gate(Box::new(KeyGate(Arc::downgrade(host))));
+    }
+}
+
+struct KeyGate(Weak<Host>);
+
+impl Gate for KeyGate {
+    fn applies(&self, head: &Parts, content: Option<&Bytes>) -> bool {
+        let check = |host: Arc<Host>| with_settings(&host, |it| is_checked(it, head, content));
+        !head.method.is_safe() && self.0.upgrade().and_then(check).unwrap_or_default()
+    }
+
+    fn read<'a>(&'a self, head: &'a Parts, body: Body) -> BoxFuture<'a, Result<Bytes, Reply>> {
+        let reading = async {
+            let host = self.0.upgrade().ok_or_else(stopping)?;
+            let (settings, world) = (&host.settings, &*host.world);
+            let (memory, deadline) =
+                (&settings.body_memory, Deadline::after(world, settings.request_timeout));
+            let content =
+                read(world, body, settings.max_body_bytes, deadline, &Held::empty(memory)).await?;
+            held(memory, Whole(content))
+        };
+        Box::pin(async { reading.await.map_err(|fault| reply(is_grpc(head), fault)) })
+    }
+
+    fn pass(&self, call: GatedCall) -> BoxFuture<'static, Result<Reply, CallError>> {
+        let (host, is_grpc) = (self.0.upgrade(), is_grpc(call.head()));
+        Box::pin(async move {
+            let Some(host) = host else { return Ok(reply(is_grpc, stopping())) };
+            let handled = in_task(&host, handle(Arc::clone(&host), call)).await;
+            handled
+                .unwrap_or_else(|| Err(stopping()))
+                .unwrap_or_else(|fault| Ok(reply(is_grpc, fault)))
+        })
+    }
+}
+
+/// Whether a call has a key that counts, or lacks one that is required. Without `content`, whether it may.
+fn is_checked(settings: &Idempotency, head: &Parts, content: Option<&Bytes>) -> bool {
+    let has_key = head.headers.get(&KEY).is_some_and(|key| !key.is_empty());
+    if !has_key && !settings.is_required {
+        return false;
+    }
+    let (mut method, mut path) = (head.method.clone(), head.uri.path().to_owned());
+    if path == ON_INVOKE {
+        let Some(content) = content else { return true };
+        let message =
+            InvokeRequest::decode(content.slice(content.len().min(5)..)).unwrap_or_default();
+        let verb = message.http_extension.map(|it| it.verb()).filter(|verb| *verb != Verb::None);
+        method = verb.and_then(|verb| verb.as_str_name().parse().ok()).unwrap_or(Method::POST);
+        path = message.method;
+    }
+    let path = format!("/{}", path.trim_matches('/'));
+    let parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
+    let is_listed = settings.paths.is_empty()
+        || parents.chain([&*path]).any(|path| settings.paths.iter().any(|it| it.matches(path)));
+    is_listed && if has_key { !method.is_safe() } else { !method.is_idempotent() }
+}
+
+async fn handle(host: Arc<Host>, call: GatedCall) -> Result<Result<Reply, CallError>, Fault> {
+    let (head, app) = (call.head(), host.app.as_ref().ok_or_else(stopping)?);
+    let settings = with_settings(&host, Idempotency::clone).unwrap_or(Idempotency::DEFAULT);
+    let scope = [names::CALLER_NAMESPACE, names::CALLER_APP_ID].into_iter();
+    let scope = scope.chain(settings.scope_headers.iter().map(String::as_str));
+    let scope: Vec<_> =
+        scope.map(|name| head.headers.get(name).map_or(&[][..], |it| it.as_bytes())).collect();
+    let target = head.uri.path_and_query().map_or("", |it| it.as_str());
+    let fingerprint = digest([head.method.as_str().as_bytes(), target.as_bytes(), call.content()]);
+    let request =
+        request(&host, &settings, (&head.headers, &scope), fingerprint)?.ok_or_else(|| {
+            refusal(
+                &host,
+                &catalogue::IDEMPOTENCY_KEY,
+                "the app requires an idempotency key".to_owned(),
+            )
+        })?;
+    let sending = async {
+        match call.send(app).await {
+            Ok(reply) => {
+                let (ending, reply) = response::keep(reply, settings.stores_server_errors).await;
+                (ending, Ok(reply))
+            }
+            Err(error) if error.nothing_sent() => (Ending::NotDone, Err(error)),
+            Err(error) => (Ending::Interrupted, Err(error)),
+        }
+    };
+    let result = keys(&host)?.run(&request, sending).await;
+    let known = match result.map_err(|fault| store_fault(&host, &fault))? {
+        Ok(answer) => {
+            host.metrics.keyed("handled");
+            return Ok(answer);
+        }
+        Err(known) => known,
+    };
+    let mut reply = response::replay(stored(&host, known)?).map_err(|status| {
+        let message = format!("the request with this idempotency key was done and answered with {status}, but the response was too large to store, or cut off");
+        refusal(&host, &catalogue::IDEMPOTENCY_NOT_STORED, message)
+    })?;
+    if let Some(whole) = reply.extensions_mut().remove::<Whole>() {
+        *reply.body_mut() = body::full(held(&host.settings.body_memory, whole)?);
+    }
+    host.metrics.keyed("replayed");
+    Ok(Ok(reply))
+}
+
+fn is_grpc(head: &Parts) -> bool {
+    head.headers
+        .get(header::CONTENT_TYPE)
+        .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
+}
+
+fn reply(is_grpc: bool, fault: Fault) -> Reply {
+    if is_grpc {
+        fault.into_status().into_http::<()>().map(|()| body::empty())
+    } else {
+        fault.into_reply()
+    }
+}
+
+fn stopping() -> Fault {
+    Fault::new(&catalogue::DIRECT_INVOKE, "the app's runtime is stopping")
+}

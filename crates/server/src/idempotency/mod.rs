@@ -1,0 +1,204 @@
+//! The header `Idempotency-Key` (draft-ietf-httpapi-idempotency-key-header), over HTTP and gRPC.
+//!
+//! | file | what |
+//! |---|---|
+//! | `calls.rs` | keys of calls of the app |
+//! | `response.rs` | the stored form of the app's response |
+//! | `own.rs` | keys of the app's own requests, such as a publish |
+//!
+//! The states of a key are in [`outrigger_work::idempotency`]. Its entry is in the table `0x0b00`, under the app and a hash of
+//! the caller and the key. A request with a key is handled in a task of its own, so that it ends even if its client leaves.
+
+mod calls;
+mod own;
+mod response;
+
+pub(crate) use calls::guard_app;
+pub use own::{RequestKey, once};
+pub(crate) use own::{detached, handle_from, has_key};
+
+use crate::{
+    Host,
+    errors::{Effect, Entry, Fault, catalogue},
+    names,
+};
+use aws_lc_rs::digest::{Context, SHA256};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use outrigger_keyspace::{Space, StoreFault, Table};
+use outrigger_resources::Idempotency;
+use outrigger_work::{
+    Drain,
+    idempotency::{Keys, Known, Request},
+};
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+const ENTRIES: Table<(String,), ()> = Table::new(0x0b00);
+/// The longest key, in bytes.
+const KEY_BYTES_MAX: usize = 255;
+/// How long a runtime that stops waits for responses to be stored.
+const FINISHED_WITHIN: Duration = Duration::from_secs(2);
+
+static KEY: HeaderName = HeaderName::from_static(names::IDEMPOTENCY_KEY);
+static REFUSAL: HeaderName = HeaderName::from_static(names::IDEMPOTENCY);
+static REPLAYED: HeaderName = HeaderName::from_static(names::IDEMPOTENT_REPLAYED);
+
+/// The refusals, by their names in the header [`names::IDEMPOTENCY`] and in metrics.
+static REFUSALS: [(&str, &Entry); 7] = [
+    ("invalid", &catalogue::IDEMPOTENCY_KEY),
+    ("in-progress", &catalogue::IDEMPOTENCY_IN_PROGRESS),
+    ("mismatch", &catalogue::IDEMPOTENCY_MISMATCH),
+    ("undone", &catalogue::IDEMPOTENCY_UNDONE),
+    ("interrupted", &catalogue::IDEMPOTENCY_INTERRUPTED),
+    ("not-stored", &catalogue::IDEMPOTENCY_NOT_STORED),
+    ("store-failed", &catalogue::IDEMPOTENCY_STORE),
+];
+
+/// The tasks of the requests with keys.
+#[derive(Default)]
+struct Tasks(Drain);
+
+pub(crate) fn open(host: &Host, space: &Space) {
+    host.part().get_or_init(|| Keys::new(space.clone()));
+}
+
+pub(crate) async fn finish(host: &Host) {
+    if let Some(Tasks(tasks)) = host.part().get() {
+        tasks.finish(&*host.world, FINISHED_WITHIN).await;
+    }
+}
+
+/// Calls `with` with the app's settings, if it checks keys.
+fn with_settings<T>(host: &Host, with: impl FnOnce(&Idempotency) -> T) -> Option<T> {
+    static DEFAULT: Idempotency = Idempotency::DEFAULT;
+    let by_flag = host.settings.idempotency_keys.then_some(&DEFAULT);
+    host.configuration.load().idempotency.as_ref().or(by_flag).map(with)
+}
+
+/// Runs `work` in a task of its own, and waits for its result; `None` if the runtime stops first.
+async fn in_task<T: Send + 'static>(
+    host: &Host,
+    work: impl Future<Output = T> + Send + 'static,
+) -> Option<T> {
+    let (Tasks(tasks), (sender, result)) =
+        (host.part().get_or_init(Tasks::default), oneshot::channel());
+    tasks.spawn(&*host.world, "request with a key", async { drop(sender.send(work.await)) });
+    result.await.ok()
+}
+
+/// The key in the header `name`, without the quotes of a structured field; `None` if there is none.
+fn key_in<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a [u8]>, String> {
+    let bare = |value: &'a HeaderValue| match value.as_bytes().trim_ascii() {
+        [b'"', quoted @ .., b'"'] => quoted,
+        bare => bare,
+    };
+    let mut keys = headers.get_all(name).into_iter().map(bare).filter(|key| !key.is_empty());
+    match keys.next() {
+        Some(key) if key.len() > KEY_BYTES_MAX => Err(format!("{name} has {} bytes", key.len())),
+        Some(key) if keys.any(|other| other != key) => Err(format!("{name} is given twice")),
+        key => Ok(key),
+    }
+}
+
+/// A hash of 128 bits of a list of byte strings.
+pub fn digest<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Bytes {
+    let mut context = Context::new(&SHA256);
+    for part in parts {
+        context.update(&(part.len() as u64).to_be_bytes());
+        context.update(part);
+    }
+    Bytes::copy_from_slice(&context.finish().as_ref()[..16])
+}
+
+/// The request with the key in `headers`, from the caller that `scope` names; `None` if it has no key.
+fn request(
+    host: &Host,
+    settings: &Idempotency,
+    (headers, scope): (&HeaderMap, &[&[u8]]),
+    fingerprint: Bytes,
+) -> Result<Option<Request>, Fault> {
+    let entry = |name| {
+        let key =
+            key_in(headers, name).map_err(|why| refusal(host, &catalogue::IDEMPOTENCY_KEY, why))?;
+        let hash = key.map(|key| digest(scope.iter().copied().chain([key])));
+        Ok::<_, Fault>(
+            hash.map(|hash| [ENTRIES.key(&(host.storage_name(),)), hash].concat().into()),
+        )
+    };
+    let Some(key) = entry(names::IDEMPOTENCY_KEY)? else { return Ok(None) };
+    let undoes = entry(names::COMPENSATES)?.filter(|undone| *undone != key);
+    let Idempotency { lifetime, repeats_interrupted, .. } = *settings;
+    Ok(Some(Request { key, fingerprint, lifetime, repeats_interrupted, undoes }))
+}
+
+fn keys(host: &Host) -> Result<&Keys, Fault> {
+    let missing =
+        || store_fault(host, &StoreFault::Unavailable("this runtime has none".to_owned()));
+    host.part().get().ok_or_else(missing)
+}
+
+/// The stored response, or why there is none to give.
+fn stored(host: &Host, known: Known) -> Result<Bytes, Fault> {
+    let (entry, why) = match known {
+        Known::Answered(response) => return Ok(response),
+        Known::UnderWay => (
+            &catalogue::IDEMPOTENCY_IN_PROGRESS,
+            "the first request with this idempotency key, or the one that it undoes, is under way",
+        ),
+        Known::Different => (
+            &catalogue::IDEMPOTENCY_MISMATCH,
+            "this idempotency key was used with another method, path, query or body",
+        ),
+        Known::Interrupted => (
+            &catalogue::IDEMPOTENCY_INTERRUPTED,
+            "the first request with this idempotency key was interrupted, and its outcome is unknown",
+        ),
+        Known::Undone => (
+            &catalogue::IDEMPOTENCY_UNDONE,
+            "the request with this idempotency key has been compensated",
+        ),
+    };
+    Err(refusal(host, entry, why.to_owned()))
+}
+
+fn store_fault(host: &Host, fault: &StoreFault) -> Fault {
+    let message = format!("the idempotency key cannot be checked, so nothing was done: {fault}");
+    refusal(host, &catalogue::IDEMPOTENCY_STORE, message)
+}
+
+/// Counts a refusal, and makes its error.
+fn refusal(host: &Host, entry: &'static Entry, message: String) -> Fault {
+    let name = REFUSALS.iter().find(|(_, known)| *known == entry).map_or("", |(name, _)| name);
+    host.metrics.keyed(name);
+    named(name, entry, message)
+}
+
+fn named(name: &'static str, entry: &'static Entry, message: String) -> Fault {
+    let mut headers = vec![(REFUSAL.clone(), HeaderValue::from_static(name))];
+    if entry.http == 500 {
+        headers.push((outrigger_calls::RETRY, HeaderValue::from_static("no")));
+    }
+    let fault = Fault::new(entry, message).headers(headers).with_effect(Effect::Nothing);
+    if matches!(entry.http, 409 | 503) { fault.retry_after(Duration::from_secs(1)) } else { fault }
+}
+
+/// The refusal that another runtime has sent as a gRPC status with these headers, so that HTTP gives it its own status.
+pub(crate) fn relayed(headers: &HeaderMap, message: &str) -> Option<Fault> {
+    let given = headers.get(&REFUSAL)?;
+    let (name, entry) = REFUSALS.iter().find(|(name, _)| given == name)?;
+    Some(named(name, entry, String::new()).worded(message))
+}
+
+#[cfg(test)]
+#[test]
+fn a_key_is_read_with_or_without_quotes_and_has_limits() {
+    let read = |values: &[&str]| {
+        let headers: HeaderMap =
+            values.iter().map(|it| (KEY.clone(), it.parse().unwrap())).collect();
+        key_in(&headers, KEY.as_str()).map(|key| key.map(<[u8]>::to_vec)).map_err(drop)
+    };
+    assert_eq!(read(&["\"a b\"", " a b"]), Ok(Some(b"a b".to_vec())));
+    assert_eq!([read(&[]), read(&[""]), read(&["\"\""])], [Ok(None), Ok(None), Ok(None)]);
+    assert_eq!([read(&["a", "b"]), read(&[&"x".repeat(256)])], [Err(()), Err(())]);
+}

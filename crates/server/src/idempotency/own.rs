@@ -1,0 +1,185 @@
+//! Idempotency keys of the app's own requests: publishes, changes of state, and starts of workflows.
+//!
+//! The key is stored by the request's own commit. Only a request to another system claims its key first, as a call does.
+
+use super::{KEY, REPLAYED, digest, in_task, keys, request, store_fault, stored, with_settings};
+use crate::{
+    Host, Surface,
+    errors::{Effect, Fault, catalogue},
+    grpc::Call,
+    http::{self as pipeline, Exchange, Reply, clean},
+};
+use bytes::Bytes;
+use futures_util::future::Either;
+use http::{Extensions, HeaderMap, HeaderValue, Response};
+use outrigger_calls::Body;
+use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_keyspace::Space;
+use outrigger_work::idempotency::{Ending, Known, Receipt, Request};
+use std::{
+    net::IpAddr,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+/// The extension of a request whose key is checked: whether its response is that of an earlier one.
+#[derive(Clone, Debug, Default)]
+struct Replayed(Arc<AtomicBool>);
+
+/// Whether `headers` have a key, and the app checks keys.
+pub(crate) fn has_key(host: &Host, headers: &HeaderMap) -> bool {
+    headers.contains_key(&KEY) && with_settings(host, |_| ()).is_some()
+}
+
+/// Serves a request with a key in a task of its own, and marks the response if it is replayed.
+pub(crate) async fn detached<Q, A: Send + 'static>(
+    host: &Host,
+    mut request: http::Request<Q>,
+    serve: impl FnOnce(http::Request<Q>) -> BoxFuture<'static, Response<A>>,
+) -> Result<Response<A>, Fault> {
+    let replayed = Replayed::default();
+    request.extensions_mut().insert(replayed.clone());
+    let stopped = || Fault::new(&catalogue::TIMEOUT, "the runtime has stopped first");
+    let mut response = in_task(host, serve(request)).await.ok_or_else(stopped)?;
+    if replayed.0.load(Ordering::Relaxed) {
+        response.headers_mut().insert(&REPLAYED, HeaderValue::from_static("true"));
+    }
+    Ok(response)
+}
+
+/// Answers an HTTP request. The key of a call of another app is that app's business.
+pub(crate) fn handle_from(
+    client: Option<IpAddr>,
+    host: Arc<Host>,
+    surface: Surface,
+    request: http::Request<Body>,
+) -> impl Future<Output = Reply> + Send {
+    let is_own = || {
+        let path = clean(request.uri().path());
+        host.blocks.routes.find(request.method(), &path).is_some_and(|found| found.api != "invoke")
+    };
+    if !has_key(&host, request.headers()) || !is_own() {
+        return Either::Left(pipeline::handle_from(client, host, surface, request));
+    }
+    let serving: BoxFuture<'static, Reply> = Box::pin(async move {
+        let own = Arc::clone(&host);
+        let serve = |it| -> BoxFuture<'static, Reply> {
+            Box::pin(pipeline::handle_from(client, own, surface, it))
+        };
+        detached(&host, request, serve).await.unwrap_or_else(Fault::into_reply)
+    });
+    Either::Right(serving)
+}
+
+/// The effect of a request, which is given its deadline.
+type Change<'a> = Box<dyn FnOnce(Deadline) -> BoxFuture<'a, Result<(), Fault>> + Send + 'a>;
+
+/// Runs `change`; with a `key`, as [`RequestKey::once`] does.
+pub async fn once<'a, F: Future<Output = Result<(), Fault>> + Send + 'a>(
+    key: Option<Box<RequestKey>>,
+    commit: (Option<&Space>, &OnceLock<Receipt>),
+    deadline: Deadline,
+    change: impl FnOnce(Deadline) -> F + Send + 'a,
+) -> Result<(), Fault> {
+    let Some(key) = key else { return change(deadline).await };
+    let change: Change<'a> = Box::new(|deadline| Box::pin(change(deadline)));
+    let once: BoxFuture<'_, _> = Box::pin(key.once(commit, (String::new(), deadline), change));
+    once.await.map(drop)
+}
+
+/// The idempotency key of a request to the API.
+#[derive(Debug)]
+pub struct RequestKey {
+    host: Arc<Host>,
+    request: Request,
+    replayed: Replayed,
+}
+
+impl RequestKey {
+    /// The key of an HTTP request whose body has been read; `None` if it has none, or the app checks none.
+    pub fn of_http(x: &Exchange<'_>) -> Result<Option<Box<Self>>, Fault> {
+        let texts = [x.parts.method.as_str(), x.path, x.query.0].map(str::as_bytes);
+        let fingerprint = || digest(texts.into_iter().chain([&x.content()[..]]));
+        Self::new(x.host, (&x.parts.headers, &x.parts.extensions), &fingerprint)
+    }
+
+    /// The same for a gRPC call.
+    pub fn of_grpc(
+        x: &Call,
+        request: &tonic::Request<impl prost::Message>,
+    ) -> Result<Option<Box<Self>>, Fault> {
+        let fingerprint = || digest([x.name().as_bytes(), &request.get_ref().encode_to_vec()]);
+        Self::new(&x.host, (request.metadata().as_ref(), request.extensions()), &fingerprint)
+    }
+
+    fn new(
+        host: &Arc<Host>,
+        (headers, extensions): (&HeaderMap, &Extensions),
+        fingerprint: &dyn Fn() -> Bytes,
+    ) -> Result<Option<Box<Self>>, Fault> {
+        let Some(replayed) = extensions.get::<Replayed>().cloned() else { return Ok(None) };
+        let found = with_settings(host, |it| request(host, it, (headers, &[]), fingerprint()));
+        let keyed = |request| Box::new(Self { host: Arc::clone(host), request, replayed });
+        Ok(found.transpose()?.flatten().map(keyed))
+    }
+
+    /// Runs `change` unless the key is known, and stores `result` for the key. Returns the result that is stored.
+    ///
+    /// If the change is a commit in `space`, it may find a `receipt` to add to that commit. Its deadline may be later than
+    /// `deadline`, since a change that is cut off has an unknown outcome.
+    pub async fn once(
+        &self,
+        (space, slot): (Option<&Space>, &OnceLock<Receipt>),
+        (result, deadline): (String, Deadline),
+        change: Change<'_>,
+    ) -> Result<String, Fault> {
+        let Self { host, request, .. } = self;
+        let (keys, response) = (keys(host)?, Bytes::from(result.clone()));
+        let failed = |fault| store_fault(host, &fault);
+        let done = if let Some(receipt) =
+            space.and_then(|it| keys.receipt(it, request, response.clone()))
+        {
+            if let Some(known) = keys.known(request).await.map_err(failed)? {
+                return self.replay(known);
+            }
+            let receipt = slot.get_or_init(|| receipt);
+            let done = change(deadline).await;
+            // An equal request may have come first meanwhile, and be the reason why this one has failed.
+            if receipt.is_taken() {
+                return self
+                    .replay(keys.known(request).await.map_err(failed)?.unwrap_or(Known::UnderWay));
+            } else if done.is_err()
+                && let Ok(Some(known)) = keys.known(request).await
+            {
+                return self.replay(known);
+            }
+            done
+        } else {
+            let changing = async {
+                let done =
+                    change(Deadline::after(&*host.world, host.settings.request_timeout)).await;
+                let ending = match &done {
+                    Ok(()) => Ending::Answered(response),
+                    Err(fault) if fault.effect() == Some(Effect::Unknown) => Ending::Interrupted,
+                    Err(_) => Ending::NotDone,
+                };
+                (ending, done)
+            };
+            match keys.run(request, changing).await.map_err(failed)? {
+                Ok(done) => done,
+                Err(known) => return self.replay(known),
+            }
+        };
+        host.metrics.keyed("handled");
+        done.map(|()| result)
+    }
+
+    fn replay(&self, known: Known) -> Result<String, Fault> {
+        let result = stored(&self.host, known)?;
+        self.replayed.0.store(true, Ordering::Relaxed);
+        self.host.metrics.keyed("replayed");
+        Ok(String::from_utf8_lossy(&result).into_owned())
+    }
+}

@@ -1,0 +1,124 @@
+//! The stored form of an app's response, and which responses are stored.
+
+use super::REPLAYED;
+use crate::{errors::http_of, http::Reply, listener::body_memory::Whole};
+use bytes::{Bytes, BytesMut};
+use futures_util::{StreamExt, stream};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use http_body::Frame;
+use http_body_util::{BodyExt, BodyStream, StreamBody};
+use outrigger_calls::{body, grpc::GRPC_STATUS};
+use outrigger_keyspace::Record;
+use outrigger_work::idempotency::Ending;
+
+/// The largest body that is stored, in bytes.
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+struct Stored {
+    #[prost(uint32, tag = "1")]
+    status: u32,
+    /// Names and values, alternately.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    headers: Vec<Bytes>,
+    /// `None` if it was too large, or cut off.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    body: Option<Bytes>,
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    trailers: Vec<Bytes>,
+}
+
+/// Whether a response with this status is the request's last word. The others ask the client to try again.
+fn is_final(status: StatusCode, stores_server_errors: bool) -> bool {
+    match status.as_u16() {
+        401 | 403 | 408 | 425 | 429 | 503 => false,
+        500.. => stores_server_errors,
+        _ => true,
+    }
+}
+
+/// The status of a response, given its headers or trailers: that of gRPC, if it has one.
+fn status_in(headers: &HeaderMap, otherwise: StatusCode) -> StatusCode {
+    headers.get(GRPC_STATUS).map_or(otherwise, |it| http_of(tonic::Code::from_bytes(it.as_bytes())))
+}
+
+/// Reads as much of `reply` as can be stored. Returns what becomes of its key, and the response for its caller.
+pub(super) async fn keep(reply: Reply, stores_server_errors: bool) -> (Ending, Reply) {
+    let status = status_in(reply.headers(), reply.status());
+    if !is_final(status, stores_server_errors) {
+        return (Ending::NotDone, reply);
+    }
+    let (head, mut rest) = reply.into_parts();
+    let kind = head.headers.get(header::CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
+    let (mut seen, mut trailers, mut error) = (BytesMut::new(), HeaderMap::new(), None);
+    let mut is_whole = false;
+    while !is_whole
+        && error.is_none()
+        && seen.len() <= BODY_BYTES_MAX
+        && !kind.starts_with(b"text/event-stream")
+    {
+        match rest.frame().await.map(|frame| frame.map(Frame::into_data)) {
+            Some(Ok(Ok(data))) => seen.extend_from_slice(&data),
+            Some(Ok(Err(last))) => {
+                (trailers, is_whole) = (last.into_trailers().unwrap_or_default(), true)
+            }
+            Some(Err(cause)) => error = Some(cause),
+            None => is_whole = true,
+        }
+    }
+    let (seen, is_grpc) = (seen.freeze(), kind.starts_with(b"application/grpc"));
+    let stored = Stored {
+        status: head.status.as_u16().into(),
+        headers: listed(&head.headers),
+        body: is_whole.then(|| seen.clone()),
+        trailers: listed(&trailers),
+    };
+    let ending = match is_final(status_in(&trailers, status), stores_server_errors) {
+        // The status of gRPC comes last.
+        _ if is_grpc && error.is_some() => Ending::Interrupted,
+        true => Ending::Answered(stored.encode_record()),
+        false => Ending::NotDone,
+    };
+    let body = if is_whole {
+        whole(seen, trailers)
+    } else {
+        let first = stream::iter([Ok(Frame::data(seen))].into_iter().chain(error.map(Err)));
+        body::streamed(StreamBody::new(first.chain(BodyStream::new(rest))))
+    };
+    (ending, Reply::from_parts(head, body))
+}
+
+/// The response that was stored, or only its status if it has no body to give.
+pub(super) fn replay(stored: Bytes) -> Result<Reply, u32> {
+    let stored = Stored::decode_record(stored).unwrap_or_default();
+    let status = u16::try_from(stored.status).ok().and_then(|it| StatusCode::from_u16(it).ok());
+    let (status, content) = status.zip(stored.body).ok_or(stored.status)?;
+    let counted = Whole::of(&content).filter(|_| stored.trailers.is_empty());
+    let mut reply = Reply::new(whole(content, mapped(&stored.trailers)));
+    (*reply.status_mut(), *reply.headers_mut()) = (status, mapped(&stored.headers));
+    reply.headers_mut().insert(&REPLAYED, HeaderValue::from_static("true"));
+    counted.map(|whole| reply.extensions_mut().insert(whole));
+    Ok(reply)
+}
+
+fn whole(content: Bytes, trailers: HeaderMap) -> outrigger_calls::Body {
+    match (content.is_empty(), trailers.is_empty()) {
+        (true, true) => body::empty(),
+        (false, true) => body::full(content),
+        (_, false) => body::with_trailers(content, trailers),
+    }
+}
+
+fn listed(headers: &HeaderMap) -> Vec<Bytes> {
+    let kept = headers.iter().filter(|(name, _)| **name != header::DATE);
+    kept.flat_map(|(name, value)| [name.as_str().as_bytes(), value.as_bytes()])
+        .map(Bytes::copy_from_slice)
+        .collect()
+}
+
+fn mapped(listed: &[Bytes]) -> HeaderMap {
+    let header = |[name, value]: &[Bytes; 2]| {
+        Some((HeaderName::from_bytes(name).ok()?, HeaderValue::from_bytes(value).ok()?))
+    };
+    listed.as_chunks().0.iter().filter_map(header).collect()
+}

@@ -1,0 +1,79 @@
+//! The states of an idempotency key, on the memory engine.
+
+use super::{Ending, Keys, Known, Request};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use outrigger_kernel::{Deadline, World, within};
+use outrigger_keyspace::{Space, memory::Memory};
+use outrigger_sim::SimWorld;
+use std::{sync::Arc, time::Duration};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn keys() -> (Keys, Arc<dyn World>) {
+    let world: Arc<dyn World> = SimWorld::new(1);
+    (Keys::new(Space::new(Memory::new(Arc::clone(&world)), Arc::clone(&world))), world)
+}
+
+fn request(key: &'static str) -> Request {
+    let (key, fingerprint) = (key.into(), "body".into());
+    Request { key, fingerprint, lifetime: 100 * SECOND, repeats_interrupted: false, undoes: None }
+}
+
+fn answered() -> Ending {
+    Ending::Answered(Bytes::from("done"))
+}
+
+async fn run(keys: &Keys, request: &Request, seconds: u32, ending: Ending) -> Result<(), Known> {
+    let handler = async {
+        keys.space.world().sleep(seconds * SECOND).await;
+        (ending, ())
+    };
+    keys.run(request, handler).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_of_many_is_handled_however_long_it_takes_and_its_response_expires() {
+    let ((keys, world), first) = (keys(), request("a"));
+    let later = |seconds: u32| {
+        let (keys, first, pause) = (&keys, &first, world.sleep(seconds * SECOND));
+        async move {
+            pause.await;
+            run(keys, first, 3_600, answered()).await
+        }
+    };
+    let results = join_all([0, 0, 10, 1_000, 1_010, 3_650].map(later)).await;
+    let (busy, replay) = (Err(Known::UnderWay), Err(Known::Answered("done".into())));
+    assert_eq!(results, [Ok(()), busy.clone(), busy.clone(), busy.clone(), busy, replay]);
+    let other = Request { fingerprint: "other".into(), ..first.clone() };
+    assert_eq!(run(&keys, &other, 0, answered()).await, Err(Known::Different));
+    world.sleep(60 * SECOND).await;
+    assert_eq!(run(&keys, &other, 0, Ending::NotDone).await, Ok(()));
+    assert_eq!(keys.known(&first).await.unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_holder_leaves_the_key_interrupted_unless_it_may_be_repeated() {
+    let ((keys, world), first) = (keys(), request("a"));
+    let crash = Deadline::after(&*world, SECOND);
+    assert!(within(&*world, crash, run(&keys, &first, 9, answered())).await.is_err());
+    world.sleep(30 * SECOND).await;
+    assert_eq!(run(&keys, &first, 0, answered()).await, Err(Known::UnderWay));
+    world.sleep(7 * SECOND).await;
+    assert_eq!(run(&keys, &first, 0, answered()).await, Err(Known::Interrupted));
+    let again = Request { repeats_interrupted: true, ..first };
+    assert_eq!(run(&keys, &again, 0, answered()).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_compensation_waits_for_its_request_or_keeps_it_out() {
+    let ((keys, _), first) = (keys(), request("a"));
+    let undo = |key, of: &'static str| Request { undoes: Some(of.into()), ..request(key) };
+    let early = undo("b", "a");
+    let both =
+        tokio::join!(biased; run(&keys, &first, 9, answered()), run(&keys, &early, 0, answered()));
+    assert_eq!(both, (Ok(()), Err(Known::UnderWay)));
+    assert_eq!(run(&keys, &early, 0, answered()).await, Ok(()));
+    assert_eq!(run(&keys, &undo("d", "c"), 0, answered()).await, Ok(()));
+    assert_eq!(run(&keys, &request("c"), 0, answered()).await, Err(Known::Undone));
+}
