@@ -30,6 +30,7 @@ mod measure;
 mod pipe;
 mod process;
 mod report;
+mod saga_app;
 mod servers;
 mod store;
 mod swarm;
@@ -46,13 +47,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 34] = [
+const MEASURES: [(&str, Measure); 35] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("idle", measure::idle::run),
     ("reads", measure::reads::run),
     ("recording", measure::recording::run),
     ("writes", measure::writes::run),
+    ("idempotency", measure::idempotency::run),
     ("invoke", measure::invoke::run),
     ("hosts", measure::invoke::between_runtimes),
     ("bodies", measure::bodies::run),
@@ -97,7 +99,7 @@ fn main() -> Result<()> {
         Some("builds") => measure::builds::alone(&arguments[1..]),
         Some("load") => measure::commits::alone(&arguments[1..]),
         Some("pool") => measure::connectors::alone(&arguments[1..]),
-        Some("flow") => measure::workflows::alone(&arguments[1..]),
+        Some("flow" | "saga") => measure::workflows::alone(&arguments),
         Some("--check") => check::run(),
         Some("--list") => {
             for (name, _) in MEASURES {

@@ -28,3 +28,4 @@ mod redis_operator;
 mod redis_state;
 mod secrets;
 mod state;
+mod two_phase;

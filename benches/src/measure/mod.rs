@@ -13,6 +13,7 @@ pub(crate) mod drain;
 pub(crate) mod events;
 pub(crate) mod herd;
 pub(crate) mod http;
+pub(crate) mod idempotency;
 pub(crate) mod idle;
 pub(crate) mod instances;
 pub(crate) mod invoke;

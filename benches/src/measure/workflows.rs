@@ -1,12 +1,14 @@
-//! What does a workflow of three activities cost beside one of Restate or Temporal?
+//! What does a workflow of three activities, or a saga of three calls, cost beside a workflow of Restate or Temporal?
 //!
 //! All keep their data on the same file system. Ours is run by the official Rust SDK, over the network; that of Restate by its
 //! SDK for JavaScript, in whose process its steps run too; that of Temporal by its SDK for Go. Restate is asked twice: as it
 //! comes, with 24 partitions, and with one.
 
 use crate::{
+    load::Sample,
     process::{Folder, Server, own_cpu, port},
     report::{Figure, median, rate, time},
+    saga_app::SagaApp,
     workflow_app::WorkflowApp,
 };
 use anyhow::{Context, Result, bail};
@@ -40,6 +42,11 @@ impl Side {
         Ok(())
     }
 
+    fn add(&mut self, sample: &Sample) {
+        self.rates.push(sample.rate());
+        self.p50s.push(sample.quantile(0.5));
+    }
+
     fn summary(&self) -> String {
         format!("{}, p50 {}", rate(median(self.rates.clone())), time(median(self.p50s.clone())))
     }
@@ -51,15 +58,14 @@ fn ratio(ours: &[f64], theirs: &[f64]) -> f64 {
 }
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
-    let ours = WorkflowApp::start()?;
+    let (ours, sagas) = (WorkflowApp::start()?, SagaApp::start()?);
     let mut figures = Vec::new();
     for at_once in ["1", "64"] {
-        let [mut own, mut usual, mut one, mut temporal] = <[Side; 4]>::default();
+        let [mut own, mut saga, mut usual, mut one, mut temporal] = <[Side; 5]>::default();
         for _ in 0..ROUNDS {
-            let sample = ours.load(at_once.parse()?, Duration::from_secs(SECONDS.parse()?));
-            let sample = sample.with_context(|| ours.server.log())?;
-            own.rates.push(sample.rate());
-            own.p50s.push(sample.quantile(0.5));
+            let (count, time) = (at_once.parse()?, Duration::from_secs(SECONDS.parse()?));
+            own.add(&ours.load(count, time).with_context(|| ours.server.log())?);
+            saga.add(&sagas.load(count, time).with_context(|| sagas.server.log())?);
             on_temporal(&mut temporal, at_once)?;
             for (partitions, side) in [("24", &mut usual), ("1", &mut one)] {
                 let restate = Restate::start(partitions)?;
@@ -88,17 +94,31 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
                 peers.iter().map(|peer| ratio(&own.rates, &peer.rates)).fold(f64::MAX, f64::min);
             figure.beside(beside(ratio)).goal("4x or more", ratio >= 4.0)
         });
+        let [to_sdk, to_usual, to_one] =
+            [&own, &usual, &one].map(|it| ratio(&saga.rates, &it.rates));
+        figures.push(
+            Figure::new(&format!("sagas of three calls, {at_once} at a time"), saga.summary())
+                .beside(format!(
+                    "ratio of rates to the workflow {to_sdk:.2}; to Restate {to_usual:.2}, with one partition {to_one:.2}"
+                ))
+                .goal("1x the workflow, 3x Restate", to_sdk >= 1.0 && to_usual.min(to_one) >= 3.0),
+        );
     }
     Ok(figures)
 }
 
-/// `flow AT-ONCE SECONDS`: runs only Outrigger, for profiling.
+/// `flow AT-ONCE SECONDS` and `saga AT-ONCE SECONDS`: runs only Outrigger, for profiling.
 pub(crate) fn alone(arguments: &[String]) -> Result<()> {
-    let [at_once, seconds] = arguments else { bail!("usage: flow AT-ONCE SECONDS") };
-    let app = WorkflowApp::start()?;
-    let sample = app.load(at_once.parse()?, Duration::from_secs(seconds.parse()?))?;
-    let [server, sdk] =
-        [app.server.cpu()?, own_cpu()?].map(|cpu| time(cpu * 1e9 / sample.count() as f64));
+    let [kind, at_once, seconds] = arguments else { bail!("usage: flow|saga AT-ONCE SECONDS") };
+    let (at_once, seconds) = (at_once.parse()?, Duration::from_secs(seconds.parse()?));
+    let (sample, cpu) = if kind == "saga" {
+        let app = SagaApp::start()?;
+        (app.load(at_once, seconds)?, app.server.cpu()?)
+    } else {
+        let app = WorkflowApp::start()?;
+        (app.load(at_once, seconds)?, app.server.cpu()?)
+    };
+    let [server, sdk] = [cpu, own_cpu()?].map(|cpu| time(cpu * 1e9 / sample.count() as f64));
     println!(
         "{}, p50 {}, processor {server} + {sdk}",
         rate(sample.rate()),

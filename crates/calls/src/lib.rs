@@ -87,3 +87,6 @@ pub use peers::{
 };
 pub use response_cache::{HttpCache, HttpCacheSettings};
 pub use service_url::ServiceUrl;
+
+/// The header that says why a request with an idempotency key was not handled.
+pub const IDEMPOTENCY: &str = "outrigger-idempotency";

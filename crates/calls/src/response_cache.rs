@@ -451,6 +451,7 @@ impl Invoker {
                 classify,
                 context,
                 log: None,
+                is_sent_once: false,
                 header_deadline: None,
             };
             state.load(&invoker, request, &cache_request, terms, own).await

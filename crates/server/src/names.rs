@@ -85,7 +85,7 @@ pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// Header of a response that was stored for an earlier request with the same key.
 pub const IDEMPOTENT_REPLAYED: &str = "idempotent-replayed";
 /// Header of a response: why a request was refused for its key.
-pub const IDEMPOTENCY: &str = "outrigger-idempotency";
+pub const IDEMPOTENCY: &str = outrigger_calls::IDEMPOTENCY;
 /// Header: the key of the request that this one undoes.
 pub const COMPENSATES: &str = "outrigger-compensates";
 /// The request header with the id of the saga instance that makes a call.

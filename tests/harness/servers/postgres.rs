@@ -114,6 +114,8 @@ impl Postgres {
             "ssl=on",
             "-c",
             "max_connections=300",
+            "-c",
+            "max_prepared_transactions=100",
         ]);
         command.arg("-D").arg(&data);
         // Leftover processes of a killed server can block the start for a moment.

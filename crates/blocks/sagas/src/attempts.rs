@@ -138,7 +138,7 @@ impl Walk<'_> {
                 let last = (attempt, tries.len(), end.position, end.at_us);
                 return (self.after_failure(act, last, &failure, &mut tally, due_us), tally);
             }
-            if facts.is_retried(act.name, index + 1) {
+            if facts.verdict(act.name, index + 1).is_some() {
                 tally.failures = 0;
             }
             if act.mode == Mode::Required || act.mode == Mode::Pivot && tally.is_open {
@@ -250,21 +250,20 @@ impl Walk<'_> {
         };
         if is_required {
             due_us = u64::MAX;
-            let gives_up = |at| act.mode == Mode::Pivot && is_final && at > position;
-            let mut commands = facts.commands(act.name).filter(|(_, at)| *at > last.position);
-            match commands.find(|(word, at)| *word != "cancel" || gives_up(*at)) {
+            let mut skips = facts.commands(act.name).filter(|(word, _)| *word == "skip");
+            let skip = skips.find(|(_, at)| *at > last.position);
+            match skip.into_iter().chain(facts.verdict(act.name, count)).min_by_key(|(_, at)| *at) {
                 Some(("skip", at)) => {
                     tally.is_skipped = true;
                     return self.done(act.name, at, Json::NULL);
                 }
-                Some(("cancel", at)) => {
-                    return self
-                        .fail(at, format!("the step {} was cancelled after: {why}", act.name));
+                Some(("fail", at)) => {
+                    let why =
+                        format!("the step {} was given up by an operator after: {why}", act.name);
+                    return self.fail(at, why);
                 }
-                _ if facts.is_retried(act.name, count) => {
-                    return self.schedule(act.name, key, last.task.clone());
-                }
-                _ => self.note(act.name, why, at_us, is_final),
+                Some(_) => return self.schedule(act.name, key, last.task.clone()),
+                None => self.note(act.name, why, at_us, is_final),
             }
             if is_final {
                 return Progress::Waiting;

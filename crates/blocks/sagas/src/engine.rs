@@ -54,6 +54,8 @@ pub enum Order {
     Retry,
     /// To take it as done.
     Skip,
+    /// To take a pivot whose outcome is unknown as not done, and compensate.
+    Fail,
     /// To stop and compensate.
     Cancel,
 }
@@ -305,14 +307,24 @@ impl Sagas {
         let stands = definition
             .map(|it| decide(&it, &facts))
             .ok_or(Refusal::State("its definition is not stored"))?;
-        let Decision { status: Status { step, .. }, is_past_pivot, is_compensating, .. } = stands;
+        let Decision {
+            status: Status { step, needs_operator, .. },
+            is_past_pivot,
+            is_compensating,
+            ..
+        } = stands;
         let word = match order {
             _ if instance.has_ended() => Err("it has ended"),
-            Order::Cancel if is_past_pivot => {
+            Order::Cancel | Order::Fail if is_past_pivot => {
                 Err("it has passed its pivot, so it only goes forward")
             }
-            Order::Cancel if is_compensating => Err("it is compensating already"),
+            Order::Cancel | Order::Fail if is_compensating => Err("it is compensating already"),
+            Order::Cancel if needs_operator => {
+                Err("its pivot may have happened: find out, and then retry, skip or fail that step")
+            }
             Order::Cancel => Ok("cancel"),
+            Order::Fail if needs_operator => Ok("fail"),
+            Order::Fail => Err("its pivot does not wait for an operator"),
             _ if step.is_empty() => Err("it has no failing step that cannot be given up"),
             Order::Retry if !facts.tries.contains_key(&step) => {
                 Err("it waits for a signal: raise that, or skip the step")
@@ -321,10 +333,14 @@ impl Sagas {
             Order::Skip => Ok("skip"),
         };
         let word = word.map_err(Refusal::State)?;
-        // A retry must not follow an attempt that the operator has not seen end, since that may have an unknown outcome.
+        // An order must not apply to an attempt that the operator has not seen end, since that may have an unknown outcome.
         let tries = facts.tries.get(&step).into_iter().flatten();
         let ended = tries.filter(|it| it.end.is_some()).count();
-        let about = if order == Order::Retry { format!("{step}#{ended}") } else { step.clone() };
+        let about = if matches!(order, Order::Retry | Order::Fail) {
+            format!("{step}#{ended}")
+        } else {
+            step.clone()
+        };
         engine.command(id, word, Json::Plain(about.into()).to_string()).await?;
         Ok(step)
     }

@@ -134,13 +134,16 @@ impl Facts {
         }
     }
 
-    /// Whether an operator who has seen the failure of the attempt `number` at the action `name` has had it tried again.
-    pub(crate) fn is_retried(&self, name: &str, number: usize) -> bool {
-        self.commands(&format!("{name}#{number}")).any(|(word, _)| word == "retry")
+    /// The first `retry` or `fail` of an operator who has seen the failure of the attempt `number` at the action `name`.
+    pub(crate) fn verdict(&self, name: &str, number: usize) -> Option<(&str, usize)> {
+        self.commands(&format!("{name}#{number}")).find(|(word, _)| *word != "cancel")
     }
 
     /// The commands of operators, each with its word and position. All but `cancel` are for the action `name` only.
-    pub(crate) fn commands(&self, name: &str) -> impl Iterator<Item = (&str, usize)> {
+    pub(crate) fn commands<'a, 'n>(
+        &'a self,
+        name: &'n str,
+    ) -> impl Iterator<Item = (&'a str, usize)> + use<'a, 'n> {
         self.events.iter().filter_map(move |event| {
             let word = event.name.strip_prefix(COMMAND_PREFIX)?;
             let is_meant = word == "cancel" || parsed(event.data.as_ref()).into_text() == name;

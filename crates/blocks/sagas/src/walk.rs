@@ -43,6 +43,8 @@ pub struct Status {
     pub cause: String,
     /// Whether it is no longer tried.
     pub needs_operator: bool,
+    /// Whether it is the pivot.
+    pub is_pivot: bool,
     /// Whether the saga is past its deadline.
     pub is_overdue: bool,
     /// The time of the last failure, or else of the deadline.
@@ -425,7 +427,9 @@ impl<'a> Walk<'a> {
         if !self.status.needs_operator {
             let (step, cause, since) =
                 (name.to_owned(), why.to_owned(), clock::rfc3339(Wall(at_us / 1_000)));
-            self.status = Status { step, cause, needs_operator, is_overdue: false, since };
+            let is_pivot = !self.is_past_pivot && !name.ends_with(UNDO);
+            self.status =
+                Status { step, cause, needs_operator, is_pivot, is_overdue: false, since };
         }
     }
 

@@ -62,6 +62,7 @@ impl Hub {
             first_run: record.first_run.clone(),
             started_us: record.started_us,
             trace: record.trace.clone(),
+            tags: record.tags.clone(),
             destination: Some(destination.clone()),
             ..Instance::default()
         };

@@ -63,6 +63,7 @@ pub(crate) struct Terms<'a> {
     /// The deadline that the caller set in a header.
     pub(crate) header_deadline: Option<Deadline>,
     pub(crate) log: Option<&'a AttemptLog>,
+    pub(crate) is_sent_once: bool,
 }
 
 impl<'a> Terms<'a> {
@@ -84,6 +85,7 @@ impl<'a> Terms<'a> {
             context: context.unwrap_or_else(|| CallContext::until(NEVER)),
             header_deadline,
             log: call.log,
+            is_sent_once: call.is_sent_once,
         }
     }
 }
@@ -124,7 +126,7 @@ impl Invoker {
         if policy.may_repeat(true) {
             request.buffer_if_small(terms.timeouts, world).await?;
         }
-        let replayable = request.upload.replayable();
+        let replayable = request.upload.replayable() && !terms.is_sent_once;
         let (settings, repeats) = (policy.for_call(replayable), policy.may_repeat(replayable));
         let operation = &*target.operation(terms.access.operation().as_str());
         let state = policy.state(operation, &request, world.mono());

@@ -87,6 +87,8 @@ pub struct Invocation<'a> {
     pub alternates: Option<&'a dyn Alternates>,
     /// Where the policy's attempts are recorded.
     pub log: Option<&'a AttemptLog>,
+    /// Whether the policy's retries and hedges are left out, because the caller has to know the outcome of each attempt.
+    pub is_sent_once: bool,
 }
 
 /// The protocol of a call.

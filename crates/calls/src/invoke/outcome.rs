@@ -133,8 +133,14 @@ fn refusal(error: &CallError) -> Response<Body> {
 pub(crate) fn http_class(response: &Response<Body>) -> Class {
     match response.status().as_u16() {
         200..=399 => Class::Success,
+        409 if is_in_progress(response) => Class::Http(503),
         status => Class::Http(status),
     }
+}
+
+/// Whether an earlier attempt with the same idempotency key is still being handled, so that a later one gets its response.
+fn is_in_progress(response: &Response<Body>) -> bool {
+    response.headers().get(crate::IDEMPOTENCY).is_some_and(|value| value == "in-progress")
 }
 
 /// Classifies a response by its gRPC status. A trailers-only response has it in the headers, in time for a retry.
@@ -142,6 +148,7 @@ pub(crate) fn grpc_class(response: &Response<Body>) -> Class {
     let status = response.headers().get(grpc::GRPC_STATUS).and_then(|value| value.to_str().ok());
     match status.map(str::parse::<u16>) {
         None | Some(Ok(0)) if response.status().is_success() => Class::Success,
+        Some(Ok(_)) if is_in_progress(response) => Class::Grpc(grpc::Code::Unavailable as u16),
         Some(Ok(code)) => Class::Grpc(code),
         _ => Class::Http(response.status().as_u16()),
     }

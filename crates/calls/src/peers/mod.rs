@@ -382,6 +382,7 @@ impl Relay {
             timeouts,
             alternates: None,
             log: None,
+            is_sent_once: false,
         };
         let answer = match is_grpc {
             true => self.invoker.proxy(call).await,

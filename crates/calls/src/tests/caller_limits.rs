@@ -55,6 +55,7 @@ async fn call(
         timeouts: within_long(&stage.world),
         alternates: None,
         log: None,
+        is_sent_once: false,
     });
     soon(&stage.world, call).await
 }

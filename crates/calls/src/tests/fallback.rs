@@ -179,6 +179,7 @@ async fn an_alternate_target_is_called_only_when_that_is_safe() {
             timeouts: within_long(&stage.world),
             alternates: Some(&other),
             log: None,
+            is_sent_once: false,
         });
         let answer = soon(&stage.world, call).await.unwrap();
         let how = answer.headers()["outrigger-degraded"].to_str().unwrap().to_owned();
@@ -426,6 +427,7 @@ async fn an_alternate_target_gets_the_remaining_time() {
             timeouts: within_long(&stage.world),
             alternates: Some(&other),
             log: None,
+            is_sent_once: false,
         });
         let ended = soon(&stage.world, call).await;
         if is_whole {

@@ -105,6 +105,7 @@ impl Fixture {
             timeouts: Timeouts::stream(LONG),
             alternates: Some(&self.spare),
             log: None,
+            is_sent_once: false,
         });
         let answer = soon(&self.world, answer).await;
         let (head, rest) = answer.unwrap_or_else(|error| grpc::refused(&error)).into_parts();

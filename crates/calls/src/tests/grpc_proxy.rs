@@ -71,6 +71,7 @@ impl Bench {
             timeouts: Timeouts::stream(self.quiet),
             alternates: None,
             log: None,
+            is_sent_once: false,
         };
         soon(&self.world, self.invoker.proxy(call)).await.unwrap_or_else(|e| grpc::refused(&e))
     }

@@ -74,6 +74,7 @@ impl Bench {
                 timeouts: call.timeouts.unwrap_or(within_long(&self.world)),
                 alternates: None,
                 log: None,
+                is_sent_once: false,
             }),
         )
         .await

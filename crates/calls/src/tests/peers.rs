@@ -151,6 +151,7 @@ impl CallerProcess {
             timeouts: call.timeouts.unwrap_or(within_long(&self.world)),
             alternates: None,
             log: None,
+            is_sent_once: false,
         };
         if call.grpc {
             return soon(&self.world, self.invoker.proxy(invocation))

@@ -293,6 +293,7 @@ async fn a_service_at_several_endpoints_is_called_by_its_own_name_wherever_it_an
                 reconnect: None,
                 alternates: None,
                 log: None,
+                is_sent_once: false,
                 timeouts: within_long(&world),
             });
             let answer = soon(&world, answer).await.unwrap();
@@ -362,6 +363,7 @@ async fn the_connect_timeout_of_a_policy_applies() {
         reconnect: None,
         alternates: None,
         log: None,
+        is_sent_once: false,
         timeouts: within_long(&world),
     });
     let error = soon(&world, call).await.unwrap_err();

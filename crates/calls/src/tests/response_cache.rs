@@ -115,6 +115,7 @@ impl Stage {
             timeouts: within_long(&self.world),
             alternates: None,
             log: None,
+            is_sent_once: false,
         });
         soon(&self.world, call).await
     }

@@ -54,6 +54,7 @@ pub(super) fn invocation<'a>(
         timeouts,
         alternates: None,
         log: None,
+        is_sent_once: false,
     }
 }
 

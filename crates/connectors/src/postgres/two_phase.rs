@@ -13,6 +13,11 @@ use tokio_postgres::{SimpleQueryMessage, error::SqlState};
 /// The words with which a statement may begin. None of them can end its transaction.
 const WORDS: &str = "alter call create delete do drop insert lock merge select set table truncate update values with";
 
+/// The cluster and its timeline. After a failover, the id of a transaction that was lost is given to another.
+const ORIGIN: &str = "SELECT system_identifier || '/' || left(pg_walfile_name(pg_current_wal_lsn()), 8) FROM pg_control_system()";
+/// Deferred checks run with the role that the statements have set, and the transaction is prepared with the one that can end it.
+const LAST: &str = "SET CONSTRAINTS ALL IMMEDIATE; RESET ROLE; SELECT txid_current()";
+
 #[derive(Debug)]
 pub(super) struct PreparedTransactions {
     pub(super) work: PostgresClient,
@@ -48,12 +53,20 @@ async fn column(lease: &mut Lease, sql: &str) -> Result<Vec<String>, PostgresFau
     Ok(answers.iter().filter_map(first).collect())
 }
 
+/// The result of [`ORIGIN`]; empty on a server that does not offer its functions.
+async fn origin(lease: &mut Lease) -> Result<String, PostgresFault> {
+    match column(lease, ORIGIN).await {
+        Err(fault) if fault.code().is_some() && !fault.is_uncertain() => Ok(String::new()),
+        found => found.map(|it| it.concat()),
+    }
+}
+
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace(['\'', '\\'], ""))
 }
 
 impl PreparedTransactions {
-    /// Runs the statements, and returns the connection with their open transaction, and the id of that.
+    /// Runs the statements, and returns the connection with their open transaction, and the id and origin of that.
     async fn execute(
         &self,
         statements: Vec<Statement>,
@@ -66,6 +79,7 @@ impl PreparedTransactions {
             return Err(format!("statement {} must begin with one of: {WORDS}", at + 1));
         }
         let mut lease = self.work.lease(due).await.map_err(|fault| fault.to_string())?;
+        let origin = origin(&mut lease).await.map_err(|fault| fault.to_string())?;
         let mut ready = Vec::new();
         for Statement { sql, params, rows_affected } in statements {
             let describes = params.iter().any(needs_type);
@@ -97,16 +111,13 @@ impl PreparedTransactions {
                 ));
             }
         }
-        let id = column(&mut lease, "SELECT txid_current()")
-            .await
-            .map_err(|fault| fault.to_string())?
-            .concat();
-        Ok((lease, id))
+        let id = column(&mut lease, LAST).await.map_err(|fault| fault.to_string())?.concat();
+        Ok((lease, format!("{id}@{origin}")))
     }
 
     async fn end(
         &self,
-        (name, id): (&str, &str),
+        (name, token): (&str, &str),
         commits: bool,
     ) -> Result<Result<(), String>, PostgresFault> {
         let mut lease = self.endings.lease(self.endings.due()).await?;
@@ -116,16 +127,23 @@ impl PreparedTransactions {
             Err(fault) if fault.code() == Some(&SqlState::UNDEFINED_OBJECT) => {}
             ended => return ended.map(Ok),
         }
+        let Some((id, then)) = token.split_once('@') else { return Ok(Ok(())) };
+        let (now, place) = (origin(&mut lease).await?, self.endings.place());
+        if now.split('/').next() != then.split('/').next() {
+            return Ok(Err(format!(
+                "PostgreSQL at {place} is not the server that has prepared the transaction"
+            )));
+        } else if now != then {
+            let why = format!(
+                "PostgreSQL at {place} has had a failover, and either has committed the prepared transaction or has lost it"
+            );
+            return Ok(if commits { Err(why) } else { Ok(()) });
+        }
         // It has ended before, and the server still knows how.
-        let status = if id.is_empty() {
-            Vec::new()
-        } else {
-            column(&mut lease, &format!("SELECT txid_status({})", quoted(id))).await?
-        };
+        let status = column(&mut lease, &format!("SELECT txid_status({})", quoted(id))).await?;
         Ok(match status.concat() {
             status if status == opposite || status == "in progress" => Err(format!(
-                "PostgreSQL at {} has the prepared transaction as {status}, against the decision: somebody has ended it by hand, or a failover has lost it",
-                self.endings.place()
+                "PostgreSQL at {place} has the prepared transaction as {status}, against the decision: somebody has ended it by hand"
             )),
             _ => Ok(()),
         })

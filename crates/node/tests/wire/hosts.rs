@@ -170,6 +170,7 @@ impl Hosts {
                 policy: None,
                 alternates: None,
                 log: None,
+                is_sent_once: false,
                 reconnect: None,
                 timeouts: Timeouts::until(Deadline::after(&*self.world, TIMEOUT)),
             })

@@ -133,7 +133,7 @@ impl fmt::Debug for HttpCall<'_> {
 }
 
 impl<'a> HttpCall<'a> {
-    /// A call that the runtime makes for the app. No fallback sends it to another target.
+    /// A call that the runtime makes for the app. No policy sends it twice, or to another target.
     #[must_use]
     pub fn new(
         host: &'a Arc<Host>,
@@ -163,7 +163,8 @@ impl<'a> HttpCall<'a> {
         let mut observed = ObservedCall::begin(x.host, x.trace, address, (x.method.as_str(), path));
         let callee = resolve(x.host, address, x.named_deadline).await;
         let callee = callee.inspect_err(|error| observed.unresolved(error));
-        let callee = callee.map_err(|error| fault(address, &error))?;
+        let mut callee = callee.map_err(|error| fault(address, &error))?;
+        callee.is_sent_once = x.exchange.is_none();
         let mut answer = match CanonicalPath::parse(path) {
             Err(bad) => Err(fault(address, &CallError::BadPath(bad))),
             Ok(path) if callee.is_grpc_app() => {

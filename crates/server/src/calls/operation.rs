@@ -79,6 +79,8 @@ pub(crate) struct Callee {
     is_absent: bool,
     /// Whether the caller has set a deadline.
     pub(super) has_deadline: bool,
+    /// See [`Invocation::is_sent_once`].
+    pub(super) is_sent_once: bool,
     pub(super) log: AttemptLog,
     pub(super) ending: OnceLock<Ending>,
 }
@@ -125,6 +127,7 @@ pub(crate) async fn resolve(
         reconnect: calls.reconnect(),
         is_absent,
         has_deadline: named.is_some(),
+        is_sent_once: false,
         log: AttemptLog::default(),
         ending: OnceLock::new(),
     };
@@ -218,6 +221,7 @@ pub(super) fn invocation<'a>(
         timeouts: named_deadline.map_or(timeouts, |deadline| timeouts.answer_by(deadline)),
         alternates: None,
         log: Some(&callee.log),
+        is_sent_once: callee.is_sent_once,
     }
 }
 

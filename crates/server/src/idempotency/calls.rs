@@ -80,7 +80,9 @@ fn is_checked(settings: &Idempotency, head: &Parts, content: Option<&Bytes>) -> 
     }
     let path = format!("/{}", path.trim_matches('/'));
     let parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
+    // A compensation has to wait for its step, whatever its own path.
     let is_listed = settings.paths.is_empty()
+        || has_key && head.headers.contains_key(names::COMPENSATES)
         || parents.chain([&*path]).any(|path| settings.paths.iter().any(|it| it.matches(path)));
     is_listed && if has_key { !method.is_safe() } else { !method.is_idempotent() }
 }

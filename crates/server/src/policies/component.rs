@@ -5,7 +5,10 @@ use http::StatusCode;
 use outrigger_kernel::{Deadline, Mono};
 use outrigger_resilience::{Attempt, Breaker, Class, GaveUp, Policy, PolicyState, Watch};
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU32, Ordering},
+    },
     time::Duration,
 };
 use tonic::Code;
@@ -91,6 +94,29 @@ impl ComponentPolicy {
             host.metrics.policy_watch(names, format!("{kind}_{name}"), direction)
         });
         (&self.policy, self.state.clone().watched_by(Arc::clone(watch)))
+    }
+}
+
+/// Counts the attempts at a change that may have had an effect. The last attempt's error says nothing about the earlier ones.
+#[derive(Debug, Default)]
+pub struct OpenAttempts(AtomicU32);
+
+impl OpenAttempts {
+    /// An attempt begins. If it times out, it stays counted.
+    pub fn begin(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// An attempt has ended; it stays counted if it `may_have_effect`.
+    pub fn end(&self, may_have_effect: bool) {
+        self.0.fetch_sub(u32::from(!may_have_effect), Ordering::Relaxed);
+    }
+
+    /// The fault of the whole change, given that of the policy or its last attempt.
+    #[must_use]
+    pub fn overall(&self, fault: Fault) -> Fault {
+        let is_open = self.0.load(Ordering::Relaxed) > 0;
+        if is_open { fault.with_effect(crate::errors::Effect::Unknown) } else { fault }
     }
 }
 

@@ -8,5 +8,5 @@ pub mod messages;
 
 pub use calls::CallPolicies;
 pub use component::ComponentPolicy;
-pub use component::given_up;
+pub use component::{OpenAttempts, given_up};
 pub(crate) use http::ROUTES;

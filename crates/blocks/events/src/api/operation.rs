@@ -22,7 +22,7 @@ use outrigger_server::{
     http::json::why_unread,
     names,
     observation::{EdgeKind, Observation, Outcome},
-    policies::{ComponentPolicy, given_up},
+    policies::{ComponentPolicy, OpenAttempts, given_up},
     trace::Trace,
 };
 use outrigger_work::idempotency::Receipt;
@@ -505,7 +505,7 @@ impl<'a> Topic<'a> {
     ) -> (Result<(), NotPublished>, Duration) {
         let Self { host, component, name, is_http, receipt } = self;
         let class = if *is_http { http_class } else { class };
-        let once = component.outbound.is_idle();
+        let (once, attempts) = (component.outbound.is_idle(), &OpenAttempts::default());
         // The result of each message, once they differ.
         let (count, results) = (messages.len(), &Mutex::new(Vec::new()));
         let results = || results.lock().unwrap_or_else(PoisonError::into_inner);
@@ -515,12 +515,15 @@ impl<'a> Topic<'a> {
             open.retain(|_| known.next() != Some(Ok(())));
             async move {
                 let sent = open.len();
+                attempts.begin();
                 let result = match (&component.broker, receipt.get()) {
                     (AnyBroker::Embedded(broker), receipt @ Some(_)) => {
                         Box::pin(broker.publish_with(name, open, receipt, due)).await.map(drop)
                     }
                     (broker, _) => broker.publish(name, open, due).await,
                 };
+                let is_open = |it| self.not_published(it).effect() == Some(Effect::Unknown);
+                attempts.end(result.as_ref().err().is_none_or(is_open));
                 let mut all = results();
                 if all.is_empty() && !matches!(result, Err(PublishError::Partly(_))) {
                     return result;
@@ -539,7 +542,10 @@ impl<'a> Topic<'a> {
             Ok(Err(error)) => Err(self.not_published(&error)),
             Err(gave_up) => Err(given_up(self.failed(&gave_up), &gave_up)),
         };
-        let failure = |fault| NotPublished { fault, results: std::mem::take(&mut *results()) };
+        let failure = |fault| NotPublished {
+            fault: attempts.overall(fault),
+            results: std::mem::take(&mut *results()),
+        };
         (result.map_err(failure), host.world.mono().since(started))
     }
 

@@ -19,7 +19,7 @@ use outrigger_server::{
     names,
     trace::Trace,
 };
-use outrigger_workflow::Workflows;
+use outrigger_workflow::{Instance, Until, Workflows};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Weak},
@@ -35,6 +35,12 @@ pub(super) fn trace_below(host: &Host, parent: Option<&TraceContext>) -> Trace {
     let (state, parent) =
         (parent.and_then(|it| it.trace_state.as_deref()), parent.map(|it| &*it.trace_parent));
     Trace::from_event(&*host.world, parent, state, host.settings.sampling_rate.get())
+}
+
+/// The correlation and causation ids of the events of an instance: those that its trigger has given it as tags, else its own id.
+pub(super) fn lineage<'a>(id: &'a str, instance: &'a Instance) -> [(&'a str, &'a str); 2] {
+    [(names::CORRELATION_ID, id), (names::CAUSATION_ID, "")]
+        .map(|(name, default)| (name, instance.tags.get(name).map_or(default, String::as_str)))
 }
 
 /// A JSON event with these attributes. `id` is also the one by which brokers drop duplicates, and `key` orders events.
@@ -128,8 +134,11 @@ async fn call(
     let (path, query) = path.split_once('?').unwrap_or((path, ""));
     let content = if content.is_null() { body::empty() } else { body::full(content.to_string()) };
     let call = HttpCall::new(host, &trace, (&method, query), Some(attempt.deadline));
-    let (head, content) =
-        call.send(app, path, headers, content).await.map_err(|it| unanswered(&it))?.into_parts();
+    let (head, content) = call
+        .send(app, path, headers, content)
+        .await
+        .map_err(|it| unanswered(&it, &method))?
+        .into_parts();
     let content = body::collect(content, PAYLOAD_BYTES_MAX).await;
     let Some(kind) = failure_of(head.status.as_u16(), &head.headers) else {
         return match content {
@@ -172,9 +181,11 @@ fn failure_of(status: u16, headers: &HeaderMap) -> Option<Kind> {
 }
 
 /// The failure of a call that got no response.
-fn unanswered(fault: &Fault) -> Failure {
+fn unanswered(fault: &Fault, method: &Method) -> Failure {
     let kind = match (fault.effect(), fault.http().as_u16()) {
         (Some(Effect::Nothing), 400 | 403) => Kind::Denied,
+        // The HTTP client sends these again if a pooled connection breaks, and only reports the second failure.
+        (Some(Effect::Nothing), _) if method.is_idempotent() && !method.is_safe() => Kind::UnderWay,
         (Some(Effect::Nothing), _) => Kind::Unavailable,
         _ => Kind::Failed,
     };
@@ -203,11 +214,12 @@ async fn publish(
     };
     let (id, undone) =
         (id_of(attempt.key), id_of(attempt.task.compensates.as_deref().unwrap_or_default()));
-    let attributes = [
-        ("type", event_type.unwrap_or_default()),
-        (names::CORRELATION_ID, attempt.instance),
-        (COMPENSATES, &undone),
-    ];
+    let found = engine(host)?.get(attempt.instance, Until::Now, false).await;
+    let found = found.map_err(|error| Failure(Kind::Unavailable, error.to_string()))?;
+    let instance = found.map(|it| it.instance).unwrap_or_default();
+    let [correlation, cause] = lineage(attempt.instance, &instance);
+    let attributes =
+        [("type", event_type.unwrap_or_default()), (COMPENSATES, &undone), correlation, cause];
     let (event, trace) =
         (event(data, (&id, attempt.run), &attributes), trace_below(host, attempt.trace));
     let published = topic.publish(event, &trace, attempt.deadline).await;
@@ -219,6 +231,11 @@ async fn publish(
         };
         Failure(kind, fault.message().to_owned())
     })
+}
+
+fn engine(host: &Host) -> Result<&Workflows, Failure> {
+    let missing = || Failure(Kind::Unavailable, "there is no store".to_owned());
+    Ok(Workflows::of(host).ok_or_else(missing)?.sagas())
 }
 
 async fn lock(
@@ -235,9 +252,7 @@ async fn lock(
     );
     let (keys, mark) = marks.map_err(|it| Failure(Kind::Invalid, it.message().to_owned()))?;
     let unavailable = |why| Failure(Kind::Unavailable, why);
-    let engine =
-        Workflows::of(host).ok_or_else(|| unavailable("there is no store".to_owned()))?.sagas();
-    match engine.hold((attempt.instance, attempt.run), &keys, &mark).await {
+    match engine(host)?.hold((attempt.instance, attempt.run), &keys, &mark).await {
         Ok(None) => Ok(Json::NULL),
         Ok(Some(theirs)) => Err(unavailable(format!(
             "a key is pending for {}",

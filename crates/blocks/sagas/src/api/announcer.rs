@@ -1,6 +1,6 @@
 //! Publishes the stored announcements of an app, and deletes them. One process does that; the event ids make a repetition harmless.
 
-use super::actions::{event, trace_below};
+use super::actions::{event, lineage, trace_below};
 use crate::facts::parsed;
 use futures_util::future::join_all;
 use outrigger_events::api::Topic;
@@ -11,7 +11,6 @@ use outrigger_server::{
     Host,
     clock::rfc3339,
     errors::Fault,
-    names,
     problems::{ListedProblem, Severity, report},
 };
 use outrigger_work::{Limit, Row, Scan, Slots, until_done};
@@ -129,7 +128,8 @@ async fn publish(host: &Host, Announcement { id, instance }: &Announcement) -> R
     let data = Json::from(data).with("output", parsed(instance.output.as_ref()));
     let (event_id, event_type) =
         (format!("{}:{stage}", instance.first_run), format!("outrigger.workflow.{stage}"));
-    let attributes = [("type", &*event_type), ("subject", id), (names::CORRELATION_ID, id)];
+    let [correlation, cause] = lineage(id, instance);
+    let attributes = [("type", &*event_type), ("subject", id), correlation, cause];
     let (event, to) = (
         event(&data, (&event_id, &instance.first_run), &attributes),
         instance.destination.clone().unwrap_or_default(),

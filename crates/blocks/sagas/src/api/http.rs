@@ -50,6 +50,12 @@ routes! {
         answer: Json<SagaOrder, 202>,
         handler: |x, request| order(x, request, Order::Skip),
     }
+    /// Takes a pivot that waits for an operator as not done, and compensates the steps before it.
+    FailSaga: App POST ALPHA1 "sagas/{id}/fail" {
+        console: Write,
+        answer: Json<SagaOrder, 202>,
+        handler: |x, request| order(x, request, Order::Fail),
+    }
     /// Stops an instance that has not passed its pivot, and compensates its steps. A pivot that is under way decides first.
     CancelSaga: App POST ALPHA1 "sagas/{id}/cancel" {
         console: Write,

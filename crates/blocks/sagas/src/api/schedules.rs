@@ -68,7 +68,7 @@ pub(super) async fn run(
             let input = input
                 .as_ref()
                 .map_or(Ok(Json::NULL), |it| it.value(&json!({ "time": time }).into()))?;
-            start(host, &trace, (name, id), &input)
+            start(host, &trace, (name, id), &input, Default::default())
                 .await
                 .map_err(|fault| fault.message().to_owned())
         };

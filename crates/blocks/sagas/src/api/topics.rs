@@ -12,17 +12,21 @@ use outrigger_resources::{
     saga::{TopicName, Trigger},
 };
 use outrigger_server::{
-    Host, names,
+    Host,
+    errors::{Fault, malformed},
+    names,
     problems::{ListedProblem, Severity, report},
     trace::Trace,
 };
-use outrigger_workflow::{Start, WorkflowError, api};
+use outrigger_workflow::{Start, Until, WorkflowError, api};
 use serde_json::{Value, json};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 /// How many events of a topic are handled at once.
 const IN_FLIGHT: u32 = 64;
+/// The longest id of an event that an instance passes on.
+const ID_BYTES_MAX: usize = 1_024;
 /// The pause before another attempt to subscribe, and how long the events in flight have at a stop.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -184,8 +188,10 @@ impl Reader {
         };
         let text = |name: &str| event[name].clone().into_text();
         let (host, scope) = (&self.host, Json::from(json!({})).with("event", event.clone()));
-        if when.as_ref().is_some_and(|when| when.holds(&scope) != Ok(true)) {
-            return Verdict::Ack;
+        match when.as_ref().map_or(Ok(true), |when| when.holds(&scope)) {
+            Ok(true) => {}
+            Ok(false) => return Verdict::Ack,
+            Err(why) => return unusable(why),
         }
         let parts = [text("topic"), text("source"), text("id"), number.to_string()];
         let default_id =
@@ -206,7 +212,12 @@ impl Reader {
             None,
             host.settings.sampling_rate.get(),
         );
-        match start(host, &trace, (name, id), &input).await {
+        let ids = [(names::CORRELATION_ID, names::CORRELATION_ID), (names::CAUSATION_ID, "id")];
+        let tags = ids.map(|(tag, attribute)| (tag.to_owned(), event[attribute].clone()));
+        let tags = tags.into_iter().filter(|(_, id)| !id.is_null());
+        let tags =
+            tags.map(|(tag, id)| (tag, id.into_text())).filter(|(_, id)| id.len() <= ID_BYTES_MAX);
+        match start(host, &trace, (name, id), &input, tags.collect()).await {
             Ok(()) => Verdict::Ack,
             Err(fault) if fault.is_refusal() => unusable(fault.message().to_owned()),
             Err(fault) => Verdict::retry(fault.message()),
@@ -214,17 +225,37 @@ impl Reader {
     }
 }
 
-/// Starts the instance `id` of a saga or workflow, unless there is one.
+/// Starts the instance `id` of a saga or workflow, unless there is one. An instance of another with that id is a conflict.
 pub(super) async fn start(
     host: &Host,
     trace: &Trace,
     (name, id): (&str, String),
     input: &Json,
-) -> Result<(), outrigger_server::Fault> {
-    let input = (!input.is_null()).then(|| input.to_string());
-    let start = Start { id, name: name.to_owned(), input, is_unique: true, ..Start::default() };
-    match api::start_once((host, trace), &api::find(host, None)?, None, start).await {
-        Err(fault) if fault.http() != http::StatusCode::CONFLICT => Err(fault),
-        _ => Ok(()),
+    tags: BTreeMap<String, String>,
+) -> Result<(), Fault> {
+    let (input, workflows) =
+        ((!input.is_null()).then(|| input.to_string()), api::find(host, None)?);
+    let start = Start {
+        id: id.clone(),
+        name: name.to_owned(),
+        input,
+        tags,
+        is_unique: true,
+        ..Start::default()
+    };
+    match api::start_once((host, trace), &workflows, None, start).await {
+        Err(fault) if fault.http() == http::StatusCode::CONFLICT => {
+            for engine in [workflows.sagas(), &workflows] {
+                let found = engine.get(&id, Until::Now, false).await;
+                let found = found.map_err(|error| api::fault(&super::codes::SAGA, &error))?;
+                if let Some(other) = found.map(|it| it.instance.name).filter(|it| it != name) {
+                    return Err(malformed(&format!(
+                        "the id {id} belongs to an instance of {other}"
+                    )));
+                }
+            }
+            Ok(())
+        }
+        started => started.map(drop),
     }
 }

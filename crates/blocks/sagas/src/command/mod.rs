@@ -2,7 +2,10 @@
 
 mod graph;
 
-use crate::api::http::{CancelSaga, ListSagas, RetrySaga, SagaQuery, SkipSaga, StartSaga};
+use crate::Order;
+use crate::api::http::{
+    CancelSaga, FailSaga, ListSagas, RetrySaga, SagaQuery, SkipSaga, StartSaga,
+};
 use outrigger_command::{
     Commands, Context, Outcome,
     failure::{Exit, Failure, source},
@@ -60,6 +63,8 @@ pub(crate) enum SagaCommand {
     Retry(Instance),
     /// Take a failing compensation, or a failing step after the pivot, as done.
     Skip(Instance),
+    /// Take a pivot that waits for an operator as not done, and compensate the steps before it.
+    Fail(Instance),
     /// Stop an instance and compensate its steps.
     Cancel(Instance),
 }
@@ -109,33 +114,30 @@ impl Commands for Command {
                 let input = input.as_deref().map(data).transpose()?.unwrap_or_default();
                 return start(client_args, &context, (name, id.clone(), *wait), input).await;
             }
-            SagaCommand::Retry(it) | SagaCommand::Skip(it) | SagaCommand::Cancel(it) => {
-                let (client, id, what) = (
-                    it.client_args.runtime.client(&context)?,
-                    [&*it.id],
-                    format!("saga {}", it.id),
-                );
-                let (order, verb) = match command {
-                    SagaCommand::Retry(_) => {
-                        (RetrySaga::call(&client, id).send(&what).await?, "retries")
-                    }
-                    SagaCommand::Skip(_) => {
-                        (SkipSaga::call(&client, id).send(&what).await?, "skips")
-                    }
-                    _ => (
-                        CancelSaga::call(&client, id).send(&what).await?,
-                        "compensates, unless it passes its pivot first:",
-                    ),
-                };
-                let message = format!("{} {verb} {}", it.id, order.step);
-                output::done(
-                    it.client_args.output.format(),
-                    message.trim_end_matches([' ', ':']),
-                    "step",
-                    &order,
-                );
-            }
+            SagaCommand::Retry(it) => return it.give(Order::Retry, &context).await,
+            SagaCommand::Skip(it) => return it.give(Order::Skip, &context).await,
+            SagaCommand::Fail(it) => return it.give(Order::Fail, &context).await,
+            SagaCommand::Cancel(it) => return it.give(Order::Cancel, &context).await,
         }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+impl Instance {
+    async fn give(&self, order: Order, context: &Context) -> Outcome {
+        let Self { id, client_args: args } = self;
+        let (client, path, what) = (args.runtime.client(context)?, [&**id], format!("saga {id}"));
+        let (given, verb) = match order {
+            Order::Retry => (RetrySaga::call(&client, path).send(&what).await?, "retries"),
+            Order::Skip => (SkipSaga::call(&client, path).send(&what).await?, "skips"),
+            Order::Fail => (FailSaga::call(&client, path).send(&what).await?, "gives up"),
+            Order::Cancel => (
+                CancelSaga::call(&client, path).send(&what).await?,
+                "compensates, unless it passes its pivot first:",
+            ),
+        };
+        let message = format!("{id} {verb} {}", given.step);
+        output::done(args.output.format(), message.trim_end_matches([' ', ':']), "step", &given);
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -19,7 +19,7 @@ use outrigger_server::{
     errors::{Effect, Entry, Fault, malformed},
     names,
     observation::{EdgeKind, Observation},
-    policies::{ComponentPolicy, given_up},
+    policies::{ComponentPolicy, OpenAttempts, given_up},
     trace::Trace,
 };
 use outrigger_work::idempotency::Receipt;
@@ -447,7 +447,7 @@ impl StateStore<'_> {
             let entry = if is_input { &codes::STATE_ENCRYPT } else { entry };
             Fault::new(entry, format!("{}: {error}", what()))
         })?;
-        let once = self.component.outbound.is_idle();
+        let (once, attempts) = (self.component.outbound.is_idle(), &OpenAttempts::default());
         let applying = |deadline| {
             let (changes, also) = if once {
                 (std::mem::take(&mut changes), std::mem::take(&mut also))
@@ -457,23 +457,27 @@ impl StateStore<'_> {
             let (is_plain, fences) = (fences.is_empty() && also.is_empty(), fences.clone());
             let guard = &guard;
             async move {
-                match store {
+                attempts.begin();
+                let result = match store {
                     AnyStore::Embedded(store) if !guard.is_empty() => {
                         let conditions = (fences, guard.clone());
                         let applying = store.apply_guarded(changes, conditions, also, deadline);
-                        Ok(Box::pin(applying).await?.revision)
+                        Box::pin(applying).await.map(|applied| applied.revision)
                     }
                     AnyStore::External(store) if is_plain && operation != TRANSACT.0 => {
                         store.apply_bulk(changes, deadline).await.map(|()| 0)
                     }
                     _ => store.apply_with(changes, fences, also, deadline).await,
-                }
+                };
+                attempts.end(result.as_ref().err().is_none_or(may_have_effect));
+                result
             }
         };
         let result = self.run(operation, deadline, apply_class, applying).await;
         let fault = |gave_up: &GaveUp| Fault::new(entry, format!("{}: {gave_up}", what()));
-        let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
-        let revision = result.map_err(|error| self.apply_fault(error, entry, &what()))?;
+        let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up));
+        let result = result.and_then(|it| it.map_err(|it| self.apply_fault(it, entry, &what())));
+        let revision = result.map_err(|fault| attempts.overall(fault))?;
         self.revision.store(revision, Ordering::Relaxed);
         Ok(())
     }
@@ -609,11 +613,17 @@ impl StateStore<'_> {
             }
             ApplyError::Store(ref failure) => fault(&error).of_store(failure),
             ApplyError::Status(ref status) => {
-                let is_certain = status.may_retry || status.http < 500;
-                let effect = if is_certain { Effect::Nothing } else { Effect::Unknown };
-                with_status(fault(&error), status).with_effect(effect)
+                with_status(fault(&error), status).with_effect(Effect::Nothing)
             }
         }
+    }
+}
+
+fn may_have_effect(error: &ApplyError) -> bool {
+    match error {
+        ApplyError::Store(failure) => failure.is_uncertain(),
+        ApplyError::Status(status) => !status.may_retry && status.http >= 500,
+        _ => false,
     }
 }
 

@@ -7,6 +7,7 @@ use crate::tables::{MARKS, Mark, Tail};
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::{Direction, KeyRange, Level, Record, Space, StoreFault, limits};
+use outrigger_resources::spellings::url;
 use outrigger_server::{
     Host, components,
     errors::{Fault, malformed},
@@ -63,7 +64,8 @@ impl Marks {
     }
 }
 
-/// The stored keys and the value with which the instance `saga` marks `keys` of `app` in the state store `store`.
+/// The stored keys and the value with which the instance `saga` marks `keys` of `app` in the state store `store`. The app may be
+/// named with its namespace, as in a call.
 ///
 /// # Errors
 /// If the app of `host` has no such store, or a key is illegal.
@@ -76,10 +78,16 @@ pub fn marks(
     let entries = [&codes::STATE_STORE_NOT_CONFIGURED, &codes::STATE_STORE_NOT_FOUND];
     let found =
         components::find::<StateComponent>(&host.components.load(), "state", store, entries)?;
+    let (app, namespace) = match app.split_once('.') {
+        Some((app, named)) if storage_name(named, app) != storage_name(&host.namespace, app) => {
+            (app, if named == "default" { "" } else { named })
+        }
+        named => (named.map_or(app, |(app, _)| app), &*host.namespace),
+    };
     let stored = keys.iter().map(|key| {
-        let physical = found.prefix.physical(app, &host.namespace, store, key);
+        let physical = found.prefix.physical(app, namespace, store, key);
         let physical = physical.map_err(|why| malformed(&format!("the key {key:?}: {why}")))?;
-        mark_key(host, store, &physical).ok_or_else(|| malformed("a key is too long"))
+        mark_key(namespace, store, &physical).ok_or_else(|| malformed("a key is too long"))
     });
     let mark = Mark { app: host.app_id.to_string(), saga: saga.to_owned() };
     Ok((stored.collect::<Result<_, _>>()?, mark.encode_record()))
@@ -93,8 +101,8 @@ pub fn marked_by(value: Bytes) -> String {
 }
 
 /// `None` for a key that is too long to be marked.
-fn mark_key(host: &Host, store: &str, physical: &str) -> Option<Bytes> {
-    let key = MARKS.key(&(storage_name(&host.namespace, store), Tail(physical.to_owned())));
+fn mark_key(namespace: &str, store: &str, physical: &str) -> Option<Bytes> {
+    let key = MARKS.key(&(storage_name(namespace, store), Tail(physical.to_owned())));
     (key.len() <= limits::KEY_BYTES_MAX).then_some(key)
 }
 
@@ -149,8 +157,12 @@ impl Pending {
             return Err(malformed(&format!("onPending is fail, wait or proceed, not {other:?}")));
         }
         let Some(marks) = host.part::<Marks>().get() else { return Ok(Default::default()) };
-        let keys: Vec<_> = physical.iter().filter_map(|key| mark_key(host, store, key)).collect();
-        let is_foreign = |mark: &&Mark| self.own_saga.get() != Some(&mark.saga);
+        let keys: Vec<_> =
+            physical.iter().filter_map(|key| mark_key(&host.namespace, store, key)).collect();
+        // The header of a step has the id percent-encoded if it needs that.
+        let is_own = |saga: &str, own: &String| own == saga || *own == url::segment(saga);
+        let is_foreign =
+            |mark: &&Mark| !self.own_saga.get().is_some_and(|own| is_own(&mark.saga, own));
         if !self.yields() {
             let found = marks.space.unless_away(PATIENCE, marks.read(&keys)).await;
             let found = found.ok().and_then(Result::ok).unwrap_or_default();

@@ -54,8 +54,11 @@ impl HostParticipants {
             None,
             host.settings.sampling_rate.get(),
         );
-        let headers =
+        let mut headers =
             HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static(names::JSON))]);
+        // For an app that requires keys. Each request has its own, since it has to reach the app.
+        let key = HeaderValue::from(host.world.random());
+        headers.insert(names::IDEMPOTENCY_KEY, key);
         let (call, path) = (
             HttpCall::new(&host, &trace, (&Method::POST, ""), Some(deadline)),
             format!("{path}/{verb}"),
@@ -79,7 +82,7 @@ impl HostParticipants {
                 Err(No::Unknown("a fallback has answered for it".to_owned()))
             }
             200..300 => Ok(()),
-            // A retry of a policy may meet one of these after an attempt that has prepared.
+            // These come from a proxy as well, which may have passed the request on.
             408 | 425 | 429 => Err(No::Unknown(why)),
             400..500 => Err(No::Refused(why)),
             _ => Err(No::Unknown(why)),

@@ -173,12 +173,14 @@ impl Observer for Telemetry {
         };
         metrics::workflow_ended(&self.metrics, &instance.name, status, took);
         let failure = instance.failure.as_ref().map(|failure| &failure.error_message);
+        let parent = instance.parent.as_ref().and_then(|it| it.workflow_instance.as_ref());
         // An instance is not slow for waiting until the time that it was scheduled for.
         let ran = took
             .min(Duration::from_micros(instance.ended_us.saturating_sub(instance.scheduled_us)));
         self.metrics.observe(&Observation {
             trace: context(instance.trace.as_ref()),
             subject: id,
+            parent_instance: parent.map_or("", |it| &it.instance_id),
             ..Observation::new(EdgeKind::Workflow, ("", &instance.name), ran, Outcome::of(failure))
         });
         if let Some(ids) = sampled(instance.trace.as_ref()) {

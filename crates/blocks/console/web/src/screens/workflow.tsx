@@ -53,7 +53,7 @@ const property = (it: Instance, name: string) =>
 const tookOf = (it: Step) => duration((it.bars.at(-1)?.end ?? 0) - (it.bars[0]?.start ?? 0));
 
 /** What a saga says of a compensation or a step after its pivot that fails. */
-type Trouble = { step?: string; cause?: string; needsOperator?: boolean };
+type Trouble = { step?: string; cause?: string; isPivot?: boolean; needsOperator?: boolean };
 const troubleOf = (it: Instance): Trouble => JSON.parse((it.isSaga && property(it, "custom_status")) || "{}");
 
 function sentence(it: Instance, steps: Step[]): string {
@@ -80,7 +80,7 @@ function sentence(it: Instance, steps: Step[]): string {
 }
 
 function SagaActions({ app, it }: { app: string; it: Instance }) {
-  const [id, { step }] = [it.instanceID, troubleOf(it)];
+  const [id, { step, isPivot, needsOperator }] = [it.instanceID, troubleOf(it)];
   const order = (verb: string, done: string) => () => post(route(app, ["sagas", id, verb])).then(() => done);
   return (
     <>
@@ -96,12 +96,22 @@ function SagaActions({ app, it }: { app: string; it: Instance }) {
           />
         </>
       )}
-      <Action
-        label="Compensate"
-        isDestructive
-        question={`Cancel ${id} and compensate its steps?`}
-        run={order("cancel", `${id} is cancelled, unless it passes its pivot first.`)}
-      />
+      {isPivot && needsOperator ? (
+        <Action
+          label="Fail"
+          isDestructive
+          question={`Take ${step} as not done, and compensate the steps before it?`}
+          detail="It may have had its effect, so make sure that it has not."
+          run={order("fail", `${step} is given up.`)}
+        />
+      ) : (
+        <Action
+          label="Compensate"
+          isDestructive
+          question={`Cancel ${id} and compensate its steps?`}
+          run={order("cancel", `${id} is cancelled, unless it passes its pivot first.`)}
+        />
+      )}
     </>
   );
 }

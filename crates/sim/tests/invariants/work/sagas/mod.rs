@@ -110,7 +110,12 @@ impl Orders {
                 model.ledger.seen("an operator");
                 let is_done = self.services.applied(&id, &status.step).is_some()
                     || status.cause.contains("signal");
-                self.order(&id, if is_done { Order::Skip } else { Order::Retry }).await;
+                let order = match is_done {
+                    true => Order::Skip,
+                    false if status.is_pivot && model.chance(300) => Order::Fail,
+                    false => Order::Retry,
+                };
+                self.order(&id, order).await;
             }
             model.sleep(model.plan.horizon / 8).await;
         }

@@ -1,0 +1,190 @@
+//! Two-phase commit over two PostgreSQL servers, while they and the coordinator are killed.
+
+use crate::{component::due, postgres_node::component};
+use anyhow::Result;
+use outrigger_bindings::{Output, Statement};
+use outrigger_connectors::postgres::SqlBinding;
+use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, http, servers::Postgres, wait};
+use serde_json::{Value, json};
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, mpsc},
+    thread::{Builder, JoinHandle},
+};
+
+const TRANSACTIONS: &str = "/v1.0-alpha1/transactions";
+
+/// Two servers with a table of transfers each, and the folder of their coordinator.
+struct Banks {
+    servers: [Postgres; 2],
+    data: Folder,
+}
+
+impl Banks {
+    fn start() -> Result<Self> {
+        let servers = [Postgres::start()?, Postgres::start()?];
+        for server in &servers {
+            server.sql("postgres", "create table transfers (id text primary key)")?;
+        }
+        Ok(Self { servers, data: Folder::new("two-phase")? })
+    }
+
+    fn coordinator(&self) -> Start {
+        let start = Start::sidecar("teller").data(self.data.path());
+        ["a", "b"].iter().zip(&self.servers).fold(start, |start, (name, server)| {
+            let url = format!("postgres://postgres@127.0.0.1:{}/postgres", server.port);
+            let binding = component(name, "bindings.postgresql", &[("url", &url)]);
+            start.resource(&format!("{name}.yaml"), &binding.replace("\"v2\"", "\"v1\""))
+        })
+    }
+
+    fn both(&self, sql: &str) -> [String; 2] {
+        self.servers.each_ref().map(|it| it.sql("postgres", sql).unwrap())
+    }
+
+    fn prepared(&self) -> [String; 2] {
+        self.both("select count(*) from pg_prepared_xacts")
+    }
+
+    /// Waits until nothing is in doubt, and returns the transfers, which both servers must have.
+    fn settled(&self, node: &Node) -> BTreeSet<String> {
+        wait::within(wait::SOON * 3, "nothing is in doubt", || {
+            let is_listed = node.get(TRANSACTIONS).ok()?.json()["transactions"] != json!([]);
+            (!is_listed && self.prepared() == ["0", "0"]).then_some(())
+        });
+        let [a, b] = self.both("select id from transfers order by id");
+        assert_eq!(a, b);
+        a.lines().map(str::to_owned).collect()
+    }
+}
+
+fn transfer(id: &str) -> Value {
+    let statements = json!([{"sql": "INSERT INTO transfers VALUES ($1)", "params": [id]}]);
+    json!({"id": id, "timeout": "5s", "participants": (["a", "b"].map(|it| json!({"binding": it, "statements": statements})))})
+}
+
+/// The status of the response, if there is one.
+fn send(port: u16, request: &Value) -> Option<u16> {
+    Some(http::send(port, "POST", TRANSACTIONS, &[], request.to_string().as_bytes()).ok()?.status)
+}
+
+#[test]
+fn participants_in_doubt_are_listed_and_then_settled() -> Result<()> {
+    let mut banks = Banks::start()?;
+    // The app is prepared last, and votes when the test says so.
+    let (vote, votes) = mpsc::channel();
+    let votes = Mutex::new(votes);
+    let app = App::start(move |incoming| match &*incoming.path {
+        "/t/prepare" => Reply::status(votes.lock().unwrap().recv().unwrap_or(500)),
+        "/t/commit" | "/t/abort" => Reply::status(200),
+        _ => Reply::status(404),
+    })?;
+    let begin = |node: &Node, id: &str, count: usize| -> Result<JoinHandle<Option<u16>>> {
+        let (port, mut request) = (node.ports.http, transfer(id));
+        request["participants"]
+            .as_array_mut()
+            .unwrap()
+            .push(json!({"app": "teller", "path": "/t"}));
+        let sent = Builder::new().spawn(move || send(port, &request))?;
+        drop(app.wait_for("/t/prepare", count));
+        Ok(sent)
+    };
+    let mut node = banks.coordinator().app_port(app.port).ready()?;
+    let refused = begin(&node, "refused", 1)?;
+    assert_eq!(banks.prepared(), ["1", "1"]);
+    vote.send(409)?;
+    assert_eq!(
+        (refused.join().unwrap(), banks.prepared()),
+        (Some(409), ["0", "0"].map(String::from))
+    );
+
+    // A server is lost before the decision, and the coordinator after it.
+    let decided = begin(&node, "decided", 2)?;
+    banks.servers[1].kill();
+    vote.send(200)?;
+    assert_eq!(decided.join().unwrap(), Some(200));
+    let listed = node.get(TRANSACTIONS)?.json();
+    assert_eq!(listed["transactions"][0]["inDoubt"][0]["name"], "b", "{listed}");
+    node.kill()?;
+    banks.servers[1].restart()?;
+    assert_eq!(banks.prepared(), ["0", "1"]);
+    node = banks.coordinator().app_port(app.port).ready()?;
+    assert_eq!(banks.settled(&node), ["decided".to_owned()].into());
+
+    let _undecided = begin(&node, "undecided", 3)?;
+    node.kill()?;
+    assert_eq!(banks.prepared(), ["1", "1"]);
+    node = banks.coordinator().app_port(app.port).ready()?;
+    assert_eq!(banks.settled(&node), ["decided".to_owned()].into());
+    assert_eq!(app.bodies("/t/abort")[0]["transaction"], "undecided");
+    Ok(())
+}
+
+#[test]
+fn transfers_are_in_both_databases_or_in_none_whoever_is_killed() -> Result<()> {
+    let mut banks = Banks::start()?;
+    let (mut node, mut statuses) = (banks.coordinator().ready()?, Vec::new());
+    for round in 0..6 {
+        let port = node.ports.http;
+        // Each client goes on until a transfer fails after some have succeeded.
+        let client = |client| {
+            Builder::new().spawn(move || {
+                let mut statuses = Vec::new();
+                while !matches!(&statuses[..], [.., (_, Some(200)), (_, last)] if *last != Some(200)) && statuses.len() < 10_000 {
+                    let id = format!("{round}-{client}-{}", statuses.len());
+                    statuses.push((id.clone(), send(port, &transfer(&id))));
+                }
+                statuses
+            })
+        };
+        let clients = (0..4).map(client).collect::<Result<Vec<_>, _>>()?;
+        let count = format!("select count(*) > 20 from transfers where id like '{round}-%'");
+        eventually("some transfers", || (banks.both(&count) == ["t", "t"]).then_some(()));
+        match banks.servers.get_mut(round % 3) {
+            Some(server) => server.kill(),
+            None => node.kill()?,
+        }
+        statuses.extend(clients.into_iter().flat_map(|it| it.join().unwrap()));
+        match banks.servers.get_mut(round % 3) {
+            Some(server) => server.restart()?,
+            None => node = banks.coordinator().ready()?,
+        }
+        banks.settled(&node);
+    }
+    let done = banks.settled(&node);
+    for (id, status) in statuses {
+        let known = node.get(&format!("{TRANSACTIONS}/{id}"))?.json()["status"] == "committed";
+        assert_eq!(done.contains(&id), known, "{id}");
+        assert!(status.is_none_or(|it| (it == 200) == known), "{id}: {status:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_branch_that_a_failover_has_lost_does_not_count_as_committed() -> Result<()> {
+    let open = |server: &Postgres| {
+        let url = format!("postgres://postgres@127.0.0.1:{}/postgres", server.port);
+        crate::component::component("bindings.postgresql", &[("url", &url)], SqlBinding::open)
+    };
+    let statement =
+        |sql: &str| Statement { sql: sql.to_owned(), params: Vec::new(), rows_affected: None };
+    let (primary, other) = (Postgres::start()?, Postgres::shared()?);
+    primary.sql("postgres", "create role tenant")?;
+    let standby = primary.standby()?;
+    standby.sql("postgres", "select pg_promote()")?;
+    let bindings = [&primary, &standby, other].map(|it| open(it).unwrap());
+    let [first, promoted, stranger] = bindings.each_ref().map(|it| it.two_phase().unwrap());
+    let token = first.prepare("lost", vec![statement("SET LOCAL ROLE tenant")], due()).await?;
+    assert_eq!(primary.sql("postgres", "select owner from pg_prepared_xacts")?, "postgres");
+    for _ in 0..3 {
+        standby.sql("postgres", "select txid_current()")?;
+    }
+    assert!(promoted.finish(("lost", &token), true).await.unwrap_err().contains("failover"));
+    assert!(stranger.finish(("lost", &token), false).await.unwrap_err().contains("not the server"));
+    assert_eq!(promoted.finish(("lost", &token), false).await, Ok(()));
+    for _ in 0..2 {
+        assert_eq!(first.finish(("lost", &token), true).await, Ok(()));
+    }
+    assert!(first.finish(("lost", &token), false).await.unwrap_err().contains("by hand"));
+    Ok(())
+}

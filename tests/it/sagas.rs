@@ -1,0 +1,266 @@
+//! Sagas on real processes. What faults do to them is tested in the simulation.
+
+use anyhow::{Result, ensure};
+use outrigger_tests::{App, Folder, Node, Reply, Start, app::subscriptions, eventually};
+use serde_json::{Value, json};
+
+const PAID: &str = "
+  steps:
+    - name: reserve
+      locks: {store: statestore, keys: ['stock-${input.item}']}
+      call: {app: shop, path: /do/reserve}
+      compensate: {call: {app: shop, path: '/${input.undo}/reserve'}, retry: {attempts: 2, initialInterval: 10ms}}
+    - {name: approve, wait: {signal: approval}}
+    - name: charge
+      call: {app: shop, path: '/${steps.approve}/charge'}
+      retry: {attempts: 2, initialInterval: 10ms}
+      compensate: {call: {app: shop, path: /undo/charge}}
+  output: ${steps.charge.id}
+";
+
+fn document(kind: &str, name: &str, spec: &str) -> String {
+    format!(
+        "apiVersion: outrigger.dev/v1\nkind: {kind}\nmetadata: {{name: {name}}}\nscopes: [shop]\nspec:{spec}"
+    )
+}
+
+/// An app that echoes. The first segment of a path says how it answers.
+fn services() -> Result<App> {
+    App::start(|incoming| match incoming.path.split('/').nth(1) {
+        Some("do" | "undo") => Reply::status(200).body(incoming.body.clone()),
+        Some("refuse") => Reply::status(402),
+        Some("fail") => Reply::status(500),
+        Some("on") => Reply::verdict("SUCCESS"),
+        Some("dapr") if incoming.path == "/dapr/subscribe" => {
+            Reply::json(&subscriptions("pubsub", &["asked", "news"]))
+        }
+        _ => Reply::status(404),
+    })
+}
+
+fn shop(app: &App, spec: &str) -> Start {
+    let start = Start::sidecar("shop").app_port(app.port).switch("--idempotency-keys");
+    start.components().resource("order.yaml", &document("Saga", "order", spec))
+}
+
+fn accepted(node: &Node, path: &str, body: &Value) -> Result<Value> {
+    let answer = node.post(path, body)?;
+    ensure!(answer.status < 300, "{path}: {}", answer.text());
+    Ok(answer.json())
+}
+
+fn start(node: &Node, id: &str, undo: &str) -> Result<Value> {
+    let input = json!({"item": id, "undo": undo, "id": 9_223_372_036_854_775_807_u64});
+    accepted(node, &format!("/v1.0-alpha1/sagas/order/start?instanceID={id}"), &input)
+}
+
+fn approve(node: &Node, id: &str, how: &str) -> Result<Value> {
+    accepted(node, &format!("/v1.0/workflows/dapr/{id}/raiseEvent/approval"), &json!(how))
+}
+
+/// Waits until the instance has this status, and returns its properties.
+fn becomes(node: &Node, id: &str, status: &str) -> Value {
+    eventually(&format!("{id} is {status}"), || {
+        let mut instance = node.get(&format!("/v1.0/workflows/dapr/{id}")).ok()?.json();
+        (instance["runtimeStatus"] == status).then(|| instance["properties"].take())
+    })
+}
+
+/// The paths that the instance `id` has called.
+fn calls(app: &App, id: &str) -> String {
+    let seen = app.seen().into_iter().filter(|it| it.header("outrigger-saga-id") == Some(id));
+    seen.map(|it| it.path).collect::<Vec<_>>().join(" ")
+}
+
+fn has_problem(node: &Node, kind: &str) -> Option<()> {
+    let list = node.get("/v1.0-alpha1/problems").ok()?.json();
+    list["problems"].as_array()?.iter().any(|it| it["kind"] == kind).then_some(())
+}
+
+#[test]
+fn a_saga_completes_or_is_compensated_and_holds_its_locks_until_then() -> Result<()> {
+    let app = services()?;
+    let node = shop(&app, PAID).ready()?;
+    let cases = [
+        ("do", "COMPLETED", "/do/reserve /do/charge"),
+        ("refuse", "FAILED", "/do/reserve /refuse/charge /undo/reserve"),
+        ("fail", "FAILED", "/do/reserve /fail/charge /fail/charge /undo/charge /undo/reserve"),
+    ];
+    for (id, status, expected) in cases {
+        start(&node, id, "undo")?;
+        eventually("the first step", || (!calls(&app, id).is_empty()).then_some(()));
+        let read = |query: &str| {
+            node.get(&format!("/v1.0/state/statestore/stock-{id}?metadata.onPending={query}"))
+        };
+        assert_eq!(read("proceed")?.header("outrigger-pending"), Some(id));
+        assert_eq!(read("fail")?.code(), "ERR_STATE_PENDING");
+        assert_eq!(read(&format!("fail&metadata.sagaId={id}"))?.status, 204);
+        let write = json!([{"key": format!("stock-{id}"), "value": 1}]);
+        assert_eq!(
+            node.post("/v1.0/state/statestore?metadata.onPending=fail", &write)?.status,
+            409
+        );
+        approve(&node, id, id)?;
+        assert_eq!(read("wait")?.status, 204);
+        let instance = node.get(&format!("/v1.0/workflows/dapr/{id}"))?.json();
+        assert_eq!((&instance["runtimeStatus"], &*calls(&app, id)), (&json!(status), expected));
+    }
+    assert_eq!(becomes(&node, "do", "COMPLETED")["dapr.workflow.output"], "9223372036854775807");
+    Ok(())
+}
+
+#[test]
+fn an_instance_keeps_its_document_through_edits_a_deletion_and_a_crash() -> Result<()> {
+    let (app, data) = (services()?, Folder::new("sagas")?);
+    let mut node = shop(&app, PAID).data(data.path()).ready()?;
+    let listed = |node: &Node| Some(node.get("/v1.0-alpha1/sagas").ok()?.json());
+    let first = listed(&node);
+    start(&node, "old", "undo")?;
+    node.home.write(
+        "resources/order.yaml",
+        &document("Saga", "order", " {steps: [{name: again, saga: order}]}"),
+    )?;
+    eventually("the refusal of a cycle", || has_problem(&node, "reload-failed"));
+    assert_eq!(listed(&node), first);
+    node.home.write(
+        "resources/order.yaml",
+        &document("Saga", "order", &PAID.replace("/charge'", "/bill'")),
+    )?;
+    eventually("the new version", || (listed(&node) != first).then_some(()));
+    start(&node, "new", "undo")?;
+    drop(app.wait_for("/do/reserve", 2));
+    let waits = |id| {
+        node.get(&format!("/v1.0/workflows/dapr/{id}?waits=true"))
+            .is_ok_and(|it| it.text().contains("approval"))
+    };
+    eventually("both wait", || (waits("old") && waits("new")).then_some(()));
+    node.kill()?;
+    let node = Start::sidecar("shop").app_port(app.port).components().data(data.path()).ready()?;
+    assert_eq!(
+        node.post("/v1.0-alpha1/sagas/order/start", &json!({}))?.code(),
+        "ERR_SAGA_NOT_FOUND"
+    );
+    for (id, expected) in [("old", "/do/reserve /do/charge"), ("new", "/do/reserve /do/bill")] {
+        approve(&node, id, "do")?;
+        becomes(&node, id, "COMPLETED");
+        assert_eq!(calls(&app, id), expected);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_compensation_that_keeps_failing_waits_for_an_operator() -> Result<()> {
+    let app = services()?;
+    let node = shop(&app, PAID).ready()?;
+    start(&node, "stuck", "fail")?;
+    drop(app.wait_for("/do/reserve", 1));
+    let order = |word| node.post(&format!("/v1.0-alpha1/sagas/stuck/{word}"), &Value::Null);
+    assert_eq!(order("skip")?.code(), "ERR_SAGA_STATE");
+    assert_eq!(order("cancel")?.status, 202);
+    eventually("the problem", || has_problem(&node, "saga-needs-operator"));
+    assert_eq!(app.bodies("/fail/reserve").len(), 2);
+    assert_eq!(order("retry")?.status, 202);
+    drop(app.wait_for("/fail/reserve", 4));
+    eventually("the skip", || order("skip").ok().filter(|it| it.status == 202));
+    becomes(&node, "stuck", "FAILED");
+    assert_eq!(app.bodies("/fail/reserve").len(), 4);
+    Ok(())
+}
+
+#[test]
+fn an_event_starts_a_saga_that_asks_by_event_and_announces_itself() -> Result<()> {
+    let spec = "
+  triggers: [{pubsub: pubsub, topic: orders, when: event.data.cents > 0, id: 'order-${event.data.id}'}]
+  announce: {pubsub: pubsub, topic: news}
+  steps: [{name: ask, publish: {pubsub: pubsub, topic: asked, replyTopic: answers}}]
+";
+    let app = services()?;
+    let node = shop(&app, spec).ready()?;
+    for (id, cents) in [(0, 0), (7, 5), (7, 5)] {
+        accepted(
+            &node,
+            "/v1.0/publish/pubsub/orders?metadata.cloudevent.correlationid=c",
+            &json!({"id": id, "cents": cents}),
+        )?;
+    }
+    assert_eq!(app.wait_for("/on/asked", 1)[0]["correlationid"], "c");
+    let seen = app.seen();
+    let baggage =
+        seen.iter().filter(|it| it.path == "/on/asked").find_map(|it| it.header("baggage"));
+    let headers = [("baggage", baggage.unwrap_or_default()), ("content-type", "application/json")];
+    node.send("POST", "/v1.0/publish/pubsub/answers", &headers, b"true")?;
+    let news = app.wait_for("/on/news", 2);
+    let kinds: Vec<_> = news.iter().map(|it| &it["type"]).collect();
+    assert_eq!(kinds, ["outrigger.workflow.started", "outrigger.workflow.completed"]);
+    assert_eq!([&news[1]["subject"], &news[1]["correlationid"]], ["order-7", "c"]);
+    assert_eq!(news[1]["data"]["output"], json!({"ask": true}));
+    assert_eq!(app.bodies("/on/asked").len(), 1);
+    Ok(())
+}
+
+#[test]
+fn a_schedule_starts_one_workflow_at_each_time_on_two_runtimes() -> Result<()> {
+    let (app, data) = (services()?, Folder::new("sagas")?);
+    let spec = " {triggers: [{schedule: '@every 1s'}], announce: {pubsub: pubsub, topic: news}}";
+    let ticks = " {triggers: [{schedule: '* * * * * *', input: '${time}'}], steps: [{name: tick, call: {app: shop, path: /do/tick}}]}";
+    let node = || {
+        shop(&app, ticks)
+            .resource("code.yaml", &document("Workflow", "code", spec))
+            .data(data.path())
+            .ready()
+    };
+    let _nodes = [node()?, node()?];
+    let times = app.wait_for("/do/tick", 4);
+    assert!(
+        times.iter().all(|time| times.iter().filter(|it| *it == time).count() == 1),
+        "{times:?}"
+    );
+    assert_eq!(app.wait_for("/on/news", 1)[0]["data"]["workflowName"], "code");
+    Ok(())
+}
+
+#[test]
+fn no_policy_hides_an_attempt_and_only_an_operator_gives_up_a_pivot() -> Result<()> {
+    let policy = "{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: r}, spec: {policies: {timeouts: {t: 1m}, retries: {r: {policy: constant, duration: 10ms, maxRetries: 500}}}, targets: {apps: {shop: {timeout: t, retry: r}}}}}";
+    let (app, spec) = (
+        services()?,
+        PAID.replace("compensate: {call: {app: shop, path: /undo/charge}}", "pivot: true"),
+    );
+    let node = shop(&app, &spec.replace("app: shop", "app: shop.default"))
+        .resource("policy.yaml", policy)
+        .ready()?;
+    let input = json!({"item": 1, "undo": "undo"});
+    accepted(&node, "/v1.0-alpha1/sagas/order/start?instanceID=a%20b", &input)?;
+    approve(&node, "a%20b", "fail")?;
+    eventually("the problem", || has_problem(&node, "saga-needs-operator"));
+    let read = |saga| {
+        node.get(&format!(
+            "/v1.0/state/statestore/stock-1?metadata.onPending=fail&metadata.sagaId={saga}"
+        ))
+    };
+    assert_eq!(
+        [read("other")?.status, read("a%20b")?.status, read("a%2520b")?.status],
+        [409, 204, 204]
+    );
+    let order = |word| node.post(&format!("/v1.0-alpha1/sagas/a%20b/{word}"), &Value::Null);
+    assert_eq!((&*order("cancel")?.code(), order("fail")?.status), ("ERR_SAGA_STATE", 202));
+    becomes(&node, "a%20b", "FAILED");
+    assert_eq!(calls(&app, "a%20b"), "/do/reserve /fail/charge /fail/charge /undo/reserve");
+    Ok(())
+}
+
+#[test]
+fn an_event_that_cannot_start_its_instance_is_a_dead_letter() -> Result<()> {
+    let spec = "
+  triggers: [{pubsub: pubsub, topic: orders, when: event.data.cents > 0, id: taken, deadLetterTopic: news}]
+  steps: [{name: ask, wait: {signal: never}}]
+";
+    let app = services()?;
+    let node = shop(&app, spec).ready()?;
+    accepted(&node, "/v1.0/workflows/dapr/other/start?instanceID=taken", &Value::Null)?;
+    for (count, data) in (1..).zip([json!({"Cents": 5}), json!({"cents": 5})]) {
+        accepted(&node, "/v1.0/publish/pubsub/orders", &data)?;
+        assert_eq!(app.wait_for("/on/news", count)[count - 1]["data"], data);
+    }
+    Ok(())
+}
