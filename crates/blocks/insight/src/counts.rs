@@ -250,5 +250,20 @@ fn is_id(word: &str) -> bool {
     let is_hex = word.len() >= 8 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_hex
         || digits > 0 && digits == word.len()
-        || digits >= 3 && word.len() >= 12 && !word.contains('.')
+        || digits >= 3 && word.len() >= 12 && !word.contains('.') && !is_camel_case(word)
+}
+
+/// Whether a word is a name with one or two short numbers, such as `computeSha256Checksum`.
+fn is_camel_case(word: &str) -> bool {
+    let mut numbers = word.split(|it: char| !it.is_ascii_digit()).filter(|it| !it.is_empty());
+    let is_natural = |pair: &[u8]| match pair[0] {
+        b'A'..=b'Z' => pair[1].is_ascii_lowercase(),
+        b'0'..=b'9' => !pair[1].is_ascii_lowercase(),
+        _ => true,
+    };
+    word.starts_with(char::is_alphabetic)
+        && word.contains(char::is_uppercase)
+        && word.as_bytes().windows(2).all(is_natural)
+        && numbers.by_ref().take(2).all(|number| number.len() <= 4)
+        && numbers.next().is_none()
 }

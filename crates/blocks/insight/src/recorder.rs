@@ -226,8 +226,10 @@ impl Recorder {
 impl AppObserver {
     /// A call with its own path, if the pattern that stands for it would hide it from an SLO.
     fn with_watched_path<'a>(&self, seen: &Observation<'a>) -> Option<Observation<'a>> {
+        let operation =
+            seen.path.filter(|it| it.trim_matches('/') != seen.operation.trim_matches('/'))?;
         let (own, objectives) =
-            (Observation { operation: seen.path?, ..*seen }, self.0.objectives());
+            (Observation { operation, path: None, ..*seen }, self.0.objectives());
         let [mut target, mut path, mut pattern] = Default::default();
         push_target(&mut target, seen);
         push_operation(&mut path, &own);
@@ -316,8 +318,10 @@ fn push_operation(out: &mut String, seen: &Observation<'_>) {
         out.push_str(if seen.operation.starts_with('/') { " " } else { " /" });
     }
     match seen.kind {
-        // The name of a gRPC method has no ids.
-        EdgeKind::Call if seen.method.is_empty() => push_name(out, seen.operation),
+        // The name of a gRPC method has no ids, and neither has a pattern.
+        EdgeKind::Call if seen.method.is_empty() || seen.path.is_some() => {
+            push_name(out, seen.operation)
+        }
         EdgeKind::Call | EdgeKind::Job => {
             push_without_ids(out, seen.operation, seen.kind == EdgeKind::Call)
         }
@@ -386,10 +390,11 @@ fn trace_id(seen: &Observation<'_>) -> String {
 }
 
 fn span(app: &str, seen: &Observation<'_>, now_us: u64) -> Span {
-    let (mut target, mut operation, mut subject) = Default::default();
+    let (mut target, mut operation, mut subject, mut parent_instance) = Default::default();
     push_target(&mut target, seen);
     push_operation(&mut operation, seen);
     push_name(&mut subject, seen.subject);
+    push_name(&mut parent_instance, seen.parent_instance);
     Span {
         trace_id: trace_id(seen),
         app: app.to_owned(),
@@ -397,6 +402,7 @@ fn span(app: &str, seen: &Observation<'_>, now_us: u64) -> Span {
         target,
         operation,
         subject,
+        parent_instance,
         start_us: now_us.saturating_sub(micros(seen.took)),
         duration_us: micros(seen.took),
         outcome: match seen.outcome {

@@ -107,8 +107,10 @@ fn rank(trace_id: u128) -> u32 {
 }
 
 fn size(span: &Span) -> usize {
-    let Span { trace_id, app, target, operation, subject, cause, decision, .. } = span;
-    let texts = [trace_id, app, target, operation, subject, cause, decision];
+    let Span {
+        trace_id, app, target, operation, subject, parent_instance, cause, decision, ..
+    } = span;
+    let texts = [trace_id, app, target, operation, subject, parent_instance, cause, decision];
     size_of::<Span>() + texts.iter().map(|text| text.capacity().next_multiple_of(16)).sum::<usize>()
 }
 

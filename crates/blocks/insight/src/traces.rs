@@ -195,12 +195,16 @@ fn distance(parent: &Span, span: &Span) -> Option<(bool, u64, u64)> {
         }
         (EdgeKind::Activity, EdgeKind::Workflow) => parent.subject == span.subject,
         (EdgeKind::Delivery | EdgeKind::Activity | EdgeKind::Job | EdgeKind::Trigger, _) => false,
-        (EdgeKind::Workflow, EdgeKind::Workflow) => parent.duration_us > span.duration_us,
+        (EdgeKind::Workflow, EdgeKind::Workflow) => {
+            !parent.subject.is_empty() && parent.subject == span.parent_instance
+        }
+        // The parent of this child has no span until it ends.
+        (EdgeKind::Workflow, _) if !span.parent_instance.is_empty() => false,
         // An activity may start a workflow, but none that it is part of.
         (EdgeKind::Workflow, EdgeKind::Activity) => {
             parent.app == span.app
                 && parent.subject != span.subject
-                && parent.start_us <= span.start_us
+                && (parent.start_us..=parent.start_us + parent.duration_us).contains(&span.start_us)
         }
         // A workflow reaches other apps only through its activities.
         (_, EdgeKind::Workflow) => false,

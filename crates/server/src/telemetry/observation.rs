@@ -94,6 +94,8 @@ pub struct Observation<'a> {
     pub count: u32,
     /// The id of its event or workflow instance, or the name of its job.
     pub subject: &'a str,
+    /// For a child workflow, the id of its parent.
+    pub parent_instance: &'a str,
     /// The number of attempts of a call, or the number of this attempt at a delivery.
     pub attempts: u32,
     /// The facts that only calls have.
@@ -152,6 +154,7 @@ impl<'a> Observation<'a> {
             outcome,
             count: 1,
             subject: "",
+            parent_instance: "",
             attempts: 1,
             call: CallFacts::default(),
             shared_prefix: None,

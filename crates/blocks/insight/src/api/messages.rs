@@ -194,6 +194,8 @@ pub struct Span {
     pub operation: String,
     /// The id of its event or workflow instance, or the name of its job.
     pub subject: String,
+    /// For a child workflow, the id of its parent.
+    pub parent_instance: String,
     /// Its start, in microseconds since 1970.
     pub start_us: u64,
     /// Its duration.

@@ -80,8 +80,10 @@ async fn a_pattern_does_not_hide_the_path_of_an_slo() {
         observer.observe(&Observation { path: Some(path), ..call("till", "/orders/{name}") });
         space.world().sleep(Duration::from_secs(5)).await;
     }
+    observer.observe(&Observation { path: Some("edi/850"), ..call("till", "/edi/850") });
+    space.world().sleep(Duration::from_secs(5)).await;
     let names: Vec<_> = stored(&space, HOURS).await.into_iter().map(|it| it.operation).collect();
-    assert_eq!(names, ["GET /orders/{name}", "GET /orders/pay"]);
+    assert_eq!(names, ["GET /orders/{name}", "GET /orders/pay", "GET /edi/850"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -239,6 +241,7 @@ fn ids_are_no_part_of_an_operation() {
         ("/orders/17/items/", "/orders/{id}/items/"),
         ("/v2/oauth2/feed", "/v2/oauth2/feed"),
         ("/users/550e8400-e29b-41d4-a716-446655440000/cart", "/users/{id}/cart"),
+        ("/convertBase64ToPng2025/Order1234567", "/convertBase64ToPng2025/{id}"),
         ("remind-order-17", "remind-order-{id}"),
         ("remind:17:ann", "remind:{id}"),
         ("/orders/17:cancel/101.json/app.v2.js", "/orders/{id}:cancel/{id}.json/app.v2.js"),

@@ -46,6 +46,23 @@ fn found(edges: &[(&str, Edge)], traces: &[Trace]) -> Vec<String> {
 }
 
 #[test]
+fn a_child_workflow_is_drawn_below_its_parent_only() {
+    let of = |id: &str, parent: &str, span| Span {
+        subject: id.into(),
+        parent_instance: parent.into(),
+        ..span
+    };
+    let mut spans = vec![
+        of("1", "0", span("shop", Workflow, "pack", 10, 100)),
+        of("1", "", span("shop", Activity, "step", 20, 80)),
+        of("2", "0", span("shop", Workflow, "ship", 50, 200)),
+    ];
+    assert_eq!(outline(spans.clone()), ["shop pack", "-shop step", "shop ship"]);
+    spans.push(of("0", "", span("shop", Workflow, "order", 0, 300)));
+    assert_eq!(outline(spans), ["shop order", "-shop pack", "--shop step", "-shop ship"]);
+}
+
+#[test]
 fn a_span_is_drawn_below_the_request_that_was_open_in_its_app() {
     let spans = vec![
         span("mail", Delivery, "bus/paid", 5_000, 900),
