@@ -86,7 +86,7 @@ pub struct Position {
     /// At the earliest event that is stored.
     #[arg(long)]
     start: bool,
-    /// After the last event: the backlog is skipped.
+    /// After the last event: the backlog is skipped, except failed events that wait for a retry.
     #[arg(long)]
     end: bool,
     /// At the event with this number, counted from 0.
@@ -137,8 +137,9 @@ impl AdminCommand {
                 let call = ReplayTopic::call(&client, [&pubsub, &topic]).json(&request);
                 let reply = call.send(&what).await?;
                 let (offset, events) = (reply.offset, reply.events);
-                let text =
-                    format!("{group} resumes at offset {offset}, with {events} events to come");
+                let text = format!(
+                    "{group} resumes at offset {offset}, with {events} events to come, besides any that wait for a retry"
+                );
                 output::done(output.format(), &text, "group", &Json::of(&reply));
             }
             Self::Pause(args) => set_paused(args, true, &context).await?,

@@ -109,7 +109,7 @@ function GroupActions({
   const replay = async ({ time }: Record<string, string>) => {
     const position = time === "start" ? { place: time } : { time: time?.replace(/ UTC$/, "Z") };
     const { events } = await act<{ events: number }>("replay", position);
-    return `${group} continues with ${counted(events, "event")}.`;
+    return `${group} continues with ${counted(events, "event")}, besides any that wait for a retry.`;
   };
   return (
     <div class="tools">
@@ -133,7 +133,7 @@ function GroupActions({
         isDestructive
         question={`Move ${group} to another position in ${topic}?`}
         run={replay}
-        detail={`Up to ${counted(stored, "stored event")} can be delivered again. Waiting events from before that position are skipped; ${count(lag)} wait now.`}
+        detail={`Up to ${counted(stored, "stored event")} can be delivered again. Waiting events from before that position are skipped, except failed ones that wait for a retry; ${count(lag)} wait now.`}
         fields={[{ name: "time", label: "From a time, from how long ago (10m), or from start", isRequired: true }]}
       />
     </div>

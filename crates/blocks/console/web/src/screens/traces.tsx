@@ -85,6 +85,12 @@ export function TraceTable({ of, first }: { of: Query; first?: number }) {
   );
 }
 
+/** A duration in milliseconds. Any other text stays as it is, so that the runtime refuses it. */
+function inMs(text: string): string | number {
+  const [, number, unit = "ms"] = /^(\d+(?:\.\d+)?) ?(ms|s|m)?$/.exec(text.trim()) ?? [];
+  return number ? Math.round(Number(number) * ({ s: 1e6, m: 6e7 }[unit] ?? 1e3)) / 1e3 : text;
+}
+
 export function Traces({ at }: { at: Parameters }) {
   const { involving, from, servedBy, kind, target, operation, subject, failed, minMs } = at;
   const apps = appsIn(useRegistry().data);
@@ -96,7 +102,7 @@ export function Traces({ at }: { at: Parameters }) {
   const tools = (
     <>
       <Find label="Id of a trace, event or workflow" value={subject} to={find} />
-      <Find label="Slower than, in ms" value={minMs} to={(text) => here({ minMs: Number.parseFloat(text) || "" })} />
+      <Find label="Slower than, in ms" value={minMs} to={(text) => here({ minMs: inMs(text) })} />
       <Choice label="App" name="involving" value={involving} options={apps} any="All apps" />
       <Tabs
         name="failed"
