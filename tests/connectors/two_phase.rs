@@ -188,3 +188,23 @@ async fn a_branch_that_a_failover_has_lost_does_not_count_as_committed() -> Resu
     assert!(first.finish(("lost", &token), false).await.unwrap_err().contains("by hand"));
     Ok(())
 }
+
+#[test]
+fn a_participant_of_another_namespace_can_ask_for_the_outcome() -> Result<()> {
+    let (app, data) = (
+        App::start(|it| Reply::status(if it.method == "POST" { 200 } else { 404 }))?,
+        Folder::new("two-phase")?,
+    );
+    let ledger = Start::sidecar("ledger").environment("NAMESPACE", "books").app_port(app.port);
+    let (ledger, teller) =
+        (ledger.data(data.path()).ready()?, Start::sidecar("teller").data(data.path()).ready()?);
+    let request = json!({"id": "t", "participants": [{"app": "ledger.books", "path": "/t"}]});
+    assert_eq!(send(teller.ports.http, &request), Some(200));
+    assert_eq!(app.bodies("/t/prepare")[0]["coordinator"], "teller.default");
+    let status = |query| ledger.get(&format!("{TRANSACTIONS}/{query}")).unwrap().status;
+    assert_eq!(
+        ["t?appID=teller.default", "u?appID=teller.default", "t?appID=teller"].map(status),
+        [200, 404, 400]
+    );
+    Ok(())
+}

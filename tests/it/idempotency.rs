@@ -31,6 +31,7 @@ fn app() -> Result<(App, Arc<AtomicBool>)> {
                     .unwrap_or_default()
             }
             "/broken" => return Reply::status(500),
+            "/busy" => return Reply::status(409).with("retry-after", "1"),
             "/large" => return Reply::status(201).body(vec![b'x'; (1 << 20) + 1]),
             _ => return Reply::status(404),
         }
@@ -100,7 +101,9 @@ fn a_response_is_kept_for_its_caller_and_request_and_outlasts_a_crash() -> Resul
         [keyed(&shop, CHARGE, "k", b"2")?.status, keyed(&node, HELD, "k", b"1")?.status],
         [422; 2]
     );
-    for (name, statuses, calls) in [("broken", [500, 500], 2), ("large", [201, 500], 1)] {
+    for (name, statuses, calls) in
+        [("broken", [500, 500], 2), ("busy", [409, 409], 2), ("large", [201, 500], 1)]
+    {
         let status = || {
             keyed(&node, &format!("/v1.0/invoke/pay/method/{name}"), name, b"").map(|it| it.status)
         };
@@ -238,7 +241,7 @@ fn a_policy_retries_until_the_first_attempt_has_its_response() -> Result<()> {
 
 #[test]
 fn a_compensation_waits_for_its_step_whatever_its_path() -> Result<()> {
-    let settings = "{apiVersion: dapr.io/v1alpha1, kind: Configuration, metadata: {name: pay}, spec: {idempotency: {paths: [/held]}}}";
+    let settings = "{apiVersion: dapr.io/v1alpha1, kind: Configuration, metadata: {name: pay}, spec: {idempotency: {paths: [/Held]}}}";
     let ((app, _), data) = (app()?, Folder::new("keys")?);
     let file = data.write("settings.yaml", settings)?;
     let node = Start::sidecar("pay")
@@ -250,5 +253,24 @@ fn a_compensation_waits_for_its_step_whatever_its_path() -> Result<()> {
     let headers = [("idempotency-key", "undo"), ("outrigger-compensates", "k")];
     assert_eq!(node.send("POST", CHARGE, &headers, b"")?.status, 409);
     assert_eq!(keyed(&node, CHARGE, "k", b"")?.status, 200, "a path that is not checked");
+    Ok(())
+}
+
+#[test]
+fn a_call_that_is_still_queued_at_a_stop_leaves_its_key_free() -> Result<()> {
+    let ((app, _), data) = (app()?, Folder::new("keys")?);
+    let start = pay(&app, &data).flag("--app-max-concurrency", "1");
+    let mut node = start.flag("--dapr-graceful-shutdown-seconds", "1").ready()?;
+    let mut first = Connection::open(node.ports.http)?;
+    first.raw(format!("GET {HELD} HTTP/1.1\r\nhost: a\r\n\r\n").as_bytes())?;
+    drop(app.wait_for("/held", 1));
+    let mut queued = [begin(&node, CHARGE)?, begin(&node, CHARGE)?];
+    eventually("the claim", || {
+        let metrics = http::send(node.ports.metrics, "GET", "/metrics", &[], b"").ok()?.text();
+        metrics.lines().any(|it| it.contains("in-progress") && !it.ends_with(" 0")).then_some(())
+    });
+    node.stop()?;
+    assert!(queued.iter_mut().all(|it| !it.response(false).is_ok_and(|it| it.status == 200)));
+    assert_eq!(keyed(&pay(&app, &data).ready()?, CHARGE, "k", b"")?.text(), "0");
     Ok(())
 }

@@ -1,7 +1,9 @@
 //! Sagas on real processes. What faults do to them is tested in the simulation.
 
 use anyhow::{Result, ensure};
-use outrigger_tests::{App, Folder, Node, Reply, Start, app::subscriptions, eventually};
+use outrigger_tests::{
+    App, Folder, Node, Reply, Start, app::subscriptions, eventually, wait::Stopwatch,
+};
 use serde_json::{Value, json};
 
 const PAID: &str = "
@@ -68,7 +70,10 @@ fn becomes(node: &Node, id: &str, status: &str) -> Value {
 
 /// The paths that the instance `id` has called.
 fn calls(app: &App, id: &str) -> String {
-    let seen = app.seen().into_iter().filter(|it| it.header("outrigger-saga-id") == Some(id));
+    let seen = app
+        .seen()
+        .into_iter()
+        .filter(|it| it.header("outrigger-saga-id") == Some(&format!("shop/{id}")));
     seen.map(|it| it.path).collect::<Vec<_>>().join(" ")
 }
 
@@ -201,21 +206,23 @@ fn an_event_starts_a_saga_that_asks_by_event_and_announces_itself() -> Result<()
 #[test]
 fn a_schedule_starts_one_workflow_at_each_time_on_two_runtimes() -> Result<()> {
     let (app, data) = (services()?, Folder::new("sagas")?);
-    let spec = " {triggers: [{schedule: '@every 1s'}], announce: {pubsub: pubsub, topic: news}}";
+    let spec = " {triggers: [{schedule: '@every 1s'}]}";
     let ticks = " {triggers: [{schedule: '* * * * * *', input: '${time}'}], steps: [{name: tick, call: {app: shop, path: /do/tick}}]}";
-    let node = || {
-        shop(&app, ticks)
+    // The two write their schedules differently, as during a deploy.
+    let node = |every| {
+        shop(&app, &ticks.replace("* * * * * *", every))
             .resource("code.yaml", &document("Workflow", "code", spec))
             .data(data.path())
             .ready()
     };
-    let _nodes = [node()?, node()?];
+    let nodes = [node("* * * * * *")?, node("*/1 * * * * *")?];
     let times = app.wait_for("/do/tick", 4);
     assert!(
         times.iter().all(|time| times.iter().filter(|it| *it == time).count() == 1),
         "{times:?}"
     );
-    assert_eq!(app.wait_for("/on/news", 1)[0]["data"]["workflowName"], "code");
+    let listed = nodes[0].get("/v1.0-alpha1/workflows?name=code")?.text();
+    assert!(listed.contains("PENDING"), "{listed}");
     Ok(())
 }
 
@@ -239,7 +246,7 @@ fn no_policy_hides_an_attempt_and_only_an_operator_gives_up_a_pivot() -> Result<
         ))
     };
     assert_eq!(
-        [read("other")?.status, read("a%20b")?.status, read("a%2520b")?.status],
+        [read("other/a%20b")?.status, read("a%20b")?.status, read("shop/a%2520b")?.status],
         [409, 204, 204]
     );
     let order = |word| node.post(&format!("/v1.0-alpha1/sagas/a%20b/{word}"), &Value::Null);
@@ -262,5 +269,48 @@ fn an_event_that_cannot_start_its_instance_is_a_dead_letter() -> Result<()> {
         accepted(&node, "/v1.0/publish/pubsub/orders", &data)?;
         assert_eq!(app.wait_for("/on/news", count)[count - 1]["data"], data);
     }
+    Ok(())
+}
+
+#[test]
+fn a_reply_that_came_while_no_runtime_ran_is_in_time() -> Result<()> {
+    let spec = " {steps: [{name: ask, timeout: 2s, publish: {pubsub: pubsub, topic: asked, replyTopic: answers}}]}";
+    let (app, data) = (services()?, Folder::new("sagas")?);
+    let mut node = shop(&app, spec).data(data.path()).ready()?;
+    start(&node, "late", "")?;
+    let (asked, outage) = (app.wait_for("/on/asked", 1).remove(0), Stopwatch::start());
+    node.stop()?;
+    let service = Start::sidecar("service").components().data(data.path()).ready()?;
+    let cause = asked["id"].as_str().unwrap_or_default();
+    accepted(
+        &service,
+        &format!("/v1.0/publish/pubsub/answers?metadata.cloudevent.causationid={cause}"),
+        &json!(1),
+    )?;
+    eventually("the timeout", || (outage.elapsed().as_secs() >= 4).then_some(()));
+    becomes(&shop(&app, spec).data(data.path()).ready()?, "late", "COMPLETED");
+    Ok(())
+}
+
+#[test]
+fn a_schedule_that_comes_back_makes_up_for_no_time_at_which_it_was_off() -> Result<()> {
+    let steps = "steps: [{name: tick, call: {app: shop, path: /do/tick}}]";
+    let on = format!(" {{triggers: [{{schedule: '* * * * * *', input: '${{time}}'}}], {steps}}}");
+    let app = services()?;
+    let node = shop(&app, &on).ready()?;
+    let put =
+        |spec: &str| node.home.write("resources/order.yaml", &document("Saga", "order", spec));
+    put(&format!(" {{{steps}}}"))?;
+    eventually("the reload", || node.log().contains("resources reloaded").then_some(()));
+    let off = Stopwatch::start();
+    eventually("some times", || (off.elapsed().as_secs() >= 9).then_some(()));
+    let (count, from) = (app.bodies("/do/tick").len(), node.log().lines().count());
+    put(&on)?;
+    let time = app.wait_for("/do/tick", count + 1).remove(count);
+    let reloaded: Value = serde_json::from_str(node.log().lines().nth(from).unwrap_or_default())?;
+    assert!(
+        time.as_str().map(|it| &it[..19]) >= reloaded["time"].as_str().map(|it| &it[..19]),
+        "{time}"
+    );
     Ok(())
 }

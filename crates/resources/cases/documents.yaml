@@ -103,7 +103,7 @@ spec: {pubsubname: ‘bus’, topic: “orders”, routes: {default: /orders}}
 #= 52:7 error OUTR-0104 while parsing node, found unknown anchor -> Fix the line shown; often it is the indentation, a tab, or a missing quote on the line before.
 #= 54:3 error OUTR-0107 a key must be text -> Use plain text as keys, and let no alias refer to what it is part of.
 #= 63:7 error OUTR-0109 there is no kind COMPONENT in dapr.io/v1alpha1 -> Did you mean Component?
-#= 66:7 error OUTR-0109 there is no kind StateStore in dapr.io/v1alpha1 -> Use Component, Configuration, Subscription, Resiliency, HTTPEndpoint or WorkflowAccessPolicy.
+#= 66:7 error OUTR-0109 there is no kind StateStore in dapr.io/v1alpha1 -> Use Component, Configuration, Subscription, Resiliency, HTTPEndpoint or WorkflowAccessPolicy; with outrigger.dev/v1, Saga or Workflow.
 #= 68:1 warning OUTR-0108 the document has no apiVersion -> Add `apiVersion: dapr.io/v1alpha1` and a `kind`, or move the file out of the resources folder.
 #= 80:42 error OUTR-0106 the key "version" is given twice -> Remove one of the two.
 #= 85:20 warning OUTR-0152 the curly quotes count as part of the text -> Type straight quotes, or none.

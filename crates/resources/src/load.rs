@@ -268,7 +268,15 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
         let errors = report.errors();
         for syntax_error in document.syntax_errors {
             let hidden = syntax_error.code == codes::HIDDEN_CHARACTER && document.root.is_some();
-            if hidden || [codes::TAG_IGNORED, codes::CURLY_QUOTES].contains(&syntax_error.code) {
+            if syntax_error.code == codes::TAG_IGNORED
+                && document.root.as_deref().is_some_and(is_of_sagas)
+            {
+                let message =
+                    "YAML takes the `!` before this for a tag: put the expression in quotes";
+                report.error(codes::BAD_EXPRESSION, syntax_error.position, message);
+            } else if hidden
+                || [codes::TAG_IGNORED, codes::CURLY_QUOTES].contains(&syntax_error.code)
+            {
                 report.warn(syntax_error.code, syntax_error.position, syntax_error.message);
             } else {
                 report.error(syntax_error.code, syntax_error.position, syntax_error.message);
@@ -282,6 +290,11 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
         report.warn(codes::ENV_NOT_SET, position, message);
     }
     trees
+}
+
+/// Whether a document is a saga or a workflow, whose conditions must not lose a negation.
+fn is_of_sagas(root: &yaml::Node) -> bool {
+    root.to_json()["apiVersion"] == crate::saga::API_VERSION
 }
 
 /// Replaces `$NAME` and `${NAME}`; a dollar sign that no name follows stays.

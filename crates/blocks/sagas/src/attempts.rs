@@ -26,6 +26,10 @@ const AWAY_MIN_US: u64 = 250_000;
 /// The longest such pause: a minute at first, and a quarter of an hour after half a day, so that the history stays short.
 const AWAY_MAX_US: (u64, u64) = (60_000_000, 900_000_000);
 
+/// A timeout that is seen later than the first of these has passed while no runtime ran. The replies of that time may be unread, so
+/// the step waits on for the second.
+const CATCH_UP_US: (u64, u64) = (1_000_000, 60_000_000);
+
 /// What follows if an action does not succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
@@ -201,29 +205,32 @@ impl Walk<'_> {
             return Some(End { position, at_us, result });
         };
         let name = reply_name(&attempt.key);
-        let timer = format!("{name} ({})", index + 1);
-        let fired = self.fired(&timer);
-        let replies = facts
-            .events
-            .iter()
-            .filter(|it| it.name == name && it.position < fired.unwrap_or(self.horizon));
-        for reply in replies {
+        // A reply counts after its timeout too, until the saga has gone on without it.
+        let skip = facts.commands(act.name).find(|(word, _)| *word == "skip");
+        let horizon = skip.map_or(self.horizon, |(_, at)| at.min(self.horizon));
+        for reply in facts.events.iter().filter(|it| it.name == name && it.position < horizon) {
             let event = parsed(reply.data.as_ref());
             let (output, scope) = (event["data"].clone(), scope().with("event", event));
             let scope = scope.with("output", output.clone());
-            if reply_when.as_ref().is_none_or(|when| when.holds(&scope) == Ok(true)) {
-                let result = judged(fails_if, || scope, output);
-                return Some(End {
-                    position: position.max(reply.position),
-                    at_us: at_us.max(reply.at_us),
-                    result,
-                });
-            }
+            let result = match reply_when.as_ref().map_or(Ok(true), |when| when.holds(&scope)) {
+                Ok(true) => judged(fails_if, || scope, output),
+                Ok(false) => continue,
+                Err(why) => Err(Failure(FailureKind::Unknown, why)),
+            };
+            let (position, at_us) = (position.max(reply.position), at_us.max(reply.at_us));
+            return Some(End { position, at_us, result });
         }
+        let mut timer = format!("{name} ({})", index + 1);
         let due_us = if act.mode == Mode::Abortable { due_us } else { at_us + timeout_us };
-        let at_us = self.await_event(&timer, &name, due_us);
+        let mut at_us = self.await_event(&timer, &name, due_us);
+        self.fired(&timer)?;
+        let seen_us = facts.timers.get(&timer)?.seen_us;
+        if seen_us > at_us + CATCH_UP_US.0 {
+            timer += " after an outage";
+            at_us = self.await_event(&timer, &name, seen_us + CATCH_UP_US.1);
+        }
         let result = Err(Failure(FailureKind::Failed, "no reply has come in time".to_owned()));
-        Some(End { position: fired?, at_us, result })
+        Some(End { position: self.fired(&timer)?, at_us, result })
     }
 
     /// Decides what follows the last attempt, which is given with the number of all, and the position and time of its end.

@@ -53,6 +53,8 @@ pub(crate) struct Timer {
     pub(crate) due_us: u64,
     /// The position at which it has fired.
     pub(crate) fired: Option<usize>,
+    /// When a turn has seen that; 0 until then.
+    pub(crate) seen_us: u64,
 }
 
 /// A signal, a reply, or an operator's command.
@@ -120,12 +122,14 @@ impl Facts {
                 let (name, due_us) =
                     (it.name.unwrap_or_default(), it.fire_at.as_ref().map_or(0, micros));
                 numbered.insert(event.event_id, (name.clone(), 0));
-                self.timers.insert(name, Timer { due_us, fired: None });
+                self.timers.insert(name, Timer { due_us, fired: None, seen_us: 0 });
             }
             Some(EventType::TimerFired(it)) => {
                 let timer =
                     numbered.get(&it.timer_id).and_then(|(name, _)| self.timers.get_mut(name));
-                timer.into_iter().for_each(|timer| timer.fired = Some(position));
+                if let Some(timer) = timer {
+                    (timer.fired, timer.seen_us) = (Some(position), self.now_us.max(at_us));
+                }
             }
             Some(EventType::EventRaised(it)) => {
                 self.events.push(Raised { position, at_us, name: it.name, data: it.input });

@@ -16,6 +16,8 @@ use tokio_util::sync::CancellationToken;
 /// The timeout of a commit, and how often the commit of a decision is tried.
 const TIMEOUT: Duration = Duration::from_secs(4);
 const DECIDING_ATTEMPTS: u32 = 4;
+/// The most time to which the wait for a participant's confirmation grows.
+const TOLD_WITHIN: Duration = Duration::from_secs(300);
 /// How long the record of a settled transaction is kept.
 const KEPT: Duration = Duration::from_secs(86_400);
 /// The shortest and the longest pause before participants in doubt are told again. In between it is a quarter of the time so far.
@@ -256,8 +258,10 @@ impl Coordinator {
 
     /// Tells the participants that are in doubt, and returns each as it stands then.
     async fn tell(&self, record: &Transaction) -> Vec<Party> {
-        let deadline =
-            Deadline::after(self.world(), Duration::from_millis(record.timeout_ms).max(TIMEOUT));
+        // A participant that needs longer than the timeout gets more time at each attempt.
+        let age = Duration::from_millis(self.0.space.now().0.saturating_sub(record.began_ms));
+        let timeout = Duration::from_millis(record.timeout_ms).max(age.clamp(TIMEOUT, TOLD_WITHIN));
+        let deadline = Deadline::after(self.world(), timeout);
         let tell = async |(index, party): (usize, &Party)| {
             if party.is_settled {
                 return party.clone();
@@ -356,6 +360,12 @@ impl Coordinator {
         let key = TRANSACTIONS.key(&(app.to_owned(), id.to_owned()));
         let value = self.0.space.snapshot(Level::Linearizable).await?.get(&key).await?;
         Ok(value.map(|it| TRANSACTIONS.decode(it.bytes)).transpose()?)
+    }
+
+    /// Whether `app` has ever coordinated a transaction with this store.
+    pub(crate) async fn knows(&self, app: &str) -> Result<bool, StoreFault> {
+        let key = IDENTITIES.key(&(app.to_owned(),));
+        Ok(self.0.space.snapshot(Level::Linearizable).await?.get(&key).await?.is_some())
     }
 
     pub(crate) async fn read(

@@ -547,6 +547,9 @@ impl AppChannel {
             }
         };
         let permit = self.admission.enter(&*self.world, timeouts, pool.name()).await?;
+        if let Some(crate::invoke::Admitted(admitted)) = request.head.extensions.get() {
+            admitted.get_or_init(|| ());
+        }
         let Some(peer) = &self.peer else {
             return pool.exchange(request, timeouts, Some(permit)).await;
         };

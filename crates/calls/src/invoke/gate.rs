@@ -8,7 +8,10 @@ use crate::{
 use bytes::Bytes;
 use http::{Response, request::Parts};
 use outrigger_kernel::{BoxFuture, within};
-use std::time::Duration;
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 /// Stands between an app's request filter and its inbound limits.
 pub trait Gate: Send + Sync {
@@ -33,6 +36,10 @@ pub struct GatedCall {
     content: Bytes,
 }
 
+/// The extension of a request that is set once it has left the app's queues.
+#[derive(Clone, Default)]
+pub(crate) struct Admitted(pub(crate) Arc<OnceLock<()>>);
+
 impl GatedCall {
     /// Its head.
     #[must_use]
@@ -46,13 +53,25 @@ impl GatedCall {
         &self.content
     }
 
-    /// Sends it to the app without its caller's deadline, so that the app finishes it.
+    /// Sends it to the app without its caller's deadline, so that the app finishes it. If it still waits for its turn when
+    /// `withdrawn` gives an error, it fails with that.
     ///
     /// # Errors
     /// [`CallError`] when there is no response.
-    pub async fn send(mut self, app: &AppChannel) -> Result<Response<Body>, CallError> {
+    pub async fn send(
+        mut self,
+        app: &AppChannel,
+        withdrawn: impl Future<Output = CallError>,
+    ) -> Result<Response<Body>, CallError> {
         remove_timeout_headers(self.request.headers_mut());
-        app.send_past_gate(&mut self.request, Timeouts::stream(Duration::MAX)).await
+        let admitted = Admitted::default();
+        self.request.head.extensions.insert(admitted.clone());
+        let withdrawn = async { Some(withdrawn.await).filter(|_| admitted.0.get().is_none()) };
+        tokio::select! {
+            biased;
+            result = app.send_past_gate(&mut self.request, Timeouts::stream(Duration::MAX)) => result,
+            Some(error) = withdrawn => Err(error),
+        }
     }
 }
 

@@ -27,6 +27,7 @@ pub use access::{AccessList, Caller, Over, Refusal};
 pub use attempt_log::AttemptLog;
 pub(crate) use attempts::{Terms, any_instance};
 pub use balancing::StickyBy;
+pub(crate) use gate::Admitted;
 pub use gate::{Gate, GatedCall};
 pub use headers::{Forwarding, HeaderEdits};
 pub(crate) use headers::{named_deadline, rewrite_timeout_headers};

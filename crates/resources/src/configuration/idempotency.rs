@@ -13,7 +13,7 @@ const LIFETIMES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_
 /// How an app's runtime treats the header `Idempotency-Key`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Idempotency {
-    /// `paths`: the paths of the app whose calls are checked, with all below them; empty for all.
+    /// `paths`: the paths of the app whose calls are checked, with all below them, in lower case; empty for all.
     pub paths: Vec<Glob>,
     /// `required`: whether a `POST` or `PATCH` without a key is refused.
     pub is_required: bool,
@@ -47,10 +47,12 @@ impl Idempotency {
         let mut it = earlier.unwrap_or(Self::DEFAULT);
         if let Some(paths) = fields.texts(report, "paths") {
             let glob = |path: &String| {
-                let glob = Glob::parse(&format!("/{}", path.trim_matches('/'))).map_err(|bad| {
-                    let message = format!("{}: {bad}", fields.path_of("paths"));
-                    report.error(codes::BAD_VALUE, fields.position_of("paths"), message);
-                });
+                let glob =
+                    Glob::parse(&format!("/{}", path.trim_matches('/')).to_ascii_lowercase())
+                        .map_err(|bad| {
+                            let message = format!("{}: {bad}", fields.path_of("paths"));
+                            report.error(codes::BAD_VALUE, fields.position_of("paths"), message);
+                        });
                 glob.ok()
             };
             it.paths = paths.iter().filter_map(glob).collect();

@@ -94,7 +94,9 @@ impl Expression {
 
     fn value(&self, scope: &Json) -> Result<Json, String> {
         let found = match &self.form {
-            Form::Cel(rule) => rule.value(&Subject::new(&scope.rounded())).map(Json::from),
+            Form::Cel(rule) => {
+                rule.value(&Subject::new(&scope.to_value(&mut for_cel))).map(Json::from)
+            }
             Form::Selection(names) => names
                 .iter()
                 .try_fold(scope, |value, name| {
@@ -108,6 +110,16 @@ impl Expression {
                 .cloned(),
         };
         found.map_err(|why| format!("`{}` cannot be evaluated: {why:.300}", self.text))
+    }
+}
+
+/// A number as CEL gets it. An integer that does not fit 64 bits is a text, so that it keeps its digits.
+fn for_cel(digits: &serde_json::value::RawValue) -> serde_json::Value {
+    let is_long = digits.get().len() > 18 && !digits.get().contains(['.', 'e', 'E']);
+    if is_long {
+        digits.get().into()
+    } else {
+        serde_json::from_str(digits.get()).unwrap_or_default()
     }
 }
 

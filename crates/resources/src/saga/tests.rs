@@ -33,6 +33,7 @@ fn templates_keep_digits_and_text_stays_text() {
         sum: ${steps.check-stock.left + 1}
         text: ${input.id} costs $${x} ${ {'a':'}'}.a }
         country: NO
+        long: ${[input.card][0]}
         list: [1, true, "input.id"]"#;
     let (sagas, issues) = read(&document("s", spec));
     assert_eq!(issues, []);
@@ -42,13 +43,13 @@ fn templates_keep_digits_and_text_stays_text() {
     let scope = |id: &str| {
         let steps = r#""steps": {"check-stock": {"left": 1234567890123456788}}"#;
         Json::or_text(
-            format!(r#"{{"input": {{"id": "{id}", "amount": 0.10000000000000000001}}, {steps}}}"#)
+            format!(r#"{{"input": {{"id": "{id}", "card": 89014103211118510721, "amount": 0.10000000000000000001}}, {steps}}}"#)
                 .as_bytes(),
         )
     };
     assert_eq!(
         action.input.as_ref().unwrap().value(&scope("7")).unwrap().to_string(),
-        r#"{"country":"NO","exact":0.10000000000000000001,"list":[1,true,"input.id"],"sum":1234567890123456789,"text":"7 costs ${x} }"}"#
+        r#"{"country":"NO","exact":0.10000000000000000001,"list":[1,true,"input.id"],"long":"89014103211118510721","sum":1234567890123456789,"text":"7 costs ${x} }"}"#
     );
     let Target::Call { path, .. } = &action.target else { panic!() };
     assert_eq!(path.path(&scope("a/b?c&d")).unwrap(), "/orders/a%2Fb%3Fc&d?note=a%2Fb%3Fc%26d");
@@ -72,6 +73,7 @@ fn each_mistake_has_its_line_and_code() {
         ("{name: b, CALL, input: '${input.order-id}'}", "OUTR-0153", "with a hyphen"),
         ("{name: b, CALL, input: '${input'}", "OUTR-0153", "not closed"),
         ("{parallel: [{name: b, CALL}, {name: c, CALL, when: steps.b}]}", "OUTR-0153", "no step b"),
+        ("{name: b, CALL, when: ! input.a}", "OUTR-0153", "in quotes"),
         ("{name: b, CALL, compensat: {CALL}}", "OUTR-0154", "compensat is not known"),
         ("{name: b, cal: {}}", "OUTR-0154", "but there is spec.steps[1].cal"),
         ("{name: b, CALL, pivot: true, compensate: {CALL}}", "OUTR-0154", "has no compensation"),

@@ -1,7 +1,8 @@
 //! Idempotency keys of calls of the app. They are checked where the app runs, after its access list and middleware.
 
 use super::{
-    KEY, digest, in_task, keys, refusal, request, response, store_fault, stored, with_settings,
+    KEY, Tasks, digest, in_task, keys, refusal, request, response, store_fault, stored,
+    with_settings,
 };
 use crate::{
     Host,
@@ -78,7 +79,8 @@ fn is_checked(settings: &Idempotency, head: &Parts, content: Option<&Bytes>) -> 
         method = verb.and_then(|verb| verb.as_str_name().parse().ok()).unwrap_or(Method::POST);
         path = message.method;
     }
-    let path = format!("/{}", path.trim_matches('/'));
+    // Many routers ignore case.
+    let path = format!("/{}", path.trim_matches('/')).to_ascii_lowercase();
     let parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
     // A compensation has to wait for its step, whatever its own path.
     let is_listed = settings.paths.is_empty()
@@ -104,8 +106,13 @@ async fn handle(host: Arc<Host>, call: GatedCall) -> Result<Result<Reply, CallEr
                 "the app requires an idempotency key".to_owned(),
             )
         })?;
+    // A call that has not reached the app when the runtime stops leaves its key free for another instance.
+    let withdrawn = async {
+        host.part().get_or_init(Tasks::default).1.cancelled().await;
+        CallError::Away { app: host.app_id.to_string() }
+    };
     let sending = async {
-        match call.send(app).await {
+        match call.send(app, withdrawn).await {
             Ok(reply) => {
                 let (ending, reply) = response::keep(reply, settings.stores_server_errors).await;
                 (ending, Ok(reply))

@@ -33,6 +33,7 @@ use outrigger_work::{
 };
 use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 
 const ENTRIES: Table<(String,), ()> = Table::new(0x0b00);
 /// The longest key, in bytes.
@@ -55,16 +56,17 @@ static REFUSALS: [(&str, &Entry); 7] = [
     ("store-failed", &catalogue::IDEMPOTENCY_STORE),
 ];
 
-/// The tasks of the requests with keys.
+/// The tasks of the requests with keys, and the token that is cancelled when their time is up.
 #[derive(Default)]
-struct Tasks(Drain);
+struct Tasks(Drain, CancellationToken);
 
 pub(crate) fn open(host: &Host, space: &Space) {
     host.part().get_or_init(|| Keys::new(space.clone()));
 }
 
 pub(crate) async fn finish(host: &Host) {
-    if let Some(Tasks(tasks)) = host.part().get() {
+    if let Some(Tasks(tasks, closing)) = host.part().get() {
+        closing.cancel();
         tasks.finish(&*host.world, FINISHED_WITHIN).await;
     }
 }
@@ -81,7 +83,7 @@ async fn in_task<T: Send + 'static>(
     host: &Host,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Option<T> {
-    let (Tasks(tasks), (sender, result)) =
+    let (Tasks(tasks, _), (sender, result)) =
         (host.part().get_or_init(Tasks::default), oneshot::channel());
     tasks.spawn(&*host.world, "request with a key", async { drop(sender.send(work.await)) });
     result.await.ok()

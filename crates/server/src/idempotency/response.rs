@@ -1,6 +1,6 @@
 //! The stored form of an app's response, and which responses are stored.
 
-use super::REPLAYED;
+use super::{REFUSAL, REPLAYED};
 use crate::{errors::http_of, http::Reply, listener::body_memory::Whole};
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
@@ -45,7 +45,10 @@ fn status_in(headers: &HeaderMap, otherwise: StatusCode) -> StatusCode {
 /// Reads as much of `reply` as can be stored. Returns what becomes of its key, and the response for its caller.
 pub(super) async fn keep(reply: Reply, stores_server_errors: bool) -> (Ending, Reply) {
     let status = status_in(reply.headers(), reply.status());
-    if !is_final(status, stores_server_errors) {
+    // The app may pass on the answer of another whose key is under way.
+    let asks_again =
+        [&header::RETRY_AFTER, &REFUSAL].iter().any(|it| reply.headers().contains_key(*it));
+    if !is_final(status, stores_server_errors) || status == StatusCode::CONFLICT && asks_again {
         return (Ending::NotDone, reply);
     }
     let (head, mut rest) = reply.into_parts();

@@ -73,7 +73,8 @@ impl Actions for HostActions {
                 .ok_or_else(|| Failure(Kind::Unavailable, "the runtime is stopping".into()))?;
             match &attempt.task.work {
                 Work::Call { app, method, path, headers, body } => {
-                    let headers = request_headers(headers, &attempt, !body.is_null())?;
+                    let headers =
+                        request_headers(&host.app_id, headers, &attempt, !body.is_null())?;
                     call(host, &attempt, (app, method, path), headers, body).await
                 }
                 Work::Publish { pubsub, topic, r#type, reply_topic, data } => {
@@ -93,16 +94,12 @@ impl Actions for HostActions {
 }
 
 fn request_headers(
+    app: &str,
     given: &BTreeMap<String, String>,
     attempt: &Attempt<'_>,
     has_body: bool,
 ) -> Result<HeaderMap, Failure> {
-    let id = attempt.instance;
-    let id = if id.bytes().all(|byte| byte.is_ascii_graphic()) {
-        id.to_owned()
-    } else {
-        url::segment(id)
-    };
+    let id = format!("{app}/{}", url::segment(attempt.instance));
     let undone = attempt.task.compensates.as_deref().unwrap_or_default();
     let own = [
         (header::CONTENT_TYPE.as_str(), if has_body { names::JSON } else { "" }),
@@ -142,7 +139,9 @@ async fn call(
     let content = body::collect(content, PAYLOAD_BYTES_MAX).await;
     let Some(kind) = failure_of(head.status.as_u16(), &head.headers) else {
         return match content {
-            Ok(content) if content.is_empty() => Ok(Json::NULL),
+            Ok(content) if content.is_empty() || str::from_utf8(&content).is_err() => {
+                Ok(Json::NULL)
+            }
             Ok(content) => Ok(Json::or_text(without_bom(&content))),
             Err(CollectError::TooLong { .. }) if attempt.task.compensates.is_some() => {
                 Ok(Json::NULL)

@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// What one task serves.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Duty {
-    /// A trigger of the saga or workflow `name`. `number` counts its triggers with the same topic or schedule, from 1.
+    /// A trigger of the saga or workflow `name`. `number` counts its triggers with the same topic, or with a schedule, from 1.
     Trigger {
         name: String,
         number: usize,
@@ -98,6 +98,7 @@ impl Duties {
                 duties.reconcile(&own);
             }
         });
+        self.sagas.spawn(schedules::sweep(Arc::clone(host), self.sagas.space().clone()));
         let announcing =
             announcer::run(Arc::clone(host), self.sagas.space().clone(), self.stopping.clone());
         let ended = self.announcer_ended.clone().drop_guard();
@@ -111,15 +112,15 @@ impl Duties {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn wanted(&self, host: &Host) -> Vec<Duty> {
+    pub(super) fn wanted(&self, host: &Host) -> Vec<Duty> {
         let documents = &host.components.load_full().workflows;
         let mut replies: BTreeSet<_> =
             documents.iter().flat_map(|it| &it.saga).flat_map(|it| it.reply_topics()).collect();
         replies.extend(self.sagas.reply_topics().borrow().iter().flatten().cloned());
         let mut duties: Vec<_> = replies.into_iter().map(Duty::Replies).collect();
         let source = |trigger: &Trigger| match trigger {
-            Trigger::Topic { topic, .. } => (topic.pubsub.clone(), topic.topic.clone()),
-            Trigger::Schedule { schedule, .. } => (String::new(), schedule.clone()),
+            Trigger::Topic { topic, .. } => Some(topic.clone()),
+            Trigger::Schedule { .. } => None,
         };
         for document in documents {
             for (at, trigger) in document.triggers.iter().enumerate() {

@@ -1,10 +1,13 @@
 //! Starts instances on a schedule. Every process of the app follows the stored time, and the id of the instance is made from that,
 //! so each time starts one. Of the times at which no runtime ran, the first is made up for.
 
-use super::topics::start;
+use super::{
+    duties::{Duties, Duty},
+    topics::start,
+};
 use crate::tables::{Due, SCHEDULES};
 use outrigger_kernel::{Deadline, Wall};
-use outrigger_keyspace::{Space, StoreFault, TransactError, Tx};
+use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_resources::{json::Json, saga::Trigger, spellings::Schedule};
 use outrigger_server::{
     Host,
@@ -12,15 +15,61 @@ use outrigger_server::{
     problems::{ListedProblem, Severity, report},
     trace::Trace,
 };
-use outrigger_work::until_done;
+use outrigger_work::{Scan, until_done};
 use serde_json::json;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 /// The longest sleep, since the wall clock may be changed meanwhile.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 /// The timeout of a commit, and the pause after a start that has failed.
 const PAUSE: Duration = Duration::from_secs(2);
+/// How long after its time the schedule of another version of the app is taken as removed.
+const ORPHANED_AFTER: Duration = Duration::from_secs(5);
+
+/// What tells the schedules of a saga apart, which may be due at the same time.
+fn suffix(number: usize) -> String {
+    if number == 1 { String::new() } else { format!("-{number}") }
+}
+
+fn row_of(host: &Host, (name, number): (&str, usize), text: &str) -> (String, String, String) {
+    (host.storage_name(), name.to_owned(), format!("{text}{}", suffix(number)))
+}
+
+/// Deletes the times of schedules that have been removed, so that none is made up for if its schedule comes back.
+pub(super) async fn sweep(host: Arc<Host>, space: Space) {
+    let Some(duties) = Duties::of(&host) else { return };
+    let (world, all) = (&*host.world, SCHEDULES.range(&(host.storage_name(),)));
+    let (mut changes, mut reloads) = (space.watch(all.clone()), duties.versions.subscribe());
+    loop {
+        let pass = || async {
+            let snapshot = space.snapshot(Level::Linearizable).await?;
+            let mut rows = Scan::new(&*snapshot, &SCHEDULES, all.clone()).rows().await?;
+            for duty in duties.wanted(&host) {
+                if let Duty::Trigger { name, number, trigger } = duty
+                    && let Trigger::Schedule { schedule, .. } = *trigger
+                {
+                    rows.retain(|row| row.key != row_of(&host, (&name, number), &schedule));
+                }
+            }
+            let end = |due: Due| Wall(due.at_ms).plus(ORPHANED_AFTER);
+            let over = rows.extract_if(.., |row| end(row.value) <= world.wall());
+            let deletes: Vec<_> = over.map(|row| Write::Delete { key: row.stored_key }).collect();
+            if !deletes.is_empty() {
+                space.write_making_room(deletes).await?;
+            }
+            Ok::<_, StoreFault>(rows.iter().map(|row| end(row.value)).min())
+        };
+        let next = until_done(world, "schedules", pass).await;
+        let pause = next.map(|next| next.since(world.wall()).min(SLEEP_MAX));
+        tokio::select! {
+            biased;
+            _ = changes.changed() => {}
+            Ok(()) = reloads.changed() => {}
+            () = world.sleep(pause.unwrap_or(SLEEP_MAX)), if pause.is_some() => {}
+        }
+    }
+}
 
 pub(super) async fn run(
     (host, space): (&Host, &Space),
@@ -30,11 +79,7 @@ pub(super) async fn run(
 ) {
     let Trigger::Schedule { schedule: text, input } = trigger else { return };
     let (Ok(schedule), world) = (Schedule::parse(text), &*host.world) else { return };
-    let suffix = if number == 1 { String::new() } else { format!("-{number}") };
-    let (key, schedule) =
-        (&(host.storage_name(), name.to_owned(), format!("{text}{suffix}")), &schedule);
-    // Two schedules of a saga may be due at the same time.
-    let tag = &crate::engine::short_hash([key.2.as_bytes()])[..4];
+    let (key, schedule) = (&row_of(host, (name, number), text), &schedule);
     let (mut started, mut problem) = (None, None);
     loop {
         let advance = |tx: Tx| async move {
@@ -63,7 +108,7 @@ pub(super) async fn run(
             rfc3339(Wall(due.0 - due.0 % 1_000)),
             Trace::root(world, host.settings.sampling_rate.get()),
         );
-        let id = format!("{name}-{}-{tag}", time.replace(['-', ':'], ""));
+        let id = format!("{name}-{}{}", time.replace(['-', ':'], ""), suffix(number));
         let starting = async {
             let input = input
                 .as_ref()

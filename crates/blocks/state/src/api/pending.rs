@@ -159,10 +159,13 @@ impl Pending {
         let Some(marks) = host.part::<Marks>().get() else { return Ok(Default::default()) };
         let keys: Vec<_> =
             physical.iter().filter_map(|key| mark_key(&host.namespace, store, key)).collect();
-        // The header of a step has the id percent-encoded if it needs that.
-        let is_own = |saga: &str, own: &String| own == saga || *own == url::segment(saga);
-        let is_foreign =
-            |mark: &&Mark| !self.own_saga.get().is_some_and(|own| is_own(&mark.saga, own));
+        // It is named by its id, or as in the header of a step.
+        let is_foreign = |Mark { app, saga }: &&Mark| {
+            self.own_saga.get().is_none_or(|own| {
+                own != saga
+                    && [saga, &url::segment(saga)].iter().all(|id| *own != format!("{app}/{id}"))
+            })
+        };
         if !self.yields() {
             let found = marks.space.unless_away(PATIENCE, marks.read(&keys)).await;
             let found = found.ok().and_then(Result::ok).unwrap_or_default();

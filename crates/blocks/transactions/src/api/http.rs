@@ -58,7 +58,7 @@ routes! {
 parameters! {
     /// Whose transactions are meant.
     CoordinatorQuery {
-        /// The app that coordinates them, in the same namespace and store; by default the caller's own.
+        /// The app that coordinates them, with the same store; by default the caller's own. For one transaction it may be `ID.NAMESPACE`.
         app_id: Parameter = "appID",
     }
 }
@@ -188,9 +188,20 @@ async fn get(
     x: &Exchange<'_>,
     request: Request<'_, GetTransaction>,
 ) -> Result<Json<ShownTransaction>, Fault> {
-    let ([id], app) = (request.path()?, request.query().app(x.host)?);
-    let found = coordinator(x.host)?.get(&app, checked(&id)?).await.map_err(store_fault)?;
-    Ok(Json(found.ok_or_else(|| not_found(&id))?.into()))
+    let ([id], query, coordinator) = (request.path()?, request.query(), coordinator(x.host)?);
+    let named = query.app_id.get().filter(|it| !it.is_empty());
+    let app = query.app(x.host)?;
+    let app = named
+        .and_then(|it| it.split_once('.'))
+        .map_or(app, |(id, namespace)| storage_name(namespace, id));
+    match (coordinator.get(&app, checked(&id)?).await.map_err(store_fault)?, named) {
+        (Some(found), _) => Ok(Json(found.into())),
+        // A participant takes 404 for an abort, so it must not get that from the wrong store.
+        (None, Some(named)) if !coordinator.knows(&app).await.map_err(store_fault)? => Err(
+            malformed(&format!("{named} has coordinated no transaction with this runtime's store")),
+        ),
+        (None, _) => Err(not_found(&id)),
+    }
 }
 
 async fn forget(

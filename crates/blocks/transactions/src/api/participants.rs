@@ -43,8 +43,13 @@ impl HostParticipants {
     ) -> Result<(), No> {
         let (host, Branch { name, transaction, party, deadline }) =
             (self.host().map_err(No::Refused)?, branch);
+        let namespace = if host.namespace.is_empty() { "default" } else { &host.namespace };
+        let coordinator = match party.name.split_once('.') {
+            Some((_, other)) if other != namespace => format!("{}.{namespace}", host.app_id),
+            _ => host.app_id.to_string(),
+        };
         let content = Json::from(
-            json!({ "branch": name, "transaction": transaction.id, "coordinator": &*host.app_id }),
+            json!({ "branch": name, "transaction": transaction.id, "coordinator": coordinator }),
         );
         let content =
             data.into_iter().fold(content, |content, data| content.with("data", data.clone()));
