@@ -57,7 +57,7 @@ impl Job {
         // This host may lack the schedule's time zone. Without a next time the job would end after the call.
         if let (false, Err(why)) = (self.schedule.is_empty(), Schedule::parse(&self.schedule)) {
             let failure = Some(format!("the schedule cannot be read on this host: {why}"));
-            let last = Some(LastCall { ended_ms: now, attempt: 0, failure });
+            let last = Some(LastCall { ended_ms: now, failure, ..LastCall::default() });
             return Some(Self { next_ms: now + UNREADABLE_PAUSE_MS, last, ..self });
         }
         if self.is_skipped(now) {
@@ -97,7 +97,13 @@ impl Job {
             }
         };
         let attempt = self.current_run().failures.saturating_add(1);
-        Some(LastCall { ended_ms: now.0, attempt, failure })
+        let earlier = self.last.as_ref().filter(|it| it.failed_in_a_row > 0);
+        let (failed_in_a_row, failing_since_ms) = match (&failure, earlier) {
+            (None, _) => (0, 0),
+            (_, None) => (attempt, now.0),
+            (_, Some(it)) => (it.failed_in_a_row.saturating_add(1), it.failing_since_ms),
+        };
+        Some(LastCall { ended_ms: now.0, attempt, failure, failed_in_a_row, failing_since_ms })
     }
 
     /// The job after a call that ended at `now`.

@@ -114,6 +114,12 @@ pub struct LastCall {
     /// Why it failed; `None` if it succeeded.
     #[prost(string, optional, tag = "3")]
     pub failure: Option<String>,
+    /// How many calls in a row have failed, over all runs; 0 after a success, and in old records.
+    #[prost(uint32, tag = "4")]
+    pub failed_in_a_row: u32,
+    /// When the first of those ended.
+    #[prost(uint64, tag = "5")]
+    pub failing_since_ms: u64,
 }
 
 /// How failed calls are retried.

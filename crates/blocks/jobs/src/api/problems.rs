@@ -103,12 +103,16 @@ fn hanging(app: &str, name: String, due: &Due, now: Wall) -> Option<(String, Lis
         .then(|| (name, problem.cause("the app has not answered, and later runs wait for that")))
 }
 
-/// The problem of a job whose last call has failed. One failure counts, since the record forgets those of earlier runs.
+/// The problem of a job whose last call has failed.
 fn failing(app: &str, name: &str, job: &Job) -> Option<ListedProblem> {
     let last = job.last.as_ref()?;
     let cause = last.failure.as_ref()?;
-    let severity = if last.attempt >= FAILURES_MIN { Severity::Error } else { Severity::Warning };
+    let in_a_row = last.failed_in_a_row.max(last.attempt);
+    let severity = if in_a_row >= FAILURES_MIN { Severity::Error } else { Severity::Warning };
     let (what, since) = match job.run.filter(|run| run.failures > 0) {
+        _ if in_a_row > last.attempt => {
+            (format!("the job {name} has failed {in_a_row} times in a row"), last.failing_since_ms)
+        }
         Some(run) if run.failures == 1 => {
             (format!("the job {name} has failed, and is retried"), run.started_ms)
         }

@@ -176,6 +176,18 @@ async fn attempts_are_counted_across_restarts_and_the_last_is_shown() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn failures_in_a_row_are_counted_over_all_runs() {
+    let setup = Setup::new();
+    *setup.app.fails.lock().unwrap() = (9, false);
+    let failure_policy = Some(FailurePolicy { retries: Some(0), pause_ms: 0 });
+    setup.add("a", NewJob { failure_policy, due: setup.time(5), ..every("@every 10s") }).await;
+    let _process = setup.process();
+    setup.pass(30).await;
+    let last = setup.jobs.get("a").await.unwrap().last.unwrap();
+    assert_eq!((last.failed_in_a_row, last.failing_since_ms / 1_000 - setup.start), (3, 5));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_call_does_not_touch_the_job_that_replaces_its_own() {
     for is_deleted_first in [false, true] {
         let setup = Setup::new();

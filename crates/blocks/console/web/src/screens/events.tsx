@@ -142,8 +142,9 @@ function GroupActions({
 
 const isOfExternalBroker = (error?: { status: number }) => error?.status === 501;
 
-/** The dead-letter topics of a topic's subscribers, each with an app that can list them. For an app that does not answer, the list of problems tells. */
-function useDeadLetterTopics({ app, pubsub, topic }: TopicName, groups: Group[]): TopicName[] {
+/** The dead-letter topics of a topic's subscribers, each with an app that can list them. For an app that does not answer, the list of problems tells,
+ * which knows only where the newest letter came from. So the second list has those that may hold letters of this topic too. */
+function useDeadLetterTopics({ app, pubsub, topic }: TopicName, groups: Group[]): [TopicName[], string[]] {
   const running = appsIn(useRegistry().data);
   const handled =
     usePoll<EdgeList>(insight("edges", { since: "30d", kind: "delivery", target: `${pubsub}/${topic}` }), 30_000).data
@@ -166,10 +167,14 @@ function useDeadLetterTopics({ app, pubsub, topic }: TopicName, groups: Group[])
   const problems = usePoll<ProblemList>(useRole("read") ? route("-", ["problems"]) : null).data?.problems ?? [];
   const listed = problems
     .filter((it) => it.kind === "dead-letters" && it.about.pubsub === pubsub && !running.includes(it.app ?? ""))
-    .filter((it) => it.about.origin === topic || groups.some(({ group }) => group === it.about.group))
+    .filter((it) => it.about.origin === topic || groups.some(({ group }) => group === it.about.group));
+  const own = listed
+    .filter((it) => it.about.origin === topic)
     .map((it) => ({ app, pubsub, topic: it.about.topic ?? "", isExternal: false }));
-  const all = new Map([...found, ...listed].map((it) => [listOf(it), it]));
-  return [...all.values()].filter((it) => it.pubsub === pubsub && it.topic !== topic);
+  const all = new Map([...found, ...own].map((it) => [listOf(it), it]));
+  const known = [...all.values()].filter((it) => it.pubsub === pubsub && it.topic !== topic);
+  const others = new Set(listed.map((it) => it.about.topic ?? ""));
+  return [known, [...others].filter((name) => name !== topic && !known.some((it) => it.topic === name))];
 }
 
 export function Topic({ at }: { at: Parameters }) {
@@ -178,10 +183,9 @@ export function Topic({ at }: { at: Parameters }) {
   const mayRead = useRole("read");
   const apps = appsIn(useRegistry().data);
   const details = usePoll<{ groups: Group[]; stored: number }>(route(app, ["topics", pubsub, topic]));
+  const [known, others] = useDeadLetterTopics(name, details.data?.groups ?? []);
   // Another app may have another broker under the same name.
-  const dead = useDeadLetterTopics(name, details.data?.groups ?? []).filter(
-    (it) => it.isExternal === isOfExternalBroker(details.error),
-  );
+  const dead = known.filter((it) => it.isExternal === isOfExternalBroker(details.error));
   return (
     <Page
       title={`${pubsub}/${topic}`}
@@ -199,6 +203,12 @@ export function Topic({ at }: { at: Parameters }) {
       )}
       {dead.map((it) => (
         <DeadLetters key={listOf(it)} {...it} at={at} isExpected />
+      ))}
+      {others.map((other) => (
+        <Notice key={other} tone="plain">
+          A subscriber that does not run has dead letters in{" "}
+          <a href={link("topic", { ...name, topic: other })}>{other}</a>. The newest is of another topic.
+        </Notice>
       ))}
       <Card title="Consumer groups">
         <Loaded from={details}>
