@@ -208,3 +208,19 @@ fn a_participant_of_another_namespace_can_ask_for_the_outcome() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn an_idempotency_key_names_a_transaction() -> Result<()> {
+    let app = App::start(|it| Reply::status(if it.method == "POST" { 200 } else { 404 }))?;
+    let node = Start::sidecar("teller").app_port(app.port).ready()?;
+    let status = |(key, id): (&str, Option<&str>)| {
+        let request =
+            json!({"id": id, "participants": [{"app": "teller", "path": "/t"}]}).to_string();
+        node.send("POST", TRANSACTIONS, &[("idempotency-key", key)], request.as_bytes())
+            .unwrap()
+            .status
+    };
+    assert_eq!([("k", None), ("\"k\"", None), ("k", Some("other"))].map(status), [200, 200, 400]);
+    assert_eq!(app.bodies("/t/commit").len(), 1);
+    Ok(())
+}

@@ -135,6 +135,10 @@ impl Walk<'_> {
                     tally.may_have_effect = true;
                     return (self.done(act.name, end.position, output), tally);
                 }
+                Err(Failure(FailureKind::Conflict, why)) => Failure(
+                    if tally.is_open { FailureKind::Failed } else { FailureKind::Refused },
+                    why,
+                ),
                 Err(failure) => failure,
             };
             tally.add(failure.0, end.at_us);

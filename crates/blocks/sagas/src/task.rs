@@ -139,6 +139,8 @@ pub enum FailureKind {
     Failed,
     /// The target has decided against it.
     Refused,
+    /// A refusal, unless an earlier attempt may still be under way: a service that checks keys by itself gives both the same status.
+    Conflict,
     /// The outcome is unknown, and no further attempt would tell.
     Unknown,
     /// It cannot be sent.
@@ -146,12 +148,13 @@ pub enum FailureKind {
 }
 
 impl FailureKind {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Unavailable,
         Self::UnderWay,
         Self::Denied,
         Self::Failed,
         Self::Refused,
+        Self::Conflict,
         Self::Unknown,
         Self::Invalid,
     ];

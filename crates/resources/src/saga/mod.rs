@@ -24,8 +24,8 @@ pub const API_VERSION: &str = "outrigger.dev/v1";
 pub struct WorkflowResource {
     /// Name, namespace, labels and scopes.
     pub head: Head,
-    /// `triggers`: what starts instances.
-    pub triggers: Vec<Trigger>,
+    /// `triggers`: what starts instances, each with its name, which may be empty.
+    pub triggers: Vec<(String, Trigger)>,
     /// `announce`: the topic that is told of their start and end.
     pub announce: Option<TopicName>,
     /// The steps; `None` for a workflow in code.

@@ -44,8 +44,10 @@ impl WorkflowResource {
         };
         let mut reader = Reader { report, names: Vec::new(), visible: Vec::new(), undone: None };
         let saga = is_saga.then(|| reader.definition(&mut spec));
-        let triggers = spec.objects(reader.report, "triggers").unwrap_or_default();
-        let triggers: Vec<_> = triggers.into_iter().map(|it| reader.trigger(it)).collect();
+        let mut triggers = Vec::new();
+        for fields in spec.objects(reader.report, "triggers").unwrap_or_default() {
+            triggers.push(reader.trigger(fields, &triggers));
+        }
         if !triggers.is_empty() && head.scopes.is_empty() {
             let message = "without scopes, each app would start an instance for each event or time";
             let issue = Issue::error(
@@ -84,7 +86,12 @@ impl Reader<'_> {
         Definition { steps, output, deadline, compensates_at_deadline: choice.unwrap_or_default() }
     }
 
-    fn trigger(&mut self, mut fields: Fields<'_>) -> Trigger {
+    fn trigger(
+        &mut self,
+        mut fields: Fields<'_>,
+        earlier: &[(String, Trigger)],
+    ) -> (String, Trigger) {
+        let name = fields.string(self.report, "name").unwrap_or_default();
         let trigger = if let Some(schedule) = fields.string(self.report, "schedule") {
             let is_rapid =
                 |it: Schedule| matches!(it, Schedule::Every(pause) if pause.as_secs() == 0);
@@ -104,8 +111,26 @@ impl Reader<'_> {
                 dead_letter_topic: fields.string(self.report, "deadLetterTopic"),
             }
         };
+        // Its position must not identify it, since that changes when the list is edited.
+        let source = |trigger: &Trigger| match trigger {
+            Trigger::Topic { topic, .. } => Some(topic.clone()),
+            Trigger::Schedule { .. } => None,
+        };
+        let at = fields.position_of("name");
+        if earlier.iter().any(|(other, it)| *other == name && source(it) == source(&trigger)) {
+            let message = "triggers with a schedule, or with the same topic, need different names";
+            let issue = Issue::error(codes::DUPLICATE_NAME, self.report.origin(at), message);
+            self.report.push(issue.remedy("Give the trigger that is new a `name`."));
+        } else if name.len() > 40 || !name.chars().all(|it| it.is_ascii_alphanumeric() || it == '-')
+        {
+            self.report.error(
+                codes::BAD_NAME,
+                at,
+                "the name of a trigger has at most 40 letters, digits and -",
+            );
+        }
         fields.finish(self.report);
-        trigger
+        (name, trigger)
     }
 
     /// Reads a duration that is neither zero nor endless.

@@ -135,3 +135,18 @@ scopes: [shop]";
     [&schema["properties"]["spec"], &schema["$defs"]].iter().for_each(|it| names(it, &mut listed));
     assert_eq!(listed, asked.map(|(_, name)| name.to_owned()).collect());
 }
+
+#[test]
+fn triggers_of_one_source_need_names() {
+    let codes = |second: &str| {
+        let triggers = format!("triggers: [{{schedule: '@daily'}}, {{{second}}}]");
+        let spec =
+            format!("  steps: [{{name: a, wait: {{for: 1s}}}}]\n  {triggers}\nscopes: [shop]");
+        read(&document("s", &spec)).1.iter().map(|it| it.code).collect::<Vec<_>>()
+    };
+    assert_eq!(codes("schedule: '@hourly'"), [crate::codes::DUPLICATE_NAME.id]);
+    assert_eq!(
+        [codes("schedule: '@daily', name: b"), codes("pubsub: p, topic: t")].concat().len(),
+        0
+    );
+}

@@ -90,7 +90,10 @@ async fn in_task<T: Send + 'static>(
 }
 
 /// The key in the header `name`, without the quotes of a structured field; `None` if there is none.
-fn key_in<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a [u8]>, String> {
+///
+/// # Errors
+/// Why it is no valid key.
+pub fn key_in<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a [u8]>, String> {
     let bare = |value: &'a HeaderValue| match value.as_bytes().trim_ascii() {
         [b'"', quoted @ .., b'"'] => quoted,
         bare => bare,

@@ -173,6 +173,8 @@ fn failure_of(status: u16, headers: &HeaderMap) -> Option<Kind> {
         (Some(_), _) => Kind::Unknown,
         (None, 200..300) => return None,
         (None, 408 | 500..) => Kind::Failed,
+        (None, 409) if headers.contains_key(header::RETRY_AFTER) => Kind::UnderWay,
+        (None, 409) if !headers.contains_key(names::IDEMPOTENT_REPLAYED) => Kind::Conflict,
         (None, 400..500) => Kind::Refused,
         // A redirect after a POST may well follow its effect.
         (None, _) => Kind::Unknown,
@@ -274,9 +276,11 @@ fn only_an_answer_of_the_app_itself_is_a_success_or_a_refusal() {
         )
     };
     let plain = [204, 302, 403, 409, 429, 503].map(|status| of(status, ("a", "b")));
-    let kinds = [Kind::Unknown, Kind::Denied, Kind::Refused, Kind::Unavailable, Kind::Failed];
+    let kinds = [Kind::Unknown, Kind::Denied, Kind::Conflict, Kind::Unavailable, Kind::Failed];
     assert_eq!((plain[0], &plain[1..]), (None, &kinds.map(Some)[..]));
     assert_eq!(of(200, (names::DEGRADED, "fallback")), Some(Kind::Failed));
     assert_eq!(of(409, (names::IDEMPOTENCY, "in-progress")), Some(Kind::UnderWay));
+    assert_eq!(of(409, ("retry-after", "1")), Some(Kind::UnderWay));
+    assert_eq!(of(409, (names::IDEMPOTENT_REPLAYED, "true")), Some(Kind::Refused));
     assert_eq!(of(422, (names::IDEMPOTENCY, "mismatch")), Some(Kind::Unknown));
 }

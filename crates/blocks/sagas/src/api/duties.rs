@@ -22,10 +22,10 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// What one task serves.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Duty {
-    /// A trigger of the saga or workflow `name`. `number` counts its triggers with the same topic, or with a schedule, from 1.
+    /// A trigger of the saga or workflow `name`. `suffix` is empty, or `--` and the trigger's own name.
     Trigger {
         name: String,
-        number: usize,
+        suffix: String,
         trigger: Box<Trigger>,
     },
     Replies(TopicName),
@@ -118,22 +118,12 @@ impl Duties {
             documents.iter().flat_map(|it| &it.saga).flat_map(|it| it.reply_topics()).collect();
         replies.extend(self.sagas.reply_topics().borrow().iter().flatten().cloned());
         let mut duties: Vec<_> = replies.into_iter().map(Duty::Replies).collect();
-        let source = |trigger: &Trigger| match trigger {
-            Trigger::Topic { topic, .. } => Some(topic.clone()),
-            Trigger::Schedule { .. } => None,
-        };
         for document in documents {
-            for (at, trigger) in document.triggers.iter().enumerate() {
-                let number = document.triggers[..=at]
-                    .iter()
-                    .filter(|it| source(it) == source(trigger))
-                    .count();
-                duties.push(Duty::Trigger {
-                    name: document.head.name.clone(),
-                    number,
-                    trigger: trigger.clone().into(),
-                });
-            }
+            duties.extend(document.triggers.iter().map(|(own, trigger)| Duty::Trigger {
+                name: document.head.name.clone(),
+                suffix: if own.is_empty() { String::new() } else { format!("--{own}") },
+                trigger: trigger.clone().into(),
+            }));
         }
         duties
     }
@@ -167,15 +157,11 @@ impl Duties {
             let (host, space) = (Arc::clone(host), self.sagas.space().clone());
             self.sagas.spawn(async move {
                 match &duty {
-                    Duty::Trigger { name, number, trigger }
+                    Duty::Trigger { name, suffix, trigger }
                         if matches!(**trigger, Trigger::Schedule { .. }) =>
                     {
-                        let running = schedules::run(
-                            (&host, &space),
-                            (name, *number),
-                            trigger,
-                            &stages.ready,
-                        );
+                        let running =
+                            schedules::run((&host, &space), (name, suffix), trigger, &stages.ready);
                         stages.stop.run_until_cancelled(Box::pin(running)).await;
                     }
                     _ => topics::run(&host, &duty, &stages).await,

@@ -16,8 +16,8 @@ pub(crate) async fn problems(host: &Host, apps: &Apps) -> Result<Vec<ListedProbl
         let (kind, what, command) = match status {
             Status { needs_operator: true, .. } => (
                 "saga-needs-operator",
-                format!("waits for an operator to retry or skip {}", status.step),
-                "saga retry",
+                format!("waits at {} for `saga retry`, `skip` or `fail`", status.step),
+                "workflow history",
             ),
             Status { is_overdue: true, .. } => {
                 ("saga-overdue", "is past its deadline".to_owned(), "workflow show")

@@ -27,13 +27,8 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// How long after its time the schedule of another version of the app is taken as removed.
 const ORPHANED_AFTER: Duration = Duration::from_secs(5);
 
-/// What tells the schedules of a saga apart, which may be due at the same time.
-fn suffix(number: usize) -> String {
-    if number == 1 { String::new() } else { format!("-{number}") }
-}
-
-fn row_of(host: &Host, (name, number): (&str, usize), text: &str) -> (String, String, String) {
-    (host.storage_name(), name.to_owned(), format!("{text}{}", suffix(number)))
+fn row_of(host: &Host, (name, suffix): (&str, &str), text: &str) -> (String, String, String) {
+    (host.storage_name(), name.to_owned(), format!("{text}{suffix}"))
 }
 
 /// Deletes the times of schedules that have been removed, so that none is made up for if its schedule comes back.
@@ -46,10 +41,10 @@ pub(super) async fn sweep(host: Arc<Host>, space: Space) {
             let snapshot = space.snapshot(Level::Linearizable).await?;
             let mut rows = Scan::new(&*snapshot, &SCHEDULES, all.clone()).rows().await?;
             for duty in duties.wanted(&host) {
-                if let Duty::Trigger { name, number, trigger } = duty
+                if let Duty::Trigger { name, suffix, trigger } = duty
                     && let Trigger::Schedule { schedule, .. } = *trigger
                 {
-                    rows.retain(|row| row.key != row_of(&host, (&name, number), &schedule));
+                    rows.retain(|row| row.key != row_of(&host, (&name, &suffix), &schedule));
                 }
             }
             let end = |due: Due| Wall(due.at_ms).plus(ORPHANED_AFTER);
@@ -73,13 +68,13 @@ pub(super) async fn sweep(host: Arc<Host>, space: Space) {
 
 pub(super) async fn run(
     (host, space): (&Host, &Space),
-    (name, number): (&str, usize),
+    (name, suffix): (&str, &str),
     trigger: &Trigger,
     ready: &CancellationToken,
 ) {
     let Trigger::Schedule { schedule: text, input } = trigger else { return };
     let (Ok(schedule), world) = (Schedule::parse(text), &*host.world) else { return };
-    let (key, schedule) = (&row_of(host, (name, number), text), &schedule);
+    let (key, schedule) = (&row_of(host, (name, suffix), text), &schedule);
     let (mut started, mut problem) = (None, None);
     loop {
         let advance = |tx: Tx| async move {
@@ -108,7 +103,7 @@ pub(super) async fn run(
             rfc3339(Wall(due.0 - due.0 % 1_000)),
             Trace::root(world, host.settings.sampling_rate.get()),
         );
-        let id = format!("{name}-{}{}", time.replace(['-', ':'], ""), suffix(number));
+        let id = format!("{name}-{}{suffix}", time.replace(['-', ':'], ""));
         let starting = async {
             let input = input
                 .as_ref()

@@ -34,13 +34,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
     let (topic, purpose, dead_letter_topic) = match duty {
         Duty::Replies(topic) => (topic, "saga-replies".to_owned(), None),
-        Duty::Trigger { name, number, trigger } => {
+        Duty::Trigger { name, suffix, trigger } => {
             let Trigger::Topic { topic, dead_letter_topic, .. } = &**trigger else { return };
-            (
-                topic,
-                if *number == 1 { name.clone() } else { format!("{name}-{number}") },
-                dead_letter_topic.clone(),
-            )
+            (topic, format!("{name}{suffix}"), dead_letter_topic.clone())
         }
     };
     let Some(mut reloads) = Duties::of(host).map(|it| it.versions.subscribe()) else { return };
@@ -136,8 +132,8 @@ impl Consumer for Reader {
             match &self.duty {
                 _ if self.stop.is_cancelled() => Verdict::Release,
                 Duty::Replies(_) => self.reply(&event).await,
-                Duty::Trigger { name, number, trigger } => {
-                    self.start((name, *number), trigger, event).await
+                Duty::Trigger { name, suffix, trigger } => {
+                    self.start((name, suffix), trigger, event).await
                 }
             }
         })))
@@ -173,12 +169,7 @@ impl Reader {
         }
     }
 
-    async fn start(
-        &self,
-        (name, number): (&str, usize),
-        trigger: &Trigger,
-        event: Json,
-    ) -> Verdict {
+    async fn start(&self, (name, suffix): (&str, &str), trigger: &Trigger, event: Json) -> Verdict {
         let Trigger::Topic { when, id, input, dead_letter_topic, .. } = trigger else {
             return Verdict::Ack;
         };
@@ -193,7 +184,7 @@ impl Reader {
             Ok(false) => return Verdict::Ack,
             Err(why) => return unusable(why),
         }
-        let parts = [text("topic"), text("source"), text("id"), number.to_string()];
+        let parts = [text("topic"), text("source"), text("id"), suffix.to_owned()];
         let default_id =
             || Ok(format!("{name}-{}", short_hash(parts.each_ref().map(String::as_bytes))));
         let id = id.as_ref().map_or_else(default_id, |id| id.text(&scope));

@@ -13,7 +13,7 @@ use outrigger_server::{
     errors::{Fault, malformed},
     fresh_id,
     http::{Exchange, Request, answer::Json, query::Parameter},
-    idempotency::digest,
+    idempotency::{digest, key_in},
     names, parameters, routes, storage_name,
 };
 use std::{collections::BTreeSet, time::Duration};
@@ -123,9 +123,13 @@ async fn run(
     request: Request<'_, RunTransaction>,
 ) -> Result<Json<ShownTransaction>, Fault> {
     let TransactionRequest { id, timeout, participants } = request.json().await?;
-    let key = x.parts.headers.get(names::IDEMPOTENCY_KEY).filter(|key| !key.is_empty());
-    let of_key =
-        key.map(|key| digest([key.as_bytes()]).iter().map(|byte| format!("{byte:02x}")).collect());
+    let key = key_in(&x.parts.headers, names::IDEMPOTENCY_KEY).map_err(|why| malformed(&why))?;
+    if key.is_some() && id.is_some() {
+        return Err(malformed(
+            "a transaction is named by its id or by an Idempotency-Key, not both",
+        ));
+    }
+    let of_key = key.map(|key| digest([key]).iter().map(|byte| format!("{byte:02x}")).collect());
     let id = checked(&id.or(of_key).unwrap_or_else(|| fresh_id(&*x.host.world)))?.to_owned();
     let timeout = timeout.map_or(Some(TIMEOUTS.0), |text| spellings::duration(&text).ok());
     let timeout = timeout.filter(|it| !it.is_zero() && *it <= TIMEOUTS.1);

@@ -114,6 +114,10 @@ impl Services {
         match known {
             Known::Answered(answer) if answer == REFUSED => Err(Kind::Refused),
             Known::Answered(_) => Ok(()),
+            // As a service answers that checks keys by itself. An undo may also wait for its step.
+            Known::UnderWay if !is_event && request.undoes.is_none() && self.model.chance(300) => {
+                Err(Kind::Conflict)
+            }
             Known::UnderWay => Err(Kind::UnderWay),
             _ => Err(Kind::Unknown),
         }
