@@ -250,7 +250,20 @@ fn is_id(word: &str) -> bool {
     let is_hex = word.len() >= 8 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_hex
         || digits > 0 && digits == word.len()
-        || digits >= 3 && word.len() >= 12 && !word.contains('.') && !is_camel_case(word)
+        || digits >= 3
+            && word.len() >= 12
+            && !word.contains('.')
+            && !is_camel_case(word)
+            && !has_inner_number(word)
+}
+
+/// Whether a word is a name with one short number inside, such as `x509certificates`.
+fn has_inner_number(word: &str) -> bool {
+    let from_number = word.trim_start_matches(|it: char| it.is_ascii_alphabetic());
+    let rest = from_number.trim_start_matches(|it: char| it.is_ascii_digit());
+    from_number.len() - rest.len() <= 5
+        && rest.len() >= 4
+        && rest.bytes().all(|it| it.is_ascii_alphabetic())
 }
 
 /// Whether a word is a name with one or two short numbers, such as `computeSha256Checksum`.

@@ -551,7 +551,13 @@ impl AppChannel {
             admitted.get_or_init(|| ());
         }
         let Some(peer) = &self.peer else {
-            return pool.exchange(request, timeouts, Some(permit)).await;
+            let result = pool.exchange(request, timeouts, Some(permit)).await;
+            match &result {
+                Err(CallError::Connect { .. }) => self.note_closed(),
+                Ok(_) if self.closed.load().is_some() => self.closed.store(None),
+                _ => {}
+            }
+            return result;
         };
         // The peer may consume the request and report that the app received nothing; keep a copy for failover.
         let spare = Spare::of(request, &peer.retry_memory);
@@ -669,14 +675,18 @@ impl AppChannel {
     /// Waits until something listens at the app's address, trying at intervals of `every`. It has no timeout.
     pub async fn wait_until_open(&self, every: Duration) {
         while self.pool().probe().await.is_err() {
-            let now = self.world.wall();
-            self.closed.store(Some(Arc::new((self.closed_since().unwrap_or(now), now))));
+            self.note_closed();
             self.world.sleep(every.max(Duration::from_millis(1))).await;
         }
         self.closed.store(None);
     }
 
-    /// Since when nothing has listened at the app's address, if something [waits](AppChannel::wait_until_open) for that.
+    fn note_closed(&self) {
+        let now = self.world.wall();
+        self.closed.store(Some(Arc::new((self.closed_since().unwrap_or(now), now))));
+    }
+
+    /// Since when nothing has listened at the app's address, if calls keep trying it or something [waits](AppChannel::wait_until_open).
     #[must_use]
     pub fn closed_since(&self) -> Option<Wall> {
         /// Without a try for this long, the wait has been given up.

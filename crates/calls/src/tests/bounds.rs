@@ -268,6 +268,9 @@ async fn waiting_for_an_app_to_open_its_port() {
         socket: None,
     };
     let channel = crate::AppChannel::new(target, ChannelSettings::default(), world.clone());
+    let due = Deadline::after(&*world, Duration::from_secs(5));
+    assert!(channel.send(Request::new(crate::body::empty()), due).await.is_err());
+    assert!(channel.closed_since().is_some(), "a refused call counts as a try");
     let mut waiting = Box::pin(channel.wait_until_open(Duration::from_millis(5)));
     assert!(hangs(&world, waiting.as_mut()).await);
     let _listener = tokio::net::TcpListener::bind(address).await.unwrap();

@@ -242,6 +242,7 @@ fn ids_are_no_part_of_an_operation() {
         ("/v2/oauth2/feed", "/v2/oauth2/feed"),
         ("/users/550e8400-e29b-41d4-a716-446655440000/cart", "/users/{id}/cart"),
         ("/convertBase64ToPng2025/Order1234567", "/convertBase64ToPng2025/{id}"),
+        ("/iso20022payments/customer12345", "/iso20022payments/{id}"),
         ("remind-order-17", "remind-order-{id}"),
         ("remind:17:ann", "remind:{id}"),
         ("/orders/17:cancel/101.json/app.v2.js", "/orders/{id}:cancel/{id}.json/app.v2.js"),
