@@ -314,3 +314,20 @@ fn a_schedule_that_comes_back_makes_up_for_no_time_at_which_it_was_off() -> Resu
     );
     Ok(())
 }
+
+#[test]
+fn an_event_without_a_reply_is_delivered_again_and_binary_data_is_kept() -> Result<()> {
+    let spec = " {steps: [{name: ask, pivot: true, timeout: 200ms, publish: {pubsub: pubsub, topic: asked, replyTopic: answers}}]}";
+    let app = services()?;
+    let node = shop(&app, spec).ready()?;
+    start(&node, "again", "")?;
+    let asked = app.wait_for("/on/asked", 2);
+    assert_eq!(asked[0]["id"], asked[1]["id"]);
+    let path = format!(
+        "/v1.0/publish/pubsub/answers?metadata.cloudevent.causationid={}",
+        asked[0]["id"].as_str().unwrap_or_default()
+    );
+    node.send("POST", &path, &[("content-type", "application/octet-stream")], b"\x08\x96\x01")?;
+    assert_eq!(becomes(&node, "again", "COMPLETED")["dapr.workflow.output"], r#"{"ask":"CJYB"}"#);
+    Ok(())
+}

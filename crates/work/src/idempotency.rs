@@ -162,7 +162,15 @@ impl Keys {
         handler: impl Future<Output = (Ending, T)>,
     ) -> Result<Result<T, Known>, StoreFault> {
         let holder = self.space.world().random() | 1;
-        match self.transact(|tx| self.claim(tx, request, holder)).await {
+        let suspects = &AtomicBool::new(false);
+        let claim = || self.transact(move |tx| self.claim(tx, request, holder, suspects));
+        let mut claimed = claim().await;
+        // Whether the holder of an expired claim is lost shows within its last lease.
+        if matches!(claimed, Ok(Some(Known::UnderWay))) && suspects.load(Ordering::Relaxed) {
+            self.space.world().sleep(self.lease).await;
+            claimed = claim().await;
+        }
+        match claimed {
             Ok(None) => {}
             Ok(Some(known)) => return Ok(Err(known)),
             Err(fault) => {
@@ -183,9 +191,16 @@ impl Keys {
         Ok(Ok(output))
     }
 
-    async fn claim(&self, tx: Tx, request: &Request, holder: u64) -> Step<Option<Known>> {
+    async fn claim(
+        &self,
+        tx: Tx,
+        request: &Request,
+        holder: u64,
+        suspects: &AtomicBool,
+    ) -> Step<Option<Known>> {
         let now = self.space.now();
         let own = self.inspect(&tx, request, &request.key).await?;
+        suspects.store(own.as_ref().is_some_and(|it| it.is_suspected), Ordering::Relaxed);
         match own.map(|entry| entry.known_to(request, now)) {
             Some(Known::Interrupted) if request.repeats_interrupted => {}
             Some(known) => return Ok(Some(known)),

@@ -121,7 +121,7 @@ async fn handle(host: Arc<Host>, call: GatedCall) -> Result<Result<Reply, CallEr
             Err(error) => (Ending::Interrupted, Err(error)),
         }
     };
-    let result = keys(&host)?.run(&request, sending).await;
+    let result = keys(&host)?.run(&request, Box::pin(sending)).await;
     let known = match result.map_err(|fault| store_fault(&host, &fault))? {
         Ok(answer) => {
             host.metrics.keyed("handled");

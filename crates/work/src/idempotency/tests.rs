@@ -58,8 +58,6 @@ async fn a_lost_holder_leaves_the_key_interrupted_unless_it_may_be_repeated() {
     let crash = Deadline::after(&*world, SECOND);
     assert!(within(&*world, crash, run(&keys, &first, 9, answered())).await.is_err());
     world.sleep(30 * SECOND).await;
-    assert_eq!(run(&keys, &first, 0, answered()).await, Err(Known::UnderWay));
-    world.sleep(7 * SECOND).await;
     assert_eq!(run(&keys, &first, 0, answered()).await, Err(Known::Interrupted));
     let again = Request { repeats_interrupted: true, ..first };
     assert_eq!(run(&keys, &again, 0, answered()).await, Ok(()));

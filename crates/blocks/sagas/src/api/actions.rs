@@ -202,6 +202,7 @@ async fn publish(
 ) -> Result<Json, Failure> {
     let topic = Topic::find(host, pubsub, topic)
         .map_err(|it| Failure(Kind::Denied, it.message().to_owned()))?;
+    let expects_reply = replies.is_some();
     if let Some(replies) =
         replies.filter(|it| !Duties::of(host).is_some_and(|duties| duties.has_read(it)))
     {
@@ -221,8 +222,12 @@ async fn publish(
     let [correlation, cause] = lineage(attempt.instance, &instance);
     let attributes =
         [("type", event_type.unwrap_or_default()), (COMPENSATES, &undone), correlation, cause];
-    let (event, trace) =
+    let (mut event, trace) =
         (event(data, (&id, attempt.run), &attributes), trace_below(host, attempt.trace));
+    if expects_reply {
+        // An attempt after one that got no reply has to be delivered again.
+        event.metadata.remove(names::MESSAGE_ID);
+    }
     let published = topic.publish(event, &trace, attempt.deadline).await;
     published.map(|()| Json::NULL).map_err(|fault| {
         let kind = match fault.effect() {

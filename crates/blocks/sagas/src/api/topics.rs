@@ -2,6 +2,7 @@
 
 use super::duties::{Duties, Duty, Stages};
 use crate::engine::short_hash;
+use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::future::join_all;
 use outrigger_events::{
     Consumer, Delivery, SubscribeOptions, SubscriptionHandle, Verdict, api::PubsubComponent,
@@ -140,13 +141,21 @@ impl Consumer for Reader {
     }
 }
 
-/// The message as a CloudEvent. One that is none is the data of an event, whose attributes may be in the metadata.
+/// The message as a CloudEvent. One that is none is the data of an event, whose attributes may be in the metadata. Binary
+/// data becomes a text in Base64.
 fn event_of(delivery: &Delivery) -> Json {
-    let content = Json::or_text(without_bom(&delivery.data));
+    let content = match str::from_utf8(&delivery.data) {
+        Ok(_) => Json::or_text(without_bom(&delivery.data)),
+        Err(_) => Value::from(STANDARD.encode(&delivery.data)).into(),
+    };
     let event = Json::from(json!({ "id": delivery.id, "topic": &*delivery.topic }));
     match content {
         Json::Object(members) if members.contains_key("specversion") => {
-            members.into_iter().fold(event, |event, (name, value)| event.with(&name, value))
+            let binary = members.get("data_base64").map(|it| ("data".to_owned(), it.clone()));
+            binary
+                .into_iter()
+                .chain(members)
+                .fold(event, |event, (name, value)| event.with(&name, value))
         }
         data => delivery.metadata.iter().fold(event.with("data", data), |event, (name, value)| {
             match name.strip_prefix("ce_").or(name.strip_prefix(names::CLOUD_EVENT_METADATA)) {
