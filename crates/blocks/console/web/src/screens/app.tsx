@@ -20,6 +20,7 @@ type Job = {
   name: string;
   schedule?: string;
   nextTime?: string;
+  runningSince?: string;
   lastResult?: { status: string; error?: string; attempt: number; time: string };
 };
 /** Each runtime has breakers of its own, and each is asked. */
@@ -91,7 +92,17 @@ function Jobs({ app, after }: { app: string; after?: string }) {
             columns={[
               ["Job", (it) => <strong>{it.name}</strong>],
               ["Schedule", (it) => it.schedule ?? "once"],
-              ["Next", (it) => <Time at={it.nextTime} />],
+              [
+                "Next",
+                (it) =>
+                  it.runningSince ? (
+                    <>
+                      <Badge tone="good">running</Badge> began <Time at={it.runningSince} />
+                    </>
+                  ) : (
+                    <Time at={it.nextTime} />
+                  ),
+              ],
               [
                 "Last result",
                 ({ lastResult: it }) =>

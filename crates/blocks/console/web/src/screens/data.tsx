@@ -47,6 +47,11 @@ function Switch({ app, it: { name, version, flag } }: { app: string; it: Flag })
     <Action
       label={`Switch ${word}`}
       question={`Switch ${name} ${word}?`}
+      detail={
+        word === "on" && flag.rollout?.stopped
+          ? `Its roll-out has stopped: ${flag.rollout.stopped.why}. This ends the roll-out, and switches the flag on for all.`
+          : undefined
+      }
       fields={[{ name: "note", label: "Reason, for its history" }]}
       run={run}
     />
