@@ -20,7 +20,8 @@ def choreograph(order: dict[str, Any], deadline: str, last: str) -> str:
     while True:
         own = [it for it in list(seen.values()) if it["correlationid"] == order["id"]]
         stages = {it["data"]["stage"]: it for it in own}
-        if last in stages and "reserved" in stages:
+        # The events of different services may arrive in any order, so wait for all causes.
+        if last in stages and "reserved" in stages and all(it.get("causationid", it["id"]) in seen for it in own):
             return ", ".join(dict.fromkeys(causes(stages["reserved"]) + causes(stages[last])))
         time.sleep(0.05)
 
