@@ -331,3 +331,18 @@ fn an_event_without_a_reply_is_delivered_again_and_binary_data_is_kept() -> Resu
     assert_eq!(becomes(&node, "again", "COMPLETED")["dapr.workflow.output"], r#"{"ask":"CJYB"}"#);
     Ok(())
 }
+
+#[test]
+fn an_instance_announces_itself_as_the_runtime_that_started_it_says() -> Result<()> {
+    let (app, data) = (services()?, Folder::new("sagas")?);
+    let plain = || Start::sidecar("shop").app_port(app.port).components().data(data.path());
+    let announcing = document("Workflow", "code", " {announce: {pubsub: pubsub, topic: news}}");
+    let mut first = plain().resource("code.yaml", &announcing).ready()?;
+    accepted(&first, "/v1.0/workflows/dapr/code/start?instanceID=a", &json!(1))?;
+    first.stop()?;
+    let second = plain().ready()?;
+    accepted(&second, "/v1.0/workflows/dapr/a/terminate", &json!(null))?;
+    let has_ended = |it: &Value| it["type"] == "outrigger.workflow.terminated";
+    eventually("its end", || app.bodies("/on/news").iter().any(has_ended).then_some(()));
+    Ok(())
+}

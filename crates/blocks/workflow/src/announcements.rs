@@ -47,15 +47,20 @@ impl Workflows {
 }
 
 impl Hub {
+    /// Gives `record` the destination of its workflow, unless it has one.
+    pub(crate) fn add_destination(&self, record: &mut Instance) {
+        if record.destination.is_none() {
+            record.destination =
+                locked(&self.destinations).get(&record.name).cloned().map(Box::new);
+        }
+    }
+
     /// The writes that announce what a turn has done to `record`.
     pub(crate) fn announce(&self, id: &str, record: &mut Instance, is_first: bool) -> Vec<Write> {
         if !is_first && !record.has_ended() {
             return Vec::new();
         }
-        if record.destination.is_none() {
-            record.destination =
-                locked(&self.destinations).get(&record.name).cloned().map(Box::new);
-        }
+        self.add_destination(record);
         let Some(destination) = &record.destination else { return Vec::new() };
         let started = Instance {
             name: record.name.clone(),

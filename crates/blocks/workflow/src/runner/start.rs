@@ -177,7 +177,9 @@ impl Runner {
         client: Option<StartRequest>,
         (mut cleanup, row): (Vec<Write>, Option<Bytes>),
     ) {
-        let Some(record) = beginning(&event, ancestry, self.hub.now_us()) else { return };
+        let Some(mut record) = beginning(&event, ancestry, self.hub.now_us()) else { return };
+        // The first turn may run in a process that has other documents.
+        self.hub.add_destination(&mut record);
         let known = self.loaded.take();
         cleanup.extend(known.iter().flat_map(|known| self.keys.cleanup_writes(&known.record)));
         let unstored = Some(Unstored { cleanup, row });
