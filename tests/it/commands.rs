@@ -228,3 +228,14 @@ fn output_to_a_pipe_is_plain() -> Result<()> {
     ensure!(!printed.contains(&0x1b), "{}", String::from_utf8_lossy(&printed));
     Ok(())
 }
+
+#[test]
+fn an_app_id_and_a_port_must_agree() -> Result<()> {
+    let (_app, node) = start()?;
+    let with_port = |port: u16| {
+        run(&node, &["transaction", "list", "-a", "app", "--dapr-http-port", &port.to_string()])
+    };
+    assert_eq!(with_port(node.ports.http)?.status.code(), Some(0));
+    assert_eq!(with_port(outrigger_tests::ports::free())?.status.code(), Some(3));
+    Ok(())
+}

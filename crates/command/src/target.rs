@@ -80,7 +80,7 @@ impl TargetArgs {
         let Some(id) = self.app_id.as_deref().filter(|_| self.port.sockets.is_none()) else {
             return Ok(vec![self.client(context)?]);
         };
-        let first = find(context, id)?;
+        let first = self.port.instance(id, context)?;
         let is_further = |app: &RunningApp| {
             (&app.app_id, &app.namespace) == (&first.app_id, &first.namespace)
                 && !app.stopped
@@ -111,13 +111,30 @@ impl PortArgs {
     pub fn client(&self, app_id: Option<&str>, context: &Context) -> Result<Client, Failure> {
         let address = match (&self.sockets, app_id, self.http_port) {
             (Some(folder), _, _) => Address::Socket(socket(folder, app_id)?),
-            (None, Some(id), _) => find(context, id)?.address(),
+            (None, Some(id), _) => self.instance(id, context)?.address(),
             (None, None, Some(port)) => Address::Port(port),
             (None, None, None) => {
                 first_app(context).map_or(Address::Port(3500), |app| app.address())
             }
         };
         Ok(client_at(address, self.timeout, context))
+    }
+
+    /// The instance of the app `id` at the given port. A port that only the environment names may be another app's.
+    fn instance(&self, id: &str, context: &Context) -> Result<RunningApp, Failure> {
+        let is_chosen =
+            |app: &RunningApp| app.is_called(id) && Some(app.http_port) == self.http_port;
+        let inherited = context.environment.get("DAPR_HTTP_PORT").and_then(|it| it.parse().ok());
+        match (context.running_apps().find(is_chosen), self.http_port) {
+            (Some(chosen), _) => Ok(chosen),
+            (None, Some(port)) if Some(port) != inherited => {
+                let what = format!("no app called {id:?} is running at the port {port}");
+                Err(Failure::new("OUTR-0022", Exit::NotFound, what).help(
+                    "give --app-id or --dapr-http-port alone; `outrigger list` shows what runs",
+                ))
+            }
+            (None, _) => find(context, id),
+        }
     }
 }
 
