@@ -6,7 +6,6 @@
 use super::{
     Checkpoint, Index, IndexError, IndexView, Pace, State,
     cell::{CellRef, Content, END, Family, Item, cut, encode_expiry, is_point},
-    filter,
     merge::MergedRows,
     run::Run,
     table::Table,
@@ -326,16 +325,11 @@ impl<'a> RunWriter<'a> {
 
 /// The approximate size of the row at `key` in `below`; 0 if there is none.
 fn row_bytes(below: &[Run], key: &[u8]) -> Result<u64, ReadError> {
-    let hash = filter::hash(key);
-    for run in below {
-        if let Some(entry) = run.get(key, hash)? {
-            return Ok(match &entry.item {
-                Item::Put(payload) => entry.bytes() as u64 + separated_bytes(&entry.key, payload),
-                Item::Deleted(_) => 0,
-            });
-        }
-    }
-    Ok(0)
+    let Some(entry) = super::run::newest(below, key)? else { return Ok(0) };
+    Ok(match &entry.item {
+        Item::Put(payload) => entry.bytes() as u64 + separated_bytes(&entry.key, payload),
+        Item::Deleted(_) => 0,
+    })
 }
 
 /// The length of a row's separated value.

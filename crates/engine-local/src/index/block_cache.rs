@@ -85,7 +85,12 @@ impl BlockCache {
         self.scanned.store(0, Ordering::Relaxed);
     }
 
-    /// The next value of the logical clock that orders table uses.
+    /// The logical clock that orders table uses.
+    pub(super) fn now(&self) -> u64 {
+        self.clock.load(Ordering::Relaxed)
+    }
+
+    /// Advances that clock, and returns its time before.
     pub(super) fn tick(&self) -> u64 {
         self.clock.fetch_add(1, Ordering::Relaxed)
     }

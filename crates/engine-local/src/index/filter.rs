@@ -46,10 +46,9 @@ pub(super) fn may_hold(filter: &[u8], hash: u64) -> bool {
     let lines = filter.len() / LINE_BYTES;
     let at = line_of(hash, lines) * LINE_BYTES;
     let Some(line) = filter.get(at..at + LINE_BYTES) else { return true };
-    line.chunks_exact(4).zip(masks(hash)).all(|(word, mask)| {
-        let word = word.iter().rev().fold(0, |word, byte| word << 8 | u32::from(*byte));
-        word & mask == mask
-    })
+    // Without a branch on the line's bits, the processor fetches the lines of several filters at once.
+    let words = line.as_chunks().0.iter().map(|word| u32::from_le_bytes(*word));
+    words.zip(masks(hash)).fold(0, |missing, (word, mask)| missing | mask & !word) == 0
 }
 
 /// The upper half of the hash chooses the line, without a division.

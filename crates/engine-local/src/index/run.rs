@@ -7,6 +7,7 @@
 use super::{
     block::Block,
     cell::{Entry, Item},
+    filter,
     manifest::RunInfo,
     table::{ReadAhead, Table, TableMeta},
 };
@@ -39,15 +40,10 @@ impl Run {
         self.tables.iter().map(|table| table.info.all_bytes()).sum()
     }
 
-    /// The run's entry that covers `key`, whose filter hash is `hash`.
-    pub(super) fn get(&self, key: &[u8], hash: u64) -> Result<Option<Entry>, ReadError> {
-        if key < &self.from[..] {
-            return Ok(None);
-        }
-        match self.tables_before(key, true).checked_sub(1).and_then(|at| self.tables.get(at)) {
-            Some(table) => table.get(key, hash),
-            None => Ok(None),
-        }
+    /// The table that may cover `key`.
+    fn table_of(&self, key: &[u8]) -> Option<&Arc<Table>> {
+        let table = self.tables.get(self.tables_before(key, true).checked_sub(1)?)?;
+        (key >= &self.from[..] && !table.info.is_before(key)).then_some(table)
     }
 
     /// How many tables begin before `key`, or at it when `or_at`.
@@ -67,6 +63,30 @@ impl Run {
         }
         Ok(bytes)
     }
+}
+
+/// How many filters a lookup probes at once, so that it waits for memory once for all of them. `arc_swap` lends a thread
+/// eight pointers without counting references.
+const PROBED_TOGETHER: usize = 6;
+
+/// The entry that covers `key` in the first of `runs` that has one.
+pub(super) fn newest(runs: &[Run], key: &[u8]) -> Result<Option<Entry>, ReadError> {
+    let hash = filter::hash(key);
+    let mut tables = runs.iter().filter_map(|run| run.table_of(key)).peekable();
+    while tables.peek().is_some() {
+        let some: [_; PROBED_TOGETHER] = std::array::from_fn(|_| tables.next());
+        let filters = some.map(|table| table?.filter_for(key));
+        let excluded = filters.each_ref().map(|filter| {
+            filter.as_deref().and_then(Option::as_ref).is_some_and(|meta| !meta.may_hold(hash))
+        });
+        drop(filters);
+        for (table, _) in some.iter().flatten().zip(excluded).filter(|(_, excluded)| !excluded) {
+            if let Some(entry) = table.get(key, hash)? {
+                return Ok(Some(entry));
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// A position in a run, moving in one direction. It holds the current cell.

@@ -17,7 +17,7 @@ use super::{
     values::Refs,
 };
 use crate::planted::{self, Bug};
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwapOption, Guard};
 use bytes::Bytes;
 use outrigger_kernel::disk::{Disk, DiskFile};
 use outrigger_keyspace::ReadError;
@@ -309,14 +309,19 @@ impl Table {
         Err(self.damaged(section.at))
     }
 
+    /// The filter, if it is in memory and can exclude `key`. Unlike [`Table::meta`] it writes to no memory that readers share.
+    pub(super) fn filter_for(&self, key: &[u8]) -> Option<Guard<Option<Arc<TableMeta>>>> {
+        let now = self.block_cache.now();
+        if self.used() != now {
+            self.used.store(now, Ordering::Relaxed);
+        }
+        (!self.info.is_in_hull(key)).then(|| self.meta.load())
+    }
+
     /// The table's entry that covers `key`, whose filter hash is `hash`.
     pub(super) fn get(self: &Arc<Self>, key: &[u8], hash: u64) -> Result<Option<Entry>, ReadError> {
-        let in_hull = self.info.is_in_hull(key);
-        if key < &self.info.first[..] || (key > &self.info.last[..] && !in_hull) {
-            return Ok(None);
-        }
         let meta = self.meta()?;
-        if !in_hull && !meta.may_hold(hash) {
+        if !self.info.is_in_hull(key) && !meta.may_hold(hash) {
             return Ok(None);
         }
         let block = self.block(&meta, meta.block_before(key, true))?;

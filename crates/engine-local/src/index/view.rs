@@ -4,9 +4,8 @@ use super::{
     Checkpoint,
     block_cache::BlockCache,
     cell::{Family, Item, decode_expiry, decode_row, decode_row_expiry},
-    filter,
     merge::MergedRows,
-    run::Run,
+    run::{Run, newest},
     values::Values,
 };
 use crate::stack::{Entries, IndexSource};
@@ -41,17 +40,10 @@ impl IndexView {
     }
 
     fn row(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        let key = Family::Rows.key(key);
-        let hash = filter::hash(&key);
-        for run in &self.runs {
-            if let Some(entry) = run.get(&key, hash)? {
-                return Ok(match entry.item {
-                    Item::Put(payload) => Some(payload),
-                    Item::Deleted(_) => None,
-                });
-            }
-        }
-        Ok(None)
+        Ok(match newest(&self.runs, &Family::Rows.key(key))?.map(|entry| entry.item) {
+            Some(Item::Put(payload)) => Some(payload),
+            _ => None,
+        })
     }
 
     pub(super) fn runs(&self) -> &[Run] {
