@@ -56,7 +56,7 @@ catalogue! {
     IDEMPOTENCY_UNDONE = "ERR_IDEMPOTENCY_UNDONE", "", 410, FailedPrecondition,
         "Do not send it again.";
     IDEMPOTENCY_INTERRUPTED = "ERR_IDEMPOTENCY_INTERRUPTED", "", 500, DataLoss,
-        "Find out whether it took effect; if it did not, send it with a new key.";
+        "Its handler may still be running. Once that has ended, find out whether it took effect; if it did not, send it with a new key.";
     IDEMPOTENCY_NOT_STORED = "ERR_IDEMPOTENCY_RESPONSE_NOT_STORED", "", 500, DataLoss,
         "Do not send it with a new key: ask the app for the result.";
     IDEMPOTENCY_STORE = "ERR_IDEMPOTENCY_STORE", "", 503, Unavailable,

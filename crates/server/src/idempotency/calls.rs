@@ -79,14 +79,30 @@ fn is_checked(settings: &Idempotency, head: &Parts, content: Option<&Bytes>) -> 
         method = verb.and_then(|verb| verb.as_str_name().parse().ok()).unwrap_or(Method::POST);
         path = message.method;
     }
-    // Many routers ignore case.
-    let path = format!("/{}", path.trim_matches('/')).to_ascii_lowercase();
-    let parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
+    let is_below = |path: String| {
+        let parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
+        parents.chain([&*path]).any(|path| settings.paths.iter().any(|it| it.matches(path)))
+    };
     // A compensation has to wait for its step, whatever its own path.
     let is_listed = settings.paths.is_empty()
         || has_key && head.headers.contains_key(names::COMPENSATES)
-        || parents.chain([&*path]).any(|path| settings.paths.iter().any(|it| it.matches(path)));
+        || is_below(format!("/{}", path.trim_matches('/')).to_ascii_lowercase())
+        || is_below(as_routed(&path));
     is_listed && if has_key { !method.is_safe() } else { !method.is_idempotent() }
+}
+
+/// `path` as lenient routers read it: decoded, in lower case, and without parameters, dot segments and empty segments.
+fn as_routed(path: &str) -> String {
+    let decoded = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
+    let mut kept = Vec::new();
+    for segment in decoded.split('/') {
+        match segment.split(';').next().unwrap_or_default() {
+            "" | "." => {}
+            ".." => drop(kept.pop()),
+            name => kept.push(name),
+        }
+    }
+    format!("/{}", kept.join("/")).to_ascii_lowercase()
 }
 
 async fn handle(host: Arc<Host>, call: GatedCall) -> Result<Result<Reply, CallError>, Fault> {
@@ -156,4 +172,12 @@ fn reply(is_grpc: bool, fault: Fault) -> Reply {
 
 fn stopping() -> Fault {
     Fault::new(&catalogue::DIRECT_INVOKE, "the app's runtime is stopping")
+}
+
+#[cfg(test)]
+#[test]
+fn every_spelling_of_a_path_is_the_same_route() {
+    for path in ["/charge", "Charge/", "/./charge", "/x/../charge", "//charge;v=1", "/%63harge"] {
+        assert_eq!(as_routed(path), "/charge", "{path}");
+    }
 }
