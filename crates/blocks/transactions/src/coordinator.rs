@@ -237,7 +237,7 @@ impl Coordinator {
                 TransactError::Refused(StoreFault::Unavailable("the record has expired".to_owned()))
             };
             let mut record = found.ok_or_else(gone)?;
-            if record.decision() == Decision::Undecided {
+            if record.decision() == Decision::Undecided || record.decision == own.decision {
                 (record.decision, record.reason) = (own.decision, own.reason.clone());
             }
             // Those that were told of an abort before this process had prepared them are told again.

@@ -160,7 +160,7 @@ async fn run(
     let (entry, how) = match coordinator(x.host)?.run(proposal).await {
         Ok(record) if record.decision() == Decision::Commit => return Ok(Json(record.into())),
         Ok(record) if record.decision() == Decision::Abort => {
-            (&codes::ABORTED, format!("is aborted: {}", record.reason))
+            (&codes::ABORTED, format!("is aborted: {}", record.reason.trim_end_matches('.')))
         }
         Ok(_) => (&codes::IN_PROGRESS, "is being prepared".to_owned()),
         Err(RunError::Different) => {

@@ -64,6 +64,9 @@ pub struct ShownTransaction {
     pub reason: String,
     /// The participants that are not known to have the decision.
     pub in_doubt: Vec<InDoubt>,
+    /// Whether an operator has given these up, so that they are no longer told.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forgotten: bool,
 }
 
 /// A participant that may still be prepared.
@@ -99,6 +102,7 @@ impl From<Transaction> for ShownTransaction {
             error: it.error.clone(),
         });
         let (in_doubt, began_at) = (in_doubt.collect(), rfc3339(Wall(record.began_ms)));
-        Self { id: record.id, status: status.to_owned(), began_at, reason: record.reason, in_doubt }
+        let Transaction { id, reason, is_forgotten: forgotten, .. } = record;
+        Self { id, status: status.to_owned(), began_at, reason, in_doubt, forgotten }
     }
 }
