@@ -53,6 +53,10 @@ impl Block for TransactionsBlock {
         })
     }
 
+    fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
+        api::foreign_branches(host)
+    }
+
     fn stored_problems<'a>(
         &self,
         host: &'a Arc<Host>,

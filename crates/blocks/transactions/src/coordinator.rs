@@ -10,7 +10,7 @@ use outrigger_keyspace::{Durability, Level, Space, StoreFault, TransactError, Tx
 use outrigger_resources::json::Json;
 use outrigger_work::{Drain, RETRY_DELAY, planted::Bug};
 use std::{convert::Infallible, fmt, sync::Arc, time::Duration};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 /// The timeout of a commit, and how often the commit of a decision is tried.
@@ -100,6 +100,8 @@ pub(crate) struct Shared {
     pub(crate) participants: Box<dyn Participants>,
     pub(crate) tasks: Drain,
     pub(crate) closed: CancellationToken,
+    /// The prepared branches without a record that the last search has found, each after its binding.
+    pub(crate) foreign: watch::Sender<Vec<(String, String)>>,
 }
 
 impl Coordinator {
@@ -119,6 +121,7 @@ impl Coordinator {
             participants,
             tasks: Drain::default(),
             closed: CancellationToken::new(),
+            foreign: watch::Sender::default(),
         }));
         let recovering = own.0.closed.clone().run_until_cancelled_owned(own.clone().recover());
         drop(own.world().spawn("transactions", Box::pin(async { recovering.await.unwrap_or(()) })));

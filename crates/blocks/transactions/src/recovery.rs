@@ -1,6 +1,7 @@
-//! Recovery: takes over transactions whose timers are due, and ends prepared branches that no open transaction has.
+//! Recovery: takes over transactions whose timers are due, and ends the prepared branches of settled ones.
 //!
-//! Such a branch is left when a prepare reaches a database after its abort did.
+//! Such a branch is left when a prepare reaches a database after its abort did. A branch without a record is only reported:
+//! every transaction is stored before its first prepare, so it belongs to a store of which this one is a copy.
 
 use crate::{
     coordinator::{Branch, Coordinator},
@@ -70,7 +71,8 @@ impl Coordinator {
             };
             if record.decision() == Decision::Undecided {
                 record.set_decision(Decision::Abort);
-                "its coordinator was lost before the decision".clone_into(&mut record.reason);
+                "its coordinator was lost, or had no store, before the decision"
+                    .clone_into(&mut record.reason);
             }
             self.write(&tx, &mut record, self.0.lease);
             Ok(Some(record))
@@ -79,11 +81,14 @@ impl Coordinator {
     }
 
     async fn sweep(&self, prefix: &str) {
-        let participants = &self.0.participants;
+        let (participants, mut foreign) = (&self.0.participants, Vec::new());
         for (binding, name) in participants.prepared(prefix).await {
             let Some((transaction, id)) = Transaction::of_branch(&name) else { continue };
             let Ok(found) = self.get(&self.0.app, id).await else { return };
-            let record = found.filter(|it| it.name == transaction).unwrap_or_default();
+            let Some(record) = found.filter(|it| it.name == transaction) else {
+                foreign.push((binding, name));
+                continue;
+            };
             if record.due_ms == 0 {
                 let (party, deadline) = (
                     &Party { name: binding, ..Party::default() },
@@ -100,6 +105,7 @@ impl Coordinator {
                 );
             }
         }
+        self.0.foreign.send_replace(foreign);
     }
 
     /// The transactions of `app` that are not settled, a thousand at most.

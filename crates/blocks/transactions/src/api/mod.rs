@@ -7,6 +7,6 @@ mod participants;
 mod problems;
 
 pub(crate) use participants::HostParticipants;
-pub(crate) use problems::problems;
+pub(crate) use problems::{foreign_branches, problems};
 
 pub(crate) static ROUTES: &[&[outrigger_server::http::route::Route]] = &[http::ROUTES];

@@ -43,3 +43,15 @@ pub(crate) async fn problems(host: &Host, apps: &Apps) -> Result<Vec<ListedProbl
     }
     Ok(most_urgent(problems))
 }
+
+/// The branches in the app's databases that have its prefix, but no record.
+pub(crate) fn foreign_branches(host: &Host) -> Vec<ListedProblem> {
+    let Some(coordinator) = host.part::<Coordinator>().get() else { return Vec::new() };
+    let problem = |(binding, branch): &(String, String)| {
+        let what = format!("{branch} is prepared in {binding}, and this store has no record of it");
+        ListedProblem::new(Severity::Error, "transaction-in-doubt", &host.storage_name(), what)
+            .cause("the store is a copy or was restored: unless the original still runs, commit it or roll it back by hand")
+            .next("outrigger transaction list")
+    };
+    most_urgent(coordinator.0.foreign.borrow().iter().map(problem).collect())
+}

@@ -294,6 +294,27 @@ fn a_crash_of_either_side_at_any_two_points_is_settled() {
 }
 
 #[test]
+fn a_copy_of_the_store_leaves_the_transactions_of_the_original_alone() {
+    let run = Simulation::new(0);
+    let (world, trouble) = (run.node("both").process(), Box::new(|| None));
+    let bank =
+        Arc::new(Bank { world: Arc::clone(&world) as _, branches: Mutex::default(), trouble });
+    let space = Space::new(Memory::new(Arc::clone(&world) as _), Arc::clone(&world) as _);
+    let (own, state) = (Arc::clone(&bank), Arc::new(Mutex::new(None)));
+    let found = Arc::clone(&state);
+    let serving = async move {
+        let copy = Coordinator::new(&space, "bank", LEASE, Box::new(Reach(Arc::clone(&own))));
+        let branch = format!("{}:1:later", copy.run(proposal("t", 3)).await.unwrap().name);
+        own.prepare(NAMES[1], &branch);
+        space.world().sleep(35 * SECOND).await;
+        *locked(&found) = Some(locked(&own.branches)[&branch].1);
+    };
+    drop(world.spawn("serve", Box::pin(serving)));
+    run.run_until(100 * SECOND, || locked(&state).is_some());
+    assert!(*locked(&state) == Some(State::Prepared));
+}
+
+#[test]
 fn finds_a_commit_before_the_decision() {
     PLANTED.set(Some(Bug::CommitBeforeDecision));
     assert!(with_all_troubles().unwrap_err().contains("is not atomic"));
