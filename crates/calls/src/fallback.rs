@@ -321,7 +321,11 @@ impl Invoker {
         let retry = body
             .filter(|_| has_alternate && call.alternates.is_some())
             .map(|body| (copy_call(&call, body::empty()), body));
-        let is_repeatable = is_safe || policy.context(&call, world.mono()).idempotency.repeatable();
+        let is_repeatable = match policy.context(&call, world.mono()).idempotency {
+            // Another target does not know the keys of the first.
+            outrigger_resilience::Idempotency::Key => is_safe || call.method.is_idempotent(),
+            other => is_safe || other.repeatable(),
+        };
         let flag = fallback.flag_on();
         let result = match flag {
             None => self.call_target(kind, call).await,

@@ -85,6 +85,8 @@ impl PoolSettings {
 
 /// How many unused HTTP/1.1 connections are kept.
 const IDLE_HTTP1_MAX: usize = 256;
+/// Common servers close a connection after two or five idle seconds. A request that crosses that has an unknown outcome.
+const CRITICAL_IDLE_MAX: Duration = Duration::from_secs(1);
 /// The maximum number of HTTP/2 connections; further streams queue on the existing ones.
 const HTTP2_MAX: usize = 16;
 /// A connection unused for longer than this is checked before it is used. On a busy one that would cost a system
@@ -187,17 +189,18 @@ impl Pool {
         self.connector.probe(&self.world).await
     }
 
-    /// A connection for one exchange: a pooled one, or a new one if there is none or if `fresh`.
+    /// A connection for one exchange: a pooled one, or a new one if there is none or if `fresh`. An exchange that is `critical`
+    /// gets none that the server may be about to close.
     pub(super) async fn connection(
         self: &Arc<Self>,
-        fresh: bool,
+        (fresh, critical): (bool, bool),
         timeouts: Timeouts,
     ) -> Result<Connection, CallError> {
         if !fresh && let Some(connection) = self.usable_http2() {
             return Ok(Connection::Http2(connection));
         }
         let permit = self.permit(timeouts).await?;
-        if !fresh && let Some(mut connection) = self.idle() {
+        if !fresh && let Some(mut connection) = self.idle(critical) {
             connection.permit = permit;
             return Ok(Connection::Http1(connection, true));
         }
@@ -286,7 +289,7 @@ impl Pool {
             && self.world.mono().0 < self.away_until.load(Ordering::Relaxed)
     }
 
-    fn idle(&self) -> Option<Box<Http1Connection>> {
+    fn idle(&self, critical: bool) -> Option<Box<Http1Connection>> {
         if self.protocol == Protocol::Http2 {
             return None;
         }
@@ -294,7 +297,7 @@ impl Pool {
             let connection = lock(&self.idle_http1).pop_back()?;
             let now = self.world.mono();
             let unused = now.since(connection.used);
-            if unused >= self.settings.idle_for {
+            if unused >= self.settings.idle_for || critical && unused >= CRITICAL_IDLE_MAX {
                 // The most recently used connection is too old, so all are.
                 lock(&self.idle_http1).clear();
                 return None;

@@ -161,7 +161,8 @@ async fn an_alternate_target_is_called_only_when_that_is_safe() {
     )]);
     for (method, headers, expected) in [
         (Method::GET, HeaderMap::new(), "GET /a?q=1 paid"),
-        (Method::POST, key, "POST /a?q=1 paid"),
+        (Method::PUT, key.clone(), "PUT /a?q=1 paid"),
+        (Method::POST, key, "sorry"),
         (Method::POST, HeaderMap::new(), "sorry"),
     ] {
         let call = stage.invoker.invoke(Invocation {
