@@ -1,10 +1,10 @@
 //! A table's Bloom filter, blocked so that the bits of one key lie in one cache line.
 //!
-//! The false-positive rate is about one in a hundred, so a lookup reads from the runs that hold the key and hardly from
+//! The false-positive rate is about one in a thousand, so a lookup reads from the runs that hold the key and hardly from
 //! any other.
 
 /// Bits per key.
-const BITS_PER_KEY: usize = 12;
+const BITS_PER_KEY: usize = 16;
 /// The 32-bit words in a line; a key sets one bit in each.
 const LINE_WORDS: usize = 8;
 pub(super) const LINE_BYTES: usize = LINE_WORDS * 4;
@@ -73,7 +73,7 @@ mod tests {
         assert!(hashes.iter().all(|&hash| may_hold(&filter, hash)));
         let others = (10_000..110_000_u32).filter(|n| may_hold(&filter, hash(&n.to_be_bytes())));
         let wrong = others.count();
-        assert!(wrong < 1_500, "{wrong} of 100,000 were wrong");
+        assert!(wrong < 250, "{wrong} of 100,000 were wrong");
     }
 
     #[test]
