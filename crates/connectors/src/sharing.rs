@@ -32,9 +32,11 @@ impl Membership {
         let own = Arc::new(Self { source, app: Arc::clone(&context.app_id), subscriber });
         if let Some(rival) = own.register() {
             let (Source { topic, group, .. }, other) = (&own.source, &rival.subscriber.0);
+            let theirs = &rival.subscriber.1;
             tracing::warn!(
                 app_id = &*own.app,
-                "subscribers of the components {other} and {} read the topic {topic} as the same group {group}, so each gets only a part of its events: give each a consumerID of its own (or consumerGroup or durableName, where that is set) {}",
+                subscribers = format!("{theirs}, {asked}"),
+                "subscribers of the components {other} and {} read the topic {topic} as the same group {group}, so each gets only a part of its events: give each a consumerID of its own (or a component with its own consumerGroup or durableName, where that is set) {}",
                 context.component,
                 context.origin()
             );

@@ -116,7 +116,7 @@ pub use external::{
 };
 pub use forward::forward;
 pub use member::{Connection, Peers, serve_member};
-pub use message::{NewMessage, Once};
+pub use message::{NewMessage, Once, REPEATS};
 pub use pull::{Pulled, Puller};
 pub use relay::Relay;
 pub use replay::{GroupError, Place, Replayed};

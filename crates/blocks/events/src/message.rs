@@ -4,6 +4,9 @@ use bytes::Bytes;
 use outrigger_kernel::Wall;
 use std::{collections::BTreeMap, time::Duration};
 
+/// Metadata of a message that may repeat an event on purpose, so that no broker drops it for the id of that event.
+pub const REPEATS: &str = "outrigger-repeats";
+
 /// A message to publish.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewMessage {

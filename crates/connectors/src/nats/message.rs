@@ -1,7 +1,7 @@
 //! An event as a message of NATS: its payload and headers.
 
 use async_nats::{HeaderMap, HeaderName, HeaderValue, Message, jetstream::message::PublishMessage};
-use outrigger_events::{NewMessage, dead_letter::ORIGINAL, envelope::Envelope};
+use outrigger_events::{NewMessage, REPEATS, dead_letter::ORIGINAL, envelope::Envelope};
 use std::collections::BTreeMap;
 
 /// Header with the expiry time, in milliseconds since 1970.
@@ -37,7 +37,7 @@ pub(super) fn repeated(headers: &HeaderMap) -> Option<String> {
 
 /// The headers of a message. The deduplication id of a CloudEvent is its id and source plus the topic's
 /// name, since an event may be passed on to another topic of the same stream. A dead letter and its redrive repeat an event on
-/// purpose, and get no id, nor any other header that the server acts on.
+/// purpose, and get no id, nor any other header that the server acts on. Neither does a message that [`REPEATS`].
 pub(super) fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
     let repeats = message.metadata.keys().any(|name| name.starts_with("dead-letter."));
     let may_have_id = !repeats && message.data.trim_ascii_start().starts_with(b"{");
@@ -61,7 +61,7 @@ pub(super) fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
             }
         }
     }
-    if let Some(event) = event
+    if let Some(event) = event.filter(|_| !message.metadata.contains_key(REPEATS))
         && let id = format!("{} {topic} {}", event.id(), event.source())
         // The server trims the value of a header.
         && let Ok(id) = if id == id.trim() { id } else { format!("{id:?}") }.parse::<HeaderValue>()
@@ -94,6 +94,12 @@ fn a_dead_letter_has_no_header_that_the_server_acts_on() {
 #[cfg(test)]
 #[test]
 fn only_cloud_events_of_one_source_are_duplicates_by_their_id() {
+    let (data, metadata) = (
+        r#"{"specversion": "1.0", "id": "7"}"#.into(),
+        [(REPEATS.to_owned(), "true".to_owned())].into(),
+    );
+    let again = headers("t", &NewMessage { data, metadata, ..NewMessage::default() });
+    assert_eq!(again.get(async_nats::header::NATS_MESSAGE_ID), None);
     let id_of = |json: &'static str| {
         let message = NewMessage { data: json.into(), ..NewMessage::default() };
         headers("t", &message).get(async_nats::header::NATS_MESSAGE_ID).map(ToString::to_string)

@@ -227,6 +227,7 @@ async fn publish(
     if expects_reply {
         // An attempt after one that got no reply has to be delivered again.
         event.metadata.remove(names::MESSAGE_ID);
+        event.metadata.insert(outrigger_events::REPEATS.to_owned(), "true".to_owned());
     }
     let published = topic.publish(event, &trace, attempt.deadline).await;
     published.map(|()| Json::NULL).map_err(|fault| {

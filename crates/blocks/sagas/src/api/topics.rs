@@ -34,7 +34,11 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Subscribes until the duty stops: again when the broker changes, or the subscription ends.
 pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
     let (topic, purpose, dead_letter_topic) = match duty {
-        Duty::Replies(topic) => (topic, "saga-replies".to_owned(), None),
+        // The app of the same id in another namespace would take a share of the replies.
+        Duty::Replies(topic) => match &*host.namespace {
+            "" | "default" => (topic, "saga-replies".to_owned(), None),
+            namespace => (topic, format!("{namespace}--saga-replies"), None),
+        },
         Duty::Trigger { name, suffix, trigger } => {
             let Trigger::Topic { topic, dead_letter_topic, .. } = &**trigger else { return };
             (topic, format!("{name}{suffix}"), dead_letter_topic.clone())
