@@ -47,7 +47,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 35] = [
+const MEASURES: [(&str, Measure); 37] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("idle", measure::idle::run),
@@ -55,6 +55,8 @@ const MEASURES: [(&str, Measure); 35] = [
     ("recording", measure::recording::run),
     ("writes", measure::writes::run),
     ("idempotency", measure::idempotency::run),
+    ("data", measure::data::run),
+    ("listing", measure::data::listing),
     ("invoke", measure::invoke::run),
     ("hosts", measure::invoke::between_runtimes),
     ("bodies", measure::bodies::run),

@@ -1,6 +1,7 @@
 //! Connectors against the servers of other systems, started by the harness: a file for each block or system.
 #![cfg(test)]
 
+mod cached;
 mod component;
 mod configuration;
 mod encryption;
@@ -23,6 +24,7 @@ mod postgres_cancel;
 mod postgres_node;
 mod postgres_outbox;
 mod pubsub;
+mod queries;
 mod redis;
 mod redis_operator;
 mod redis_state;

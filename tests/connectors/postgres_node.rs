@@ -11,13 +11,7 @@ use serde_json::{Value, json};
 use std::{process::Command, time::Duration};
 
 pub(crate) fn component(name: &str, kind: &str, entries: &[(&str, &str)]) -> String {
-    let entry = |(name, value): &(&str, &str)| json!({ "name": name, "value": value });
-    let entries: Vec<Value> = entries.iter().map(entry).collect();
-    let spec = json!({ "type": kind, "version": "v2", "metadata": entries });
-    json!({
-        "apiVersion": "dapr.io/v1alpha1", "kind": "Component", "metadata": { "name": name }, "spec": spec,
-    })
-    .to_string()
+    outrigger_tests::components::component(name, kind, "v2", entries)
 }
 
 #[test]

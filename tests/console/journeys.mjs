@@ -176,6 +176,23 @@ const journeys = {
     await see("On disk");
     await inspect("system");
   },
+  async "state is listed and queried, and a stream is read"() {
+    await open("Data");
+    await follow("list the keys");
+    await see("Next page");
+    await page.getByLabel("Query, as JSON").fill(`{"filter": {"EQ": {"account": ${ACCOUNT}, "a": 1}}}`);
+    await page.keyboard.press("Enter");
+    await see("join several with AND");
+    await page.getByLabel("Query, as JSON").fill(`{"filter": {"EQ": {"note": "${MARKUP}"}}, "sort": [{"key": "account"}]}`);
+    await page.keyboard.press("Enter");
+    await page.getByRole("link", { name: "a/b c" }).waitFor();
+    await inspect("query");
+    await open("Streams");
+    await inspect("streams");
+    await follow("a/7");
+    await page.locator("code").getByText(ACCOUNT).waitFor();
+    await inspect("stream");
+  },
   async "state is read and a lock is released with the keyboard alone"() {
     const tabTo = async (target) => {
       await target.waitFor();

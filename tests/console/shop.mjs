@@ -72,7 +72,7 @@ export async function openShop(binary) {
   return shop;
 }
 
-/** Leaves three dead letters, a burning SLO, two workflows that wait for an event, a flag, a value with two versions, state, a lock and a group. */
+/** Leaves three dead letters, a burning SLO, two workflows that wait for an event, a flag, a value with two versions, state, a stream, a lock and a group. */
 export async function plantTrouble(shop) {
   await until("the apps", () => shop.log.includes("ready in"));
   await Promise.all([0, 1, 2].map(async (customer) => {
@@ -84,6 +84,7 @@ export async function plantTrouble(shop) {
     ...["refund-1", "refund-2"].map((id) => [`v1.0/workflows/dapr/refund/start?instanceID=${id}`, order]),
     ["v1.0-alpha1/flags/express", `{"enabled":true,"description":"${MARKUP}","variants":{"on":${ACCOUNT},"off":0}}`],
     ["v1.0/state/orders-db", `[{"key":"a/b c","value":${order}}]`],
+    ["v1.0-alpha1/streams/pubsub/accounts/a%2F7", `{"events":[{"type":"opened","data":${order}}]}`],
     ["v1.0-alpha1/lock/locks", JSON.stringify({ resourceId: "report/1", lockOwner: MARKUP, expiryInSeconds: 900 })],
     ["v1.0-alpha1/groups/locks/indexers/join", `{"member":"first","slots":4}`],
     ...["10", "20"].map((value) => ["v1.0-alpha1/configuration/settings", `{"changes":[{"key":"limit","value":"${value}"}]}`]),

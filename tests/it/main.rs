@@ -39,6 +39,7 @@ mod several;
 mod sharing;
 mod sockets;
 mod storage;
+mod streams;
 mod torture;
 mod wire_fuzz;
 mod workflows;

@@ -346,3 +346,25 @@ fn an_instance_announces_itself_as_the_runtime_that_started_it_says() -> Result<
     eventually("its end", || app.bodies("/on/news").iter().any(has_ended).then_some(()));
     Ok(())
 }
+
+#[test]
+fn a_burst_of_sagas_passes_one_key_on_without_idling() -> Result<()> {
+    let spec = " {steps: [{name: hold, locks: {store: statestore, keys: [k], wait: 30s}, wait: {for: 100ms}}]}";
+    let app = services()?;
+    let node = shop(&app, spec).ready()?;
+    let ids: Vec<_> = (0..40).map(|number| format!("s{number}")).collect();
+    ids.iter().try_for_each(|id| start(&node, id, "undo").map(drop))?;
+    ids.iter().for_each(|id| drop(becomes(&node, id, "COMPLETED")));
+    Ok(())
+}
+
+#[test]
+fn a_step_waits_as_long_as_its_service_asks() -> Result<()> {
+    let app = App::start(|_| Reply::status(503).with("retry-after", "600"))?;
+    let spec = " {steps: [{name: a, call: {app: shop, path: /busy}, timeout: 2s, retry: {initialInterval: 10ms}}]}";
+    let node = shop(&app, spec).ready()?;
+    start(&node, "s", "undo")?;
+    becomes(&node, "s", "FAILED");
+    assert_eq!(app.seen().iter().filter(|it| it.path == "/busy").count(), 1);
+    Ok(())
+}

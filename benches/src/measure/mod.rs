@@ -8,6 +8,7 @@ pub(crate) mod clear;
 pub(crate) mod cluster;
 pub(crate) mod commits;
 pub(crate) mod connectors;
+pub(crate) mod data;
 pub(crate) mod delivery;
 pub(crate) mod drain;
 pub(crate) mod events;

@@ -49,6 +49,14 @@ pub enum Bug {
     CommitBeforeDecision,
     /// Prepared transactions that arrive after their abort are not looked for.
     IgnoreLatePrepares,
+    /// An append does not check in its commit that the stream is unchanged.
+    AppendUnchecked,
+    /// The events of a stream are published without its name as their key.
+    StreamsWithoutOrder,
+    /// A cache is used although it has not read the invalidations lately.
+    TrustCacheWhenCutOff,
+    /// A pending write is deleted after a flush, even if a newer one has replaced it.
+    DropNewerPendingWrite,
 }
 
 #[cfg(feature = "planted")]

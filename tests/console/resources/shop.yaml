@@ -2,7 +2,7 @@
 apiVersion: dapr.io/v1alpha1
 kind: Component
 metadata: {name: pubsub}
-spec: {type: pubsub.outrigger, version: v1, metadata: []}
+spec: {type: pubsub.outrigger, version: v1, metadata: [{name: streams, value: accounts}]}
 ---
 apiVersion: dapr.io/v1alpha1
 kind: Component

@@ -79,6 +79,7 @@ pub mod envelope;
 mod error;
 mod external;
 mod forward;
+mod kept;
 mod lanes;
 mod later;
 mod ledger;
@@ -115,6 +116,7 @@ pub use external::{
     AnyBroker, External, ExternalBroker, ForgetError, Reader, Receipt, Received, Redelivery, Streak,
 };
 pub use forward::forward;
+pub use kept::Handling;
 pub use member::{Connection, Peers, serve_member};
 pub use message::{NewMessage, Once, REPEATS};
 pub use pull::{Pulled, Puller};
@@ -123,6 +125,7 @@ pub use replay::{GroupError, Place, Replayed};
 pub use start_order::StartOrder;
 pub use stats::{DispatchStats, GroupStats, TopicStats};
 pub use subscription::{Batch, Left, SubscribeOptions, SubscriptionHandle};
+pub use tables::{id as message_id, parse_id as parse_message_id};
 
 #[cfg(test)]
 mod tests;

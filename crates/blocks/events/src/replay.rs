@@ -16,7 +16,7 @@ use crate::{
     },
 };
 use outrigger_kernel::{Deadline, Wall};
-use outrigger_keyspace::{Level, Record, Space, Stamp, TransactError, Tx, Write};
+use outrigger_keyspace::{KeyRange, Level, Record, Space, Stamp, TransactError, Tx, Write};
 use outrigger_work::Scan;
 
 /// The position at which a group is to continue.
@@ -87,6 +87,23 @@ impl Broker {
         group: &str,
         place: &Place,
     ) -> Result<Replayed, GroupError> {
+        self.move_group((topic, group), place, false).await
+    }
+
+    /// Has `group` begin anew: at the start, without its failed messages, and not paused.
+    ///
+    /// # Errors
+    /// See [`GroupError`].
+    pub async fn restart(&self, topic: &str, group: &str) -> Result<Replayed, GroupError> {
+        self.move_group((topic, group), &Place::Start, true).await
+    }
+
+    async fn move_group(
+        &self,
+        (topic, group): (&str, &str),
+        place: &Place,
+        is_anew: bool,
+    ) -> Result<Replayed, GroupError> {
         check_name("topic", topic)?;
         check_name("group", group)?;
         let (shared, space) = (&self.shared, &self.shared.space);
@@ -94,7 +111,7 @@ impl Broker {
         let of_group = GroupKeys::new(&shared.name, topic, group);
         let offset = loop {
             let found = self.locate(&of_topic, place).await?;
-            match set(space, &of_topic, &of_group, found).await? {
+            match set(space, &of_topic, &of_group, found, is_anew).await? {
                 CursorMove::At(offset) => break offset,
                 CursorMove::NoGroup => return Err(no_group(topic, group)),
                 CursorMove::Outdated => {}
@@ -185,6 +202,7 @@ async fn set(
     of_topic: &TopicKeys,
     of_group: &GroupKeys,
     found: (Trim, Stamp, u64),
+    is_anew: bool,
 ) -> Result<CursorMove, StoreError> {
     let (seen, floor, offset) = found;
     // Not in the transaction, which would conflict with every commit of a busy dispatcher.
@@ -218,6 +236,12 @@ async fn set(
         }
         // It always grows, so that no delivery from before the replay is adopted.
         group.replayed_at_ms = space.world().wall().0.max(group.reads_since().0 + 1);
+        if is_anew {
+            (group.paused, group.paused_at_ms) = (false, 0);
+            for prefix in [&of_group.attempts, &of_group.parked, &of_group.notices] {
+                tx.write(Write::DeleteRange { range: KeyRange::prefix(prefix.clone()) });
+            }
+        }
         put(&of_group.group, group.encode_record());
         tx.write(Write::Delete { key: of_group.claim.clone() });
         tx.write(Write::Delete { key: of_group.members.clone() });

@@ -13,8 +13,8 @@ use crate::{
     compaction,
     error::StoreError,
     tables::{
-        CURSORS, Cursor, GROUPS, Message, PARTITION, Retention, TOPICS, Tally, TopicKeys, Trim,
-        full_size, stamp_of,
+        CURSORS, Cursor, GROUPS, KEPT_TOPICS, Message, PARTITION, Retention, TOPICS, Tally,
+        TopicKeys, Trim, full_size, stamp_of,
     },
 };
 use bytes::Bytes;
@@ -173,6 +173,9 @@ async fn delete_batch(
     names: &(String, String),
     kept: &Retained,
 ) -> Result<bool, TransactError<StoreError>> {
+    if tx.get(&KEPT_TOPICS, names).await?.is_some() {
+        return Ok(false);
+    }
     let groups = tx.scan(&keys.groups, usize::MAX, Direction::Forward).await?;
     if groups.more {
         // More groups than fit into a page: the positions of the others are unknown.

@@ -22,6 +22,7 @@
 //! | `0x0210` | broker, topic, app | [`RelayQueue`]: where the app's outbox keeps its messages for that topic of another broker |
 //! | `0x0211` | broker, app | [`Retention`]: what the app wants topics to keep; expires |
 //! | `0x0212` | broker, topic, partition, group | [`Members`]: the processes that subscribe at the group's dispatcher |
+//! | `0x0213` | broker, topic | [`Topic`]: none of its messages is deleted; see `kept.rs` |
 //! | `0x0220` | broker, topic, partition, group, stamp | nothing: notifies a dispatcher of this failed message; see `notice.rs` |
 //!
 //! A message row with an empty value was a dead letter that was redriven or discarded: consumers skip it.
@@ -60,6 +61,7 @@ pub(crate) const REFERRERS: Table<(String, Stamp), Referrer> = Table::new(0x020e
 pub(crate) const OUTGOING: Table<(String, String, u64, Stamp), Message> = Table::new(0x020f);
 pub(crate) const RELAY_QUEUES: Table<(String, String, String), RelayQueue> = Table::new(0x0210);
 pub(crate) const RETENTIONS: Table<(String, String), Retention> = Table::new(0x0211);
+pub(crate) const KEPT_TOPICS: Table<(String, String), Topic> = Table::new(0x0213);
 
 const MEMBERS: Table<(String, String, u32, String), Members> = Table::new(0x0212);
 const NOTICES: Table<(String, String, u32, String, Stamp), Notice> = Table::new(0x0220);
@@ -231,12 +233,14 @@ pub(crate) fn stamp_of(key: &[u8]) -> Result<Stamp, Corrupt> {
 }
 
 /// The public id of a message.
-pub(crate) fn id(stamp: Stamp) -> String {
+#[must_use]
+pub fn id(stamp: Stamp) -> String {
     format!("{:016x}{:04x}", stamp.revision, stamp.index)
 }
 
-/// The inverse of [`id`].
-pub(crate) fn parse_id(id: &str) -> Option<Stamp> {
+/// The stamp of the message with this id.
+#[must_use]
+pub fn parse_id(id: &str) -> Option<Stamp> {
     let (revision, index) = id.split_at_checked(16).filter(|(_, index)| index.len() == 4)?;
     let is_hex = id.bytes().all(|byte| byte.is_ascii_hexdigit());
     let revision = u64::from_str_radix(revision, 16).ok().filter(|_| is_hex)?;

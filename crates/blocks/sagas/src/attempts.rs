@@ -2,7 +2,7 @@
 
 use crate::{
     facts::{End, Try, parsed},
-    task::{Failure, FailureKind, PAYLOAD_BYTES_MAX, Task, Work},
+    task::{Failure, FailureKind, PAYLOAD_BYTES_MAX, Task, Work, asked_pause},
     walk::{Progress, Walk, in_micros},
 };
 use outrigger_proto::workflows::{
@@ -77,10 +77,12 @@ impl Tally {
         self.away_since_us = self.away_since_us.or(Some(at_us)).filter(|_| !kind.counts());
     }
 
-    fn pause_us(&self, retry: &Retries, at_us: u64) -> u64 {
+    fn pause_us(&self, retry: &Retries, is_lock: bool, at_us: u64) -> u64 {
         if let Some(since_us) = self.away_since_us {
             let away_us = at_us.saturating_sub(since_us);
-            return (away_us / 4)
+            // An attempt at a lock waits for the keys by itself, and they may be free during a pause.
+            let share = if is_lock { 200 } else { 4 };
+            return (away_us / share)
                 .clamp(AWAY_MIN_US, (away_us / 50).clamp(AWAY_MAX_US.0, AWAY_MAX_US.1));
         }
         let first = retry.initial_interval.unwrap_or(INTERVALS.0);
@@ -293,7 +295,9 @@ impl Walk<'_> {
         }
         let origin =
             Origin::ActivityRetry(TimerOriginActivityRetry { task_execution_id: last.key.clone() });
-        self.timer(&timer, (at_us + tally.pause_us(&retry, at_us)).min(due_us), Some(origin));
+        let pause_us =
+            tally.pause_us(&retry, act.action.is_none(), at_us).max(in_micros(asked_pause(why)));
+        self.timer(&timer, (at_us + pause_us).min(due_us), Some(origin));
         Progress::Waiting
     }
 }

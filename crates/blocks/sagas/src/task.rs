@@ -7,7 +7,7 @@ use outrigger_resources::{
     saga::{Action, Locks, Target},
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 /// The largest task, and the largest answer to one.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 1 << 20;
@@ -125,6 +125,21 @@ pub trait Actions: Send + Sync + 'static {
 /// How an attempt has failed, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure(pub FailureKind, pub String);
+
+/// What the reason of a failure ends with, before a number of seconds, if its target has asked for a pause.
+const ASKS_FOR: &str = "; Retry-After: ";
+
+impl Failure {
+    pub(crate) fn asking_for(self, pause: Duration) -> Self {
+        Self(self.0, format!("{}{ASKS_FOR}{}", self.1, pause.as_secs()))
+    }
+}
+
+/// The pause that the target has asked for, in the reason of a failure. An hour at most.
+pub(crate) fn asked_pause(why: &str) -> Duration {
+    let seconds = why.rsplit_once(ASKS_FOR).and_then(|(_, seconds)| seconds.parse::<u64>().ok());
+    Duration::from_secs(seconds.unwrap_or(0).min(3_600))
+}
 
 /// How an attempt has failed. Its name is the error type in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -38,14 +38,21 @@ pub(crate) struct Guard {
     pub(crate) receipt: Option<Receipt>,
     /// Keys that must be absent.
     pub(crate) absent: Vec<Bytes>,
+    /// A key of another block, and the revision that it must have; `None` if it must be absent.
+    pub(crate) unchanged: Option<(Bytes, Option<u64>)>,
 }
 
 impl Guard {
     pub(crate) fn is_empty(&self) -> bool {
-        self.receipt.is_none() && self.absent.is_empty()
+        self.receipt.is_none() && self.absent.is_empty() && self.unchanged.is_none()
     }
 
     async fn check(&self, tx: &Tx) -> Result<(), TransactError<ApplyError>> {
+        if let Some((key, revision)) = &self.unchanged
+            && tx.get_raw(key).await?.map(|value| value.revision) != *revision
+        {
+            return Err(TransactError::Refused(ApplyError::SomeEtagMismatch));
+        }
         let mut holds = true;
         for key in &self.absent {
             holds &= tx.get_raw(key).await?.is_none();
@@ -238,7 +245,7 @@ fn put(stored_key: Bytes, set: Set, now: Wall, stamp: HybridStamp) -> Result<Wri
     })
 }
 
-fn expiry(ttl: Ttl, now: Wall) -> Option<Wall> {
+pub(crate) fn expiry(ttl: Ttl, now: Wall) -> Option<Wall> {
     match ttl {
         Ttl::After(lifetime) if !lifetime.is_zero() => {
             // A lifetime of less than a millisecond still expires after `now`.

@@ -1,9 +1,18 @@
 //! The description of the block.
 
-use crate::api::{self, pending::Marks};
+use crate::api::{
+    self,
+    cached::{self, Backlog, backlogs},
+    pending::Marks,
+};
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
-use outrigger_server::{Block, Description, Host, problems::ListedProblem};
+use outrigger_server::{
+    Block, Description, FromStore, Host,
+    metrics::Sample,
+    problems::{Apps, ListedProblem},
+};
+use std::sync::Arc;
 
 /// The block of state stores.
 #[derive(Debug)]
@@ -17,6 +26,7 @@ impl Block for StateBlock {
             rpcs: api::RPCS,
             errors: api::codes::ALL,
             metrics: crate::metrics::DECLARED,
+            gauges: &crate::metrics::PENDING_WRITES,
             tables: Some(0x0100..=0x01ff),
             ..Description::default()
         }
@@ -26,12 +36,53 @@ impl Block for StateBlock {
         host.part().get_or_init(|| Marks::open(space));
     }
 
+    fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
+        cached::start_all(host, &host.components.load());
+        Box::pin(async {})
+    }
+
     fn closed<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
         host.part().get().into_iter().for_each(|marks: &Marks| marks.closed.cancel());
-        Box::pin(async {})
+        Box::pin(cached::close_all(host))
+    }
+
+    fn stored_problems<'a>(
+        &self,
+        host: &'a Arc<Host>,
+        apps: &'a Apps,
+    ) -> FromStore<'a, ListedProblem> {
+        Box::pin(async {
+            Ok(backlogs(space(host), |app| apps.contains(app))
+                .await?
+                .into_iter()
+                .filter_map(Backlog::problem)
+                .collect())
+        })
+    }
+
+    fn gauges<'a>(&self, host: &'a Arc<Host>, apps: &'a Apps) -> FromStore<'a, Sample> {
+        Box::pin(async {
+            Ok(backlogs(space(host), |app| apps.contains(app))
+                .await?
+                .into_iter()
+                .map(Backlog::sample)
+                .collect())
+        })
+    }
+
+    fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
+        Box::pin(async move {
+            let writes =
+                backlogs(space(host), |it| it == app).await?.iter().map(|it| it.writes).sum();
+            Ok((writes > 0).then_some(("writes", writes)).into_iter().collect())
+        })
     }
 
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
         api::problems::problems(host)
     }
+}
+
+fn space(host: &Host) -> Option<&Space> {
+    host.part().get().map(|marks: &Marks| &marks.space)
 }

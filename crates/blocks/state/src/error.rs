@@ -122,6 +122,17 @@ pub enum ApplyError {
     Status(StoreStatus),
 }
 
+impl ApplyError {
+    /// Whether the changes may have been applied all the same.
+    pub(crate) fn may_have_effect(&self) -> bool {
+        match self {
+            Self::Store(failure) => failure.is_uncertain(),
+            Self::Status(status) => !status.may_retry && status.http >= 500,
+            _ => false,
+        }
+    }
+}
+
 impl<T: Into<StoreFault>> From<T> for ApplyError {
     fn from(fault: T) -> Self {
         match fault.into() {

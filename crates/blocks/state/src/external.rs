@@ -55,6 +55,11 @@ pub trait ExternalStore: Send + Sync + 'static {
         limit: usize,
     ) -> BoxFuture<'a, Result<Listing, GetError>>;
 
+    /// Whether [`ExternalStore::list`] works.
+    fn can_list(&self) -> bool {
+        true
+    }
+
     /// The store for one request, whose reads and transactions carry the app's `metadata`, and whose reads are strongly
     /// consistent if `is_strong`. `None` if the system has no use for metadata.
     fn for_request(

@@ -17,8 +17,9 @@
 //! - An expired key is absent: for reads, for conditions, for lists.
 //! - Exceeding a limit ([`OPERATIONS_MAX`], key and value sizes) is an error that names the limit and changes nothing.
 //!
-//! It is not a query engine, and it does not know what the bytes mean. Which key prefix belongs to which app is decided
-//! by [`KeyPrefix`]; the store below sees only physical keys. [`api`] has the routes and methods, and [`command`] the
+//! A store does not know what the bytes mean, and sees only physical keys; [`KeyPrefix`] decides which belong to which app.
+//! Queries, [caches](Cache) and counters are built on top of any store.
+//! [`api`] has the routes and methods, and [`command`] the
 //! commands.
 //!
 //! ```
@@ -52,14 +53,18 @@
 pub mod api;
 mod apply;
 mod block;
+mod cache;
 mod change;
 pub mod command;
+mod counter;
 mod encryption;
 mod error;
 mod etag;
 mod external;
+mod hot_keys;
 mod list;
 mod metrics;
+mod query;
 mod read;
 mod store;
 mod tables;
@@ -68,6 +73,7 @@ mod tests;
 
 pub use apply::OPERATIONS_MAX;
 pub use block::StateBlock;
+pub use cache::{Cache, CacheSettings, TRUSTED_FOR, Writing};
 pub use change::{Change, Concurrency, Delete, Set, Ttl};
 pub use encryption::{Encryption, EncryptionError, EncryptionKey};
 pub use error::{ApplyError, GetError, StoreStatus};

@@ -1,10 +1,48 @@
 //! The metrics of state stores. The names are those that existing dashboards query.
 
-use outrigger_server::metrics::{OPERATION, OperationFamilies};
+use outrigger_server::metrics::{
+    AppMetrics, AtomicCounter, AtomicHistogram, Declared, LabelNames, LabelValue, OPERATION,
+    OperationFamilies, of_component,
+};
+
+const CACHE: LabelNames<1> = of_component(["component"]);
+const CACHE_READS: LabelNames<2> = of_component(["component", "result"]);
 
 outrigger_server::families! {
     state: Counters<3> = "dapr_component_state_count", OPERATION, "Operations on state stores";
     state_latency: Histograms<3> = "dapr_component_state_latencies", OPERATION, latency_ms, "Operations on state stores, in milliseconds";
+    cache_reads: Counters<2> = "outrigger_state_cache_reads", CACHE_READS, "Reads of a cached store, by result: hit, miss or bypass";
+    cache_loads: Counters<1> = "outrigger_state_cache_loads", CACHE, "Keys that a cache has loaded or refreshed";
+    cache_age: Histograms<1> = "outrigger_state_cache_age", CACHE, latency_ms, "The age of the values of cache hits, which bounds their staleness, in milliseconds";
+}
+
+pub(crate) static PENDING_WRITES: [Declared; 1] = [Declared {
+    name: "outrigger_state_cache_pending_writes",
+    kind: "gauge",
+    labels: &["app_id", "component"],
+    help: "Writes of a write-back cache that its store may not have yet",
+}];
+
+/// The series of one cache.
+#[derive(Debug)]
+pub(crate) struct CacheMetrics {
+    pub(crate) hits: AtomicCounter,
+    pub(crate) misses: AtomicCounter,
+    pub(crate) bypasses: AtomicCounter,
+    pub(crate) loads: AtomicCounter,
+    pub(crate) age: AtomicHistogram,
+}
+
+impl CacheMetrics {
+    pub(crate) fn of(metrics: &AppMetrics, component: &str) -> Self {
+        let (families, app): (&Families, _) = (metrics.families(), metrics.labels());
+        let name = || LabelValue::shared(component);
+        let [hits, misses, bypasses] = ["hit", "miss", "bypass"]
+            .map(|result| families.cache_reads.of(app, [name(), result.into()]));
+        let (loads, age) =
+            (families.cache_loads.of(app, [name()]), families.cache_age.of(app, [name()]));
+        Self { hits, misses, bypasses, loads, age }
+    }
 }
 
 /// The families that record the operations on a component.

@@ -56,6 +56,11 @@ impl Store {
         self.region.key_bytes_max()
     }
 
+    /// The same store with the durability of `space`, which is its own key space.
+    pub(crate) fn through(&self, space: &Space) -> Self {
+        Self { space: space.clone(), region: self.region.clone() }
+    }
+
     pub(crate) fn region(&self) -> &Region {
         &self.region
     }
@@ -198,6 +203,12 @@ impl AnyStore {
             Self::Embedded(_) => true,
             Self::External(store) => store.capabilities().contains(&"TRANSACTIONAL"),
         }
+    }
+
+    /// Whether it can list its keys.
+    #[must_use]
+    pub fn can_list(&self) -> bool {
+        !matches!(self, Self::External(store) if !store.can_list())
     }
 
     /// A page of entries, see [`ExternalStore::list`].

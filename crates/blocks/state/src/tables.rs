@@ -4,6 +4,12 @@
 //! |---|---|---|
 //! | `0x0100` | region (string), key (raw bytes to the end) | [`Entry`] |
 //! | `0x0101` | namespace and name of a store, key | [`Mark`]: the key is pending for a saga |
+//! | `0x0102` | region, key | [`Sum`]: a counter |
+//! | `0x0103` | name of a store, stamp | [`Invalidation`]: keys that its caches must evict; expires |
+//! | `0x0104` | app, cache, key | [`PendingWrite`]: the newest write of the key, until the store has it |
+//! | `0x0105` | app, cache | [`Sum`]: how many writes it has taken |
+//! | `0x0106` | app, cache | [`Flushed`]: the result of the last flush |
+//! | `0x0107` | app, cache | [`Flushing`]: a write to the store may be on its way |
 //!
 //! The key comes last and without a terminator, so every string prefix of a key is a byte prefix of its stored form:
 //! listing by prefix reads one range.
@@ -12,13 +18,70 @@
 //! Etag and expiry are not in the record: the key space keeps a revision and an expiry with every value.
 
 use bytes::Bytes;
-use outrigger_keyspace::{Corrupt, KeyPart, KeyRange, KeyReader, Table, limits};
+use outrigger_keyspace::{Corrupt, KeyPart, KeyRange, KeyReader, Record, Stamp, Table, limits};
 
 /// Every state entry of every region.
 pub(crate) const ENTRIES: Table<(String, Tail), Entry> = Table::new(0x0100);
 
 /// The keys that sagas have marked as pending, of stores of any kind.
 pub(crate) const MARKS: Table<(String, Tail), Mark> = Table::new(0x0101);
+
+pub(crate) const COUNTERS: Table<(String, Tail), Sum> = Table::new(0x0102);
+pub(crate) const INVALIDATIONS: Table<(String, Stamp), Invalidation> = Table::new(0x0103);
+pub(crate) const PENDING: Table<(String, String, Tail), PendingWrite> = Table::new(0x0104);
+pub(crate) const WRITTEN: Table<(String, String), Sum> = Table::new(0x0105);
+pub(crate) const FLUSHED: Table<(String, String), Flushed> = Table::new(0x0106);
+pub(crate) const FLUSHING: Table<(String, String), Flushing> = Table::new(0x0107);
+
+/// A counter of the key space, which `Write::Add` changes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Sum(pub(crate) i64);
+
+impl Record for Sum {
+    fn encode_record(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.0.to_le_bytes())
+    }
+    fn decode_record(bytes: Bytes) -> Result<Self, Corrupt> {
+        let bytes = bytes[..].try_into().map_err(|_| Corrupt("not a counter of 8 bytes"))?;
+        Ok(Self(i64::from_le_bytes(bytes)))
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Invalidation {
+    /// Physical keys; none for all.
+    #[prost(string, repeated, tag = "1")]
+    pub(crate) keys: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct PendingWrite {
+    /// The value in its stored form; none for a delete.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub(crate) data: Option<Bytes>,
+    #[prost(string, optional, tag = "2")]
+    pub(crate) content_type: Option<String>,
+    #[prost(uint64, optional, tag = "3")]
+    pub(crate) expires_at_ms: Option<u64>,
+    /// When it was written.
+    #[prost(uint64, tag = "4")]
+    pub(crate) at_ms: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Flushed {
+    /// How many writes there were at its start, less the keys that it has left.
+    #[prost(uint64, tag = "1")]
+    pub(crate) writes: u64,
+    /// Why it has left keys; empty if it has left none.
+    #[prost(string, tag = "2")]
+    pub(crate) cause: String,
+    #[prost(uint64, tag = "3")]
+    pub(crate) failing_since_ms: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Flushing {}
 
 /// The saga instance for which a key is pending.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

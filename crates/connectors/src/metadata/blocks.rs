@@ -64,6 +64,7 @@ const PUBSUB: &[MetadataKey] = &[
         "keepHandled keepHandledCount keepHandledSize",
         "how much a topic keeps of what every group has handled",
     ),
+    embedded("streams", "topics that hold event streams, and keep their events for ever"),
     embedded("keepNewest", "topics that keep the newest event of each key"),
     embedded(
         "claimCheckStore claimCheckThreshold",

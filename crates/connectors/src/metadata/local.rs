@@ -1,6 +1,6 @@
 //! The keys of the types that need no other system.
 
-use super::{Table, no_effect, used};
+use super::{Table, no_effect, refused, used};
 
 pub(super) const TABLES: &[Table] = &[
     Table {
@@ -8,6 +8,25 @@ pub(super) const TABLES: &[Table] = &[
         types: "state.outrigger state.in-memory pubsub.outrigger pubsub.in-memory lock.outrigger lock.in-memory \
                 configuration.outrigger",
         keys: &[],
+    },
+    Table {
+        title: "A cache of a state store",
+        types: "state.cached",
+        keys: &[
+            used("store", "the name of the state store"),
+            used("ttl", "how long an entry is used; `60s` by default"),
+            used("maxSize", "the memory for entries in each runtime; `64Mi` by default"),
+            used("writes", "`through` (the default) or `back`"),
+            used("flushInterval", "with `back`, the pause between two flushes; `1s` by default"),
+            used(
+                "maxPending",
+                "with `back`, how many writes may wait for the store; 1,000,000 by default",
+            ),
+            refused(
+                "keyPrefix ttlInSeconds primaryEncryptionKey secondaryEncryptionKey outboxPublishPubsub outboxPublishTopic durability",
+                "a cache has these settings of its store, so write them there",
+            ),
+        ],
     },
     Table {
         title: "SQLite",

@@ -215,6 +215,10 @@ impl ExternalStore for PluggableStore {
         Box::pin(async { Err(GetError::Store(StoreFault::Unavailable(why))) })
     }
 
+    fn can_list(&self) -> bool {
+        false
+    }
+
     fn for_request(
         &self,
         metadata: &BTreeMap<String, String>,

@@ -13,6 +13,7 @@ pub static BLOCKS: LazyLock<Blocks> = LazyLock::new(|| {
         &outrigger_events::EventsBlock,
         &outrigger_locks::LocksBlock,
         &outrigger_state::StateBlock,
+        &outrigger_streams::StreamsBlock,
         &outrigger_workflow::WorkflowBlock,
         &outrigger_jobs::JobsBlock,
         &outrigger_configuration::ConfigurationBlock,

@@ -6,6 +6,7 @@
 
 pub(super) mod backend;
 mod bindings;
+mod cached;
 mod cron;
 mod crypto;
 pub(super) mod encryption;
@@ -253,6 +254,15 @@ impl Builder<'_> {
         };
         self.check_keys(component, &settings, served)?;
         settings.switch(backend::EMBEDDED)?;
+        if cached::is_cache(component) {
+            let capabilities = self.add_cache(component, &settings)?;
+            self.register(
+                component,
+                &capabilities.iter().map(String::as_str).collect::<Vec<_>>(),
+                None,
+            );
+            return Ok(());
+        }
         let is_state = Block::of(&component.type_name) == Some(Block::State);
         let outbox = is_state.then(|| self.outbox_topic(component, &settings));
         let outbox = match outbox.transpose()?.flatten() {
@@ -437,6 +447,7 @@ impl Builder<'_> {
                 STATE_CAPABILITIES.iter().copied().chain(relaxed).collect()
             }
         };
+        capabilities.extend(store.can_list().then_some("QUERY_API"));
         capabilities.extend(encryption.primary.is_some().then_some("ENCRYPTED"));
         let outbound =
             self.policies.component(name, ComponentBlock::Statestore, Direction::Outbound)?;
@@ -532,6 +543,9 @@ impl Builder<'_> {
             app,
             name: name.as_str().into(),
             scopes: settings.topic_scopes()?,
+            streams: retention::topics(settings, "streams")
+                .filter(|_| !broker.is_external())
+                .collect(),
             broker,
             consumer_group: group.to_owned(),
             outbound: ComponentPolicy::seeded(

@@ -14,11 +14,16 @@ pub(super) fn handled_retention(settings: &Settings<'_>) -> Result<KeepHandled, 
     // With only a count or size limit, messages are kept whatever their age.
     let is_bounded = messages.is_some() || bytes.is_some();
     let forever = if is_bounded { Duration::MAX } else { Duration::ZERO };
-    let topics = settings.text("keepNewest").unwrap_or_default().split(',').map(str::trim);
     Ok(KeepHandled {
         time: time.unwrap_or(forever),
         messages,
         bytes,
-        newest_of: topics.filter(|topic| !topic.is_empty()).map(str::to_owned).collect(),
+        newest_of: topics(settings, "keepNewest").collect(),
     })
+}
+
+/// The topics that the setting `name` lists.
+pub(super) fn topics(settings: &Settings<'_>, name: &'static str) -> impl Iterator<Item = String> {
+    let topics = settings.text(name).unwrap_or_default().split(',').map(str::trim);
+    topics.filter(|topic| !topic.is_empty()).map(str::to_owned)
 }

@@ -186,6 +186,7 @@ fn components(app_id: &str, world: &Arc<dyn World>) -> Components {
             inbound: Policy::default(),
             policies: Vec::new(),
             max_in_flight: 16,
+            streams: Default::default(),
             deduplication_window: Duration::from_secs(60),
         };
         (name.to_owned(), Arc::new(component))

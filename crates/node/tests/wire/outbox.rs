@@ -99,6 +99,7 @@ async fn node(
         inbound: outrigger_resilience::Policy::default(),
         policies: Vec::new(),
         max_in_flight: 1,
+        streams: Default::default(),
         deduplication_window: Duration::from_secs(60),
     };
     let (mut store, mut publisher) = (AnyStore::Embedded(embedded.clone()), None);

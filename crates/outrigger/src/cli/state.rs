@@ -5,9 +5,9 @@ mod copy;
 mod reencrypt;
 
 use outrigger_command::{Context, Outcome};
-use outrigger_state::command::KeyCommand;
+use outrigger_state::command::{FindCommand, KeyCommand};
 
-/// Read, write, delete, copy or re-encrypt state.
+/// Read, write, find, copy or re-encrypt state.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct StateArgs {
     #[command(subcommand)]
@@ -18,6 +18,8 @@ pub(super) struct StateArgs {
 enum StateCommand {
     #[command(flatten)]
     Key(KeyCommand),
+    #[command(flatten)]
+    Find(FindCommand),
     Copy(Box<copy::CopyArgs>),
     Reencrypt(Box<reencrypt::ReencryptArgs>),
 }
@@ -25,6 +27,7 @@ enum StateCommand {
 pub(super) async fn run(args: StateArgs, context: Context) -> Outcome {
     match args.subcommand {
         StateCommand::Key(command) => command.run(context).await,
+        StateCommand::Find(command) => command.run(context).await,
         StateCommand::Copy(args) => copy::run(*args, context).await,
         StateCommand::Reencrypt(args) => reencrypt::run(*args, context).await,
     }

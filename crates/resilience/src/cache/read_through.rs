@@ -191,6 +191,26 @@ where
         self.join_load(world, key, load)?.await.unwrap_or(Err(Missed::Unfinished))
     }
 
+    /// What [`ReadThrough::get`] would return at once; `None` if it would wait for a load. `load` is called only for a
+    /// refresh in the background.
+    pub fn cached<F, L>(
+        &self,
+        world: &Arc<dyn World>,
+        key: &K,
+        load: impl FnOnce() -> L,
+    ) -> Option<LoadResult<V, E>>
+    where
+        L: FnOnce() -> F + Send + 'static,
+        F: Future<Output = Result<Loaded<V>, E>> + Send + 'static,
+    {
+        let (result, is_due) =
+            self.0.usable(&*self.0.store.get(key)?, world.mono(), world.random())?;
+        if is_due {
+            self.refresh(world, key.clone(), load());
+        }
+        Some(result)
+    }
+
     /// Removes `key`. A load of it that is in flight is not stored, and later readers do not join it.
     pub fn remove(&self, key: &K) {
         // Count the removal before removing the entry: a value stored in between is removed, a later one is rejected.

@@ -67,7 +67,8 @@ impl Gate for KeyGate {
 /// Whether a call has a key that counts, or lacks one that is required. Without `content`, whether it may.
 fn is_checked(settings: &Idempotency, head: &Parts, content: Option<&Bytes>) -> bool {
     let has_key = head.headers.get(&KEY).is_some_and(|key| !key.is_empty());
-    if !has_key && !settings.is_required {
+    // A prepare that has timed out must be cancelled: it may hold the app's last place while it waits for a commit.
+    if !has_key && !settings.is_required || head.headers.contains_key(names::PHASE) {
         return false;
     }
     let (mut method, mut path) = (head.method.clone(), head.uri.path().to_owned());

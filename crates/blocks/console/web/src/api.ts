@@ -90,8 +90,13 @@ export async function post<T>(path: string, body?: unknown, method = "POST"): Pr
 
 const asJson = (text: string) => JSON.parse(text || "{}");
 
-/** Reads `path` now and then at intervals, while the page is visible. A null path reads nothing. */
-export function usePoll<T>(path: string | null, everyMs = 2_000, parse: (text: string) => T = asJson): Polled<T> {
+/** Reads `path` now and then at intervals, while the page is visible. A null path reads nothing. A `body` is posted. */
+export function usePoll<T>(
+  path: string | null,
+  everyMs = 2_000,
+  parse: (text: string) => T = asJson,
+  body?: string,
+): Polled<T> {
   const [state, setState] = useState<Polled<T> & { path?: string }>({});
   useEffect(() => {
     if (!path) return;
@@ -108,7 +113,7 @@ export function usePoll<T>(path: string | null, everyMs = 2_000, parse: (text: s
       }, LATE_MS);
       try {
         if (mine === 1 || !document.hidden) {
-          const text = await request("GET", path);
+          const text = await request(body ? "POST" : "GET", path, body);
           if (mine !== turn) return;
           if (text !== last) setState({ path, data: parse(text) });
           last = text;
@@ -130,6 +135,6 @@ export function usePoll<T>(path: string | null, everyMs = 2_000, parse: (text: s
       clearTimeout(timer);
       removeEventListener("refresh", read);
     };
-  }, [path, everyMs, parse]);
+  }, [path, everyMs, parse, body]);
   return state.path === path ? state : {};
 }

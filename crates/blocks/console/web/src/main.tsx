@@ -12,6 +12,7 @@ import { Events, Topic } from "./screens/events";
 import { ServiceMap } from "./screens/map";
 import { Overview } from "./screens/overview";
 import { Slos } from "./screens/slos";
+import { Stream, Streams } from "./screens/streams";
 import { System } from "./screens/system";
 import { Trace, Traces } from "./screens/traces";
 import { Workflow } from "./screens/workflow";
@@ -27,6 +28,8 @@ const SCREENS = new Map<string, Screen>([
   ["trace", { view: Trace, under: "traces" }],
   ["events", { view: Events, label: "Events" }],
   ["topic", { view: Topic, under: "events" }],
+  ["streams", { view: Streams, label: "Streams", hasPayloads: true }],
+  ["stream", { view: Stream, under: "streams", hasPayloads: true }],
   ["workflows", { view: Workflows, label: "Workflows", hasPayloads: true }],
   ["workflow", { view: Workflow, under: "workflows", hasPayloads: true }],
   ["slos", { view: Slos, label: "SLOs" }],

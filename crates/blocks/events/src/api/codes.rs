@@ -25,6 +25,8 @@ outrigger_server::catalogue! {
         "";
     PUBSUB_SUBSCRIBE = "ERR_PUBSUB_SUBSCRIBE", "DAPR_PUBSUB_SUBSCRIBE", 500, Internal,
         "";
+    TOPIC_KIND = "ERR_TOPIC_KIND", "", 400, FailedPrecondition,
+        "Append to the topics that the component lists in its setting streams, and publish to the others.";
     TOPIC = "ERR_TOPIC", "", 500, Internal, "";
     TOPIC_NOT_FOUND = "ERR_TOPIC_NOT_FOUND", "", 404, NotFound,
         "See with outrigger topic list and show which topics and groups there are.";

@@ -27,6 +27,7 @@ pub use operation::{CAPABILITIES as PUBSUB_CAPABILITIES, PubsubComponent};
 pub use operation::{Topic, key_of};
 pub use problems::overdue;
 pub(crate) use pull::Pullers;
+pub use upcast::upcast_all;
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 

@@ -28,7 +28,7 @@ use outrigger_server::{
 use outrigger_work::idempotency::Receipt;
 use serde_json::value::RawValue;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
@@ -51,6 +51,8 @@ pub struct PubsubComponent {
     pub broker: AnyBroker,
     /// Which apps may publish and subscribe to which topics.
     pub scopes: TopicScopes,
+    /// The topics that hold event streams, and take no other events.
+    pub streams: BTreeSet<String>,
     /// The consumer group: `consumerID`, or the app's id.
     pub consumer_group: String,
     /// The storage name of the app.
@@ -145,12 +147,25 @@ pub fn key_of(metadata: &BTreeMap<String, String>, content_type: &str, data: &By
 impl<'a> Topic<'a> {
     /// The topic `name` of the broker `pubsub`.
     pub fn find(host: &'a Host, pubsub: &str, name: &str) -> Result<Self, Fault> {
-        Self::check_access(host, pubsub, name).inspect_err(|fault| {
-            host.metrics.observe(&Observation::refused(EdgeKind::Publish, (pubsub, name), fault));
+        Self::find_as(host, (pubsub, name), false)
+    }
+
+    /// The same for a topic that holds event streams.
+    pub fn of_streams(host: &'a Host, pubsub: &str, name: &str) -> Result<Self, Fault> {
+        Self::find_as(host, (pubsub, name), true)
+    }
+
+    fn find_as(host: &'a Host, topic: (&str, &str), has_streams: bool) -> Result<Self, Fault> {
+        Self::check_access(host, topic, has_streams).inspect_err(|fault| {
+            host.metrics.observe(&Observation::refused(EdgeKind::Publish, topic, fault));
         })
     }
 
-    fn check_access(host: &'a Host, pubsub: &str, name: &str) -> Result<Self, Fault> {
+    fn check_access(
+        host: &'a Host,
+        (pubsub, name): (&str, &str),
+        has_streams: bool,
+    ) -> Result<Self, Fault> {
         let topic = Self {
             host,
             component: find(host, pubsub)?,
@@ -165,6 +180,16 @@ impl<'a> Topic<'a> {
         if !topic.component.scopes.can_publish(&host.app_id, name) {
             let message = format!("topic {name} is not allowed for app id {}", host.app_id);
             return Err(topic.fault(&codes::PUBSUB_FORBIDDEN, message).with("topic", name));
+        }
+        if topic.component.streams.contains(name) != has_streams {
+            let message = if has_streams {
+                format!("{pubsub} does not list the topic {name} in its setting streams")
+            } else {
+                format!(
+                    "the topic {name} of {pubsub} holds event streams, so events are appended to one of those"
+                )
+            };
+            return Err(topic.fault(&codes::TOPIC_KIND, message).with("topic", name));
         }
         Ok(topic)
     }
@@ -557,7 +582,8 @@ impl<'a> Topic<'a> {
             .with("error", error.to_string())
     }
 
-    fn not_published(&self, error: &PublishError) -> Fault {
+    /// The error that the app gets for `error`.
+    pub fn not_published(&self, error: &PublishError) -> Fault {
         let mut fault = self.failed(error);
         if matches!(error, PublishError::Partly(_)) {
             fault = fault.with_effect(Effect::Unknown);

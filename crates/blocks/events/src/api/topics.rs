@@ -67,14 +67,17 @@ routes! {
 }
 
 /// A component with its embedded broker.
-pub(super) struct EmbeddedBroker {
-    pub(super) component: Arc<PubsubComponent>,
-    pub(super) broker: Arc<Broker>,
+#[derive(Debug)]
+pub struct EmbeddedBroker {
+    /// The component.
+    pub component: Arc<PubsubComponent>,
+    /// Its broker.
+    pub broker: Arc<Broker>,
 }
 
 impl EmbeddedBroker {
     /// The broker called `name`; fails for an external broker, whose topics cannot be inspected.
-    pub(super) fn find(host: &Host, name: &str) -> Result<Self, Fault> {
+    pub fn find(host: &Host, name: &str) -> Result<Self, Fault> {
         let component = find(host, name)?;
         let AnyBroker::Embedded(broker) = &component.broker else {
             let message = format!("another system keeps the topics of {name}");
@@ -85,7 +88,7 @@ impl EmbeddedBroker {
     }
 
     /// Like [`Self::find`], and checks that the app may subscribe to `topic`.
-    pub(super) fn of_topic(host: &Host, name: &str, topic: &str) -> Result<Self, Fault> {
+    pub fn of_topic(host: &Host, name: &str, topic: &str) -> Result<Self, Fault> {
         let embedded = Self::find(host, name)?;
         subscribable(host, name, topic)?;
         Ok(embedded)
@@ -101,7 +104,7 @@ impl EmbeddedBroker {
     }
 
     /// Checks that the app may publish to `topic`.
-    pub(super) fn may_publish(&self, host: &Host, topic: &str) -> Result<(), Fault> {
+    pub fn may_publish(&self, host: &Host, topic: &str) -> Result<(), Fault> {
         let may = self.component.scopes.can_publish(&host.app_id, topic);
         if may { Ok(()) } else { Err(forbidden(host, &self.component.name, topic)) }
     }
@@ -259,7 +262,9 @@ async fn set_paused(
     Ok(Json(ConsumerGroupPause { group, paused }))
 }
 
-fn fault(error: &GroupError) -> Fault {
+/// The error that the app gets for `error`.
+#[must_use]
+pub fn fault(error: &GroupError) -> Fault {
     let message = error.to_string();
     match error {
         GroupError::Name(_) | GroupError::NoId(_) => malformed(&message),

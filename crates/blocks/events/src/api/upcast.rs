@@ -1,8 +1,8 @@
 //! Upcasts an event, when it is delivered, from its recorded schema version to the newest.
 
 use crate::{Delivery, Verdict, dead_letter, envelope::Envelope};
-use outrigger_schemas::{Mismatch, Subject};
-use outrigger_server::names::SCHEMA_VERSION;
+use outrigger_schemas::{Checker, Mismatch, Subject};
+use outrigger_server::{Host, names::SCHEMA_VERSION};
 
 /// Whether `delivery` names a schema version, in its metadata or its envelope. Other events cannot be upcast, so they
 /// wait for no lookup, and are delivered also while the schemas cannot be read.
@@ -50,4 +50,18 @@ fn convert(subject: &Subject, delivery: &mut Delivery) -> Result<(), Mismatch> {
         delivery.data = event.to_json();
     }
     Ok(())
+}
+
+/// Upcasts events of `topic` that are read without a subscription.
+///
+/// # Errors
+/// If the schemas cannot be read, or one of the events cannot be upcast.
+pub async fn upcast_all(host: &Host, topic: &str, events: &mut [Delivery]) -> Result<(), Mismatch> {
+    let Some(checker) =
+        Checker::of(host).filter(|it| it.may_upcast(topic) && events.iter().any(has_version))
+    else {
+        return Ok(());
+    };
+    let Some(subject) = checker.subject(topic).await? else { return Ok(()) };
+    events.iter_mut().try_for_each(|event| convert(&subject, event))
 }

@@ -2,10 +2,13 @@
 
 use super::Duties;
 use crate::task::{Actions, Attempt, Failure, FailureKind as Kind, PAYLOAD_BYTES_MAX, Work};
+use flate2::read::MultiGzDecoder;
+use futures_util::future::select_all;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use outrigger_calls::body::{self, CollectError};
 use outrigger_events::{NewMessage, api::Topic};
-use outrigger_kernel::BoxFuture;
+use outrigger_kernel::{BoxFuture, Deadline, within};
+use outrigger_keyspace::KeyRange;
 use outrigger_proto::workflows::TraceContext;
 use outrigger_resources::{
     json::{Json, without_bom},
@@ -22,11 +25,15 @@ use outrigger_server::{
 use outrigger_workflow::{Instance, Until, Workflows};
 use std::{
     collections::BTreeMap,
+    io::Read,
     sync::{Arc, Weak},
+    time::Duration,
 };
 
 /// The attribute of a compensating event with the id of the event that it undoes.
 const COMPENSATES: &str = "compensates";
+/// How long one attempt waits for keys that are marked. A cancel waits for its end.
+const LOCK_ATTEMPT: Duration = Duration::from_secs(5);
 
 pub(super) struct HostActions(pub(super) Weak<Host>);
 
@@ -139,10 +146,9 @@ async fn call(
     let content = body::collect(content, PAYLOAD_BYTES_MAX).await;
     let Some(kind) = failure_of(head.status.as_u16(), &head.headers) else {
         return match content {
-            Ok(content) if content.is_empty() || str::from_utf8(&content).is_err() => {
-                Ok(Json::NULL)
-            }
-            Ok(content) => Ok(Json::or_text(without_bom(&content))),
+            Ok(content) => output(&head.headers, &content)
+                .or(attempt.task.compensates.as_ref().map(|_| Json::NULL))
+                .ok_or_else(|| Failure(Kind::Unknown, format!("the answer of {app} cannot be decoded from its Content-Encoding to 1 MiB or less"))),
             Err(CollectError::TooLong { .. }) if attempt.task.compensates.is_some() => {
                 Ok(Json::NULL)
             }
@@ -156,10 +162,34 @@ async fn call(
     };
     let who = if head.headers.contains_key(names::DEGRADED) { "a fallback for " } else { "" };
     let text = String::from_utf8_lossy(&content.unwrap_or_default()).trim().to_owned();
-    Err(Failure(
+    let failure = Failure(
         kind,
         format!("{who}{app} answered {} {text:.300}", head.status.as_u16()).trim_end().to_owned(),
-    ))
+    );
+    let asked = head
+        .headers
+        .get(header::RETRY_AFTER)
+        .filter(|_| !head.headers.contains_key(names::IDEMPOTENCY));
+    let asked = asked.and_then(|it| it.to_str().ok()?.trim().parse().ok()).map(Duration::from_secs);
+    Err(asked.into_iter().fold(failure, Failure::asking_for))
+}
+
+/// The output of a step with this answer; `None` if its encoding cannot be undone.
+fn output(headers: &HeaderMap, content: &[u8]) -> Option<Json> {
+    let mut plain = Vec::new();
+    let content = match headers.get(header::CONTENT_ENCODING).map(HeaderValue::as_bytes) {
+        None | Some(b"" | b"identity") => content,
+        _ if content.is_empty() => content,
+        _ => {
+            MultiGzDecoder::new(content)
+                .take(PAYLOAD_BYTES_MAX as u64 + 1)
+                .read_to_end(&mut plain)
+                .ok()?;
+            (plain.len() <= PAYLOAD_BYTES_MAX).then_some(&plain[..])?
+        }
+    };
+    let is_text = !content.is_empty() && str::from_utf8(content).is_ok();
+    Some(if is_text { Json::or_text(without_bom(content)) } else { Json::NULL })
 }
 
 /// How a call with this response has failed; `None` if it has not.
@@ -190,7 +220,7 @@ fn unanswered(fault: &Fault, method: &Method) -> Failure {
         (Some(Effect::Nothing), _) => Kind::Unavailable,
         _ => Kind::Failed,
     };
-    Failure(kind, fault.message().to_owned())
+    Failure(kind, fault.message().trim_end_matches('.').to_owned())
 }
 
 async fn publish(
@@ -259,14 +289,44 @@ async fn lock(
     );
     let (keys, mark) = marks.map_err(|it| Failure(Kind::Invalid, it.message().to_owned()))?;
     let unavailable = |why| Failure(Kind::Unavailable, why);
-    match engine(host)?.hold((attempt.instance, attempt.run), &keys, &mark).await {
-        Ok(None) => Ok(Json::NULL),
-        Ok(Some(theirs)) => Err(unavailable(format!(
-            "a key is pending for {}",
-            outrigger_state::api::marked_by(theirs)
-        ))),
-        Err(error) => Err(unavailable(error.to_string())),
+    let (engine, world) = (engine(host)?, &*host.world);
+    // It ends before its deadline, so that it can say who has the key.
+    let until = Deadline::after(
+        world,
+        (attempt.deadline.remaining(world.mono()) / 10 * 9).min(LOCK_ATTEMPT),
+    );
+    let space = Duties::of(host).map(|it| it.sagas.space());
+    let mut watches: Vec<_> =
+        keys.iter().filter_map(|key| Some(space?.watch(KeyRange::prefix(key.clone())))).collect();
+    loop {
+        let held = engine.hold((attempt.instance, attempt.run), &keys, &mark).await;
+        let Some(theirs) = held.map_err(|error| unavailable(error.to_string()))? else {
+            return Ok(Json::NULL);
+        };
+        let changes: Vec<_> = watches.iter_mut().map(|watch| Box::pin(watch.changed())).collect();
+        if changes.is_empty()
+            || until.expired(world.mono())
+            || within(world, until, select_all(changes)).await.is_err()
+        {
+            return Err(unavailable(format!(
+                "a key is pending for {}",
+                outrigger_state::api::marked_by(theirs)
+            )));
+        }
     }
+}
+
+#[cfg(test)]
+#[test]
+fn a_compressed_answer_is_decoded_or_refused() {
+    let mut packed = Vec::new();
+    flate2::read::GzEncoder::new(&b"[1]"[..], flate2::Compression::fast())
+        .read_to_end(&mut packed)
+        .unwrap();
+    let encoded =
+        |name| HeaderMap::from_iter([(header::CONTENT_ENCODING, HeaderValue::from_static(name))]);
+    assert_eq!(output(&encoded("gzip"), &packed), Some(Json::or_text(b"[1]")));
+    assert_eq!(output(&encoded("br"), b"\x0b\x01\x80[1]\x03"), None);
 }
 
 #[cfg(test)]

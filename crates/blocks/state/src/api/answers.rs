@@ -1,17 +1,21 @@
 //! The responses of the state API over HTTP.
 
-use super::operation::{StateStore, item_error, response_metadata};
+use super::{
+    operation::{StateStore, item_error, response_metadata},
+    search::Found,
+};
 use crate::Item;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use http::{HeaderName, header};
 use outrigger_command::{client::ApiResponse, failure::Failure};
 use outrigger_kernel::logical::HybridStamp;
+use outrigger_resources::json::Json;
 use outrigger_server::{
     errors::Fault,
     http::{
         Reply,
-        answer::{Answer, Content, Decode},
+        answer::{Answer, Content, Decode, Empty},
         data,
         json::json,
         openapi::Responses,
@@ -111,7 +115,11 @@ pub struct BulkValues {
 
 impl Answer for BulkValues {
     fn into_reply(self) -> Result<Reply, Fault> {
-        let rows = self.keys.iter().zip(&self.items).map(|(key, item)| BulkItem::new(key, item));
+        let rows = self
+            .keys
+            .iter()
+            .zip(&self.items)
+            .map(|(key, item)| BulkItem::new(key, item.as_ref().map(Option::as_ref), true));
         json(&rows.collect::<Vec<_>>())
     }
 
@@ -150,11 +158,10 @@ enum EmbeddedValue<'a> {
 }
 
 impl<'a> BulkItem<'a> {
-    fn new(key: &'a str, found: &'a Result<Option<Item>, Fault>) -> Self {
-        let error = found.as_ref().err().map(item_error);
-        let item = found.as_ref().ok().and_then(Option::as_ref);
+    fn new(key: &'a str, found: Result<Option<&'a Item>, &Fault>, has_value: bool) -> Self {
+        let (error, item) = (found.err().map(item_error), found.ok().flatten());
         let metadata = item.map(response_metadata).unwrap_or_default();
-        let data = item.map(|item| EmbeddedValue::new(&item.data));
+        let data = item.filter(|_| has_value).map(|item| EmbeddedValue::new(&item.data));
         Self { key, data, etag: item.map(|item| item.etag.as_str()), metadata, error }
     }
 }
@@ -169,14 +176,83 @@ impl<'a> EmbeddedValue<'a> {
     }
 }
 
-/// The response of a route that always fails.
+/// A page of a listing.
 #[derive(Debug)]
-pub enum Unsupported {}
+pub struct KeyPage {
+    pub(super) found: Vec<Found>,
+    pub(super) next: Option<String>,
+    pub(super) has_values: bool,
+}
 
-impl Answer for Unsupported {
+/// A page of keys.
+#[derive(Serialize, JsonSchema)]
+struct StatePage<'a> {
+    /// The entries.
+    items: Vec<BulkItem<'a>>,
+    /// The `after` of the next page; null on the last.
+    next: Option<&'a str>,
+}
+
+impl Answer for KeyPage {
     fn into_reply(self) -> Result<Reply, Fault> {
-        match self {}
+        let items = self
+            .found
+            .iter()
+            .map(|(key, item)| BulkItem::new(key, item.as_ref().map(Some), self.has_values));
+        json(&StatePage { items: items.collect(), next: self.next.as_deref() })
     }
 
-    fn document(_: &mut Responses<'_>) {}
+    fn document(responses: &mut Responses<'_>) {
+        responses.json::<StatePage<'_>>(200);
+    }
+}
+
+impl Decode for KeyPage {
+    type Value = Json;
+
+    fn decode(response: ApiResponse, what: &str) -> Result<Json, Failure> {
+        response.exact_json(what)
+    }
+}
+
+/// A page of the results of a query.
+#[derive(Debug)]
+pub struct QueryResults {
+    pub(super) found: Vec<Found>,
+    pub(super) token: String,
+}
+
+/// The results of a query.
+#[derive(Serialize, JsonSchema)]
+struct StateQueryResults<'a> {
+    /// The entries that match.
+    results: Vec<BulkItem<'a>>,
+    /// The `page.token` of the next page, which may be empty.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    token: &'a str,
+}
+
+impl Answer for QueryResults {
+    fn into_reply(self) -> Result<Reply, Fault> {
+        if self.found.is_empty() && self.token.is_empty() {
+            return <Empty>::into_reply(Empty);
+        }
+        let results =
+            self.found.iter().map(|(key, item)| BulkItem::new(key, item.as_ref().map(Some), true));
+        json(&StateQueryResults { results: results.collect(), token: &self.token })
+    }
+
+    fn document(responses: &mut Responses<'_>) {
+        responses.json::<StateQueryResults<'_>>(200);
+        responses.empty(204);
+    }
+}
+
+impl Decode for QueryResults {
+    /// Without results it has no members.
+    type Value = Json;
+
+    fn decode(response: ApiResponse, what: &str) -> Result<Json, Failure> {
+        Ok(Json::or_text(&response.success(what)?))
+    }
 }

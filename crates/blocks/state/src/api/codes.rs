@@ -8,7 +8,12 @@ outrigger_server::catalogue! {
     STATE_ILLEGAL_KEY = "ERR_MALFORMED_REQUEST", "DAPR_STATE_ILLEGAL_KEY", 400, InvalidArgument,
         "Use a key that is not empty, has no || in it and is not too long.";
     STATE_NO_QUERIES = "ERR_STATE_STORE_NOT_SUPPORTED", "DAPR_STATE_QUERYING_NOT_SUPPORTED", 500, Internal,
-        "Read by key; this store does not search.";
+        "Read by key; a pluggable store cannot list its keys.";
+    STATE_UNSUPPORTED = "ERR_STATE_NOT_SUPPORTED", "", 400, FailedPrecondition,
+        "Leave out what the message names, or use a store that has it.";
+    STATE_QUERY = "ERR_STATE_QUERY", "", 500, Internal, "";
+    STATE_QUERY_TOO_LARGE = "ERR_STATE_QUERY_TOO_LARGE", "", 400, ResourceExhausted,
+        "Narrow it with the metadata prefix, page through it unsorted with the metadata partial=true, or keep a projection.";
     STATE_NO_TRANSACTIONS = "ERR_STATE_STORE_NOT_SUPPORTED", "DAPR_STATE_TRANSACTIONS_NOT_SUPPORTED", 500, Unimplemented,
         "Save the keys one by one, or use a store that has transactions.";
     STATE_TOO_MANY_OPERATIONS = "ERR_STATE_STORE_TOO_MANY_TRANSACTIONS", "DAPR_STATE_TOO_MANY_TRANSACTIONS", 400, InvalidArgument,

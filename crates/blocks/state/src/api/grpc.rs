@@ -5,6 +5,7 @@ use super::{
         self, BULK_DELETE, DELETE, SAVE, StateStore, WriteOptions, find, response_metadata,
     },
     outbox::Transaction,
+    search::{Found, Search},
 };
 use crate::{Change, Concurrency};
 use outrigger_events::envelope::is_content_type;
@@ -157,7 +158,20 @@ async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>)
 }
 
 async fn query(x: Call, request: Request<pb::QueryStateRequest>) -> Answer<pb::QueryStateResponse> {
-    Err(find(&x.host, &x.trace, &request.into_inner().store_name)?.no_queries().into())
+    let request = request.into_inner();
+    let store = find(&x.host, &x.trace, &request.store_name)?.without_cache();
+    let (found, token) =
+        Search::query(&store, request.query.as_bytes(), &request.metadata, x.deadline).await?;
+    let result = |(key, item): Found| {
+        item.map(|item| pb::QueryStateItem {
+            key,
+            data: item.data,
+            etag: item.etag,
+            error: String::new(),
+        })
+    };
+    let results = found.into_iter().map(result).collect::<Result<_, _>>()?;
+    Ok(Response::new(pb::QueryStateResponse { results, token, ..Default::default() }))
 }
 
 /// A response with the revision that was read or written.

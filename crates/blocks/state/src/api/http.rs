@@ -1,10 +1,14 @@
 //! State over HTTP.
 
 use super::{
-    answers::{AtRevision, BulkValues, StoredValue, Unsupported},
-    messages::{BulkGet, DeleteQuery, ReadQuery, StateItem, TransactionBody},
+    answers::{AtRevision, BulkValues, KeyPage, QueryResults, StoredValue},
+    codes,
+    messages::{
+        BulkGet, DeleteQuery, ListQuery, ReadQuery, StateItem, TransactionBody, TransactionStep,
+    },
     operation::{self, DELETE, SAVE, StateStore, WriteOptions, check_consistency, find},
-    outbox::Transaction,
+    outbox::{Joined, Transaction},
+    search::{STEP_MAX, Search},
 };
 use crate::{Change, Concurrency};
 use bytes::Bytes;
@@ -23,7 +27,7 @@ use outrigger_server::{
     names, routes,
     trace::Trace,
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 routes! {
     /// Returns the value of a key, or 204 if it has none. The response has the headers `ETag` and `outrigger-revision`,
@@ -68,10 +72,20 @@ routes! {
         answer: AtRevision<WithHeaders<Empty>>,
         handler: transact,
     }
-    /// Refuses a query, since no store supports them.
+    /// Returns the entries whose JSON values match the `filter`, in the order of `sort`, a `page` at a time; 204 if there are none.
+    /// With `metadata.prefix` only keys with that prefix are examined. With `metadata.partial` a page may end early.
     QueryStateAlpha1: Read WRITE ALPHA1 "state/{store}/query" {
-        answer: Unsupported,
+        console: Read,
+        content: "application/json",
+        answer: QueryResults,
         handler: query,
+    }
+    /// Lists the keys of the app, in the store's own order. A page may be short or empty, and still have a next one.
+    ListState: Read GET ALPHA1 "state/{store}" {
+        console: Read,
+        query: ListQuery,
+        answer: KeyPage,
+        handler: list,
     }
 }
 
@@ -158,15 +172,8 @@ async fn transact(
     let Metadata(mut metadata) = transaction.metadata.unwrap_or_default();
     metadata.extend(x.metadata());
     let store = store.with_metadata(&metadata);
-    let mut changes = Transaction::new(&store);
-    for step in transaction.operations.unwrap_or_default() {
-        let is_upsert = operation::is_upsert(step.operation.as_deref().unwrap_or_default())?;
-        let (item, body) = (step.request.unwrap_or_default(), is_upsert.then_some(x.content()));
-        let own = store.outbox().and(item.metadata.as_ref()).map(|own| own.0.clone());
-        changes.add(change(&store, item, body, &metadata)?, || {
-            operation::merged(own.unwrap_or_default(), &metadata)
-        })?;
-    }
+    let changes =
+        of_steps(&store, transaction.operations.unwrap_or_default(), x.content(), &metadata)?;
     let fences = fences(x.host, &x.parts.headers)?;
     let key = RequestKey::of_http(x)?;
     let is_duplicate = changes.commit_with((key, &metadata), fences, x.trace, x.deadline).await?;
@@ -175,6 +182,48 @@ async fn transact(
         answer.set(HeaderName::from_static(names::ALREADY_DONE), "true");
     }
     Ok(AtRevision::of(&store, answer))
+}
+
+/// Commits the `operations` of a transaction, a JSON list in the body of `x`, together with the writes of another block. Returns
+/// the revision of the commit.
+pub async fn transact_with(
+    x: &Exchange<'_>,
+    (store, operations): (&str, &str),
+    joined: Joined,
+) -> Result<u64, Fault> {
+    let (mut store, metadata) = (find(x.host, x.trace, store)?, x.metadata());
+    if !store.space().is_some_and(|own| Arc::ptr_eq(own.engine(), joined.space.engine())) {
+        let message = format!(
+            "no commit can cover both the events and the state store {}: it must be of the embedded store too",
+            store.component.name
+        );
+        return Err(Fault::new(&codes::STATE_UNSUPPORTED, message));
+    }
+    store.joined = Some((joined.space, joined.unchanged.0, joined.unchanged.1));
+    let store = store.with_metadata(&metadata);
+    let mut changes = of_steps(&store, parse_list(operations.as_bytes())?, x.content(), &metadata)?;
+    changes.also = joined.writes;
+    changes.commit(fences(x.host, &x.parts.headers)?, x.trace, x.deadline).await?;
+    Ok(store.revision().unwrap_or_default())
+}
+
+/// The transaction of `steps`, which were parsed from `body`.
+fn of_steps<'a>(
+    store: &'a StateStore<'a>,
+    steps: Vec<TransactionStep<'_>>,
+    body: &Bytes,
+    metadata: &BTreeMap<String, String>,
+) -> Result<Transaction<'a>, Fault> {
+    let mut changes = Transaction::new(store);
+    for step in steps {
+        let is_upsert = operation::is_upsert(step.operation.as_deref().unwrap_or_default())?;
+        let (item, body) = (step.request.unwrap_or_default(), is_upsert.then_some(body));
+        let own = store.outbox().and(item.metadata.as_ref()).map(|own| own.0.clone());
+        changes.add(change(store, item, body, metadata)?, || {
+            operation::merged(own.unwrap_or_default(), metadata)
+        })?;
+    }
+    Ok(changes)
 }
 
 async fn get_many(
@@ -195,8 +244,26 @@ async fn get_many(
 async fn query(
     x: &Exchange<'_>,
     request: Request<'_, QueryStateAlpha1>,
-) -> Result<Unsupported, Fault> {
-    Err(find(x.host, x.trace, &request.path()?[0])?.no_queries())
+) -> Result<QueryResults, Fault> {
+    let store = find(x.host, x.trace, &request.path()?[0])?.without_cache();
+    let (found, token) =
+        Search::query(&store, request.bytes().await?, &x.metadata(), x.deadline).await?;
+    Ok(QueryResults { found, token })
+}
+
+async fn list(x: &Exchange<'_>, request: Request<'_, ListState>) -> Result<KeyPage, Fault> {
+    let (store, query) =
+        (find(x.host, x.trace, &request.path()?[0])?.without_cache(), request.query());
+    let limit = query
+        .limit
+        .get()
+        .map_or(Some(100), |text| text.parse().ok().filter(|it| (1..=STEP_MAX).contains(it)));
+    let limit = limit.ok_or_else(|| malformed("limit is a number from 1 to 1000"))?;
+    let has_values = query.values.get().map_or(Ok(false), outrigger_resources::spellings::switch);
+    let has_values = has_values.map_err(|_| malformed("values is true or false"))?;
+    let search = Search::new(&store, query.prefix.get().unwrap_or_default(), x.deadline)?;
+    let (found, next) = search.list(query.after.get().unwrap_or_default(), limit).await?;
+    Ok(KeyPage { found, next, has_values })
 }
 
 /// Builds the change for `item`: with `body` (which contains the value) a set, without it a delete.

@@ -3,8 +3,11 @@
 //! The id is a key of the store, `inbox:<id>`, which the transaction's own commit writes if it is absent. So an event
 //! handler changes state once, even if the event is delivered several times.
 
-use super::{operation::WriteOptions, outbox::Transaction};
-use crate::Concurrency;
+use super::{
+    operation::{StateStore, WriteOptions},
+    outbox::Transaction,
+};
+use crate::{Change, Concurrency};
 use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_kernel::Deadline;
@@ -18,6 +21,9 @@ use std::collections::BTreeMap;
 
 /// How long an id is kept by default, in seconds: a week, as long as a topic without groups keeps its events.
 const DEFAULT_TTL: &str = "604800";
+/// What the key of an id begins with, and its value.
+const PREFIX: &str = "inbox:";
+const MARKER: &[u8] = b"true";
 
 impl Transaction<'_> {
     /// Like [`Self::commit_once`], unless the request has an idempotency key that is known.
@@ -47,32 +53,64 @@ impl Transaction<'_> {
         trace: &Trace,
         deadline: Deadline,
     ) -> Result<bool, Fault> {
-        let entry = |name: &str| {
-            let found = metadata.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
-            found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
-        };
-        let Some(id) = entry(names::INBOX_ID) else {
-            self.commit(fences, trace, deadline).await?;
-            return Ok(false);
-        };
-        let (store, key) = (self.store, format!("inbox:{id}"));
-        let ttl = entry(names::INBOX_TTL).unwrap_or(DEFAULT_TTL).to_owned();
+        let store = self.store;
+        let marker = entry(metadata, names::INBOX_ID).map(|id| store.marker(id, metadata));
+        let (key, change) = marker.transpose()?.unzip();
+        self.changes.extend(change);
+        let result = self.commit(fences, trace, deadline).await;
+        store.is_duplicate(key.as_deref(), result, deadline).await
+    }
+}
+
+impl StateStore<'_> {
+    /// The key of the id `id`, and the change that writes it if it is absent. `metadata` is that of the request.
+    pub(super) fn marker(
+        &self,
+        id: &str,
+        metadata: &BTreeMap<String, String>,
+    ) -> Result<(String, Change), Fault> {
+        let (key, ttl) =
+            (format!("{PREFIX}{id}"), entry(metadata, names::INBOX_TTL).unwrap_or(DEFAULT_TTL));
         // A store may place a key by its metadata, and the marker is read with the transaction's.
         let mut own = metadata.clone();
         own.retain(|name, _| !name.eq_ignore_ascii_case(names::TTL_IN_SECONDS));
-        own.insert(names::TTL_IN_SECONDS.to_owned(), ttl);
+        own.insert(names::TTL_IN_SECONDS.to_owned(), ttl.to_owned());
         let write_options = WriteOptions {
             etag: None,
             is_strong: false,
             concurrency: Some(Concurrency::FirstWrite),
             metadata: own,
         };
-        let json = Some(names::JSON.to_owned());
-        self.changes.push(store.set(&key, Bytes::from_static(b"true"), json, write_options)?);
-        let Err(fault) = self.commit(fences, trace, deadline).await else { return Ok(false) };
-        match store.get_stored(&key, deadline).await {
-            Ok(Some(_)) => Ok(true),
+        let change = self.set(
+            &key,
+            Bytes::from_static(MARKER),
+            Some(names::JSON.to_owned()),
+            write_options,
+        )?;
+        Ok((key, change))
+    }
+
+    /// Whether a write with the marker `key` has failed because it was done before.
+    pub(super) async fn is_duplicate(
+        &self,
+        key: Option<&str>,
+        result: Result<(), Fault>,
+        deadline: Deadline,
+    ) -> Result<bool, Fault> {
+        let Err(fault) = result else { return Ok(false) };
+        match key {
+            Some(key) if matches!(self.get_stored(key, deadline).await, Ok(Some(_))) => Ok(true),
             _ => Err(fault),
         }
     }
+}
+
+/// Whether an entry is the marker of an id.
+pub(super) fn is_marker(key: &str, value: &[u8]) -> bool {
+    key.starts_with(PREFIX) && value == MARKER
+}
+
+fn entry<'a>(metadata: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
+    let found = metadata.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+    found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
 }

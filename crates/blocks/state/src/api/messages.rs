@@ -74,6 +74,20 @@ parameters! {
 }
 
 parameters! {
+    /// Which keys are listed.
+    ListQuery {
+        /// What they begin with.
+        prefix: Parameter = "prefix",
+        /// The `next` of the page before.
+        after: Parameter = "after",
+        /// The most keys of the page: up to 1,000, and 100 by default.
+        limit: Parameter<u32> = "limit",
+        /// Whether the values are returned too.
+        values: Parameter<bool> = "values",
+    }
+}
+
+parameters! {
     /// How a key is deleted.
     DeleteQuery {
         /// `strong` or `eventual`.

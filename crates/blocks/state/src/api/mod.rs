@@ -1,7 +1,9 @@
 //! State stores over HTTP and gRPC.
 
 pub mod answers;
+pub(crate) mod cached;
 pub(crate) mod codes;
+pub mod counters;
 mod grpc;
 pub mod http;
 mod inbox;
@@ -11,16 +13,18 @@ mod outbox;
 mod outbox_publisher;
 pub(crate) mod pending;
 pub(crate) mod problems;
+mod search;
 mod telemetry;
 
+pub use cached::CachedComponent;
 pub use grpc::save_items;
-pub use http::save_json;
+pub use http::{save_json, transact_with};
 pub use operation::{CAPABILITIES as STATE_CAPABILITIES, StateComponent};
-pub use outbox::Outbox;
+pub use outbox::{Joined, Outbox};
 pub use outbox_publisher::OutboxPublisher;
 pub use pending::{marked_by, marks};
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 
-pub(crate) static ROUTES: &[&[Route]] = &[http::ROUTES];
+pub(crate) static ROUTES: &[&[Route]] = &[http::ROUTES, counters::ROUTES];
 pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS];

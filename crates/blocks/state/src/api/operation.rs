@@ -1,6 +1,6 @@
 //! State operations shared by HTTP and gRPC: applies key prefix, TTL and encryption, the store's resiliency policy, and metrics.
 
-use super::{outbox::Outbox, pending::Pending, telemetry};
+use super::{CachedComponent, outbox::Outbox, pending::Pending, telemetry};
 use crate::{
     AnyStore, ApplyError, Change, Concurrency, Delete, Encryption, EncryptionError, GetError,
     IllegalKey, Item, KeyPrefix, Set, StoreStatus, Ttl, api::codes, apply::Guard,
@@ -82,9 +82,13 @@ impl fmt::Debug for StateComponent {
 pub(super) struct StateStore<'a> {
     host: &'a Host,
     trace: &'a Trace,
-    component: Arc<StateComponent>,
+    pub(super) component: Arc<StateComponent>,
+    /// The cache through which the request has named it.
+    pub(super) cached: Option<Arc<CachedComponent>>,
+    /// The condition of another block whose writes join the commit, and the key space as that block commits to it.
+    pub(super) joined: Option<(Space, Bytes, Option<u64>)>,
     /// The oldest revision that a read accepts; `None` for the newest.
-    oldest: Option<u64>,
+    pub(super) oldest: Option<u64>,
     /// The revision that was read or written; 0 for none.
     revision: AtomicU64,
     /// Whether a read asks for strong consistency.
@@ -113,7 +117,11 @@ pub(super) struct WriteOptions {
 
 /// The kind of write: its name in metrics, its error code, and the start of its error message.
 #[derive(Clone, Copy)]
-pub(super) struct WriteKind(&'static str, &'static Entry, &'static str);
+pub(super) struct WriteKind(
+    pub(super) &'static str,
+    pub(super) &'static Entry,
+    pub(super) &'static str,
+);
 
 pub(super) const SAVE: WriteKind =
     WriteKind("set", &codes::STATE_SAVE, "save state in state store");
@@ -124,15 +132,29 @@ pub(super) const BULK_DELETE: WriteKind =
 pub(super) const TRANSACT: WriteKind =
     WriteKind("transaction", &codes::STATE_TRANSACTION, "execute the transaction on");
 
+/// The store called `name`, or the store of the cache of that name, with the cache.
+pub(super) fn components_of(
+    host: &Host,
+    name: &str,
+) -> Result<(Arc<StateComponent>, Option<Arc<CachedComponent>>), Fault> {
+    let (all, entries) = (
+        host.components.load(),
+        [&codes::STATE_STORE_NOT_CONFIGURED, &codes::STATE_STORE_NOT_FOUND],
+    );
+    let cached = all.of::<CachedComponent>().get(name).cloned();
+    Ok((
+        components::find(&all, "state", cached.as_ref().map_or(name, |it| it.store()), entries)?,
+        cached,
+    ))
+}
+
 /// Finds the store called `name`.
 pub(super) fn find<'a>(
     host: &'a Host,
     trace: &'a Trace,
     name: &str,
 ) -> Result<StateStore<'a>, Fault> {
-    let entries = [&codes::STATE_STORE_NOT_CONFIGURED, &codes::STATE_STORE_NOT_FOUND];
-    let component = components::find(&host.components.load(), "state", name, entries);
-    let component = component.map_err(|fault| {
+    let (component, cached) = components_of(host, name).map_err(|fault| {
         host.metrics.observe(&Observation::refused(EdgeKind::State, ("", name), &fault));
         fault.with("appID", &*host.app_id)
     })?;
@@ -140,6 +162,8 @@ pub(super) fn find<'a>(
         host,
         trace,
         component,
+        cached,
+        joined: None,
         oldest: None,
         revision: AtomicU64::new(0),
         is_strong: false,
@@ -208,12 +232,25 @@ impl StateStore<'_> {
     /// Passes the metadata of a read or a transaction, and the consistency set before, to a store that takes them.
     pub(super) fn with_metadata(self, metadata: &BTreeMap<String, String>) -> Self {
         self.pending.choose(metadata);
-        let AnyStore::External(store) = &self.component.store else { return self };
+        // A pending write keeps no metadata.
+        let (AnyStore::External(store), false) = (&self.component.store, self.writes_back()) else {
+            return self;
+        };
         let Some(store) = store.for_request(metadata, self.is_strong) else { return self };
         Self { for_request: Some(AnyStore::External(store)), request_bytes: size(metadata), ..self }
     }
 
-    fn store(&self) -> &AnyStore {
+    /// The store itself, for what is not cached.
+    pub(super) fn without_cache(self) -> Self {
+        Self { cached: None, ..self }
+    }
+
+    /// Whether a read must not be answered by a cache.
+    pub(super) fn needs_fresh_values(&self) -> bool {
+        self.is_strong || self.oldest > Some(0) || self.request_bytes > 0 || self.pending.yields()
+    }
+
+    pub(super) fn store(&self) -> &AnyStore {
         self.for_request.as_ref().unwrap_or(&self.component.store)
     }
 
@@ -249,11 +286,11 @@ impl StateStore<'_> {
         self.component.outbox.as_ref()
     }
 
-    /// The key space of the store; `None` for an external store.
+    /// The key space in which its writes are committed with their conditions; `None` for an external store, and with write-back.
     pub(super) fn space(&self) -> Option<&Space> {
         match &self.component.store {
-            AnyStore::Embedded(store) => Some(store.space()),
-            AnyStore::External(_) => None,
+            AnyStore::Embedded(store) if !self.writes_back() => Some(store.space()),
+            _ => None,
         }
     }
 
@@ -262,7 +299,7 @@ impl StateStore<'_> {
         (self.space(), &self.receipt)
     }
 
-    /// The error for the unsupported query API.
+    /// The error of a store that cannot list its keys.
     pub(super) fn no_queries(&self) -> Fault {
         let message = "state store does not support querying";
         let name = &self.component.name;
@@ -291,10 +328,10 @@ impl StateStore<'_> {
         deadline: Deadline,
     ) -> Result<Vec<Option<Item>>, Fault> {
         let (mut earlier, mut attempts) = (None, 0);
+        self.count_uses(physical.iter().map(String::as_str), false);
         loop {
-            let reading = |_| self.store().read(physical, self.oldest);
             let operation = if single.is_some() { "get" } else { "bulk_get" };
-            let result = self.run(operation, deadline, read_class, reading).await;
+            let result = self.read_cached((operation, physical), deadline).await;
             let items = match single {
                 Some(key) => self.read(result, &codes::STATE_GET, &format!("get {key} from"))?,
                 None => self.read(result, &codes::STATE_BULK_GET, "get keys from")?,
@@ -335,7 +372,7 @@ impl StateStore<'_> {
         Ok(keys.iter().zip(items).map(|(key, item)| self.decrypt(key, item)).collect())
     }
 
-    fn decrypt(&self, key: &str, stored: Option<Item>) -> Result<Option<Item>, Fault> {
+    pub(super) fn decrypt(&self, key: &str, stored: Option<Item>) -> Result<Option<Item>, Fault> {
         let StateComponent { name, encryption, .. } = &*self.component;
         stored.map(|item| encryption.decrypt(item)).transpose().map_err(|error| {
             let message = format!("could not get {key} from state store {name}: {error}");
@@ -406,18 +443,23 @@ impl StateStore<'_> {
         mut also: Vec<Write>,
         deadline: Deadline,
     ) -> Result<(), Fault> {
-        while !changes.is_empty() {
-            let mut guard = Guard { receipt: self.receipt.get().cloned(), absent: Vec::new() };
+        self.count_uses(changes.iter().map(Change::key), true);
+        while !changes.is_empty() || !also.is_empty() {
+            let unchanged = self.joined.clone().map(|(_, key, revision)| (key, revision));
+            let mut guard =
+                Guard { receipt: self.receipt.get().cloned(), absent: Vec::new(), unchanged };
             if self.pending.matters(self.host) {
                 guard.absent =
                     self.pass(changes.iter().map(Change::key).collect(), deadline).await?.0;
             }
             let again =
                 self.pending.waits().then(|| (changes.clone(), fences.clone(), also.clone()));
-            let Err(fault) = self.write(kind, changes, (fences, guard), also, deadline).await
-            else {
-                break;
+            let result = if self.cached.is_some() {
+                Box::pin(self.write_cached(kind, changes, (fences, guard), also, deadline)).await
+            } else {
+                self.write(kind, changes, (fences, guard), also, deadline).await
             };
+            let Err(fault) = result else { break };
             let is_marked = fault.code() == codes::STATE_PENDING.code
                 && !self.receipt.get().is_some_and(Receipt::is_taken);
             (changes, fences, also) = again.filter(|_| is_marked).ok_or(fault)?;
@@ -425,7 +467,7 @@ impl StateStore<'_> {
         Ok(())
     }
 
-    async fn write(
+    pub(super) async fn write(
         &self,
         kind: WriteKind,
         mut changes: Vec<Change>,
@@ -440,13 +482,8 @@ impl StateStore<'_> {
             let fault = Fault::new(&codes::STATE_NO_TRANSACTIONS, message);
             return Err(fault.about("state", name, false));
         }
-        let WriteKind(operation, entry, what) = kind;
-        let what = || format!("could not {what} {}", self.component.name);
-        self.component.encryption.encrypt(&mut changes).map_err(|error| {
-            let is_input = error == EncryptionError::Ambiguous;
-            let entry = if is_input { &codes::STATE_ENCRYPT } else { entry };
-            Fault::new(entry, format!("{}: {error}", what()))
-        })?;
+        let operation = kind.0;
+        self.encrypt(kind, &mut changes)?;
         let (once, attempts) = (self.component.outbound.is_idle(), &OpenAttempts::default());
         let applying = |deadline| {
             let (changes, also) = if once {
@@ -461,6 +498,8 @@ impl StateStore<'_> {
                 let result = match store {
                     AnyStore::Embedded(store) if !guard.is_empty() => {
                         let conditions = (fences, guard.clone());
+                        let joined = self.joined.as_ref().map(|(space, ..)| store.through(space));
+                        let store = joined.as_ref().unwrap_or(store);
                         let applying = store.apply_guarded(changes, conditions, also, deadline);
                         Box::pin(applying).await.map(|applied| applied.revision)
                     }
@@ -469,21 +508,43 @@ impl StateStore<'_> {
                     }
                     _ => store.apply_with(changes, fences, also, deadline).await,
                 };
-                attempts.end(result.as_ref().err().is_none_or(may_have_effect));
+                attempts.end(result.as_ref().err().is_none_or(ApplyError::may_have_effect));
                 result
             }
         };
         let result = self.run(operation, deadline, apply_class, applying).await;
-        let fault = |gave_up: &GaveUp| Fault::new(entry, format!("{}: {gave_up}", what()));
-        let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up));
-        let result = result.and_then(|it| it.map_err(|it| self.apply_fault(it, entry, &what())));
-        let revision = result.map_err(|fault| attempts.overall(fault))?;
+        let revision = self.written(kind, result).map_err(|fault| attempts.overall(fault))?;
         self.revision.store(revision, Ordering::Relaxed);
         Ok(())
     }
 
+    /// Turns the values of `changes` into their stored form.
+    pub(super) fn encrypt(
+        &self,
+        WriteKind(_, entry, what): WriteKind,
+        changes: &mut [Change],
+    ) -> Result<(), Fault> {
+        self.component.encryption.encrypt(changes).map_err(|error| {
+            let is_input = error == EncryptionError::Ambiguous;
+            let entry = if is_input { &codes::STATE_ENCRYPT } else { entry };
+            Fault::new(entry, format!("could not {what} {}: {error}", self.component.name))
+        })
+    }
+
+    /// The result of a write, with the error that the app gets.
+    pub(super) fn written<T>(
+        &self,
+        WriteKind(_, entry, what): WriteKind,
+        result: Result<Result<T, ApplyError>, GaveUp>,
+    ) -> Result<T, Fault> {
+        let what = || format!("could not {what} {}", self.component.name);
+        let fault = |gave_up: &GaveUp| Fault::new(entry, format!("{}: {gave_up}", what()));
+        let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
+        result.map_err(|error| self.apply_fault(error, entry, &what()))
+    }
+
     /// Runs an operation under the store's policy and records its metrics. `attempt` is given its deadline.
-    async fn run<T, E: fmt::Display, F>(
+    pub(super) async fn run<T, E: fmt::Display, F>(
         &self,
         operation: &'static str,
         deadline: Deadline,
@@ -500,7 +561,7 @@ impl StateStore<'_> {
         let ok = matches!(result, Ok(Ok(_)));
         if ok {
             // An app that can use the store again must not find it listed as away.
-            host.component_answered(target.1, matches!(operation, "get" | "bulk_get"));
+            host.component_answered(target.1, matches!(operation, "get" | "bulk_get" | "list"));
         }
         let failure: Option<&dyn fmt::Display> = match &result {
             Err(gave_up) => Some(gave_up),
@@ -512,12 +573,18 @@ impl StateStore<'_> {
         result
     }
 
-    fn physical(&self, key: &str) -> Result<String, Fault> {
+    pub(super) fn physical(&self, key: &str) -> Result<String, Fault> {
         let Self { host, component, .. } = self;
         component
             .prefix
             .physical(&host.app_id, &host.namespace, &component.name, key)
             .map_err(|error| self.illegal_key(key, &error))
+    }
+
+    /// What the physical keys of the app begin with.
+    pub(super) fn key_start(&self) -> String {
+        let Self { host, component, .. } = self;
+        component.prefix.start(&host.app_id, &host.namespace, &component.name)
     }
 
     /// The key without its prefix, as the app knows it.
@@ -527,7 +594,7 @@ impl StateStore<'_> {
         prefix.strip(&host.app_id, &host.namespace, name, physical).unwrap_or(physical)
     }
 
-    fn illegal_key(&self, key: &str, error: &IllegalKey) -> Fault {
+    pub(super) fn illegal_key(&self, key: &str, error: &IllegalKey) -> Fault {
         let message = format!("input key {key:?} is illegal: {error}");
         let fault = Fault::new(&codes::STATE_ILLEGAL_KEY, message);
         let fault = fault.about("state", &self.component.name, false);
@@ -538,7 +605,7 @@ impl StateStore<'_> {
         fault.violation(key, known.as_str()).worded(known)
     }
 
-    fn read<T>(
+    pub(super) fn read<T>(
         &self,
         result: Result<Result<(T, u64), GetError>, GaveUp>,
         entry: &'static Entry,
@@ -619,14 +686,6 @@ impl StateStore<'_> {
     }
 }
 
-fn may_have_effect(error: &ApplyError) -> bool {
-    match error {
-        ApplyError::Store(failure) => failure.is_uncertain(),
-        ApplyError::Status(status) => !status.may_retry && status.http >= 500,
-        _ => false,
-    }
-}
-
 impl WriteOptions {
     /// The etag that the key must have, and the concurrency mode. With last-write concurrency no etag is compared.
     fn condition(self) -> (Option<String>, Concurrency) {
@@ -670,7 +729,7 @@ fn with_status(fault: Fault, status: &StoreStatus) -> Fault {
     fault.status(http, i32::from(status.grpc).into())
 }
 
-fn read_class<T>(result: &Result<T, GetError>) -> Class {
+pub(super) fn read_class<T>(result: &Result<T, GetError>) -> Class {
     match result {
         Ok(_) => Class::Success,
         Err(GetError::Store(StoreFault::Unavailable(_)) | GetError::Status(_)) => Class::Failure,
@@ -679,7 +738,7 @@ fn read_class<T>(result: &Result<T, GetError>) -> Class {
     }
 }
 
-fn apply_class<T>(result: &Result<T, ApplyError>) -> Class {
+pub(super) fn apply_class<T>(result: &Result<T, ApplyError>) -> Class {
     match result {
         Ok(_) => Class::Success,
         Err(ApplyError::Store(StoreFault::Unavailable(_) | StoreFault::Contended)) => {

@@ -13,6 +13,7 @@ use outrigger_events::{
     envelope::{self, Envelope},
 };
 use outrigger_kernel::Deadline;
+use outrigger_keyspace::{Space, Write};
 use outrigger_server::{
     errors::{Fault, malformed},
     fresh_id, names,
@@ -33,6 +34,17 @@ pub struct Outbox {
     pub publisher: Option<OutboxPublisher>,
 }
 
+/// The part that another block has in the commit of a state transaction.
+#[derive(Debug)]
+pub struct Joined {
+    /// The key space of that block.
+    pub space: Space,
+    /// One of its keys, and the revision that this must have; `None` if it must be absent.
+    pub unchanged: (Bytes, Option<u64>),
+    /// Its writes. No stamped write comes before them.
+    pub writes: Vec<Write>,
+}
+
 /// Metadata and event attributes, by name.
 type Metadata = BTreeMap<String, String>;
 
@@ -40,6 +52,8 @@ type Metadata = BTreeMap<String, String>;
 pub(super) struct Transaction<'a> {
     pub(super) store: &'a StateStore<'a>,
     pub(super) changes: Vec<Change>,
+    /// The writes of another block.
+    pub(super) also: Vec<Write>,
     events: Vec<OutboxEvent>,
     /// The events to publish in place of the values that are set, by key.
     projections: BTreeMap<String, OutboxEvent>,
@@ -55,7 +69,13 @@ struct OutboxEvent {
 
 impl<'a> Transaction<'a> {
     pub(super) fn new(store: &'a StateStore<'a>) -> Self {
-        Self { store, changes: Vec::new(), events: Vec::new(), projections: BTreeMap::new() }
+        Self {
+            store,
+            changes: Vec::new(),
+            also: Vec::new(),
+            events: Vec::new(),
+            projections: BTreeMap::new(),
+        }
     }
 
     /// Adds an operation. `metadata` returns the operation's metadata, and is called only if the store has an outbox.
@@ -85,7 +105,7 @@ impl<'a> Transaction<'a> {
         trace: &Trace,
         deadline: Deadline,
     ) -> Result<(), Fault> {
-        let Self { store, mut changes, events, projections } = self;
+        let Self { store, mut changes, mut also, events, projections } = self;
         let is_set = |key: &String| events.iter().any(|event| event.key == *key);
         if let Some(key) = projections.keys().find(|key| !is_set(key)) {
             let key = store.logical_key(key);
@@ -94,7 +114,7 @@ impl<'a> Transaction<'a> {
             )));
         }
         let Some(outbox) = store.outbox().filter(|_| !events.is_empty()) else {
-            return store.apply(TRANSACT, changes, fences, deadline).await;
+            return store.apply_with(TRANSACT, changes, fences, also, deadline).await;
         };
         let topic = Topic::find(store.host(), &outbox.pubsub, &outbox.topic)?;
         let id = || format!("{ID_PREFIX}{}", fresh_id(&*store.host().world));
@@ -105,7 +125,7 @@ impl<'a> Transaction<'a> {
         let mut messages = topic.messages(events, trace).await?;
         messages.iter_mut().zip(additions).for_each(|(message, added)| added.apply(message));
         topic.check(&messages).await?;
-        let (mut also, mut record) = (Vec::new(), None);
+        let mut record = None;
         match (store.space(), &outbox.publisher) {
             (None, Some(publisher)) => {
                 let (change, pending) =
@@ -113,7 +133,7 @@ impl<'a> Transaction<'a> {
                 changes.push(change);
                 record = Some(pending);
             }
-            (space, _) => also = topic.plan(messages, space, outbox.relay.as_ref()).await?,
+            (space, _) => also.extend(topic.plan(messages, space, outbox.relay.as_ref()).await?),
         }
         let started = store.host().world.mono();
         let result = store.apply_with(TRANSACT, changes, fences, also, deadline).await;

@@ -2,14 +2,14 @@
 //!
 //! The marks are in the embedded key space, whatever the kind of their store. The commit that ends their saga deletes them.
 
-use super::{StateComponent, codes};
+use super::codes;
 use crate::tables::{MARKS, Mark, Tail};
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::{Direction, KeyRange, Level, Record, Space, StoreFault, limits};
 use outrigger_resources::spellings::url;
 use outrigger_server::{
-    Host, components,
+    Host,
     errors::{Fault, malformed},
     names, storage_name,
 };
@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The marks, as the runtime of one app sees them.
 pub(crate) struct Marks {
-    space: Space,
+    pub(crate) space: Space,
     /// Whether there has been one since the start. Until then a request that makes no choice reads none.
     are_used: Arc<AtomicBool>,
     pub(crate) closed: CancellationToken,
@@ -75,9 +75,8 @@ pub fn marks(
     keys: &[String],
     saga: &str,
 ) -> Result<(Vec<Bytes>, Bytes), Fault> {
-    let entries = [&codes::STATE_STORE_NOT_CONFIGURED, &codes::STATE_STORE_NOT_FOUND];
-    let found =
-        components::find::<StateComponent>(&host.components.load(), "state", store, entries)?;
+    let (found, _) = super::operation::components_of(host, store)?;
+    let store = &*found.name;
     let (app, namespace) = match app.split_once('.') {
         Some((app, named)) if storage_name(named, app) != storage_name(&host.namespace, app) => {
             (app, if named == "default" { "" } else { named })

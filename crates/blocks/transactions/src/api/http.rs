@@ -85,9 +85,11 @@ fn store_fault(fault: StoreFault) -> Fault {
 fn checked(id: &str) -> Result<&str, Fault> {
     let is_plain = id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte));
     let is_valid = is_plain && id.len() <= ID_BYTES_MAX && !id.trim_matches('.').is_empty();
-    is_valid
-        .then_some(id)
-        .ok_or_else(|| malformed("the id of a transaction has 1 to 100 letters, digits and -_.:"))
+    is_valid.then_some(id).ok_or_else(|| {
+        malformed(
+            "the id of a transaction has 1 to 100 letters, digits and -_.:, and not only dots",
+        )
+    })
 }
 
 fn party(host: &Host, given: NewParticipant) -> Result<(Party, json::Json), Fault> {

@@ -38,7 +38,7 @@ impl HostParticipants {
     async fn post(
         &self,
         branch: Branch<'_>,
-        (path, verb): (&str, &str),
+        (path, verb): (&str, &'static str),
         data: Option<&Json>,
     ) -> Result<(), No> {
         let (host, Branch { name, transaction, party, deadline }) =
@@ -61,9 +61,9 @@ impl HostParticipants {
         );
         let mut headers =
             HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static(names::JSON))]);
-        // For an app that requires keys. Each request has its own, since it has to reach the app.
-        let key = HeaderValue::from(host.world.random());
-        headers.insert(names::IDEMPOTENCY_KEY, key);
+        headers.insert(names::PHASE, HeaderValue::from_static(verb));
+        // For an app that requires keys by itself. Each request has its own, since it has to reach the app.
+        headers.insert(names::IDEMPOTENCY_KEY, host.world.random().into());
         let (call, path) = (
             HttpCall::new(&host, &trace, (&Method::POST, ""), Some(deadline)),
             format!("{path}/{verb}"),

@@ -3,10 +3,11 @@ import { Fragment } from "preact";
 import { Action } from "../action";
 import { getExactly, metadataOf, post, route, usePoll } from "../api";
 import type { Metadata } from "../messages";
-import { appsIn, Badge, Card, Choice, Empty, Find, Loaded, Page, Payload, Table, Time, useRegistry } from "../parts";
+import { appsIn, Badge, Card, Choice, Loaded, Page, Table, Time, useRegistry } from "../parts";
 import { here, type Parameters, useSession } from "../place";
 import { appOption, command, counted, NONE } from "../words";
 import { Groups, Locks } from "./locks";
+import { State } from "./state";
 
 type Flag = {
   name: string;
@@ -183,27 +184,6 @@ function Configuration({ app, store }: { app: string; store: string }) {
           />
         )}
       </Loaded>
-    </Card>
-  );
-}
-
-const asText = (text: string) => text;
-
-function State({ app, store, at }: { app: string; store: string; at: Parameters }) {
-  const key = at.state === store ? at.item : undefined;
-  const value = usePoll(key ? route(app, ["state", store, key], {}, "v1.0") : null, 5_000, asText);
-  return (
-    <Card
-      title={`State in ${store}`}
-      tools={<Find label="Key" isExact value={key} to={(item) => here({ state: store, item })} />}
-    >
-      {key ? (
-        <Loaded from={value}>
-          {(text) => (text ? <Payload text={text} /> : <Empty>This key has no value.</Empty>)}
-        </Loaded>
-      ) : (
-        <Empty>Enter a key to see its value.</Empty>
-      )}
     </Card>
   );
 }

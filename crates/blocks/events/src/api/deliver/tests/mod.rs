@@ -81,6 +81,7 @@ impl Fixture {
             inbound: Policy::default(),
             policies: vec!["rules".to_owned()],
             max_in_flight: 0,
+            streams: Default::default(),
             deduplication_window: Duration::from_secs(60),
         };
         change(&mut component);
@@ -108,6 +109,7 @@ impl Fixture {
             inbound: old.inbound.clone(),
             policies: old.policies.clone(),
             max_in_flight: old.max_in_flight,
+            streams: Default::default(),
             deduplication_window: old.deduplication_window,
         };
         change(&mut new);

@@ -1,5 +1,9 @@
 //! `outrigger state get|set|delete STORE KEY`: state, as the app beside the runtime sees it.
 
+mod find;
+
+pub use find::FindCommand;
+
 use crate::api::{
     http::{DeleteState, GetState, SaveState},
     messages::StateItem,

@@ -1,0 +1,267 @@
+//! Counters and the hottest keys, over HTTP.
+
+use super::{
+    codes,
+    operation::{StateStore, WriteKind, apply_class, find, read_class},
+};
+use crate::{
+    AnyStore, ApplyError, Change, Delete, GetError, IllegalKey, Store,
+    counter::{Additions, Striped, stripes, subtotal},
+    hot_keys::HotKeys,
+    tables::{COUNTERS, Tail},
+};
+use bytes::Bytes;
+use outrigger_kernel::Deadline;
+use outrigger_keyspace::{Level, Write};
+use outrigger_server::{
+    errors::Fault,
+    http::{
+        Exchange, Request,
+        answer::{Empty, Json, WithHeaders},
+    },
+    idempotency::{RequestKey, once},
+    names,
+    policies::OpenAttempts,
+    routes,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+const ADD: WriteKind = WriteKind("add", &codes::STATE_SAVE, "change a counter in state store");
+/// How many of the hottest keys are returned.
+const HOT_KEYS_SHOWN: usize = 50;
+
+routes! {
+    /// Adds to a counter. The response has the header `outrigger-already-done` if the inbox has seen the addition before.
+    AddToCounter: App POST ALPHA1 "counters/{store}/{key+}" {
+        api: "state",
+        headers: ["Idempotency-Key"],
+        json: Addition,
+        answer: WithHeaders<Empty>,
+        handler: add,
+    }
+    /// Returns the value of a counter, which is 0 before its first addition.
+    GetCounter: Read GET ALPHA1 "counters/{store}/{key+}" {
+        api: "state",
+        console: Read,
+        answer: Json<Counter>,
+        handler: get,
+    }
+    /// Deletes a counter.
+    DeleteCounter: App DELETE ALPHA1 "counters/{store}/{key+}" {
+        api: "state",
+        headers: ["Idempotency-Key"],
+        answer: Empty,
+        handler: delete,
+    }
+    /// Returns the keys and counters that the app has used most through this runtime, in the last half minute to minute.
+    ListHotKeys: Read GET ALPHA1 "state/{store}/hot-keys" {
+        console: Read,
+        answer: Json<HotKeyList>,
+        handler: hot_keys,
+    }
+}
+
+/// An addition to a counter.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct Addition {
+    /// A whole number, which may be negative.
+    pub add: i64,
+    /// An id with which it is added once, however often it is sent. Each counter has its own ids.
+    pub inbox_id: Option<String>,
+}
+
+/// A counter.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Counter {
+    /// The sum of its additions.
+    pub value: i64,
+}
+
+/// The hottest keys of a store.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct HotKeyList {
+    /// Up to 50, the most used first.
+    pub keys: Vec<HotKey>,
+}
+
+/// A key, and how often it was used at least.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct HotKey {
+    /// The key.
+    pub key: String,
+    /// Its reads, with those that a cache has answered.
+    pub reads: u64,
+    /// Its writes.
+    pub writes: u64,
+}
+
+/// The hottest keys of each store of an app.
+#[derive(Default)]
+struct Heat(Mutex<BTreeMap<Arc<str>, HotKeys>>);
+
+impl StateStore<'_> {
+    /// Counts a use of each of these physical keys. A request that would have to wait for another is not counted.
+    pub(super) fn count_uses<'k>(&self, keys: impl Iterator<Item = &'k str>, is_write: bool) {
+        let Ok(mut all) = self.host().part().get_or_init(Heat::default).0.try_lock() else {
+            return;
+        };
+        let (hot, now) =
+            (all.entry(Arc::clone(&self.component.name)).or_default(), self.host().world.mono());
+        keys.for_each(|key| hot.count(key, is_write, now));
+    }
+
+    /// Adds `delta` to the counter with this physical key, if the key of `marker` is absent.
+    async fn add(
+        &self,
+        key: String,
+        delta: i64,
+        mut marker: Vec<Change>,
+        deadline: Deadline,
+    ) -> Result<(), Fault> {
+        let (host, component) = (self.host(), &*self.component);
+        let store = match &component.store {
+            AnyStore::Embedded(store) => {
+                let key = counter_key(store, &component.name, key)
+                    .map_err(|why| self.illegal_key("", &why))?;
+                return self
+                    .apply_with(ADD, marker, Vec::new(), vec![Write::Add { key, delta }], deadline)
+                    .await;
+            }
+            AnyStore::External(store) => store,
+        };
+        let needed = if marker.is_empty() { &["ETAG"][..] } else { &["ETAG", "TRANSACTIONAL"] };
+        if let Some(lacking) = needed.iter().find(|it| !store.capabilities().contains(it)) {
+            let message = format!(
+                "state store {} lacks the capability {lacking}, which this addition needs",
+                component.name
+            );
+            return Err(Fault::new(&codes::STATE_UNSUPPORTED, message));
+        }
+        self.encrypt(ADD, &mut marker)?;
+        let (world, store, encryption) =
+            (Arc::clone(&host.world), component.store.clone(), component.encryption.clone());
+        let (counter, attempts) =
+            (&Striped { world, store, encryption, key }, &OpenAttempts::default());
+        let marker = marker.first();
+        let adding = |deadline| async move {
+            attempts.begin();
+            let result = match marker {
+                Some(_) => counter.add(delta, marker, deadline).await,
+                None => {
+                    host.part()
+                        .get_or_init(Arc::<Additions>::default)
+                        .add((&component.name, counter), delta, deadline)
+                        .await
+                }
+            };
+            attempts.end(result.as_ref().err().is_none_or(ApplyError::may_have_effect));
+            result
+        };
+        let result: Result<Result<(), ApplyError>, _> =
+            self.run(ADD.0, deadline, apply_class, adding).await;
+        self.written(ADD, result).map_err(|fault| attempts.overall(fault))
+    }
+
+    /// The sum of the counter with this physical key. An embedded store has stripes if they were copied there.
+    async fn sum(&self, key: &str) -> Result<(i64, u64), GetError> {
+        let (component, keys) = (&*self.component, stripes(key).collect::<Vec<_>>());
+        let mut sum = 0;
+        if let AnyStore::Embedded(store) = &component.store {
+            let key = counter_key(store, &component.name, key.to_owned()).map_err(GetError::Key)?;
+            let found = store.space().snapshot(Level::Linearizable).await?.get(&key).await?;
+            sum =
+                found.map(|value| COUNTERS.decode(value.bytes)).transpose()?.unwrap_or_default().0;
+        }
+        for item in component.store.get_many(&keys).await? {
+            sum = sum.wrapping_add(subtotal(item, &component.encryption)?);
+        }
+        Ok((sum, 0))
+    }
+}
+
+fn counter_key(store: &Store, name: &str, key: String) -> Result<Bytes, IllegalKey> {
+    stripes(&key).last().map(|longest| store.stored_key(&longest)).transpose()?;
+    Ok(COUNTERS.key(&(name.to_owned(), Tail(key))))
+}
+
+async fn add(
+    x: &Exchange<'_>,
+    request: Request<'_, AddToCounter>,
+) -> Result<WithHeaders<Empty>, Fault> {
+    let [store, key] = x.name_and_key()?;
+    let store = find(x.host, x.trace, &store)?.without_cache();
+    let (Addition { add, inbox_id }, physical) = (request.json().await?, store.physical(&key)?);
+    store.count_uses([&*physical].into_iter(), true);
+    let id = inbox_id.filter(|id| !id.is_empty()).map(|id| format!("{}:{key}:{id}", key.len()));
+    let marker = id.map(|id| store.marker(&id, &x.metadata())).transpose()?;
+    let (mut answer, store) = (WithHeaders::new(Empty), &store);
+    let duplicate = &mut answer;
+    let change = |deadline| async move {
+        let (key, change) = marker.unzip();
+        let result =
+            Box::pin(store.add(physical, add, change.into_iter().collect(), deadline)).await;
+        if store.is_duplicate(key.as_deref(), result, deadline).await? {
+            duplicate.set(http::HeaderName::from_static(names::ALREADY_DONE), "true");
+        }
+        Ok(())
+    };
+    once(RequestKey::of_http(x)?, store.commit(), x.deadline, change).await?;
+    Ok(answer)
+}
+
+async fn get(x: &Exchange<'_>, _: Request<'_, GetCounter>) -> Result<Json<Counter>, Fault> {
+    let [store, key] = x.name_and_key()?;
+    let store = find(x.host, x.trace, &store)?;
+    let physical = store.physical(&key)?;
+    store.count_uses([&*physical].into_iter(), false);
+    let result = store.run("get", x.deadline, read_class, |_| store.sum(&physical)).await;
+    Ok(Json(Counter {
+        value: store.read(result, &codes::STATE_GET, &format!("get the counter {key} from"))?,
+    }))
+}
+
+async fn delete(x: &Exchange<'_>, _: Request<'_, DeleteCounter>) -> Result<Empty, Fault> {
+    let [store, key] = x.name_and_key()?;
+    let store = find(x.host, x.trace, &store)?.without_cache();
+    let (physical, mut also) = (store.physical(&key)?, Vec::new());
+    let changes = stripes(&physical).map(|key| Change::Delete(Delete::new(key))).collect();
+    if let AnyStore::Embedded(embedded) = &store.component.store {
+        let key = counter_key(embedded, &store.component.name, physical);
+        also.push(Write::Delete { key: key.map_err(|why| store.illegal_key("", &why))? });
+    }
+    let change =
+        |deadline| store.apply_with(super::operation::DELETE, changes, Vec::new(), also, deadline);
+    once(RequestKey::of_http(x)?, store.commit(), x.deadline, change).await.map(|()| Empty)
+}
+
+async fn hot_keys(
+    x: &Exchange<'_>,
+    request: Request<'_, ListHotKeys>,
+) -> Result<Json<HotKeyList>, Fault> {
+    let store = find(x.host, x.trace, &request.path()?[0])?;
+    let ranking = {
+        let mut all = x
+            .host
+            .part()
+            .get_or_init(Heat::default)
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        all.get_mut(&store.component.name)
+            .map(|hot| hot.ranking(x.host.world.mono()))
+            .unwrap_or_default()
+    };
+    let start = store.key_start();
+    let shown = ranking.into_iter().filter_map(|(key, [reads, writes])| {
+        let key =
+            key.strip_prefix(&start).filter(|key| !key.contains(crate::KEY_SEPARATOR))?.to_owned();
+        Some(HotKey { key, reads, writes })
+    });
+    Ok(Json(HotKeyList { keys: shown.take(HOT_KEYS_SHOWN).collect() }))
+}

@@ -1,0 +1,290 @@
+//! Listing and querying the keys of an app, on top of the pages in which a store lists them.
+//!
+//! A store may return more entries than it was asked for, and has a token only for the end of each of its pages. So a page of
+//! ours may end inside one of the store's, and its token then carries the few keys that are left of that.
+
+use super::{
+    codes,
+    inbox::is_marker,
+    operation::{StateStore, flag, read_class},
+};
+use crate::{ANSWER_BYTES_MAX, Item, KEY_SEPARATOR, Listed, query::Query};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use outrigger_kernel::Deadline;
+use outrigger_server::errors::{Fault, malformed};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most entries that are asked of the store at once, and that a page of a listing has.
+pub(super) const STEP_MAX: usize = 1_000;
+/// The most keys that a token carries, unless the store cannot return fewer.
+const CARRIED_MAX: usize = 4;
+/// What a page may take that can end early, and what a query may take.
+const PAGE: Effort = Effort { entries: 10_000, bytes: 4 << 20, requests: 30 };
+const QUERY: Effort = Effort { entries: 100_000, bytes: 256 << 20, requests: 2_000 };
+
+/// A key as the app knows it, and its value.
+pub(super) type Found = (String, Result<Item, Fault>);
+
+#[derive(Clone, Copy, Default)]
+struct Effort {
+    entries: usize,
+    bytes: usize,
+    requests: usize,
+}
+
+/// Where a listing goes on.
+#[derive(Default, Serialize, Deserialize)]
+struct Position(
+    /// The store's token.
+    Option<String>,
+    /// The keys before that which have not been returned.
+    Vec<String>,
+    /// Whether the store has no more.
+    bool,
+);
+
+impl Position {
+    fn parse(token: &str) -> Result<Self, Fault> {
+        if token.is_empty() {
+            return Ok(Self::default());
+        }
+        let json = URL_SAFE_NO_PAD.decode(token).unwrap_or_default();
+        serde_json::from_slice(&json).map_err(|_| wrong_token())
+    }
+
+    fn is_end(&self) -> bool {
+        self.2 && self.1.is_empty()
+    }
+
+    fn token(&self) -> String {
+        URL_SAFE_NO_PAD.encode(serde_json::to_vec(self).unwrap_or_default())
+    }
+}
+
+fn wrong_token() -> Fault {
+    malformed("the token of a page must be that of the page before, of the same request")
+}
+
+/// One request's pass over the keys with a prefix.
+pub(super) struct Search<'a> {
+    store: &'a StateStore<'a>,
+    prefix: &'a str,
+    deadline: Deadline,
+    spent: Effort,
+    allowed: Effort,
+}
+
+impl<'a> Search<'a> {
+    pub(super) fn new(
+        store: &'a StateStore<'a>,
+        prefix: &'a str,
+        deadline: Deadline,
+    ) -> Result<Self, Fault> {
+        if !store.component.store.can_list() {
+            return Err(store.no_queries());
+        }
+        if prefix.contains(KEY_SEPARATOR) || prefix.contains('\0') {
+            return Err(malformed("a prefix has neither || nor a null character"));
+        }
+        Ok(Self { store, prefix, deadline, spent: Effort::default(), allowed: PAGE })
+    }
+
+    /// Up to `limit` entries after `token`, and the token of the next page if there is one.
+    pub(super) async fn list(
+        mut self,
+        token: &str,
+        limit: usize,
+    ) -> Result<(Vec<Found>, Option<String>), Fault> {
+        let (found, position) = self.walk(Position::parse(token)?, limit, &|_| Ok(true)).await?;
+        Ok((found, (!position.is_end()).then(|| position.token())))
+    }
+
+    /// The results of a query, and the token of its next page, which is empty if there is none.
+    pub(super) async fn query(
+        store: &StateStore<'_>,
+        text: &[u8],
+        metadata: &BTreeMap<String, String>,
+        deadline: Deadline,
+    ) -> Result<(Vec<Found>, String), Fault> {
+        let prefix = metadata.iter().find(|(name, _)| name.eq_ignore_ascii_case("prefix"));
+        let mut search = Search::new(store, prefix.map_or("", |(_, prefix)| prefix), deadline)?;
+        let query = Query::parse(text)
+            .map_err(|why| malformed(&format!("the query cannot be read: {why}")))?;
+        let (is_partial, limit) = (flag(metadata, "partial")?, query.limit.unwrap_or(usize::MAX));
+        if is_partial && query.is_sorted() {
+            return Err(malformed("a query with sort cannot be partial"));
+        }
+        search.allowed = if is_partial { PAGE } else { QUERY };
+        // As in Dapr, the token of a sorted query is an offset, and every page that has results has a token.
+        let offset = query.token.parse::<usize>().ok();
+        let (found, token, is_end) = if query.is_sorted() {
+            let offset = offset.or(query.token.is_empty().then_some(0)).ok_or_else(wrong_token)?;
+            let found = search.sorted(&query, offset, limit).await?;
+            let token = (offset + found.len()).to_string();
+            (found, token, true)
+        } else {
+            let position =
+                if offset.is_some() { Position::default() } else { Position::parse(&query.token)? };
+            let matches = |(_, item): &Found| {
+                Ok(query.rank(&item.as_ref().map_err(Fault::clone)?.data).is_some())
+            };
+            let (offset, wanted) = (offset.unwrap_or(0), limit.saturating_add(offset.unwrap_or(0)));
+            let (found, position) = search.walk(position, wanted, &matches).await?;
+            if found.len() < wanted && !position.is_end() && (!is_partial || offset > 0) {
+                return Err(search.too_large());
+            }
+            (found.into_iter().skip(offset).collect(), position.token(), position.is_end())
+        };
+        let has_token = !is_end || query.limit.is_some() && !found.is_empty();
+        Ok((found, if has_token { token } else { String::new() }))
+    }
+
+    async fn sorted(
+        &mut self,
+        query: &Query,
+        offset: usize,
+        limit: usize,
+    ) -> Result<Vec<Found>, Fault> {
+        let (mut best, mut after, wanted) = (Vec::new(), None, offset.saturating_add(limit));
+        loop {
+            let (entries, next) = self.next(after.as_deref(), STEP_MAX).await?;
+            if self.spent.entries > QUERY.entries || next.is_some() && self.is_spent() {
+                return Err(self.too_large());
+            }
+            for (key, item) in entries {
+                let item = item?;
+                best.extend(query.rank(&item.data).map(|rank| (rank, key, item)));
+            }
+            if next.is_none() || best.len() / 2 > wanted {
+                best.sort_by(|one, other| {
+                    query.compare(&one.0, &other.0).then_with(|| one.1.cmp(&other.1))
+                });
+                // Redis may list a key twice.
+                best.dedup_by(|one, other| one.1 == other.1);
+                best.truncate(wanted);
+            }
+            if best.iter().map(|(_, _, item)| item.data.len()).sum::<usize>() > ANSWER_BYTES_MAX {
+                return Err(too_many_bytes());
+            }
+            after = next;
+            if after.is_none() {
+                return Ok(best
+                    .into_iter()
+                    .skip(offset)
+                    .map(|(_, key, item)| (key, Ok(item)))
+                    .collect());
+            }
+        }
+    }
+
+    /// The first `limit` entries from `position` on that match, or those that the allowed effort finds.
+    async fn walk(
+        &mut self,
+        Position(mut after, carried, mut is_end): Position,
+        limit: usize,
+        matches: &(dyn Fn(&Found) -> Result<bool, Fault> + Sync),
+    ) -> Result<(Vec<Found>, Position), Fault> {
+        let matching = |entries: Vec<Found>| {
+            let judged = entries
+                .into_iter()
+                .filter_map(|it| matches(&it).map(|holds| holds.then_some(it)).transpose());
+            judged.collect::<Result<Vec<_>, _>>()
+        };
+        let mut found = matching(self.carried(carried).await?)?;
+        let mut seen: BTreeSet<_> = found.iter().map(|(key, _)| key.clone()).collect();
+        let (mut step, mut bytes) = (limit.min(STEP_MAX), 0);
+        while found.len() < limit && !is_end && !self.is_spent() {
+            let (before, room) = (self.spent, limit - found.len());
+            let (entries, next) = self.next(after.as_deref(), step).await?;
+            let mut entries = matching(entries)?;
+            let count = entries.len();
+            if count > room.saturating_add(CARRIED_MAX) && step > 1 {
+                (self.spent, step) = (before, (step * room / count).max(1));
+                continue;
+            }
+            entries.retain(|(key, _)| seen.insert(key.clone()));
+            bytes += entries
+                .iter()
+                .flat_map(|(_, item)| item)
+                .map(|item| item.data.len())
+                .sum::<usize>();
+            if bytes > ANSWER_BYTES_MAX && self.allowed.bytes > ANSWER_BYTES_MAX {
+                return Err(too_many_bytes());
+            }
+            found.extend(entries);
+            (is_end, after) = (next.is_none(), next);
+            let estimate =
+                step.saturating_mul(limit.saturating_sub(found.len())).checked_div(count);
+            step = estimate.unwrap_or(step * 10).clamp(1, STEP_MAX);
+        }
+        let carried = found.split_off(limit.min(found.len())).into_iter().map(|(key, _)| key);
+        let position = Position(after, carried.collect(), is_end);
+        Ok((found, position))
+    }
+
+    async fn carried(&self, keys: Vec<String>) -> Result<Vec<Found>, Fault> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let items = self.store.get_many(&keys, self.deadline).await?;
+        Ok(keys
+            .into_iter()
+            .zip(items)
+            .filter_map(|(key, item)| Some((key, item.transpose()?)))
+            .collect())
+    }
+
+    /// One page of the store, without the keys of other apps and those that the runtime keeps for itself.
+    async fn next(
+        &mut self,
+        after: Option<&str>,
+        step: usize,
+    ) -> Result<(Vec<Found>, Option<String>), Fault> {
+        let (store, start) = (self.store, self.store.key_start());
+        let prefix = format!("{start}{}", self.prefix);
+        let listing =
+            |_| async { Ok((store.component.store.list(&prefix, after, step).await?, 0)) };
+        let result = store.run("list", self.deadline, read_class, listing).await;
+        let page = store.read(result, &codes::STATE_QUERY, "list the keys of")?;
+        self.spent.requests += 1;
+        self.spent.entries += page.entries.len();
+        self.spent.bytes += page.entries.iter().map(|it| it.item.data.len()).sum::<usize>();
+        let own = |Listed { key, item }| {
+            let key = key
+                .strip_prefix(&start)
+                .filter(|key| !key.is_empty() && !key.contains(KEY_SEPARATOR))?;
+            let item = store.decrypt(key, Some(item)).transpose()?;
+            let is_hidden = item.as_ref().is_ok_and(|item| {
+                is_marker(key, &item.data) && !is_marker(self.prefix, &item.data)
+            });
+            (!is_hidden).then(|| (key.to_owned(), item))
+        };
+        let found = page.entries.into_iter().filter_map(own).collect();
+        // Reads of the embedded store never wait, and a query makes many.
+        if self.spent.requests > 1 {
+            tokio::task::yield_now().await;
+        }
+        Ok((found, page.next))
+    }
+
+    fn is_spent(&self) -> bool {
+        let Self { spent, allowed, .. } = self;
+        spent.entries > allowed.entries
+            || spent.bytes >= allowed.bytes
+            || spent.requests >= allowed.requests
+    }
+
+    fn too_large(&self) -> Fault {
+        let message = format!(
+            "the query would examine more than {} entries or 256 MiB of the state store {}: narrow it with the metadata prefix, leave out sort and page through it with the metadata partial=true, or keep a projection",
+            QUERY.entries, self.store.component.name
+        );
+        Fault::new(&codes::STATE_QUERY_TOO_LARGE, message)
+    }
+}
+
+fn too_many_bytes() -> Fault {
+    let message = "the results of the query up to the end of this page are larger than 64 MiB: give it a smaller page.limit, or a narrower filter";
+    Fault::new(&codes::STATE_QUERY_TOO_LARGE, message)
+}

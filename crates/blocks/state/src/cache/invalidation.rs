@@ -1,0 +1,168 @@
+//! The log of invalidations: a write appends its keys, and every cache of the store reads the log and evicts them.
+
+use super::{Cache, TRUSTED_FOR, backlog};
+use crate::tables::{INVALIDATIONS, Invalidation};
+use bytes::Bytes;
+use outrigger_kernel::{Deadline, Mono, Wall, within};
+use outrigger_keyspace::{Durability, Level, Record, Stamp, StoreFault, Write};
+use outrigger_work::{RETRY_DELAY, Scan};
+use std::{
+    convert::Infallible,
+    sync::{Arc, PoisonError, atomic::Ordering::SeqCst},
+    time::Duration,
+};
+
+/// How long the log keeps an entry. A cache that has not read it for half as long evicts everything.
+const KEPT: Duration = Duration::from_secs(60);
+/// The shortest and the longest pause between two reads of the log.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
+/// The most keys that wait to be appended. Beyond, one entry evicts everything.
+const UNLOGGED_MAX: usize = 10_000;
+
+/// A write to the store that is under way. Its keys are invalidated when this is dropped, since it may have had its effect.
+#[derive(Debug)]
+pub struct Writing {
+    cache: Arc<Cache>,
+    keys: Vec<String>,
+}
+
+impl Writing {
+    /// Invalidates the keys here, and in all other caches unless the write is known to have changed nothing.
+    pub async fn end(mut self, may_have_effect: bool) {
+        let cache = &self.cache;
+        cache.evict(&self.keys);
+        if !may_have_effect || cache.log(self.keys.clone()).await {
+            self.keys.clear();
+        }
+    }
+}
+
+impl Drop for Writing {
+    fn drop(&mut self) {
+        if !self.keys.is_empty() {
+            self.cache.evict(&self.keys);
+            self.cache.log_later(std::mem::take(&mut self.keys));
+        }
+    }
+}
+
+impl Cache {
+    /// Begins a write of `keys` to the store, once none of them has a pending write, which would overwrite it.
+    ///
+    /// # Errors
+    /// If that is not so by `deadline`.
+    pub async fn write_through(
+        self: &Arc<Self>,
+        keys: Vec<String>,
+        deadline: Deadline,
+    ) -> Result<Writing, StoreFault> {
+        let flushed = async {
+            while self.pending(&keys).await?.iter().any(Option::is_some) {
+                self.world().sleep(PAUSES.1).await;
+            }
+            Ok::<_, StoreFault>(())
+        };
+        let why = |_| {
+            StoreFault::Unavailable("an earlier write of the key is not flushed yet".to_owned())
+        };
+        within(self.world(), deadline, flushed).await.map_err(why)??;
+        Ok(self.writing(keys))
+    }
+
+    pub(super) fn writing(self: &Arc<Self>, keys: Vec<String>) -> Writing {
+        Writing { cache: Arc::clone(self), keys }
+    }
+
+    /// The write that appends `keys` to the log. No keys stand for all.
+    pub(super) fn invalidation(&self, keys: Vec<String>) -> Write {
+        Write::PutStamped {
+            prefix: INVALIDATIONS.start_with(&(self.settings.store.clone(),)),
+            suffix: Bytes::new(),
+            value: Invalidation { keys }.encode_record(),
+            expires_at: Some(self.space.now().plus(KEPT)),
+        }
+    }
+
+    /// Returns whether the keys were appended.
+    async fn log(&self, keys: Vec<String>) -> bool {
+        let space = self.space.clone().with_durability(Durability::Relaxed);
+        let appending = space.write_making_room(vec![self.invalidation(keys)]);
+        !space.is_away()
+            && matches!(
+                within(self.world(), Deadline::after(self.world(), TRUSTED_FOR), appending).await,
+                Ok(Ok(_))
+            )
+    }
+
+    fn log_later(self: &Arc<Self>, keys: Vec<String>) {
+        let mut unlogged = self.unlogged.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_task = unlogged.is_some();
+        let all = unlogged.get_or_insert_default();
+        all.extend(keys);
+        all.truncate(UNLOGGED_MAX);
+        drop(unlogged);
+        if !has_task {
+            drop(self.world().spawn("invalidations", Box::pin(Arc::clone(self).log_all())));
+        }
+    }
+
+    async fn log_all(self: Arc<Self>) {
+        loop {
+            let keys = {
+                let mut unlogged = self.unlogged.lock().unwrap_or_else(PoisonError::into_inner);
+                let Some(keys) = unlogged.take().filter(|keys| !keys.is_empty()) else { return };
+                *unlogged = Some(Vec::new());
+                if keys.len() < UNLOGGED_MAX { keys } else { Vec::new() }
+            };
+            while !self.log(keys.clone()).await {
+                self.world().sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    pub(super) async fn follow_log(&self) -> Infallible {
+        let (world, mut read) = (self.world(), None);
+        let mut changes = self.space.watch(INVALIDATIONS.range(&(self.settings.store.clone(),)));
+        loop {
+            let (began, time) = (world.mono(), self.space.now());
+            let reading = within(world, Deadline(began.plus(KEPT / 4)), self.read_log(read));
+            if let Ok(Ok(revision)) = reading.await {
+                read = Some((revision, began, time));
+                self.trusted_until.store(began.plus(TRUSTED_FOR).0, SeqCst);
+            }
+            world.sleep(PAUSES.0).await;
+            within(world, Deadline::after(world, PAUSES.1), changes.changed())
+                .await
+                .unwrap_or_default();
+        }
+    }
+
+    /// Evicts what has been invalidated since the revision that was `read`, at its time. Returns the new revision.
+    async fn read_log(&self, read: Option<(u64, Mono, Wall)>) -> Result<u64, StoreFault> {
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let backlog = Some(backlog(&*snapshot, &self.settings.owner).await?.0);
+        self.backlog.send_if_modified(|known| std::mem::replace(known, backlog) != backlog);
+        // Entries expire by the store's clock, which may jump.
+        let age = |began, time: Wall| {
+            self.world()
+                .mono()
+                .since(began)
+                .max(Duration::from_millis(self.space.now().0.abs_diff(time.0)))
+        };
+        let Some((revision, ..)) = read.filter(|(_, began, time)| age(*began, *time) < KEPT / 2)
+        else {
+            self.evict_all();
+            return Ok(snapshot.revision());
+        };
+        let range = INVALIDATIONS
+            .range_after(&(self.settings.store.clone(),), Stamp { revision, index: u16::MAX });
+        let mut scan = Scan::new(&*snapshot, &INVALIDATIONS, range);
+        while let Some(row) = scan.next().await? {
+            match &row.value.keys[..] {
+                [] => self.evict_all(),
+                keys => self.evict(keys),
+            }
+        }
+        Ok(snapshot.revision())
+    }
+}

@@ -1,0 +1,390 @@
+//! Write-back: a write is a row in the key space until one runtime has flushed it to the store.
+//!
+//! A flush reads the store's etag, then the row, writes by that etag, and deletes the row if it is unchanged. A key that is
+//! absent has no etag to hold a late write off, so no flush begins while another one's write may be on its way.
+
+use super::{CLOSING_MAX, Cache};
+use crate::{
+    AnyStore, ApplyError, Change, Concurrency, Delete, IllegalKey, Item, OPERATIONS_MAX, Set, Ttl,
+    apply::expiry,
+    tables::{FLUSHED, FLUSHING, Flushed, Flushing, PENDING, PendingWrite, Tail, WRITTEN},
+};
+use bytes::Bytes;
+use outrigger_coordination::Fence;
+use outrigger_kernel::{Deadline, Wall, logical::HybridStamp, within};
+use outrigger_keyspace::{
+    Direction, Level, Record, Snapshot, StoreFault, TransactError, Tx, Write, limits,
+};
+use outrigger_work::{Limit, RETRY_DELAY, Scan, Slot, Slots, planted::Bug, until_done};
+use std::{sync::Arc, time::Duration};
+
+/// What is written to the store at once.
+const BATCH: Limit = Limit { rows: 250, bytes: 4 << 20 };
+/// The timeout of each request of a flush.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// After this many keys of a batch in a row, the store is taken to be away.
+const FAILURES_MAX: usize = 3;
+
+/// At most how many writes of `owner` are pending, and the result of its last flush.
+pub(crate) async fn backlog(
+    snapshot: &dyn Snapshot,
+    owner: &(String, String),
+) -> Result<(u64, Flushed), StoreFault> {
+    let mut found = snapshot.get_many(&[WRITTEN.key(owner), FLUSHED.key(owner)]).await?;
+    let flushed =
+        found.pop().flatten().map(|it| FLUSHED.decode(it.bytes)).transpose()?.unwrap_or_default();
+    let written =
+        found.pop().flatten().map(|it| WRITTEN.decode(it.bytes)).transpose()?.unwrap_or_default();
+    Ok((written.0.cast_unsigned().saturating_sub(flushed.writes), flushed))
+}
+
+impl Cache {
+    fn pending_key(&self, key: &str) -> Bytes {
+        let (app, name) = self.settings.owner.clone();
+        PENDING.key(&(app, name, Tail(key.to_owned())))
+    }
+
+    /// For each key that has a pending write, the value that this gives it.
+    pub(super) async fn pending(
+        &self,
+        keys: &[String],
+    ) -> Result<Vec<Option<Option<Item>>>, StoreFault> {
+        // Pending writes outlast a change to write-through.
+        if !self.settings.writes_back && *self.backlog.borrow() == Some(0) {
+            return Ok(vec![None; keys.len()]);
+        }
+        let keys: Vec<_> = keys.iter().map(|key| self.pending_key(key)).collect();
+        let rows = self.space.snapshot(Level::Linearizable).await?.get_many(&keys).await?;
+        let rows = rows.into_iter().map(|row| row.map(|row| PENDING.decode(row.bytes)).transpose());
+        let now = self.space.now();
+        Ok(rows.map(|row| row.map(|row| row.map(|row| row.item(now)))).collect::<Result<_, _>>()?)
+    }
+
+    /// Commits `changes` as pending writes. Their conditions are ignored.
+    ///
+    /// # Errors
+    /// [`StoreFault::Full`] while too many writes are pending; see [`ApplyError`].
+    pub async fn write_back(
+        self: &Arc<Self>,
+        changes: Vec<Change>,
+        deadline: Deadline,
+    ) -> Result<(), ApplyError> {
+        if changes.len() > OPERATIONS_MAX {
+            return Err(ApplyError::TooManyOperations { count: changes.len() });
+        }
+        if let Some(count) =
+            self.backlog.borrow().filter(|count| *count >= self.settings.pending_max)
+        {
+            return Err(StoreFault::Full(format!(
+                "{count} writes of the cache wait to be flushed"
+            ))
+            .into());
+        }
+        let (now, keys) =
+            (self.space.now(), changes.iter().map(|it| it.key().to_owned()).collect::<Vec<_>>());
+        let delta = i64::try_from(keys.len()).unwrap_or(i64::MAX);
+        let mut writes = vec![
+            Write::Add { key: WRITTEN.key(&self.settings.owner), delta },
+            self.invalidation(keys.clone()),
+        ];
+        for change in changes {
+            let (key, bytes) = (self.pending_key(change.key()), change.key().len());
+            if key.len() > limits::KEY_BYTES_MAX {
+                let max = limits::KEY_BYTES_MAX.saturating_sub(key.len() - bytes);
+                return Err(ApplyError::Key(IllegalKey::TooLong { bytes, max }));
+            }
+            writes.push(Write::Put {
+                key,
+                value: PendingWrite::of(change, now).encode_record(),
+                expires_at: None,
+            });
+        }
+        let writing = self.writing(keys);
+        within(self.world(), deadline, self.space.write(writes))
+            .await
+            .map_err(|_| StoreFault::Elapsed)??;
+        // The commit has told the others.
+        writing.end(false).await;
+        Ok(())
+    }
+
+    /// Takes part in flushing from the first pending write on.
+    pub(super) async fn flush_until_closed(self: &Arc<Self>) {
+        let mut backlog = self.backlog.subscribe();
+        let is_needed = async {
+            self.settings.writes_back || backlog.wait_for(|it| *it > Some(0)).await.is_ok()
+        };
+        if self.closing.run_until_cancelled(is_needed).await.is_none() {
+            return;
+        }
+        let busy = Arc::new(tokio::sync::Mutex::new(()));
+        let task = |slot: Slot| {
+            let (cache, busy) = (Arc::clone(self), Arc::clone(&busy));
+            async move {
+                let busy = busy.lock_owned().await;
+                cache.flush_as_owner(&slot).await;
+                drop(busy);
+                slot.draining.cancelled().await;
+            }
+        };
+        let stop = async {
+            self.closing.cancelled().await;
+            drop(
+                within(self.world(), Deadline::after(self.world(), CLOSING_MAX), busy.lock()).await,
+            );
+        };
+        let (app, name) = &self.settings.owner;
+        Slots::new(&self.space, "cache flushes", &format!("{app}/{name}"), 1).run(stop, task).await;
+    }
+
+    async fn flush_as_owner(&self, slot: &Slot) {
+        let (world, key) = (self.world(), FLUSHING.key(&self.settings.owner));
+        let read = || async { self.space.snapshot(Level::Linearizable).await?.get(&key).await };
+        if until_done(world, "cache flushes", read).await.is_some() {
+            world.sleep(TIMEOUT).await;
+        }
+        let (mut backlog, mut has_failed) = (self.backlog.subscribe(), false);
+        while !slot.draining.is_cancelled() {
+            let is_last = self.closing.is_cancelled();
+            match self.flush_all(&slot.fence).await {
+                Ok(cause) if !has_failed && !cause.is_empty() => {
+                    tracing::warn!(
+                        cache = self.settings.owner.1,
+                        cause,
+                        "pending writes cannot be flushed"
+                    );
+                    has_failed = true;
+                }
+                Ok(cause) => has_failed = !cause.is_empty(),
+                Err(_) => world.sleep(RETRY_DELAY).await,
+            }
+            let pause = self.settings.flush_interval.max(if has_failed {
+                2 * RETRY_DELAY
+            } else {
+                Duration::ZERO
+            });
+            let next = async {
+                world.sleep(pause).await;
+                drop(backlog.wait_for(|it| *it > Some(0)).await);
+            };
+            if is_last {
+                return;
+            }
+            self.closing.run_until_cancelled(slot.draining.run_until_cancelled(next)).await;
+        }
+    }
+
+    /// Flushes the writes that are pending now, and stores the result. Returns why some are left; empty if none is.
+    async fn flush_all(&self, fence: &Fence) -> Result<String, StoreFault> {
+        let (owner, snapshot) =
+            (&self.settings.owner, self.space.snapshot(Level::Linearizable).await?);
+        let ((count, before), mut range) =
+            (backlog(&*snapshot, owner).await?, PENDING.range(owner));
+        if count == 0 {
+            return Ok(String::new());
+        }
+        // Keys that are added at the end must not keep the flush from ending.
+        let last = snapshot.scan(&range, 1, Direction::Backward).await?.entries.pop();
+        range.end = Some(last.map_or(range.start.clone(), |last| range.after(&last.key).start));
+        drop(snapshot);
+        let (mut left, mut cause, mut is_away) = (0, String::new(), false);
+        while !range.is_empty() {
+            let snapshot = self.space.snapshot(Level::Linearizable).await?;
+            let rows = Scan::new(&*snapshot, &PENDING, range.clone()).limit(BATCH).rows().await?;
+            drop(snapshot);
+            let Some(last) = rows.last() else { break };
+            range = range.after(&last.stored_key);
+            let mut keys: Vec<_> = rows.into_iter().map(|row| row.key.2.0).collect();
+            if !is_away
+                && let Some((failure, is_of_store)) = self.flush_batch(&mut keys, fence).await?
+            {
+                (cause, is_away) = (format!("{failure:.500}"), is_of_store);
+            }
+            left += keys.len() as u64;
+        }
+        let failing_since_ms = if left == 0 {
+            0
+        } else if before.cause.is_empty() {
+            self.space.now().0
+        } else {
+            before.failing_since_ms
+        };
+        let result = &Flushed {
+            writes: (before.writes + count).saturating_sub(left),
+            cause,
+            failing_since_ms,
+        };
+        let store = |tx: Tx| async move {
+            tx.put(&FLUSHED, owner, result, None);
+            tx.delete(&FLUSHING, owner);
+            Ok(())
+        };
+        self.fenced(fence, store).await.map(|()| result.cause.clone())
+    }
+
+    /// Flushes `keys`, together or else one by one, and leaves in it those that have failed. Returns why, and whether the store
+    /// seems to be away.
+    async fn flush_batch(
+        &self,
+        keys: &mut Vec<String>,
+        fence: &Fence,
+    ) -> Result<Option<(String, bool)>, StoreFault> {
+        let Err(mut error) = self.flush(keys, fence).await? else {
+            keys.clear();
+            return Ok(None);
+        };
+        let (mut failed, mut in_a_row, count) = (Vec::new(), 0, keys.len());
+        // From another key each time, so that keys which always fail hold none up.
+        keys.rotate_left(usize::try_from(self.world().random() % count as u64).unwrap_or(0));
+        let mut cause = format!("{}: {error}", keys[0]);
+        for key in std::mem::take(keys) {
+            if in_a_row < FAILURES_MAX && count > 1 {
+                let Err(own) = self.flush(std::slice::from_ref(&key), fence).await? else {
+                    in_a_row = 0;
+                    continue;
+                };
+                (cause, error) = (format!("{key}: {own}"), own);
+                in_a_row +=
+                    usize::from(matches!(error, ApplyError::Store(_) | ApplyError::TooLate));
+            }
+            failed.push(key);
+        }
+        *keys = failed;
+        Ok((!keys.is_empty()).then_some((cause, keys.len() == count && in_a_row == FAILURES_MAX)))
+    }
+
+    /// The inner error is one of the store.
+    async fn flush(
+        &self,
+        keys: &[String],
+        fence: &Fence,
+    ) -> Result<Result<(), ApplyError>, StoreFault> {
+        let world = self.world();
+        let stored = match within(world, Deadline::after(world, TIMEOUT), self.store.get_many(keys))
+            .await
+        {
+            Ok(Ok(stored)) => stored,
+            Ok(Err(error)) => return Ok(Err(StoreFault::Unavailable(error.to_string()).into())),
+            Err(_) => return Ok(Err(ApplyError::TooLate)),
+        };
+        let (deadline, rows) = (
+            Deadline::after(world, TIMEOUT),
+            &keys.iter().map(|key| self.pending_key(key)).collect::<Vec<_>>(),
+        );
+        let claim = |tx: Tx| async move {
+            tx.put(&FLUSHING, &self.settings.owner, &Flushing {}, None);
+            Ok(futures_util::future::try_join_all(rows.iter().map(|row| tx.peek_raw(row))).await?)
+        };
+        let (found, now) = (self.fenced(fence, claim).await?, self.space.now());
+        let (mut changes, mut flushed) = (Vec::new(), Vec::new());
+        for (((key, stored), row), found) in keys.iter().zip(stored).zip(rows).zip(found) {
+            let Some(found) = found else { continue };
+            changes.extend(self.change(key, PENDING.decode(found.bytes)?.item(now), stored, now));
+            flushed.push((row, found.revision));
+        }
+        let applied = match &self.store {
+            _ if changes.is_empty() => Ok(()),
+            AnyStore::External(store) => {
+                within(world, deadline, store.apply_bulk(changes, deadline))
+                    .await
+                    .unwrap_or(Err(StoreFault::Elapsed.into()))
+            }
+            AnyStore::Embedded(store) => store.apply(changes, deadline).await.map(drop),
+        };
+        if let Err(error) = applied {
+            if error.may_have_effect() {
+                world.sleep(deadline.remaining(world.mono())).await;
+            }
+            return Ok(Err(error));
+        }
+        let flushed = &flushed;
+        let remove = |tx: Tx| async move {
+            let remove_one = async |(row, revision): &(&Bytes, u64)| {
+                // A key that is known to have changed is not read, since it may conflict again and again.
+                if tx.peek_raw(row).await?.is_some_and(|it| it.revision == *revision)
+                    || Bug::DropNewerPendingWrite.is_planted()
+                {
+                    tx.get_raw(row).await?;
+                    tx.write(Write::Delete { key: (*row).clone() });
+                }
+                Ok::<_, TransactError<StoreFault>>(())
+            };
+            futures_util::future::try_join_all(flushed.iter().map(remove_one)).await?;
+            // For the caches of other apps, which do not see these pending writes.
+            tx.write(self.invalidation(keys.to_vec()));
+            Ok(())
+        };
+        self.fenced(fence, remove).await.map(Ok)
+    }
+
+    /// The change from `stored` to `wanted`.
+    fn change(
+        &self,
+        key: &str,
+        wanted: Option<Item>,
+        stored: Option<Item>,
+        now: Wall,
+    ) -> Option<Change> {
+        let has_etags =
+            !matches!(&self.store, AnyStore::External(it) if !it.capabilities().contains(&"ETAG"));
+        let concurrency = if has_etags && stored.is_none() {
+            Concurrency::IfAbsent
+        } else {
+            Concurrency::LastWrite
+        };
+        let etag =
+            stored.as_ref().map(|it| it.etag.clone()).filter(|etag| has_etags && !etag.is_empty());
+        let Some(Item { data, content_type, expires_at, .. }) = wanted else {
+            return stored.map(|_| Change::Delete(Delete { etag, ..Delete::new(key) }));
+        };
+        let ttl = expires_at.map_or(Ttl::Never, |at| Ttl::After(at.since(now)));
+        Some(Change::Set(Set { content_type, etag, concurrency, ttl, ..Set::new(key, data) }))
+    }
+
+    async fn fenced<T, F: Future<Output = Result<T, TransactError<StoreFault>>>>(
+        &self,
+        fence: &Fence,
+        body: impl Fn(Tx) -> F,
+    ) -> Result<T, StoreFault> {
+        let body = &body;
+        let guarded = |tx: Tx| async move {
+            if !fence.holds(&tx).await? {
+                return Err(TransactError::Refused(StoreFault::Unavailable(
+                    "another runtime flushes".to_owned(),
+                )));
+            }
+            tx.making_room();
+            body(tx).await
+        };
+        let result = self.space.transact(Deadline::after(self.world(), TIMEOUT), guarded).await;
+        Ok(result.map_err(TransactError::into_error)?.0)
+    }
+}
+
+impl PendingWrite {
+    fn of(change: Change, now: Wall) -> Self {
+        let Change::Set(Set { data, content_type, ttl, .. }) = change else {
+            return Self { at_ms: now.0, ..Self::default() };
+        };
+        Self {
+            data: Some(data),
+            content_type,
+            expires_at_ms: expiry(ttl, now).map(|at| at.0),
+            at_ms: now.0,
+        }
+    }
+
+    /// `None` for a delete, and once the value has expired.
+    fn item(self, now: Wall) -> Option<Item> {
+        let (data, content_type, expires_at) =
+            (self.data?, self.content_type, self.expires_at_ms.map(Wall));
+        let item = Item {
+            data,
+            content_type,
+            etag: String::new(),
+            expires_at,
+            stamp: HybridStamp::default(),
+        };
+        expires_at.is_none_or(|at| at > now).then_some(item)
+    }
+}

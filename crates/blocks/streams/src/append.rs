@@ -1,0 +1,307 @@
+//! Appending, in three steps: [`Stream::prepare`] decides by the head and the ids, [`Append::writes`] encodes, and a commit
+//! takes effect if the head is unchanged. That commit may be another block's.
+
+use crate::{
+    stream::{Stream, StreamError, check_name},
+    tables::{BATCHES, Batch, HEADS, Head, IDS, KnownId},
+};
+use bytes::Bytes;
+use outrigger_events::{NewMessage, envelope};
+use outrigger_kernel::{Deadline, Wall};
+use outrigger_keyspace::{Record, Snapshot, Stamp, StoreFault, TransactError, Tx, Write};
+use outrigger_server::{clock::rfc3339, idempotency::digest, names};
+use outrigger_work::planted::Bug;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most events of one append.
+const EVENTS_MAX: usize = 1_000;
+/// The attributes that an event's metadata cannot set.
+const RESERVED: [&str; 12] = [
+    "specversion",
+    "id",
+    "type",
+    "subject",
+    "time",
+    "streamversion",
+    "datacontenttype",
+    "data",
+    "topic",
+    "pubsubname",
+    "expiration",
+    "partitionkey",
+];
+
+/// An event to append.
+#[derive(Clone, Debug, Default)]
+pub struct NewEvent<'a> {
+    /// An id by which a repeat of the append is recognised.
+    pub id: Option<String>,
+    /// Its type.
+    pub kind: String,
+    /// Its data.
+    pub data: Option<&'a RawValue>,
+    /// Further attributes of its CloudEvent.
+    pub metadata: BTreeMap<String, String>,
+}
+
+/// An append that is committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Appended {
+    /// The version of its last event.
+    pub version: u64,
+    /// The place of that in the topic.
+    pub position: Stamp,
+}
+
+/// What a request to append comes to.
+#[derive(Debug)]
+pub enum Prepared {
+    /// It repeats this append.
+    Repeat(Appended),
+    /// It is new.
+    New(Append),
+}
+
+/// An append that may be committed while the head is unchanged.
+#[derive(Debug)]
+pub struct Append {
+    stream: Stream,
+    /// The head after it.
+    head: Head,
+    /// The key of the head, and its revision; `None` for a new stream.
+    pub unchanged: (Bytes, Option<u64>),
+    /// The CloudEvents. They may be completed before [`Append::writes`].
+    pub messages: Vec<NewMessage>,
+    count: u16,
+    others: Vec<Write>,
+}
+
+#[derive(Serialize)]
+struct CloudEvent<'a> {
+    specversion: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<&'a str>,
+    r#type: &'a str,
+    subject: &'a str,
+    streamversion: u64,
+    time: &'a str,
+    datacontenttype: &'a str,
+    #[serde(flatten)]
+    metadata: &'a BTreeMap<String, String>,
+    data: Option<&'a RawValue>,
+}
+
+impl NewEvent<'_> {
+    fn check(&self) -> Result<(), StreamError> {
+        check_name("the type of an event", &self.kind)?;
+        self.id.iter().try_for_each(|id| check_name("the id of an event", id))?;
+        let is_attribute = |name: &str| {
+            !name.is_empty()
+                && name.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit())
+                && !RESERVED.contains(&name)
+        };
+        match self.metadata.keys().find(|name| !is_attribute(name)) {
+            Some(name) => Err(StreamError::Invalid(format!(
+                "the metadata {name:.100?} is no attribute that an event may set: use small letters and digits, and none of {}",
+                RESERVED.join(", ")
+            ))),
+            None if self.kind == crate::DELETED => {
+                Err(StreamError::Invalid(format!("only a deletion has the type {}", self.kind)))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn fingerprint(&self) -> Bytes {
+        // Another client may write the same data with other blanks, or its members in another order.
+        let data = outrigger_resources::json::Json::or_text(
+            self.data.map_or("null", RawValue::get).as_bytes(),
+        );
+        digest([self.kind.as_bytes(), data.to_string().as_bytes()])
+    }
+}
+
+impl Stream {
+    /// Decides an append of `events` to the stream as it is now. It must be at the `expected` version, if one is given.
+    ///
+    /// # Errors
+    /// See [`StreamError`].
+    pub async fn prepare(
+        &self,
+        expected: Option<u64>,
+        events: &[NewEvent<'_>],
+    ) -> Result<Prepared, StreamError> {
+        let mut ids = BTreeSet::new();
+        if !(1..=EVENTS_MAX).contains(&events.len())
+            || !events.iter().flat_map(|it| &it.id).all(|id| ids.insert(id))
+        {
+            return Err(StreamError::Invalid(format!(
+                "an append has 1 to {EVENTS_MAX} events, with different ids"
+            )));
+        }
+        events.iter().try_for_each(NewEvent::check)?;
+        let view = self.view().await?;
+        let (head, revision) = self.head(&*view).await?;
+        if head.is_deleted {
+            return Err(StreamError::Deleted);
+        }
+        if let Some(appended) = self.repeated(&*view, events).await? {
+            return Ok(Prepared::Repeat(appended));
+        }
+        if expected.is_some_and(|expected| expected != head.version) {
+            return Err(StreamError::Version(head.version));
+        }
+        Ok(Prepared::New(self.after((head, revision), events)))
+    }
+
+    /// The earlier append that `events` repeat, if the stream has one of their ids.
+    async fn repeated(
+        &self,
+        view: &dyn Snapshot,
+        events: &[NewEvent<'_>],
+    ) -> Result<Option<Appended>, StreamError> {
+        let named: Vec<_> = (0..)
+            .zip(events)
+            .filter_map(|(at, event)| Some((at, event.id.clone()?, event)))
+            .collect();
+        let keys: Vec<_> = named.iter().map(|(_, id, _)| IDS.key(&self.and(id.clone()))).collect();
+        let found = if keys.is_empty() { Vec::new() } else { view.get_many(&keys).await? };
+        let found = found
+            .into_iter()
+            .map(|it| it.map(|it| IDS.decode(it.bytes)).transpose())
+            .collect::<Result<Vec<_>, _>>()?;
+        let Some((id, known)) =
+            named.iter().zip(&found).find_map(|((_, id, _), known)| Some((id, known.as_ref()?)))
+        else {
+            return Ok(None);
+        };
+        let span = self.span(view, known.version).await?;
+        let is_same =
+            |((at, _, event), known): (&(u64, String, &NewEvent<'_>), &Option<KnownId>)| {
+                *known
+                    == Some(KnownId { version: span.first + at, fingerprint: event.fingerprint() })
+            };
+        if span.last + 1 - span.first == events.len() as u64
+            && named.iter().zip(&found).all(is_same)
+        {
+            Ok(Some(Appended { version: span.last, position: span.stamp(span.last) }))
+        } else {
+            Err(StreamError::DuplicateId(id.clone(), known.version))
+        }
+    }
+
+    /// The append of `events` after this head.
+    pub(crate) fn after(
+        &self,
+        (head, revision): (Head, Option<u64>),
+        events: &[NewEvent<'_>],
+    ) -> Append {
+        let time_ms = head.time_ms.max(self.broker.space().now().0);
+        let (time, mut messages, mut others) = (rfc3339(Wall(time_ms)), Vec::new(), Vec::new());
+        for (version, event) in (head.version + 1..).zip(events) {
+            let cloud_event = CloudEvent {
+                specversion: "1.0",
+                id: event.id.as_deref(),
+                r#type: &event.kind,
+                subject: &self.names.2,
+                streamversion: version,
+                time: &time,
+                datacontenttype: names::JSON,
+                metadata: &event.metadata,
+                data: event.data,
+            };
+            let data = serde_json::to_vec(&cloud_event).unwrap_or_default().into();
+            messages.push(NewMessage {
+                data,
+                content_type: envelope::CONTENT_TYPE.to_owned(),
+                ..NewMessage::default()
+            });
+            others.extend(event.id.clone().map(|id| Write::Put {
+                key: IDS.key(&self.and(id)),
+                value: KnownId { version, fingerprint: event.fingerprint() }.encode_record(),
+                expires_at: None,
+            }));
+        }
+        let count = u16::try_from(events.len()).unwrap_or(u16::MAX);
+        let head = Head { version: head.version + u64::from(count), time_ms, is_deleted: false };
+        Append {
+            stream: self.clone(),
+            head,
+            unchanged: (HEADS.key(&self.names), revision),
+            messages,
+            count,
+            others,
+        }
+    }
+}
+
+impl Append {
+    /// Makes it the last append of its stream, whose commit also has `writes`.
+    pub(crate) fn deleting(&mut self, writes: impl IntoIterator<Item = Write>) {
+        self.head.is_deleted = true;
+        self.others.extend(writes);
+    }
+
+    /// Takes its writes. No stamped write may come before them in their commit.
+    ///
+    /// # Errors
+    /// If the events are too large.
+    pub fn writes(&mut self) -> Result<Vec<Write>, StreamError> {
+        let Self { stream, head, unchanged: (key, revision), messages, .. } = self;
+        let name = if Bug::StreamsWithoutOrder.is_planted() { "" } else { &stream.names.2 };
+        let keyed = |it| NewMessage { key: name.to_owned(), ..it };
+        let messages = std::mem::take(messages).into_iter().map(keyed).collect();
+        let mut writes = stream
+            .broker
+            .plan_kept(stream.topic(), messages, revision.is_none())
+            .map_err(StreamError::Publish)?;
+        writes.push(Write::Put { key: key.clone(), value: head.encode_record(), expires_at: None });
+        writes.push(Write::PutStamped {
+            prefix: BATCHES.start_with(&stream.and(head.version)),
+            suffix: Bytes::new(),
+            value: Batch { count: self.count.into(), time_ms: head.time_ms }.encode_record(),
+            expires_at: None,
+        });
+        writes.append(&mut self.others);
+        Ok(writes)
+    }
+
+    /// Commits it by itself. `None` if the stream has changed, so that it has to be prepared again.
+    ///
+    /// # Errors
+    /// See [`StreamError`].
+    pub async fn commit(&mut self, deadline: Deadline) -> Result<Option<Appended>, StreamError> {
+        let (writes, (key, revision)) = (&self.writes()?, &self.unchanged);
+        let is_deletion = self.head.is_deleted;
+        let body = |tx: Tx| async move {
+            let is_unchanged = Bug::AppendUnchecked.is_planted()
+                || tx.get_raw(key).await?.map(|it| it.revision) == *revision;
+            if is_unchanged {
+                if is_deletion {
+                    tx.making_room();
+                }
+                writes.iter().for_each(|write| tx.write(write.clone()));
+            }
+            Ok::<_, TransactError<StoreFault>>(is_unchanged)
+        };
+        let result = self.stream.broker.space().transact(deadline, body).await;
+        let (is_done, committed) = result.map_err(TransactError::into_error)?;
+        Ok(is_done.then(|| self.at(committed.revision)))
+    }
+
+    /// The result of its commit, which had this revision.
+    #[must_use]
+    pub fn at(&self, revision: u64) -> Appended {
+        Appended { version: self.head.version, position: Stamp { revision, index: self.count - 1 } }
+    }
+
+    /// Whether the head has changed since it was prepared.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn is_outdated(&self) -> Result<bool, StoreFault> {
+        Ok(self.stream.head(&*self.stream.view().await?).await?.1 != self.unchanged.1)
+    }
+}

@@ -1,0 +1,181 @@
+//! [`Stream`]: the handle of one stream, and its index.
+
+use crate::tables::{BATCHES, HEADS, Head};
+use outrigger_events::{Broker, PublishError};
+use outrigger_keyspace::{KeyRange, Level, Snapshot, Stamp, StoreFault};
+use outrigger_work::{Limit, Scan};
+use std::sync::Arc;
+
+/// The longest name of a stream or a schema, and the longest id of an event.
+pub(crate) const NAME_BYTES_MAX: usize = 255;
+
+/// One stream, which need not exist yet. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Stream {
+    pub(crate) broker: Arc<Broker>,
+    /// Broker, topic and stream.
+    pub(crate) names: (String, String, String),
+}
+
+/// Why an operation on a stream has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StreamError {
+    /// The request is malformed, for this reason.
+    #[error("{0}")]
+    Invalid(String),
+    /// The stream has this version, and not the expected one.
+    #[error("it is at version {0}")]
+    Version(u64),
+    /// The stream has this id, but not for the same event of the same append.
+    #[error("its version {1} has the id {0:?}, and this is no repeat of that append")]
+    DuplicateId(String, u64),
+    /// The stream is deleted.
+    #[error("it is deleted")]
+    Deleted,
+    /// The topic does not take the events.
+    #[error(transparent)]
+    Publish(PublishError),
+    /// The store has failed.
+    #[error(transparent)]
+    Store(StoreFault),
+}
+
+impl<T: Into<StoreFault>> From<T> for StreamError {
+    fn from(fault: T) -> Self {
+        Self::Store(fault.into())
+    }
+}
+
+/// The events of one append.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Span {
+    pub(crate) first: u64,
+    pub(crate) last: u64,
+    pub(crate) time_ms: u64,
+    revision: u64,
+}
+
+impl Span {
+    /// The stamp of its event `version` in the topic.
+    pub(crate) fn stamp(self, version: u64) -> Stamp {
+        Stamp {
+            revision: self.revision,
+            index: u16::try_from(version - self.first).unwrap_or(u16::MAX),
+        }
+    }
+}
+
+/// Refuses a text that is too long for a key, or would break a line of a log.
+pub(crate) fn check_name(what: &str, name: &str) -> Result<(), StreamError> {
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
+        return Err(StreamError::Invalid(format!(
+            "{what} has 1 to {NAME_BYTES_MAX} bytes, and no control character"
+        )));
+    }
+    Ok(())
+}
+
+impl Stream {
+    /// The stream `name` in `topic`.
+    ///
+    /// # Errors
+    /// If one of these is no valid name.
+    pub fn new(broker: &Arc<Broker>, topic: &str, name: &str) -> Result<Self, StreamError> {
+        check_name("the name of a topic with streams", topic)?;
+        check_name("the name of a stream", name)?;
+        Ok(Self {
+            broker: Arc::clone(broker),
+            names: (broker.name().to_owned(), topic.to_owned(), name.to_owned()),
+        })
+    }
+
+    /// Up to `limit` streams of `topic` whose names begin with `prefix` and come after `after`, and whether there are more.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn list(
+        broker: &Broker,
+        topic: &str,
+        (prefix, after): (&str, &str),
+        limit: usize,
+    ) -> Result<(Vec<(String, Head)>, bool), StoreFault> {
+        let key =
+            |name: &str| HEADS.key(&(broker.name().to_owned(), topic.to_owned(), name.to_owned()));
+        let mut range =
+            HEADS.range(&(broker.name().to_owned(), topic.to_owned())).after(&key(after));
+        range.start = range.start.max(key(prefix));
+        let snapshot = broker.space().snapshot(Level::Linearizable).await?;
+        let rows = Scan::new(&*snapshot, &HEADS, range)
+            .limit(Limit { rows: limit + 1, ..Limit::NONE })
+            .rows()
+            .await?;
+        let mut found: Vec<_> = rows
+            .into_iter()
+            .map(|row| (row.key.2, row.value))
+            .take_while(|(name, _)| name.starts_with(prefix))
+            .collect();
+        let has_more = found.len() > limit;
+        found.truncate(limit);
+        Ok((found, has_more))
+    }
+
+    pub(crate) fn topic(&self) -> &str {
+        &self.names.1
+    }
+
+    /// The names of the stream, and then `last`.
+    pub(crate) fn and<T>(&self, last: T) -> (String, String, String, T) {
+        let (broker, topic, name) = self.names.clone();
+        (broker, topic, name, last)
+    }
+
+    pub(crate) async fn view(&self) -> Result<Arc<dyn Snapshot>, StoreFault> {
+        Ok(self.broker.space().snapshot(Level::Linearizable).await?)
+    }
+
+    /// The head, and the revision of its row if there is one.
+    pub(crate) async fn head(
+        &self,
+        view: &dyn Snapshot,
+    ) -> Result<(Head, Option<u64>), StoreFault> {
+        let Some(value) = view.get(&HEADS.key(&self.names)).await? else {
+            return Ok(Default::default());
+        };
+        Ok((HEADS.decode(value.bytes)?, Some(value.revision)))
+    }
+
+    /// Up to `count` appends, from that of `version` on.
+    pub(crate) async fn spans(
+        &self,
+        view: &dyn Snapshot,
+        version: u64,
+        count: usize,
+    ) -> Result<Vec<Span>, StoreFault> {
+        let range = KeyRange {
+            start: BATCHES.start_with(&self.and(version)),
+            ..BATCHES.range(&self.names)
+        };
+        let rows = Scan::new(view, &BATCHES, range)
+            .limit(Limit { rows: count, ..Limit::NONE })
+            .rows()
+            .await?;
+        let spans = rows.into_iter().map(|row| {
+            let (.., last, stamp) = row.key;
+            Span {
+                first: last + 1 - u64::from(row.value.count),
+                last,
+                time_ms: row.value.time_ms,
+                revision: stamp.revision,
+            }
+        });
+        Ok(spans.collect())
+    }
+
+    /// The append of `version`, which exists.
+    pub(crate) async fn span(&self, view: &dyn Snapshot, version: u64) -> Result<Span, StoreFault> {
+        let found = self.spans(view, version, 1).await?.pop().filter(|span| span.first <= version);
+        found.ok_or_else(|| {
+            StoreFault::Damaged(format!("version {version} of the stream is not indexed"))
+        })
+    }
+}
