@@ -368,3 +368,28 @@ fn a_step_waits_as_long_as_its_service_asks() -> Result<()> {
     assert_eq!(app.seen().iter().filter(|it| it.path == "/busy").count(), 1);
     Ok(())
 }
+
+#[test]
+fn a_compensation_waits_for_its_step_whatever_the_key_and_the_method() -> Result<()> {
+    let spec = "
+  steps:
+    - name: reserve
+      timeout: 500ms
+      call: {app: shop, path: /slow, headers: {Idempotency-Key: 'own-${saga.id}'}}
+      compensate: {call: {app: shop, path: /release, method: GET}, retry: {maxInterval: 1s}}
+";
+    let (ended, ends) = std::sync::mpsc::channel();
+    let app = App::start(move |incoming| {
+        if incoming.path == "/slow" {
+            std::thread::park_timeout(std::time::Duration::from_secs(2));
+        }
+        ended.send(incoming.path.clone()).ok();
+        Reply::status(if incoming.path.starts_with("/dapr") { 404 } else { 200 })
+    })?;
+    let node = shop(&app, spec).ready()?;
+    start(&node, "a", "")?;
+    becomes(&node, "a", "FAILED");
+    let paths: Vec<_> = ends.try_iter().filter(|it| !it.starts_with("/dapr")).collect();
+    assert_eq!(paths, ["/slow", "/release"]);
+    Ok(())
+}

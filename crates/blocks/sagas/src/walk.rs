@@ -15,10 +15,10 @@ use outrigger_proto::workflows::{
 };
 use outrigger_resources::{
     json::Json,
-    saga::{Action, Definition, Step, StepKind, Template},
+    saga::{Action, Definition, Step, StepKind, Target, Template},
     spellings,
 };
-use outrigger_server::clock;
+use outrigger_server::{clock, names};
 use outrigger_workflow::timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -70,8 +70,18 @@ pub(crate) enum Progress {
 /// A step that has to be compensated if the saga fails.
 struct Begun<'a> {
     name: String,
+    /// The idempotency key that the document gives its call.
+    key: Option<&'a Template>,
     compensation: &'a Action,
     scope: usize,
+}
+
+fn own_key(step: &Step) -> Option<&Template> {
+    let StepKind::Act(action) = &step.kind else { return None };
+    let Target::Call { headers, .. } = &action.target else { return None };
+    let mut keys =
+        headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case(names::IDEMPOTENCY_KEY));
+    keys.next_back().map(|(_, key)| key)
 }
 
 /// Where a step stands.
@@ -228,7 +238,12 @@ impl<'a> Walk<'a> {
         if let Some(compensation) = step.compensation.as_ref().filter(|_| may_have_effect) {
             // It stands for the compensations of the steps inside.
             self.begun.truncate(before);
-            self.begun.push(Begun { name: name.clone(), compensation, scope: place.scope });
+            self.begun.push(Begun {
+                name: name.clone(),
+                key: own_key(step),
+                compensation,
+                scope: place.scope,
+            });
         }
         progress
     }
@@ -350,9 +365,11 @@ impl<'a> Walk<'a> {
     }
 
     fn compensate(&mut self, mut report: String) {
-        for Begun { name, compensation, scope } in std::mem::take(&mut self.begun).into_iter().rev()
+        for Begun { name, key, compensation, scope } in
+            std::mem::take(&mut self.begun).into_iter().rev()
         {
             let undone = self.facts.tries.get(&name).and_then(|tries| tries.last());
+            let key = key.and_then(|key| key.text(&self.scopes[scope]).ok());
             let act = Act {
                 name: &format!("{name}{UNDO}"),
                 mode: Mode::Required,
@@ -360,7 +377,7 @@ impl<'a> Walk<'a> {
                 timeout: compensation.timeout,
                 limit_us: NEVER_US,
                 scope,
-                compensates: Some(undone.map_or("", |it| &it.key)),
+                compensates: Some(key.as_deref().unwrap_or(undone.map_or("", |it| &it.key))),
             };
             let (Progress::Done(_), tally) = self.act(&act, &|scope| Work::of(compensation, scope))
             else {

@@ -21,7 +21,7 @@ pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
         _ => None,
     });
     let documents: Vec<_> = documents.collect();
-    let mut index = 0;
+    let (mut index, mut triggers) = (0, Vec::<(String, Head)>::new());
     resources.retain_mut(|Resource { origin, body }| {
         let Body::Workflow(own) = body else { return true };
         let head = &own.head;
@@ -37,6 +37,19 @@ pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
             issues.push(Issue::error(codes::DUPLICATE_NAME, origin.clone(), message));
             return false;
         }
+        // Consumer groups and the ids of instances are made of these names.
+        let names = own.triggers.iter().map(|(name, _)| match &**name {
+            "" => head.name.clone(),
+            name => format!("{}--{name}", head.name),
+        });
+        let is_taken = |name: &String| triggers.iter().any(|(it, of)| it == name && is_near(of));
+        if let Some(name) = names.clone().find(is_taken) {
+            let message = format!("a trigger of another saga or workflow is called {name} too");
+            let issue = Issue::error(codes::DUPLICATE_NAME, origin.clone(), message);
+            issues.push(issue.remedy("Give one of the two another `name`."));
+            return false;
+        }
+        triggers.extend(names.map(|name| (name, head.clone())));
         let Some(saga) = &mut own.saga else { return true };
         let near = documents.iter().filter(|(it, ..)| is_near(it));
         let known: Vec<_> =

@@ -150,3 +150,16 @@ fn triggers_of_one_source_need_names() {
         0
     );
 }
+
+#[test]
+fn triggers_of_two_sagas_cannot_have_one_name() {
+    let saga = |name, more: &str| {
+        let steps = "steps: [{name: a, wait: {for: 1s}}]";
+        document(
+            name,
+            &format!("  {steps}\n  triggers: [{{pubsub: p, topic: t{more}}}]\nscopes: [shop]"),
+        )
+    };
+    let (sagas, issues) = read(&format!("{}---\n{}", saga("a--b", ""), saga("a", ", name: b")));
+    assert_eq!((sagas.len(), issues[0].code), (1, crate::codes::DUPLICATE_NAME.id));
+}

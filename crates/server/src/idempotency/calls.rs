@@ -36,7 +36,8 @@ struct KeyGate(Weak<Host>);
 impl Gate for KeyGate {
     fn applies(&self, head: &Parts, content: Option<&Bytes>) -> bool {
         let check = |host: Arc<Host>| with_settings(&host, |it| is_checked(it, head, content));
-        !head.method.is_safe() && self.0.upgrade().and_then(check).unwrap_or_default()
+        let may_apply = !head.method.is_safe() || head.headers.contains_key(names::COMPENSATES);
+        may_apply && self.0.upgrade().and_then(check).unwrap_or_default()
     }
 
     fn read<'a>(&'a self, head: &'a Parts, body: Body) -> BoxFuture<'a, Result<Bytes, Reply>> {
@@ -71,6 +72,10 @@ fn is_checked(settings: &Idempotency, head: &Parts, content: Option<&Bytes>) -> 
     if !has_key && !settings.is_required || head.headers.contains_key(names::PHASE) {
         return false;
     }
+    // A compensation has to wait for its step, whatever its own method and path.
+    if has_key && head.headers.contains_key(names::COMPENSATES) {
+        return true;
+    }
     let (mut method, mut path) = (head.method.clone(), head.uri.path().to_owned());
     if path == ON_INVOKE {
         let Some(content) = content else { return true };
@@ -84,9 +89,7 @@ fn is_checked(settings: &Idempotency, head: &Parts, content: Option<&Bytes>) -> 
         let parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
         parents.chain([&*path]).any(|path| settings.paths.iter().any(|it| it.matches(path)))
     };
-    // A compensation has to wait for its step, whatever its own path.
     let is_listed = settings.paths.is_empty()
-        || has_key && head.headers.contains_key(names::COMPENSATES)
         || is_below(format!("/{}", path.trim_matches('/')).to_ascii_lowercase())
         || is_below(as_routed(&path));
     is_listed && if has_key { !method.is_safe() } else { !method.is_idempotent() }

@@ -16,7 +16,10 @@ pub(crate) async fn problems(host: &Host, apps: &Apps) -> Result<Vec<ListedProbl
         let (kind, what, command) = match status {
             Status { needs_operator: true, .. } => (
                 "saga-needs-operator",
-                format!("waits at {} for `saga retry`, `skip` or `fail`", status.step),
+                format!(
+                    "waits at {} for `saga retry` or `skip`, or at a pivot `fail`",
+                    status.step
+                ),
                 "workflow history",
             ),
             Status { is_overdue: true, .. } => {
