@@ -224,3 +224,20 @@ fn an_idempotency_key_names_a_transaction() -> Result<()> {
     assert_eq!(app.bodies("/t/commit").len(), 1);
     Ok(())
 }
+
+#[test]
+fn a_policy_does_not_cut_a_commit_off() -> Result<()> {
+    let policy = "{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: r}, spec: {policies: {timeouts: {t: 2s}}, targets: {apps: {shop: {timeout: t}}}}}";
+    let app = App::start(|incoming| {
+        if incoming.path == "/t/commit" {
+            std::thread::park_timeout(std::time::Duration::from_secs(3));
+        }
+        Reply::status(if incoming.method == "POST" { 200 } else { 404 })
+    })?;
+    let node = Start::sidecar("shop").app_port(app.port).resource("r.yaml", policy).ready()?;
+    node.post(TRANSACTIONS, &json!({"id": "t", "participants": [{"app": "shop", "path": "/t"}]}))?;
+    let listed = || node.get(TRANSACTIONS).map(|it| it.text()).unwrap_or_default();
+    eventually("its end", || (!listed().contains("\"t\"")).then_some(()));
+    assert_eq!(app.bodies("/t/commit").len(), 1);
+    Ok(())
+}

@@ -3,6 +3,7 @@
 use crate::api::http::{ForgetTransaction, GetTransaction, ListTransactions};
 use outrigger_command::{
     Commands, Context, Outcome,
+    failure::{Exit, Failure},
     output::{self, Column, OutputFormat},
     target::ClientArgs,
 };
@@ -71,11 +72,31 @@ impl Commands for Command {
                     TransactionCommand::Show(_) => {
                         GetTransaction::call(&client, [id]).send(&what).await?
                     }
-                    _ => ForgetTransaction::call(&client, [id]).send(&what).await?,
+                    _ => {
+                        check_unambiguous(client_args, id, &context).await?;
+                        ForgetTransaction::call(&client, [id]).send(&what).await?
+                    }
                 };
                 output::detail(client_args.output.format(), "id", &shown);
             }
         }
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// Fails if instances of the app on this machine have different transactions with this id, as they can with stores of their own.
+async fn check_unambiguous(args: &ClientArgs, id: &str, context: &Context) -> Result<(), Failure> {
+    let mut found = Vec::new();
+    for client in
+        args.runtime.clients(context)?.iter().filter(|_| args.runtime.port.http_port.is_none())
+    {
+        found.extend(GetTransaction::call(client, [id]).send(id).await.ok().map(|it| it.began_at));
+    }
+    if found.iter().any(|began| *began != found[0]) {
+        let what = format!("instances of the app have different transactions {id}");
+        return Err(
+            Failure::new("OUTR-0001", Exit::Usage, what).help("choose one with --dapr-http-port")
+        );
+    }
+    Ok(())
 }

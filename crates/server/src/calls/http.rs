@@ -124,6 +124,7 @@ pub struct HttpCall<'a> {
     named_deadline: Option<Deadline>,
     /// The request that asks for the call; `None` if the runtime makes it.
     exchange: Option<&'a Exchange<'a>>,
+    has_policy: bool,
 }
 
 impl fmt::Debug for HttpCall<'_> {
@@ -141,7 +142,13 @@ impl<'a> HttpCall<'a> {
         (method, query): (&'a Method, &'a str),
         named_deadline: Option<Deadline>,
     ) -> Self {
-        Self { host, trace, method, query, named_deadline, exchange: None }
+        Self { host, trace, method, query, named_deadline, exchange: None, has_policy: true }
+    }
+
+    /// The same without the target's policy, for a call that must get through and has its own deadline and retries.
+    #[must_use]
+    pub fn without_policy(self) -> Self {
+        Self { has_policy: false, ..self }
     }
 
     fn of(x: &'a Exchange<'a>) -> Self {
@@ -165,6 +172,7 @@ impl<'a> HttpCall<'a> {
         let callee = callee.inspect_err(|error| observed.unresolved(error));
         let mut callee = callee.map_err(|error| fault(address, &error))?;
         callee.is_sent_once = x.exchange.is_none();
+        callee.policy.take_if(|_| !x.has_policy);
         let mut answer = match CanonicalPath::parse(path) {
             Err(bad) => Err(fault(address, &CallError::BadPath(bad))),
             Ok(path) if callee.is_grpc_app() => {

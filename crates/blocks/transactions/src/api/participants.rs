@@ -68,6 +68,8 @@ impl HostParticipants {
             HttpCall::new(&host, &trace, (&Method::POST, ""), Some(deadline)),
             format!("{path}/{verb}"),
         );
+        // A policy's timeout or circuit breaker would keep a participant in doubt.
+        let call = if verb == "prepare" { call } else { call.without_policy() };
         let (head, answer) =
             match call.send(&party.name, &path, headers, body::full(content.to_string())).await {
                 Ok(response) => response.into_parts(),
