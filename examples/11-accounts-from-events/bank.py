@@ -33,7 +33,9 @@ def project(event: dict[str, Any]) -> None:
     """The view has the version that it includes, so an event that comes again changes nothing."""
     account, version = event["subject"], event["streamversion"]
     view = ask("GET", f"/v1.0/state/balances/{account}") or {"version": 0, "cents": 0}
-    if version > view["version"]:
+    if event["type"] == "outrigger.stream.deleted":
+        ask("DELETE", f"/v1.0/state/balances/{account}")
+    elif version > view["version"]:
         view = {"version": version, "cents": view["cents"] + event["data"]}
         ask("POST", "/v1.0/state/balances", [{"key": account, "value": view}])
 

@@ -151,3 +151,51 @@ fn a_projection_is_awaited_and_rebuilt_without_what_was_deleted() -> Result<()> 
     );
     Ok(())
 }
+
+#[test]
+fn a_key_makes_a_repeat_whatever_the_ids() -> Result<()> {
+    let node = bank("accounts").ready()?;
+    let send = |id: &str, data: u8| {
+        let body = json!({"events": [{"id": id, "type": "noted", "data": data}]}).to_string();
+        node.send("POST", &format!("{STREAMS}/s"), &[("idempotency-key", "k")], body.as_bytes())
+    };
+    assert_eq!(send("a", 1)?.json(), send("b", 1)?.json());
+    assert_eq!([send("c", 2)?.code(), ids(&node, "s")?], ["ERR_STREAM_DUPLICATE_ID", "a"]);
+    Ok(())
+}
+
+#[test]
+fn a_condition_in_the_wrong_place_is_refused() -> Result<()> {
+    let node = bank("accounts").ready()?;
+    append(&node, "s", None, &["a"])?;
+    for (method, query, body) in [
+        ("POST", "?expectedVersion=0", r#"{"events": [{"type": "noted"}]}"#),
+        ("DELETE", "", r#"{"expectedVersion": 0}"#),
+        ("DELETE", "?expected_version=0", ""),
+    ] {
+        let answer = node.send(method, &format!("{STREAMS}/s{query}"), &[], body.as_bytes())?;
+        assert_eq!(answer.status, 400, "{method} {query}");
+    }
+    assert_eq!(
+        node.send("DELETE", &format!("{STREAMS}/s?expectedVersion=1"), &[], b"")?.status,
+        200
+    );
+    Ok(())
+}
+
+#[test]
+fn a_deletion_frees_a_projection_that_fails_at_its_stream() -> Result<()> {
+    let app = App::start(|incoming| match &*incoming.path {
+        "/dapr/subscribe" => Reply::json(&subscriptions("pubsub", &["accounts"])),
+        _ if incoming.json()["type"] == "noted" => Reply::status(500),
+        _ => Reply::verdict("SUCCESS"),
+    })?;
+    let node = bank("accounts").app_port(app.port).ready()?;
+    append(&node, "s", None, &["a", "b"])?;
+    assert_eq!(app.wait_for("/on/accounts", 2)[1]["id"], "a");
+    node.send("DELETE", &format!("{STREAMS}/s"), &[], b"")?;
+    let seen = || app.bodies("/on/accounts");
+    eventually("the deletion", || seen().into_iter().find(|it| it["type"] != "noted"));
+    assert!(seen().iter().all(|it| it["id"] != "b"));
+    Ok(())
+}

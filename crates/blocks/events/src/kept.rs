@@ -1,9 +1,12 @@
 //! Topics that are kept for ever, as the log of another block that refers to their messages by stamp.
 
 use crate::{
-    Broker, Delivery, NewMessage, PublishError,
+    Broker, Delivery, NewMessage, PublishError, notice,
     publish::Prepared,
-    tables::{Cursor, GroupKeys, KEPT_TOPICS, Message, Topic, TopicKeys, stamped, unpack},
+    tables::{
+        ATTEMPTS, Cursor, GROUPS, GroupKeys, KEPT_TOPICS, Message, Topic, TopicKeys, stamped,
+        unpack,
+    },
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall, logical, within};
@@ -108,6 +111,33 @@ impl Broker {
                 expires_at: None,
             })
             .collect()
+    }
+
+    /// Erases the copies that consumer groups keep of the messages with this `key` at which they have failed, before `end`.
+    /// Those groups are read again, so that they forget what waits behind these messages.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn erase_failed(&self, topic: &str, key: &str, end: Stamp) -> Result<(), StoreFault> {
+        let (snapshot, mut writes) =
+            (self.space().snapshot(Level::Linearizable).await?, Vec::new());
+        let mut groups = Scan::new(&*snapshot, &GROUPS, TopicKeys::new(self.name(), topic).groups);
+        for group in groups.rows().await? {
+            let keys = GroupKeys::new(self.name(), topic, &group.key.2);
+            let mut failed =
+                Scan::new(&*snapshot, &ATTEMPTS, KeyRange::prefix(keys.attempts.clone()));
+            while let Some(row) = failed.next().await? {
+                if row.value.key == key && row.key.4 < end {
+                    let deleted = [stamped(&keys.parked, row.key.4), keys.claim.clone()];
+                    writes.extend(deleted.map(|key| Write::Delete { key }));
+                    writes.push(notice::wake_up(&keys));
+                }
+            }
+        }
+        if !writes.is_empty() {
+            self.space().write_making_room(writes).await?;
+        }
+        Ok(())
     }
 
     /// Waits until `group` is done with the message `stamp`, or until `deadline`. Returns how far it has come.

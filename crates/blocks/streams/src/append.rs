@@ -124,7 +124,8 @@ impl NewEvent<'_> {
 }
 
 impl Stream {
-    /// Decides an append of `events` to the stream as it is now. It must be at the `expected` version, if one is given.
+    /// Decides an append of `events` to the stream as it is now. It must be at the `expected` version, if one is given. An
+    /// append with a known idempotency `key` is a repeat, whatever the ids of its events.
     ///
     /// # Errors
     /// See [`StreamError`].
@@ -132,6 +133,7 @@ impl Stream {
         &self,
         expected: Option<u64>,
         events: &[NewEvent<'_>],
+        key: Option<&[u8]>,
     ) -> Result<Prepared, StreamError> {
         let mut ids = BTreeSet::new();
         if !(1..=EVENTS_MAX).contains(&events.len())
@@ -147,13 +149,35 @@ impl Stream {
         if head.is_deleted {
             return Err(StreamError::Deleted);
         }
+        let keyed = key.map(|key| {
+            // No id of an event has a control character.
+            let id = digest([key]).iter().fold("\n".to_owned(), |id, it| format!("{id}{it:02x}"));
+            let all: Vec<_> = events.iter().flat_map(NewEvent::fingerprint).collect();
+            (IDS.key(&self.and(id)), digest([&*all]))
+        });
+        if let Some((key, fingerprint)) = &keyed
+            && let Some(known) = view.get(key).await?
+        {
+            let KnownId { version, fingerprint: first } = IDS.decode(known.bytes)?;
+            if first != fingerprint {
+                return Err(StreamError::KeyReused(version));
+            }
+            let position = self.span(&*view, version).await?.stamp(version);
+            return Ok(Prepared::Repeat(Appended { version, position }));
+        }
         if let Some(appended) = self.repeated(&*view, events).await? {
             return Ok(Prepared::Repeat(appended));
         }
         if expected.is_some_and(|expected| expected != head.version) {
             return Err(StreamError::Version(head.version));
         }
-        Ok(Prepared::New(self.after((head, revision), events)))
+        let mut append = self.after((head, revision), events);
+        append.others.extend(keyed.map(|(key, fingerprint)| Write::Put {
+            key,
+            value: KnownId { version: append.head.version, fingerprint }.encode_record(),
+            expires_at: None,
+        }));
+        Ok(Prepared::New(append))
     }
 
     /// The earlier append that `events` repeat, if the stream has one of their ids.
@@ -213,8 +237,10 @@ impl Stream {
                 data: event.data,
             };
             let data = serde_json::to_vec(&cloud_event).unwrap_or_default().into();
+            let schema = event.metadata.get_key_value(names::SCHEMA_VERSION);
             messages.push(NewMessage {
                 data,
+                metadata: schema.into_iter().map(|(name, it)| (name.clone(), it.clone())).collect(),
                 content_type: envelope::CONTENT_TYPE.to_owned(),
                 ..NewMessage::default()
             });

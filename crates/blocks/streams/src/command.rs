@@ -267,11 +267,21 @@ async fn progress(
     at: &TopicArgs,
     awaited: Option<&str>,
 ) -> Result<(), Failure> {
-    let (mut wanted, mut told) = (None, (String::new(), None));
+    let (mut wanted, mut line, mut told) = (None, String::new(), (String::new(), None));
     let details = loop {
-        let details = GetTopic::call(client, [&at.pubsub, &at.topic])
-            .send(&format!("the topic {}", at.topic))
-            .await?;
+        let what = format!("the topic {}", at.topic);
+        let details = match GetTopic::call(client, [&at.pubsub, &at.topic]).send(&what).await {
+            Err(failure) if failure.exit() == Exit::Timeout && !line.is_empty() => {
+                return Err(Failure::new(
+                    failure.code(),
+                    Exit::Timeout,
+                    "the projection has not caught up in time",
+                )
+                .why(line)
+                .help("it goes on by itself; allow more time with --timeout"));
+            }
+            details => details?,
+        };
         let Some(name) = awaited else { break details };
         let group = details
             .groups
@@ -285,15 +295,14 @@ async fn progress(
             break details;
         }
         wanted.get_or_insert(all);
-        let line = format!(
-            "{name} has handled {handled} of {all} events, and fails at {}{}",
-            group.failed,
-            if group.paused { "; it is paused" } else { "" }
-        );
+        let failing =
+            if group.failed > 0 { format!("; failing: {}", group.failed) } else { String::new() };
+        let paused = if group.paused { "; it is paused" } else { "" };
+        line = format!("{name} has handled {handled} of {all} events{failing}{paused}");
         let now = context.world.mono();
         if told.1.is_none_or(|at| now.since(at) >= 4 * PAUSE) && line != told.0 {
             output::note(&line);
-            told = (line, Some(now));
+            told = (line.clone(), Some(now));
         }
         context.world.sleep(PAUSE).await;
     };

@@ -69,7 +69,12 @@ impl Stream {
             let mut spans = self.spans(&*self.view().await?, 0, 500).await?;
             let end = spans.first().map_or(0, |span| span.first + ERASED_AT_ONCE).min(last.version);
             spans.retain(|span| span.first < end);
-            let Some(through) = spans.last().map(|span| span.last) else { return Ok(()) };
+            let Some(through) = spans.last().map(|span| span.last) else {
+                return Ok(self
+                    .broker
+                    .erase_failed(self.topic(), &self.names.2, last.position)
+                    .await?);
+            };
             let stamps = spans
                 .iter()
                 .flat_map(|span| (span.first..=span.last).map(|version| span.stamp(version)));

@@ -8,7 +8,7 @@ use outrigger_events::Delivery;
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Snapshot as View, StoreFault};
 
-/// A page ends with the events that take it past this size.
+/// A page ends with the event that takes it past this size.
 const PAGE_BYTES_MAX: usize = 4 << 20;
 /// How many events are fetched at once: at first, and at most.
 const FETCHED_AT_ONCE: (usize, usize) = (4, 64);
@@ -79,8 +79,11 @@ impl Stream {
                 .min(events.len() + events.len().clamp(FETCHED_AT_ONCE.0, FETCHED_AT_ONCE.1));
             let read =
                 self.broker.read_kept(view, self.topic(), &stamps[events.len()..end]).await?;
-            bytes += read.iter().map(|event| event.data.len()).sum::<usize>();
-            events.extend(read);
+            events.extend(read.into_iter().take_while(|event| {
+                let has_room = bytes < PAGE_BYTES_MAX;
+                bytes += event.data.len();
+                has_room
+            }));
         }
         let version = before + events.len() as u64;
         Ok(History { snapshot, events, version, has_more: version < last, head })

@@ -29,6 +29,9 @@ pub enum StreamError {
     /// The stream has this id, but not for the same event of the same append.
     #[error("its version {1} has the id {0:?}, and this is no repeat of that append")]
     DuplicateId(String, u64),
+    /// The append that ends at this version had the same idempotency key, and other events.
+    #[error("its version {0} was appended with this Idempotency-Key, and other events")]
+    KeyReused(u64),
     /// The stream is deleted.
     #[error("it is deleted")]
     Deleted,

@@ -109,6 +109,12 @@ impl<'a> Exchange<'a> {
         self.content.get().unwrap_or(&EMPTY)
     }
 
+    /// The query as it was sent.
+    #[must_use]
+    pub fn raw_query(&self) -> &str {
+        self.query.0
+    }
+
     /// The request's `metadata.*` query parameters.
     pub fn metadata(&self) -> BTreeMap<String, String> {
         self.query.prefixed(names::METADATA_PREFIX)

@@ -12,7 +12,8 @@
 
 use super::{
     deliver::{Events as Incoming, StreamOpening, StreamRefused, Verdicts},
-    operation::{Topic, find, metadata_of},
+    metadata::metadata_of,
+    operation::{Topic, find},
 };
 use crate::{
     NewMessage,

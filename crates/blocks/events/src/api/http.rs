@@ -1,6 +1,9 @@
 //! HTTP routes for publishing events, singly and in bulk.
 
-use super::operation::{NotPublished, Topic, metadata_of};
+use super::{
+    metadata::metadata_of,
+    operation::{NotPublished, Topic},
+};
 use crate::{
     NewMessage,
     api::codes,

@@ -11,6 +11,7 @@ mod grpc;
 pub mod http;
 mod keyed;
 pub mod messages;
+mod metadata;
 mod observed;
 mod operation;
 pub(crate) mod problems;

@@ -187,7 +187,7 @@ impl Dispatcher {
             self.report();
             if self.superseded {
                 let (topic, group) = (&self.start.topic, &self.start.group);
-                tracing::warn!(%topic, %group, "another dispatcher took this group over, or it was forgotten");
+                tracing::info!(%topic, %group, "another dispatcher took this group over, or it was replayed or forgotten");
                 return;
             }
             if self.is_done() {

@@ -30,7 +30,7 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::sync::Mutex;
 
 routes! {
-    /// Appends events to a stream, all or none. With an `Idempotency-Key`, events without an id get one that follows from it.
+    /// Appends events to a stream, all or none. A repeat with the same ids or `Idempotency-Key` gets the first answer.
     AppendToStream: App POST ALPHA1 "streams/{pubsub}/{topic}/{stream}" {
         headers: ["Idempotency-Key", "If-Fence"],
         json: AppendRequest<'a>,
@@ -83,7 +83,9 @@ pub(super) fn fault(what: &str, error: impl Into<StreamError>) -> Fault {
         StreamError::Version(version) => {
             Fault::new(&codes::VERSION, message).with("version", version.to_string())
         }
-        StreamError::DuplicateId(..) => Fault::new(&codes::DUPLICATE_ID, message),
+        StreamError::DuplicateId(..) | StreamError::KeyReused(_) => {
+            Fault::new(&codes::DUPLICATE_ID, message)
+        }
         StreamError::Deleted => Fault::new(&codes::DELETED, message),
         StreamError::Store(failure) => Fault::new(&codes::STORE, message).of_store(failure),
     }
@@ -146,6 +148,11 @@ async fn append(
 ) -> Result<Json<StreamPosition>, Fault> {
     let path = request.path()?;
     let (stream, topic) = writable(x.host, &path)?;
+    if !x.raw_query().is_empty() {
+        return Err(malformed(
+            "an append has no query: expectedVersion and metadata go in its body",
+        ));
+    }
     let AppendRequest { expected_version, events, state } =
         request.json_with(|body| parse_object(body, "an append")).await?;
     if state.is_none() && x.parts.headers.contains_key("if-fence") {
@@ -154,14 +161,12 @@ async fn append(
         ));
     }
     let key = key_in(&x.parts.headers, names::IDEMPOTENCY_KEY).map_err(|why| malformed(&why))?;
-    let key: Option<String> = key.map(|key| {
-        digest([path[2].as_bytes(), key]).iter().map(|byte| format!("{byte:02x}")).collect()
+    let events = events.into_iter().map(|StreamEvent { id, r#type, data, metadata }| NewEvent {
+        id,
+        kind: r#type,
+        data,
+        metadata: metadata.unwrap_or_default(),
     });
-    let events =
-        events.into_iter().enumerate().map(|(at, StreamEvent { id, r#type, data, metadata })| {
-            let id = id.or_else(|| Some(format!("{}-{at}", key.as_ref()?)));
-            NewEvent { id, kind: r#type, data, metadata: metadata.unwrap_or_default() }
-        });
     let (events, world) = (events.collect::<Vec<_>>(), &*x.host.world);
     let failed = |error| match error {
         StreamError::Publish(error) => topic.not_published(&error),
@@ -176,7 +181,7 @@ async fn append(
         };
         loop {
             let mut append =
-                match stream.prepare(expected_version, &events).await.map_err(failed)? {
+                match stream.prepare(expected_version, &events, key).await.map_err(failed)? {
                     Prepared::Repeat(appended) => return Ok(appended),
                     Prepared::New(append) => append,
                 };
@@ -270,6 +275,12 @@ async fn delete(
 ) -> Result<Option<Json<StreamPosition>>, Fault> {
     let (path, expected) =
         (request.path()?, number(&request.query().expected_version, "expectedVersion")?);
+    // A condition in the wrong place must not be taken for none.
+    let query = x.raw_query();
+    let is_query_known = query.is_empty() || expected.is_some() && !query.contains('&');
+    if !is_query_known || !request.bytes().await?.is_empty() {
+        return Err(malformed("a deletion has no body, and no other query than expectedVersion=N"));
+    }
     let ((stream, _), world) = (writable(x.host, &path)?, &*x.host.world);
     let (source, deadline, (answer, result)) =
         (x.host.app_id.clone(), x.deadline, tokio::sync::oneshot::channel());

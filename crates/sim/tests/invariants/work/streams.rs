@@ -157,7 +157,7 @@ impl Accounts {
                 NewEvent { id: Some(id.clone()), kind: "noted".to_owned(), ..NewEvent::default() };
             let append = async move |broker: Arc<Broker>| loop {
                 match Stream::new(&broker, TOPIC, name)?
-                    .prepare(Some(version), std::slice::from_ref(&event))
+                    .prepare(Some(version), std::slice::from_ref(&event), None)
                     .await?
                 {
                     Prepared::Repeat(appended) => return Ok((appended.version, true)),

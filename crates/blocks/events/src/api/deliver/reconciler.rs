@@ -263,7 +263,7 @@ impl Reconciler {
         self.serving.retain(|(pubsub, topic), served| {
             let has_ended = served.handle.ended().now_or_never().is_some();
             if has_ended {
-                tracing::warn!(%pubsub, %topic, "a subscription ended unexpectedly; subscribing again");
+                tracing::info!(%pubsub, %topic, "a subscription has ended; subscribing again");
             }
             !has_ended
         });
