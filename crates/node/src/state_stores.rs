@@ -8,6 +8,7 @@ use super::{
 };
 use crate::settings::app::AppSettings;
 use outrigger_command::failure::{Exit, Failure};
+use outrigger_keyspace::Space;
 use outrigger_resources::{Body, type_catalog::Block};
 use outrigger_state::{AnyStore, Encryption, KeyPrefix, Store, api::StateComponent};
 
@@ -61,6 +62,15 @@ impl Node {
         let store = Store::new(self.engines.space(Backend::Engine)?, name).into();
         let prefix = KeyPrefix::default().start(&app.id, &app.namespace, name);
         Ok(OpenStateStore { store, encryption: Encryption::default(), prefix, notices: Vec::new() })
+    }
+
+    /// The key space with the pending writes of caches, if the app's resources have a cache.
+    pub fn space_of_caches(&self, app: &AppSettings) -> Result<Option<Space>, Failure> {
+        let loaded = self.resources.read(&app.resources);
+        let is_cache =
+            |body: &Body| matches!(body, Body::Component(it) if components::cached::is_cache(it));
+        let has_cache = loaded.resources.iter().any(|it| is_cache(&it.body));
+        has_cache.then(|| self.engines.space(Backend::Engine)).transpose()
     }
 
     async fn open_state(

@@ -73,7 +73,7 @@ mod tests;
 
 pub use apply::OPERATIONS_MAX;
 pub use block::StateBlock;
-pub use cache::{Cache, CacheSettings, TRUSTED_FOR, Writing};
+pub use cache::{Cache, CacheSettings, TRUSTED_FOR, Writing, has_pending_write};
 pub use change::{Change, Concurrency, Delete, Set, Ttl};
 pub use encryption::{Encryption, EncryptionError, EncryptionKey};
 pub use error::{ApplyError, GetError, StoreStatus};

@@ -10,7 +10,7 @@ use outrigger_state::{
 };
 use std::{sync::Arc, time::Duration};
 
-pub(super) fn is_cache(component: &Component) -> bool {
+pub(crate) fn is_cache(component: &Component) -> bool {
     component.type_name.eq_ignore_ascii_case("state.cached")
 }
 

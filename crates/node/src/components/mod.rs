@@ -6,7 +6,7 @@
 
 pub(super) mod backend;
 mod bindings;
-mod cached;
+pub(crate) mod cached;
 mod cron;
 mod crypto;
 pub(super) mod encryption;

@@ -127,3 +127,25 @@ fn many_values_are_encrypted_anew_while_the_app_changes_them() {
     declare(&sandbox, "statestore", &[]);
     running.until("has lost its encryption keys");
 }
+
+#[test]
+fn a_pending_write_with_the_old_key_stops_the_rotation() {
+    let sandbox = Sandbox::new();
+    let (old, new) = ("a1".repeat(16), "b2".repeat(32));
+    sandbox.file("keys.json", &format!(r#"{{"old": "{old}", "new": "{new}"}}"#));
+    sandbox.file("resources/keys.yaml", SECRETS);
+    let cache = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: statestore}\nspec: {type: state.cached, version: v1, \
+        metadata: [{name: store, value: db}, {name: writes, value: back}, {name: flushInterval, value: 1m}]}\n";
+    sandbox.file("resources/cache.yaml", cache);
+    declare(&sandbox, "db", &["old"]);
+    let (running, port) = sandbox.sidecar(&FLAGS);
+    // The pause after a flush holds the next write back.
+    assert_eq!(set(port, "a", "1"), 204);
+    (0..5_000).find(|_| http(port, "GET", "/v1.0/state/db/a", "").status == 200);
+    assert_eq!(set(port, "b", "2"), 204);
+    drop(running);
+    declare(&sandbox, "db", &["new", "old"]);
+    let done =
+        sandbox.output(&[&["state", "reencrypt", "db", "--app-id", "app"], &FLAGS[..]].concat());
+    assert!(stderr(&done).contains("wait in a cache"), "{}{}", stdout(&done), stderr(&done));
+}

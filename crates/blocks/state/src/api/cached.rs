@@ -147,13 +147,14 @@ impl StateStore<'_> {
                 .await;
             let writing = self.written(kind, Ok(writing.map_err(Into::into)))?;
             let result = self.write(kind, changes, conditions, also, deadline).await;
-            // A store without transactions keeps the changes before the one that it refuses.
-            let is_refused = |fault: &Fault| {
-                fault.http().is_client_error() && fault.effect() != Some(Effect::Unknown)
-            };
-            writing
-                .end(!self.store().is_transactional() || !result.as_ref().is_err_and(is_refused))
-                .await;
+            match &result {
+                Err(fault) if fault.effect() == Some(Effect::Unknown) => drop(writing),
+                // A store without transactions keeps the changes before the one that it refuses.
+                Err(fault) if fault.http().is_client_error() => {
+                    writing.end(!self.store().is_transactional()).await;
+                }
+                _ => writing.end(true).await,
+            }
             return result;
         }
         let is_conditional =

@@ -16,10 +16,13 @@ use std::{
 const KEPT: Duration = Duration::from_secs(60);
 /// The shortest and the longest pause between two reads of the log.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
+/// The pauses, in seconds, after which a write of unknown outcome may have reached the store.
+const LATE_PAUSES: [u64; 6] = [1, 1, 2, 4, 8, 16];
 /// The most keys that wait to be appended. Beyond, one entry evicts everything.
 const UNLOGGED_MAX: usize = 10_000;
 
-/// A write to the store that is under way. Its keys are invalidated when this is dropped, since it may have had its effect.
+/// A write to the store that is under way. If this is dropped, its outcome is unknown: its keys are invalidated at once, and again
+/// for about half a minute.
 #[derive(Debug)]
 pub struct Writing {
     cache: Arc<Cache>,
@@ -31,18 +34,32 @@ impl Writing {
     pub async fn end(mut self, may_have_effect: bool) {
         let cache = &self.cache;
         cache.evict(&self.keys);
-        if !may_have_effect || cache.log(self.keys.clone()).await {
-            self.keys.clear();
+        let is_logged = !may_have_effect || cache.log(self.keys.clone()).await;
+        let keys = std::mem::take(&mut self.keys);
+        if !is_logged {
+            cache.log_later(keys);
         }
     }
 }
 
 impl Drop for Writing {
     fn drop(&mut self) {
-        if !self.keys.is_empty() {
-            self.cache.evict(&self.keys);
-            self.cache.log_later(std::mem::take(&mut self.keys));
+        if self.keys.is_empty() {
+            return;
         }
+        let (cache, keys) = (Arc::clone(&self.cache), std::mem::take(&mut self.keys));
+        let invalidate = move |cache: &Arc<Cache>| {
+            cache.evict(&keys);
+            cache.log_later(keys.clone());
+        };
+        invalidate(&cache);
+        let again = async move {
+            for pause in LATE_PAUSES {
+                cache.world().sleep(Duration::from_secs(pause)).await;
+                invalidate(&cache);
+            }
+        };
+        drop(self.cache.world().spawn("late invalidations", Box::pin(again)));
     }
 }
 

@@ -16,6 +16,7 @@ mod write_back;
 
 pub use invalidation::Writing;
 pub(crate) use write_back::backlog;
+pub use write_back::has_pending_write;
 
 use crate::{ANSWER_BYTES_MAX, AnyStore, GetError, Item, KEYS_PER_READ_MAX};
 use futures_util::{StreamExt, stream};

@@ -13,10 +13,11 @@ use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_kernel::{Deadline, Wall, logical::HybridStamp, within};
 use outrigger_keyspace::{
-    Direction, Level, Record, Snapshot, StoreFault, TransactError, Tx, Write, limits,
+    Direction, KeyRange, Level, Record, Snapshot, Space, StoreFault, TransactError, Tx, Write,
+    limits,
 };
 use outrigger_work::{Limit, RETRY_DELAY, Scan, Slot, Slots, planted::Bug, until_done};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// What is written to the store at once.
 const BATCH: Limit = Limit { rows: 250, bytes: 4 << 20 };
@@ -36,6 +37,27 @@ pub(crate) async fn backlog(
     let written =
         found.pop().flatten().map(|it| WRITTEN.decode(it.bytes)).transpose()?.unwrap_or_default();
     Ok((written.0.cast_unsigned().saturating_sub(flushed.writes), flushed))
+}
+
+/// Whether a cache has a pending write of a key with this `prefix`, whose value `is_wanted`.
+///
+/// # Errors
+/// When the key space cannot be read.
+pub async fn has_pending_write(
+    space: &Space,
+    prefix: &str,
+    is_wanted: impl Fn(&Item) -> bool,
+) -> Result<bool, StoreFault> {
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let mut rows = Scan::new(&*snapshot, &PENDING, PENDING.range(&()));
+    while let Some(row) = rows.next().await? {
+        if row.key.2.0.starts_with(prefix)
+            && row.value.item(space.now()).is_some_and(|it| is_wanted(&it))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 impl Cache {
@@ -144,9 +166,10 @@ impl Cache {
             world.sleep(TIMEOUT).await;
         }
         let (mut backlog, mut has_failed) = (self.backlog.subscribe(), false);
+        let mut failed = BTreeSet::new();
         while !slot.draining.is_cancelled() {
             let is_last = self.closing.is_cancelled();
-            match self.flush_all(&slot.fence).await {
+            match self.flush_all(&slot.fence, &mut failed).await {
                 Ok(cause) if !has_failed && !cause.is_empty() => {
                     tracing::warn!(
                         cache = self.settings.owner.1,
@@ -175,7 +198,12 @@ impl Cache {
     }
 
     /// Flushes the writes that are pending now, and stores the result. Returns why some are left; empty if none is.
-    async fn flush_all(&self, fence: &Fence) -> Result<String, StoreFault> {
+    /// Keys that have `failed` in the last flush come after the others, which they would hold up if their write hangs.
+    async fn flush_all(
+        &self,
+        fence: &Fence,
+        failed: &mut BTreeSet<String>,
+    ) -> Result<String, StoreFault> {
         let (owner, snapshot) =
             (&self.settings.owner, self.space.snapshot(Level::Linearizable).await?);
         let ((count, before), mut range) =
@@ -188,17 +216,20 @@ impl Cache {
         range.end = Some(last.map_or(range.start.clone(), |last| range.after(&last.key).start));
         drop(snapshot);
         let (mut left, mut cause, mut is_away) = (0, String::new(), false);
-        while !range.is_empty() {
-            let snapshot = self.space.snapshot(Level::Linearizable).await?;
-            let rows = Scan::new(&*snapshot, &PENDING, range.clone()).limit(BATCH).rows().await?;
-            drop(snapshot);
-            let Some(last) = rows.last() else { break };
-            range = range.after(&last.stored_key);
-            let mut keys: Vec<_> = rows.into_iter().map(|row| row.key.2.0).collect();
+        let (suspects, mut postponed) = (std::mem::take(failed), Vec::new());
+        while !range.is_empty() || !postponed.is_empty() {
+            let mut keys = self.next_pending(&mut range).await?;
+            if keys.is_empty() {
+                keys = std::mem::take(&mut postponed);
+            } else {
+                postponed.extend(keys.extract_if(.., |key| suspects.contains(key)));
+            }
             if !is_away
+                && !keys.is_empty()
                 && let Some((failure, is_of_store)) = self.flush_batch(&mut keys, fence).await?
             {
                 (cause, is_away) = (format!("{failure:.500}"), is_of_store);
+                failed.extend(keys.iter().take(BATCH.rows - failed.len()).cloned());
             }
             left += keys.len() as u64;
         }
@@ -220,6 +251,20 @@ impl Cache {
             Ok(())
         };
         self.fenced(fence, store).await.map(|()| result.cause.clone())
+    }
+
+    /// Takes the first batch of keys off `range`.
+    async fn next_pending(&self, range: &mut KeyRange) -> Result<Vec<String>, StoreFault> {
+        if range.is_empty() {
+            return Ok(Vec::new());
+        }
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let rows = Scan::new(&*snapshot, &PENDING, range.clone()).limit(BATCH).rows().await?;
+        match rows.last() {
+            Some(last) => *range = range.after(&last.stored_key),
+            None => range.end = Some(range.start.clone()),
+        }
+        Ok(rows.into_iter().map(|row| row.key.2.0).collect())
     }
 
     /// Flushes `keys`, together or else one by one, and leaves in it those that have failed. Returns why, and whether the store

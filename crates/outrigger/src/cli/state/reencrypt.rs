@@ -11,7 +11,7 @@ use outrigger_command::{
 };
 use outrigger_kernel::World;
 use outrigger_node::{settings::flags::Flags, state_stores::OpenStateStore};
-use outrigger_state::{Encryption, Listed, api::OutboxPublisher};
+use outrigger_state::{Encryption, Item, Listed, api::OutboxPublisher, has_pending_write};
 use serde_json::json;
 use std::{process::ExitCode, sync::Arc};
 
@@ -43,6 +43,15 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
             let what = format!("{name} has no encryption key");
             return Err(Failure::new("OUTR-0001", Exit::Usage, what)
                 .help("give its component a primaryEncryptionKey"));
+        }
+        // First, since such a write may reach the store behind the pages that are read.
+        if let Some(space) = node.space_of_caches(app)? {
+            let found = has_pending_write(&space, &store.prefix, |it| needs_old_key(&store, it));
+            if found.await.map_err(|error| failed(name, "read", &error))? {
+                let why = "writes that wait in a cache still need the secondary key";
+                return Err(failed(name, "encrypted anew", &why)
+                    .help("keep that key, and run this again once they are flushed"));
+            }
         }
         let (mut after, mut all, mut last_report) = (None, Counts::default(), world.mono());
         loop {
@@ -120,14 +129,15 @@ async fn page(
 
 /// Fails while events of an outbox need the secondary key. Only their publisher may write them.
 async fn check_outbox(name: &str, store: &OpenStateStore) -> Result<(), Failure> {
-    let needs_old_key = |Listed { item, .. }: &Listed| {
-        let plain = store.encryption.decrypt(item.clone());
-        !store.encryption.is_current(item) && plain.is_ok_and(|plain| plain.data != item.data)
-    };
     let mut after = None;
     loop {
         let page = list(store, name, "outbox||", after.as_deref()).await?;
-        if page.entries.iter().filter(|it| OutboxPublisher::owns(&it.key)).any(needs_old_key) {
+        if page
+            .entries
+            .iter()
+            .filter(|it| OutboxPublisher::owns(&it.key))
+            .any(|it| needs_old_key(store, &it.item))
+        {
             let why = "events that wait in its outbox still need the secondary key";
             return Err(failed(name, "encrypted anew", &why)
                 .help("keep that key until the broker has taken the events"));
@@ -137,4 +147,9 @@ async fn check_outbox(name: &str, store: &OpenStateStore) -> Result<(), Failure>
             return Ok(());
         }
     }
+}
+
+fn needs_old_key(store: &OpenStateStore, item: &Item) -> bool {
+    let plain = store.encryption.decrypt(item.clone());
+    !store.encryption.is_current(item) && plain.is_ok_and(|plain| plain.data != item.data)
 }
