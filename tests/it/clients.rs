@@ -33,7 +33,7 @@ fn verify(node: &Node, code: Option<i32>, checks: &[&str]) -> Result<()> {
     Ok(())
 }
 
-const STATE: [&str; 8] = [
+const STATE: [&str; 9] = [
     "state.save_get",
     "state.missing",
     "state.etags",
@@ -42,6 +42,7 @@ const STATE: [&str; 8] = [
     "state.ttl",
     "state.delete",
     "state.unknown_store",
+    "state.query",
 ];
 
 #[test]
@@ -132,7 +133,8 @@ fn python_openfeature() -> Result<()> {
     verify(&node, status.code(), &checks)
 }
 
-const JAVASCRIPT: [&str; 12] = [
+const JAVASCRIPT: [&str; 13] = [
+    "state.query",
     "state.save_get",
     "state.missing",
     "state.bulk",

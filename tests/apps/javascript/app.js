@@ -77,6 +77,15 @@ async function state(client) {
     assert((await client.state.get(store, "js-tx-new")) === "y", "the upsert is missing");
     assert((await client.state.get(store, "js-tx-old")) === "", "the delete is missing");
   });
+  await check("state.query", async () => {
+    await client.state.save(store, [0, 1, 2].map((js) => ({ key: `js-query-${js}`, value: { js } })));
+    const ask = (wanted) => client.state.query(store, { filter: { IN: { js: wanted } }, sort: [{ key: "js", order: "DESC" }], page: { limit: 10 } });
+    // Over gRPC the SDK returns the bytes.
+    const parsed = (data) => (data instanceof Uint8Array ? JSON.parse(Buffer.from(data)) : data);
+    const found = (await ask([0, 2])).results.map(({ key, data }) => `${key} ${parsed(data).js}`);
+    assert(found.join() === "js-query-2 2,js-query-0 0", found.join());
+    assert((await ask([9])).results.length === 0, "a query without matches has results");
+  });
   await check("state.delete", async () => {
     await client.state.save(store, [{ key: "js-delete", value: "x" }]);
     await client.state.delete(store, "js-delete");

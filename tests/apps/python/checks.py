@@ -119,6 +119,17 @@ def state(client):
     def unknown_store():
         refused(lambda: client.get_state('no-such-store', 'k'), 'INVALID_ARGUMENT')
 
+    def query():
+        items = [StateItem(key=f'py-query-{n}', value=json.dumps({'py': n})) for n in range(5)]
+        client.save_bulk_state(STORE, items)
+        asked = {'filter': {'IN': {'py': [0, 2, 4]}}, 'sort': [{'key': 'py', 'order': 'DESC'}]}
+        first = client.query_state(STORE, json.dumps({**asked, 'page': {'limit': 2}}))
+        page = {'limit': 2, 'token': first.token}
+        second = client.query_state(STORE, json.dumps({**asked, 'page': page}))
+        assert [it.key for it in first.results] == ['py-query-4', 'py-query-2']
+        assert [it.json() for it in second.results] == [{'py': 0}]
+
+    check('state.query', query)
     check('state.save_get', save_and_get)
     check('state.missing', missing)
     check('state.etags', etags)
