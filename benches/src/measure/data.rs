@@ -196,6 +196,8 @@ fn herd(server: &Server, redis: &Redis) -> Result<Figure> {
     let read = request("GET", "/v1.0/state/brief/hot", &[], b"");
     let mut wire = Wire::open(server.port, Protocol::Http)?;
     ensure!([wire.exchange(&save("redis", "hot"))?, wire.exchange(&read)?] == [204, 200]);
+    // The readers take all the connections that a runtime accepts.
+    drop(wire);
     thread::sleep(Duration::from_secs(4));
     let mut readers = (0..part(READERS as u64))
         .map(|_| TcpStream::connect(("127.0.0.1", server.port)))
