@@ -108,7 +108,13 @@ pub(crate) fn judged(
             FailureKind::Refused,
             format!("`{condition}` holds for {:.300}", output.to_string()),
         )),
-        Err(why) => Err(Failure(FailureKind::Unknown, why)),
+        Err(why) => Err(Failure(
+            FailureKind::Unknown,
+            format!(
+                "{why}. It has answered {:.300}, so a retry may repeat its effect",
+                output.to_string()
+            ),
+        )),
     }
 }
 

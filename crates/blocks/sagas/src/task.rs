@@ -92,7 +92,9 @@ impl Work {
         let is_key =
             |key: &Json| !key.is_null() && !matches!(key, Json::Array(_) | Json::Object(_));
         if keys.len() > KEYS_MAX || !keys.iter().all(is_key) {
-            return Err(format!("the keys to lock must be at most {KEYS_MAX} texts or numbers"));
+            return Err(format!(
+                "the keys to lock must be one list of at most {KEYS_MAX} texts or numbers, without null or lists in it"
+            ));
         }
         let keys = keys.into_iter().map(Json::into_text).collect();
         Ok(Self::Lock { store: locks.store.clone(), app: locks.app.clone(), keys })

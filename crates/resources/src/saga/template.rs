@@ -94,23 +94,41 @@ impl Expression {
 
     fn value(&self, scope: &Json) -> Result<Json, String> {
         let found = match &self.form {
+            Form::Cel(_) if self.orders_long_integer(scope) => {
+                Err("an integer of more than 64 bits has no order; compare its double(...)"
+                    .to_owned())
+            }
             Form::Cel(rule) => {
                 rule.value(&Subject::new(&scope.to_value(&mut for_cel))).map(Json::from)
             }
-            Form::Selection(names) => names
-                .iter()
-                .try_fold(scope, |value, name| {
-                    let member = match value {
-                        Json::Object(members) => members.get(name),
-                        Json::Array(items) => name.parse().ok().and_then(|at: usize| items.get(at)),
-                        _ => return Err(format!("{:.40} has no member {name}", value.to_string())),
-                    };
-                    member.ok_or_else(|| format!("there is no member {name}"))
-                })
-                .cloned(),
+            Form::Selection(names) => select(scope, names).cloned(),
         };
         found.map_err(|why| format!("`{}` cannot be evaluated: {why:.300}", self.text))
     }
+
+    /// Whether an operand of `<` or `>` selects an integer that CEL gets as a text, and would put in alphabetical order.
+    fn orders_long_integer(&self, scope: &Json) -> bool {
+        let ends_operand = |it: char| !it.is_ascii_alphanumeric() && !"_.[]'\"-".contains(it);
+        let operands = self.text.match_indices(['<', '>']).flat_map(|(at, _)| {
+            let left = self.text[..at].trim_end().rsplit(ends_operand).next();
+            let right = self.text[at + 1..].trim_start_matches('=').trim_start();
+            left.into_iter().chain(right.split(ends_operand).next())
+        });
+        operands
+            .filter_map(|it| select(scope, &selection(it)?).ok())
+            .any(|it| !it.to_string().starts_with('"') && it.to_value(&mut for_cel).is_string())
+    }
+}
+
+fn select<'a>(scope: &'a Json, names: &[String]) -> Result<&'a Json, String> {
+    names.iter().try_fold(scope, |value, name| {
+        let member = match value {
+            Json::Object(members) => members.get(name),
+            Json::Array(items) => name.parse().ok().and_then(|at: usize| items.get(at)),
+            _ => return Err(format!("{:.40} has no member {name}", value.to_string())),
+        };
+        member.ok_or_else(|| format!("there is no member {name}"))
+    })
 }
 
 /// A number as CEL gets it. An integer that does not fit 64 bits is a text, so that it keeps its digits.

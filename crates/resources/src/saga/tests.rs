@@ -163,3 +163,17 @@ fn triggers_of_two_sagas_cannot_have_one_name() {
     let (sagas, issues) = read(&format!("{}---\n{}", saga("a--b", ""), saga("a", ", name: b")));
     assert_eq!((sagas.len(), issues[0].code), (1, crate::codes::DUPLICATE_NAME.id));
 }
+
+#[test]
+fn long_integers_are_not_ordered_as_texts() {
+    let scope = br#"{"input": {"a": 100000000000000000000, "b": 90000000000000000000, "c": 9223372036854775807, "t": "b"}}"#;
+    for (text, expected) in [
+        ("input.a > input.b", None),
+        ("[input.a].exists(it, it>=input['b'])", None),
+        ("double(input.a) > double(input.b)", Some(true)),
+        ("input.c > 1 && input.t > 'a' && input.a != input.b", Some(true)),
+    ] {
+        let condition = super::Template::Value(text.to_owned().try_into().unwrap());
+        assert_eq!(condition.holds(&Json::or_text(scope)).ok(), expected, "{text}");
+    }
+}
