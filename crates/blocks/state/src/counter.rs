@@ -5,9 +5,13 @@
 
 use crate::{
     AnyStore, ApplyError, Change, Concurrency, Encryption, GetError, Item, KEY_SEPARATOR, Set,
+    Store,
+    tables::{COUNTERS, Tail},
 };
+use bytes::Bytes;
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_keyspace::StoreFault;
+use outrigger_keyspace::{Level, StoreFault};
+use outrigger_work::{Limit, Scan};
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, PoisonError},
@@ -31,6 +35,44 @@ pub(crate) fn subtotal(item: Option<Item>, encryption: &Encryption) -> Result<i6
     let item = encryption.decrypt(item).map_err(|why| StoreFault::Damaged(why.to_string()))?;
     serde_json::from_slice(&item.data)
         .map_err(|_| StoreFault::Damaged("a stripe of the counter is no number".to_owned()))
+}
+
+impl Store {
+    /// The keys of the first stripes of the next counters of the component `name`, whether those stripes exist or not.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn counters(
+        &self,
+        name: &str,
+        after: Option<&str>,
+    ) -> Result<Vec<String>, StoreFault> {
+        let mut range = COUNTERS.range(&(name.to_owned(),));
+        if let Some(after) = after.and_then(|stripe| row_of(name, stripe)) {
+            range = range.after(&after);
+        }
+        let snapshot = self.space().snapshot(Level::Linearizable).await?;
+        let rows = Scan::new(&*snapshot, &COUNTERS, range)
+            .limit(Limit { rows: 250, ..Limit::NONE })
+            .rows()
+            .await?;
+        Ok(rows.iter().map(|row| stripe(&row.key.1.0, 0)).collect())
+    }
+
+    /// What was added to a counter in this store, beside its stripes; `None` unless `key` is that of its first stripe.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn added(&self, name: &str, key: &str) -> Result<Option<i64>, StoreFault> {
+        let Some(row) = row_of(name, key) else { return Ok(None) };
+        let found = self.space().snapshot(Level::Linearizable).await?.get(&row).await?;
+        Ok(found.map(|it| COUNTERS.decode(it.bytes)).transpose()?.map(|sum| sum.0))
+    }
+}
+
+fn row_of(name: &str, first_stripe: &str) -> Option<Bytes> {
+    let key = first_stripe.strip_suffix(&stripe("", 0))?;
+    Some(COUNTERS.key(&(name.to_owned(), Tail(key.to_owned()))))
 }
 
 /// A counter in another system's store.

@@ -149,3 +149,28 @@ fn a_pending_write_with_the_old_key_stops_the_rotation() {
         sandbox.output(&[&["state", "reencrypt", "db", "--app-id", "app"], &FLAGS[..]].concat());
     assert!(stderr(&done).contains("wait in a cache"), "{}{}", stdout(&done), stderr(&done));
 }
+
+#[test]
+fn a_counter_is_copied_there_and_back() {
+    let sandbox = Sandbox::new();
+    sandbox.file("keys.json", &format!(r#"{{"key": "{}"}}"#, "a1".repeat(16)));
+    sandbox.file("resources/keys.yaml", SECRETS);
+    declare(&sandbox, "statestore", &[]);
+    declare(&sandbox, "copy", &["key"]);
+    let (_running, port) = sandbox.sidecar(&FLAGS);
+    let counter = |method, store: &str| {
+        http(port, method, &format!("/v1.0-alpha1/counters/{store}/c"), r#"{"add": 5}"#).body
+    };
+    for (from, to, expected) in [("statestore", "copy", 5), ("copy", "statestore", 10)] {
+        counter("POST", from);
+        for _ in 0..2 {
+            let done = sandbox.output(&[&["state", "copy", from, to], &FLAGS[..]].concat());
+            assert_eq!(
+                counter("GET", to),
+                json!({"value": expected}).to_string(),
+                "{}",
+                stderr(&done)
+            );
+        }
+    }
+}

@@ -261,7 +261,7 @@ async fn hot_keys(
     let shown = ranking.into_iter().filter_map(|(key, [reads, writes])| {
         let key =
             key.strip_prefix(&start).filter(|key| !key.contains(crate::KEY_SEPARATOR))?.to_owned();
-        Some(HotKey { key, reads, writes })
+        (!key.starts_with(super::inbox::PREFIX)).then_some(HotKey { key, reads, writes })
     });
     Ok(Json(HotKeyList { keys: shown.take(HOT_KEYS_SHOWN).collect() }))
 }

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 /// How long an id is kept by default, in seconds: a week, as long as a topic without groups keeps its events.
 const DEFAULT_TTL: &str = "604800";
 /// What the key of an id begins with, and its value.
-const PREFIX: &str = "inbox:";
+pub(super) const PREFIX: &str = "inbox:";
 const MARKER: &[u8] = b"true";
 
 impl Transaction<'_> {

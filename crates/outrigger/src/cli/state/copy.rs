@@ -3,6 +3,8 @@
 //! Only differing entries are written, so an interrupted copy can be resumed, and a second copy transfers later
 //! changes. Each write is conditional on the etag read from the target: if an app changes the entry meanwhile, it is
 //! compared again. Values are decrypted with the keys of the source, and encrypted with those of the target.
+//!
+//! What an embedded store has added to a counter counts as a part of the counter's first stripe, on either side.
 
 use super::bulk::{ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, list, rewrite, with_node, write};
 use outrigger_command::{
@@ -10,10 +12,10 @@ use outrigger_command::{
     failure::{Exit, Failure},
     output::{self, OutputArgs},
 };
-use outrigger_kernel::{TokioWorld, World};
+use outrigger_kernel::{TokioWorld, World, logical::HybridStamp};
 use outrigger_node::{settings::flags::Flags, state_stores::OpenStateStore};
 use outrigger_resources::json::Json;
-use outrigger_state::{Item, Listed, api::OutboxPublisher};
+use outrigger_state::{AnyStore, Item, Listed, api::OutboxPublisher};
 use serde_json::json;
 use std::{process::ExitCode, sync::Arc};
 
@@ -66,6 +68,7 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         }
         let mut copy = Copy { args: &args, source, target, world, counts: Counts::default() };
         copy.all().await?;
+        copy.counters().await?;
         Ok(copy.counts)
     });
     let Counts { read, written, same, kept, bytes, waiting } = copied.await?;
@@ -123,7 +126,7 @@ impl Copy<'_> {
                 let item = decrypt(&self.source, &self.args.from, &key, item)?;
                 Ok(Listed { key, item })
             });
-            self.page(&entries.collect::<Result<Vec<_>, Failure>>()?).await?;
+            self.page(entries.collect::<Result<_, Failure>>()?).await?;
             let now = self.world.mono();
             if now.since(last_report) >= PROGRESS_EVERY {
                 last_report = now;
@@ -137,9 +140,43 @@ impl Copy<'_> {
         }
     }
 
+    /// Copies the counters of an embedded source that have no first stripe.
+    async fn counters(&mut self) -> Result<(), Failure> {
+        let (from, mut after) = (&self.args.from, None);
+        let AnyStore::Embedded(store) = self.source.store.clone() else { return Ok(()) };
+        loop {
+            let keys = store.counters(from.trim_start_matches(EMBEDDED), after.as_deref()).await;
+            let keys = keys.map_err(|error| failed(from, "read", &error))?;
+            let Some(last) = keys.last() else { return Ok(()) };
+            after = Some(last.clone());
+            let found = self.source.store.get_many(&keys).await;
+            let found = found.map_err(|error| failed(from, "read", &error))?;
+            let zero = Item {
+                data: "0".into(),
+                content_type: Some("application/json".to_owned()),
+                etag: String::new(),
+                expires_at: None,
+                stamp: HybridStamp::default(),
+            };
+            let absent = keys.into_iter().zip(found).filter(|(_, found)| found.is_none());
+            self.page(absent.map(|(key, _)| Listed { key, item: zero.clone() }).collect()).await?;
+        }
+    }
+
     /// Copies one page of source entries to the target.
-    async fn page(&mut self, entries: &[Listed]) -> Result<(), Failure> {
+    async fn page(&mut self, mut entries: Vec<Listed>) -> Result<(), Failure> {
         let to = &self.args.to;
+        for (open, name, sign) in [(&self.source, &self.args.from, 1), (&self.target, to, -1)] {
+            let AnyStore::Embedded(store) = &open.store else { continue };
+            for Listed { key, item } in &mut entries {
+                let added = store.added(name.trim_start_matches(EMBEDDED), key).await;
+                if let Some(added) = added.map_err(|error| failed(name, "read", &error))? {
+                    let stripe = serde_json::from_slice::<i64>(&item.data);
+                    let stripe = stripe.map_err(|error| failed(&self.args.from, "read", &error))?;
+                    item.data = stripe.wrapping_add(added.wrapping_mul(sign)).to_string().into();
+                }
+            }
+        }
         let keys: Vec<String> = entries.iter().map(|entry| entry.key.clone()).collect();
         for _ in 0..ATTEMPTS_MAX {
             let found = if keys.is_empty() {
