@@ -183,7 +183,9 @@ const journeys = {
     await page.getByLabel("Query, as JSON").fill(`{"filter": {"EQ": {"account": ${ACCOUNT}, "a": 1}}}`);
     await page.keyboard.press("Enter");
     await see("join several with AND");
-    await page.getByLabel("Query, as JSON").fill(`{"filter": {"EQ": {"note": "${MARKUP}"}}, "sort": [{"key": "account"}]}`);
+    // The browser logs that refusal.
+    await until("its log", () => complaints.at(-1)?.includes("status of 400") && complaints.pop());
+    await page.getByLabel("Query, as JSON").fill(`{"filter": {"AND": [{"EQ": {"note": "${MARKUP}"}}, {"EQ": {"order": null}}]}, "sort": [{"key": "account"}]}`);
     await page.keyboard.press("Enter");
     await page.getByRole("link", { name: "a/b c" }).waitFor();
     await inspect("query");

@@ -283,11 +283,14 @@ async fn progress(
             details => details?,
         };
         let Some(name) = awaited else { break details };
-        let group = details
-            .groups
-            .iter()
-            .find(|it| it.group == name)
-            .ok_or_else(|| missing("consumer group", name, &at.topic))?;
+        let Some(group) = details.groups.iter().find(|it| it.group == name) else {
+            if line.is_empty() {
+                line = format!("the topic {} has no consumer group {name:?} yet", at.topic);
+                output::note(&line);
+            }
+            context.world.sleep(PAUSE).await;
+            continue;
+        };
         let (all, handled) =
             (details.counts.published, details.counts.published.saturating_sub(group.lag));
         // A running dispatcher learns of a rebuild a moment later, so the first look does not count.
@@ -300,7 +303,8 @@ async fn progress(
         let paused = if group.paused { "; it is paused" } else { "" };
         line = format!("{name} has handled {handled} of {all} events{failing}{paused}");
         let now = context.world.mono();
-        if told.1.is_none_or(|at| now.since(at) >= 4 * PAUSE) && line != told.0 {
+        let is_news = line != told.0 && (handled < all || group.failed > 0);
+        if is_news && told.1.is_none_or(|at| now.since(at) >= 4 * PAUSE) {
             output::note(&line);
             told = (line.clone(), Some(now));
         }
