@@ -24,7 +24,7 @@ use outrigger_kernel::{Deadline, Mono, World, within};
 use std::{
     fmt,
     future::Future,
-    hash::{BuildHasher, Hash, RandomState},
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::SeqCst},
@@ -144,7 +144,8 @@ struct ReadThroughInner<K, V, E> {
     flights: SingleFlight<K, LoadResult<V, E>>,
     /// Removal counters, by hash of the key. A load is not stored if its counter changed while it ran.
     removal_counters: [AtomicU64; REMOVAL_COUNTERS],
-    hasher: RandomState,
+    /// Without a random key, so that a simulation repeats itself. A collision costs only a load.
+    hasher: BuildHasherDefault<DefaultHasher>,
 }
 
 impl<K, V, E> ReadThrough<K, V, E>
@@ -165,7 +166,7 @@ where
             store: Store::new(settings.bounds),
             flights,
             removal_counters: std::array::from_fn(|_| AtomicU64::new(0)),
-            hasher: RandomState::new(),
+            hasher: BuildHasherDefault::new(),
         }))
     }
 
