@@ -254,10 +254,12 @@ pub(crate) fn listing() -> Result<Vec<Figure>> {
             == Some(100)
     );
     let pages = |server| load(server, 1, &|_, number| request("GET", &page(number), &[], b""));
-    Ok(vec![compared(
-        "pages of 100 keys with their values, of 10,000,000 keys",
-        &|_| pages(&large),
-        ("of 10,000 keys", &|_| pages(&small)),
-        0.9,
-    )?])
+    let measure = |when: &str| {
+        let question = format!("pages of 100 keys with their values, of 10,000,000 keys, {when}");
+        compared(&question, &|_| pages(&large), ("of 10,000 keys", &|_| pages(&small)), 0.9)
+    };
+    let first = measure("just after they were written")?;
+    // Scans make the store merge its runs.
+    (0..30).try_for_each(|_| pages(&large).map(drop))?;
+    Ok(vec![first, measure("after half a minute of listing")?])
 }

@@ -38,8 +38,8 @@ const HISTORY_FREE_SPACE_DIVISOR: u64 = 4;
 /// keeps a short history.
 const HISTORY_INDEX_DIVISOR: u64 = 4;
 const HISTORY_BYTES_MIN: u64 = 8 << 20;
-/// The retry interval for removing replaced files that were still being read.
-const OBSOLETE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the index is looked at while readers can give it work.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The retry delay for writing a layer after the disk was full.
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The retry delay for an expiry lookup that failed to read.
@@ -70,8 +70,8 @@ struct Tasks {
     lacks_room: bool,
     /// Whether the last layer was sealed because the store was idle or nearly so, not because it was full.
     is_store_idle: bool,
-    /// Whether obsolete files wait for their last reader before they can be removed.
-    has_obsolete_files: bool,
+    /// Whether readers can give the index work: by releasing obsolete files, or by scanning its many runs.
+    depends_on_readers: bool,
     is_stopped: bool,
 }
 
@@ -87,11 +87,12 @@ impl Tasks {
 
 impl Checkpointer {
     pub(crate) fn new(index: Index, history: Arc<History>, log_bytes_kept: u64) -> Self {
+        let tasks = Tasks { depends_on_readers: index.has_many_runs(), ..Tasks::default() };
         Self {
             index: Mutex::new(Some(index)),
             history,
             log_bytes_kept,
-            tasks: Mutex::default(),
+            tasks: Mutex::new(tasks),
             wakeup: Condvar::new(),
             is_urgent: AtomicBool::new(false),
             lookup_lock: Mutex::default(),
@@ -169,14 +170,12 @@ impl Checkpointer {
         loop {
             let mut tasks = self.tasks();
             while tasks.is_idle() {
-                if !tasks.has_obsolete_files {
+                if !tasks.depends_on_readers {
                     tasks = self.wakeup.wait(tasks).unwrap_or_else(PoisonError::into_inner);
                     continue;
                 }
                 let waited =
-                    self.wakeup.wait_timeout_while(tasks, OBSOLETE_RETRY_INTERVAL, |tasks| {
-                        tasks.is_idle()
-                    });
+                    self.wakeup.wait_timeout_while(tasks, LOOK_INTERVAL, |tasks| tasks.is_idle());
                 let timed_out;
                 (tasks, timed_out) = waited.unwrap_or_else(PoisonError::into_inner);
                 tasks.needs_compaction |= timed_out.timed_out();
@@ -238,7 +237,7 @@ impl Checkpointer {
                 let after = index.view();
                 let mut tasks = self.tasks();
                 tasks.needs_compaction |= more;
-                tasks.has_obsolete_files = !more && index.has_obsolete();
+                tasks.depends_on_readers = !more && (index.has_obsolete() || index.has_many_runs());
                 drop(tasks);
                 if !more {
                     self.release(index, engine);

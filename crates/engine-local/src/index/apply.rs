@@ -417,7 +417,7 @@ impl<'a> NarrowExtents<'a> {
 struct ExtentJoiner<'a> {
     below: &'a [Run],
     open: Option<(Bytes, Bytes)>,
-    probe: Option<Probe>,
+    probe: Option<Probe<'a>>,
     /// The remaining probes before backing off; refilled by a successful join. With scattered deletes, probes never
     /// succeed.
     credit: u32,
@@ -426,8 +426,8 @@ struct ExtentJoiner<'a> {
 }
 
 /// A cursor over the rows of the older runs.
-struct Probe {
-    rows: MergedRows,
+struct Probe<'a> {
+    rows: MergedRows<'a>,
     next: Option<Bytes>,
 }
 

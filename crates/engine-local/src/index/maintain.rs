@@ -66,6 +66,11 @@ impl Index {
         })
     }
 
+    /// Whether scans can make a fold worthwhile, although nothing is written.
+    pub(crate) fn has_many_runs(&self) -> bool {
+        self.view().runs().len() > FOLD_MAX + 1
+    }
+
     pub(super) fn step(
         &self,
         state: &mut State,

@@ -15,9 +15,9 @@ use std::cmp::Ordering;
 
 /// The rows of several runs between two keys.
 #[derive(Debug)]
-pub(super) struct MergedRows {
+pub(super) struct MergedRows<'a> {
     /// Newest first.
-    cursors: Vec<Cursor>,
+    cursors: Vec<Cursor<'a>>,
     /// A heap of the cursors that are at a cell. The cursor whose cell comes first is on top; on a tie, the newest
     /// run's.
     heap: Vec<usize>,
@@ -26,10 +26,10 @@ pub(super) struct MergedRows {
     end: Bytes,
 }
 
-impl MergedRows {
+impl<'a> MergedRows<'a> {
     /// Merges `runs`, newest first, for the keys from `start` to `end` (excluded).
     pub(super) fn new(
-        runs: &[Run],
+        runs: &'a [Run],
         start: Bytes,
         end: Bytes,
         direction: Direction,
@@ -39,12 +39,12 @@ impl MergedRows {
     }
 
     /// Like `new`, for a forward reader that reads to the end: several blocks are read at once.
-    pub(super) fn through(runs: &[Run], start: Bytes, end: Bytes) -> Result<Self, ReadError> {
+    pub(super) fn through(runs: &'a [Run], start: Bytes, end: Bytes) -> Result<Self, ReadError> {
         Self::at(runs.iter().map(Cursor::through).collect(), start, end, Direction::Forward)
     }
 
     fn at(
-        mut cursors: Vec<Cursor>,
+        mut cursors: Vec<Cursor<'a>>,
         start: Bytes,
         end: Bytes,
         direction: Direction,
@@ -167,7 +167,7 @@ impl MergedRows {
 
 /// Moves the cursor of an older run past the keys that `entry` deletes. Returns whether the cursor moved.
 fn skip_extent(
-    cursor: &mut Cursor,
+    cursor: &mut Cursor<'_>,
     entry: &Entry,
     direction: Direction,
 ) -> Result<bool, ReadError> {
@@ -214,8 +214,8 @@ fn compare_end_of(key: &[u8], end: &[u8]) -> Ordering {
 
 /// The cells of one run that is equivalent to several runs: extents are joined, hidden rows are left out.
 #[derive(Debug)]
-pub(super) struct MergedCells {
-    merged: MergedRows,
+pub(super) struct MergedCells<'a> {
+    merged: MergedRows<'a>,
     /// A joined extent whose end is not known yet.
     open: Option<(Bytes, Bytes)>,
     /// The entry that follows `open`.
@@ -225,9 +225,9 @@ pub(super) struct MergedCells {
     is_past: bool,
 }
 
-impl MergedCells {
+impl<'a> MergedCells<'a> {
     /// Merges `runs`, newest first, for the keys from `start` to `end` (excluded).
-    pub(super) fn new(runs: &[Run], start: Bytes, end: Bytes) -> Result<Self, ReadError> {
+    pub(super) fn new(runs: &'a [Run], start: Bytes, end: Bytes) -> Result<Self, ReadError> {
         let done = start.clone();
         let merged = MergedRows::through(runs, start, end)?;
         Ok(Self { merged, open: None, ready: None, done, is_past: false })

@@ -91,8 +91,8 @@ pub(super) fn newest(runs: &[Run], key: &[u8]) -> Result<Option<Entry>, ReadErro
 
 /// A position in a run, moving in one direction. It holds the current cell.
 #[derive(Debug)]
-pub(super) struct Cursor {
-    run: Run,
+pub(super) struct Cursor<'a> {
+    run: &'a Run,
     direction: Direction,
     table: usize,
     meta: Option<Arc<TableMeta>>,
@@ -108,11 +108,11 @@ pub(super) struct Cursor {
 /// The read-ahead size of a cursor that reads to the end.
 const AHEAD_BYTES: usize = 64 << 10;
 
-impl Cursor {
+impl<'a> Cursor<'a> {
     /// A cursor that is not positioned yet.
-    pub(super) fn new(run: &Run, direction: Direction) -> Self {
+    pub(super) fn new(run: &'a Run, direction: Direction) -> Self {
         Self {
-            run: run.clone(),
+            run,
             direction,
             table: 0,
             meta: None,
@@ -126,7 +126,7 @@ impl Cursor {
     }
 
     /// A forward cursor with read-ahead, for reading to the end.
-    pub(super) fn through(run: &Run) -> Self {
+    pub(super) fn through(run: &'a Run) -> Self {
         Self { ahead_bytes: AHEAD_BYTES, ..Self::new(run, Direction::Forward) }
     }
 
@@ -147,8 +147,7 @@ impl Cursor {
 
     /// Moves to the first cell that covers a key from `key` on. An extent that begins earlier is clipped.
     pub(super) fn seek(&mut self, key: &[u8]) -> Result<(), ReadError> {
-        let from = self.run.from.clone();
-        let key = key.max(&from);
+        let key = key.max(&self.run.from);
         self.find(key, true)?;
         let Some(entry) = self.entry()? else {
             self.current = None;

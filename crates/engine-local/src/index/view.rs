@@ -98,13 +98,13 @@ impl IndexSource for IndexView {
 #[derive(Debug)]
 struct Rows<'a> {
     view: &'a IndexView,
-    state: ScanState,
+    state: ScanState<'a>,
 }
 
 #[derive(Debug)]
-enum ScanState {
+enum ScanState<'a> {
     New { start: Bytes, end: Bytes, direction: Direction },
-    Open(MergedRows),
+    Open(MergedRows<'a>),
     Done,
 }
 
