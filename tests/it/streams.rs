@@ -199,3 +199,34 @@ fn a_deletion_frees_a_projection_that_fails_at_its_stream() -> Result<()> {
     assert!(seen().iter().all(|it| it["id"] != "b"));
     Ok(())
 }
+
+#[test]
+fn events_of_an_older_schema_are_upcast() -> Result<()> {
+    let node = bank("accounts").ready()?;
+    for (title, upcast) in [("euros", ""), ("cents", "{'amount': data.amount * 100}")] {
+        let schema = json!({"title": title, "type": "object"}).to_string();
+        let version = json!({"schemaType": "JSON", "schema": schema, "upcast": upcast});
+        node.post("/v1.0-alpha1/schema-registry/subjects/accounts-value/versions", &version)?;
+    }
+    let old = json!({"type": "paid", "data": {"amount": 2}, "metadata": {"outriggerschema": "1"}});
+    let events = json!({"events": [old, {"type": "paid", "data": {"amount": 300}}]});
+    assert_eq!(node.post(&format!("{STREAMS}/a-7"), &events)?.status, 200);
+    let page = node.get(&format!("{STREAMS}/a-7"))?.json();
+    assert_eq!([0, 1].map(|at| page["events"][at]["data"]["amount"].clone()), [200, 300]);
+    Ok(())
+}
+
+#[test]
+fn pages_of_large_events_end_early_and_leave_none_out() -> Result<()> {
+    let node = bank("accounts").ready()?;
+    let events = json!({"events": [{"type": "scanned", "data": "x".repeat(1 << 20)}]});
+    (0..12).try_for_each(|_| node.post(&format!("{STREAMS}/a-7"), &events).map(drop))?;
+    let (mut from, mut sizes) = (Some(1), Vec::new());
+    while let Some(version) = from {
+        let page = node.get(&format!("{STREAMS}/a-7?from={version}"))?.json();
+        sizes.extend(page["events"].as_array().map(Vec::len));
+        from = page["next"].as_u64();
+    }
+    assert!(sizes.iter().sum::<usize>() == 12 && sizes.iter().all(|it| *it <= 8), "{sizes:?}");
+    Ok(())
+}

@@ -6,7 +6,10 @@ use crate::{
     tables::{BATCHES, Batch, HEADS, Head, IDS, KnownId},
 };
 use bytes::Bytes;
-use outrigger_events::{NewMessage, envelope};
+use outrigger_events::{
+    NewMessage,
+    envelope::{self, Envelope},
+};
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Record, Snapshot, Stamp, StoreFault, TransactError, Tx, Write};
 use outrigger_server::{clock::rfc3339, idempotency::digest, names};
@@ -115,12 +118,14 @@ impl NewEvent<'_> {
     }
 
     fn fingerprint(&self) -> Bytes {
-        // Another client may write the same data with other blanks, or its members in another order.
-        let data = outrigger_resources::json::Json::or_text(
-            self.data.map_or("null", RawValue::get).as_bytes(),
-        );
-        digest([self.kind.as_bytes(), data.to_string().as_bytes()])
+        fingerprint(&self.kind, self.data.map(RawValue::get))
     }
+}
+
+fn fingerprint(kind: &str, data: Option<&str>) -> Bytes {
+    // Another client may write the same data with other blanks, or its members in another order.
+    let data = outrigger_resources::json::Json::or_text(data.unwrap_or("null").as_bytes());
+    digest([kind.as_bytes(), data.to_string().as_bytes()])
 }
 
 impl Stream {
@@ -202,18 +207,22 @@ impl Stream {
             return Ok(None);
         };
         let span = self.span(view, known.version).await?;
-        let is_same =
-            |((at, _, event), known): (&(u64, String, &NewEvent<'_>), &Option<KnownId>)| {
-                *known
-                    == Some(KnownId { version: span.first + at, fingerprint: event.fingerprint() })
-            };
-        if span.last + 1 - span.first == events.len() as u64
-            && named.iter().zip(&found).all(is_same)
-        {
-            Ok(Some(Appended { version: span.last, position: span.stamp(span.last) }))
-        } else {
-            Err(StreamError::DuplicateId(id.clone(), known.version))
+        let duplicate = || StreamError::DuplicateId(id.clone(), known.version);
+        if span.last + 1 - span.first != events.len() as u64 {
+            return Err(duplicate());
         }
+        let stamps: Vec<_> = named.iter().map(|(at, ..)| span.stamp(span.first + at)).collect();
+        let stored = self.broker.read_kept(view, self.topic(), &stamps).await?;
+        for (((at, _, event), known), stored) in named.iter().zip(&found).zip(stored) {
+            let stored = Envelope::parse(&stored.data)
+                .map_err(|why| StoreFault::Damaged(why.to_string()))?;
+            if known.as_ref().is_none_or(|known| known.version != span.first + at)
+                || fingerprint(&stored.event_type(), stored.raw("data")) != event.fingerprint()
+            {
+                return Err(duplicate());
+            }
+        }
+        Ok(Some(Appended { version: span.last, position: span.stamp(span.last) }))
     }
 
     /// The append of `events` after this head.
@@ -236,17 +245,18 @@ impl Stream {
                 metadata: &event.metadata,
                 data: event.data,
             };
-            let data = serde_json::to_vec(&cloud_event).unwrap_or_default().into();
+            let mut data = Vec::with_capacity(512 + event.data.map_or(0, |it| it.get().len()));
+            serde_json::to_writer(&mut data, &cloud_event).unwrap_or_default();
             let schema = event.metadata.get_key_value(names::SCHEMA_VERSION);
             messages.push(NewMessage {
-                data,
+                data: data.into(),
                 metadata: schema.into_iter().map(|(name, it)| (name.clone(), it.clone())).collect(),
                 content_type: envelope::CONTENT_TYPE.to_owned(),
                 ..NewMessage::default()
             });
             others.extend(event.id.clone().map(|id| Write::Put {
                 key: IDS.key(&self.and(id)),
-                value: KnownId { version, fingerprint: event.fingerprint() }.encode_record(),
+                value: KnownId { version, fingerprint: Bytes::new() }.encode_record(),
                 expires_at: None,
             }));
         }

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `0x0e00` | broker, topic, stream | [`Head`] |
 //! | `0x0e01` | the same, the last version of an append, stamp | [`Batch`]: the events of that append |
-//! | `0x0e02` | the same, the id of an event | [`KnownId`] |
+//! | `0x0e02` | the same, the id of an event, or an idempotency key | [`KnownId`] |
 //! | `0x0e03` | the same, a schema | [`Snapshot`]: the newest one with that schema |
 //!
 //! The events are the first stamped writes of their commit, so the stamp of a batch tells theirs.
@@ -43,7 +43,7 @@ pub(crate) struct Batch {
 pub(crate) struct KnownId {
     #[prost(uint64, tag = "1")]
     pub(crate) version: u64,
-    /// A hash of the event's type and data.
+    /// For an idempotency key, a hash of the types and data of its events.
     #[prost(bytes = "bytes", tag = "2")]
     pub(crate) fingerprint: Bytes,
 }
