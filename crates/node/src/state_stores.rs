@@ -67,8 +67,6 @@ impl Node {
     /// The key space with the pending writes of caches, if the app's resources have a cache.
     pub fn space_of_caches(&self, app: &AppSettings) -> Result<Option<Space>, Failure> {
         let loaded = self.resources.read(&app.resources);
-        let is_cache =
-            |body: &Body| matches!(body, Body::Component(it) if components::cached::is_cache(it));
         let has_cache = loaded.resources.iter().any(|it| is_cache(&it.body));
         has_cache.then(|| self.engines.space(Backend::Engine)).transpose()
     }
@@ -80,6 +78,12 @@ impl Node {
         mut loaded: Loaded,
     ) -> Result<OpenStateStore, Failure> {
         let (configuration, _) = sidecar::configuration(self, app)?;
+        if loaded.resources.iter().any(|it| {
+            is_cache(&it.body) && matches!(&it.body, Body::Component(it) if it.head.name == name)
+        }) {
+            let failure = Failure::new("OUTR-0001", Exit::Usage, format!("{name} is a cache"));
+            return Err(failure.help("name the store behind it"));
+        }
         let mut known = Vec::new();
         loaded.resources.retain_mut(|resource| {
             let Body::Component(component) = &mut resource.body else { return false };
@@ -104,4 +108,8 @@ impl Node {
         let prefix = found.prefix.start(&app.id, &app.namespace, name);
         Ok(OpenStateStore { store, encryption, prefix, notices: built.notices })
     }
+}
+
+fn is_cache(body: &Body) -> bool {
+    matches!(body, Body::Component(it) if components::cached::is_cache(it))
 }

@@ -4,8 +4,8 @@
 //! *stripes*: a runtime sums the additions that wait, and adds that to one stripe by its etag.
 
 use crate::{
-    AnyStore, ApplyError, Change, Concurrency, Encryption, GetError, Item, KEY_SEPARATOR, Set,
-    Store,
+    AnyStore, ApplyError, Change, Concurrency, Encryption, GetError, IllegalKey, Item,
+    KEY_SEPARATOR, Set, Store, StoreStatus,
     tables::{COUNTERS, Tail},
 };
 use bytes::Bytes;
@@ -29,16 +29,81 @@ fn stripe(key: &str, number: u64) -> String {
     format!("{key}{KEY_SEPARATOR}counter{KEY_SEPARATOR}{}", number % STRIPES)
 }
 
+/// The counter of which `key` is a stripe.
+#[must_use]
+pub fn counter_of(key: &str) -> Option<&str> {
+    key.rsplit_once(KEY_SEPARATOR)?.0.strip_suffix("counter")?.strip_suffix(KEY_SEPARATOR)
+}
+
 /// The number in a stripe.
-pub(crate) fn subtotal(item: Option<Item>, encryption: &Encryption) -> Result<i64, StoreFault> {
+fn subtotal(item: Option<Item>, encryption: &Encryption) -> Result<i64, GetError> {
     let Some(item) = item else { return Ok(0) };
-    let item = encryption.decrypt(item).map_err(|why| StoreFault::Damaged(why.to_string()))?;
+    let item = encryption.decrypt(item).map_err(|why| {
+        GetError::Status(StoreStatus {
+            grpc: 13,
+            http: 500,
+            message: why.to_string(),
+            may_retry: false,
+        })
+    })?;
     serde_json::from_slice(&item.data)
-        .map_err(|_| StoreFault::Damaged("a stripe of the counter is no number".to_owned()))
+        .map_err(|_| StoreFault::Damaged("a stripe of the counter is no number".to_owned()).into())
+}
+
+/// The change that adds `delta` to the stripe `key`, if that still has this number and etag.
+fn addition(key: String, (number, etag): (i64, Option<String>), delta: i64) -> Change {
+    let concurrency = if etag.is_some() { Concurrency::LastWrite } else { Concurrency::IfAbsent };
+    let content_type = Some("application/json".to_owned());
+    let set = Set::new(key, number.wrapping_add(delta).to_string());
+    Change::Set(Set { etag, concurrency, content_type, ..set })
+}
+
+/// A counter as it was read.
+#[derive(Debug)]
+pub struct Tally {
+    /// `None` if it has no addition.
+    pub value: Option<i64>,
+    first_stripe: (String, (i64, Option<String>)),
+}
+
+impl Tally {
+    /// Reads the counter with the physical `key` of the component `name`. An embedded store has stripes if they were copied there.
+    ///
+    /// # Errors
+    /// See [`GetError`].
+    pub async fn read(
+        (store, name): (&AnyStore, &str),
+        encryption: &Encryption,
+        key: &str,
+    ) -> Result<Self, GetError> {
+        let mut tally = Self { value: None, first_stripe: (stripe(key, 0), (0, None)) };
+        if let AnyStore::Embedded(store) = store {
+            let row = store.counter_row(name, key).map_err(GetError::Key)?;
+            let found = store.space().snapshot(Level::Linearizable).await?.get(&row).await?;
+            tally.value = found.map(|it| COUNTERS.decode(it.bytes)).transpose()?.map(|sum| sum.0);
+        }
+        let items = store.get_many(&stripes(key).collect::<Vec<_>>()).await?;
+        for (at, item) in items.into_iter().enumerate() {
+            let Some(item) = item else { continue };
+            let (etag, number) = (item.etag.clone(), subtotal(Some(item), encryption)?);
+            tally.value = Some(tally.value.unwrap_or(0).wrapping_add(number));
+            if at == 0 {
+                tally.first_stripe.1 = (number, Some(etag));
+            }
+        }
+        Ok(tally)
+    }
+
+    /// The change that gives it this value. Additions since the read count on top, or make it fail for its etag.
+    #[must_use]
+    pub fn set(self, value: i64) -> Change {
+        let (key, found) = self.first_stripe;
+        addition(key, found, value.wrapping_sub(self.value.unwrap_or(0)))
+    }
 }
 
 impl Store {
-    /// The keys of the first stripes of the next counters of the component `name`, whether those stripes exist or not.
+    /// The physical keys of the next counters of the component `name` that were added to in this store.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -48,31 +113,22 @@ impl Store {
         after: Option<&str>,
     ) -> Result<Vec<String>, StoreFault> {
         let mut range = COUNTERS.range(&(name.to_owned(),));
-        if let Some(after) = after.and_then(|stripe| row_of(name, stripe)) {
-            range = range.after(&after);
+        if let Some(after) = after {
+            range = range.after(&COUNTERS.key(&(name.to_owned(), Tail(after.to_owned()))));
         }
         let snapshot = self.space().snapshot(Level::Linearizable).await?;
         let rows = Scan::new(&*snapshot, &COUNTERS, range)
             .limit(Limit { rows: 250, ..Limit::NONE })
             .rows()
             .await?;
-        Ok(rows.iter().map(|row| stripe(&row.key.1.0, 0)).collect())
+        Ok(rows.into_iter().map(|row| row.key.1.0).collect())
     }
 
-    /// What was added to a counter in this store, beside its stripes; `None` unless `key` is that of its first stripe.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub async fn added(&self, name: &str, key: &str) -> Result<Option<i64>, StoreFault> {
-        let Some(row) = row_of(name, key) else { return Ok(None) };
-        let found = self.space().snapshot(Level::Linearizable).await?.get(&row).await?;
-        Ok(found.map(|it| COUNTERS.decode(it.bytes)).transpose()?.map(|sum| sum.0))
+    /// The row of a counter, if its stripes would fit into the store too.
+    pub(crate) fn counter_row(&self, name: &str, key: &str) -> Result<Bytes, IllegalKey> {
+        self.stored_key(&stripe(key, STRIPES - 1))?;
+        Ok(COUNTERS.key(&(name.to_owned(), Tail(key.to_owned()))))
     }
-}
-
-fn row_of(name: &str, first_stripe: &str) -> Option<Bytes> {
-    let key = first_stripe.strip_suffix(&stripe("", 0))?;
-    Some(COUNTERS.key(&(name.to_owned(), Tail(key.to_owned()))))
 }
 
 /// A counter in another system's store.
@@ -95,19 +151,11 @@ impl Striped {
     ) -> Result<(), ApplyError> {
         loop {
             let key = stripe(&self.key, self.world.random());
-            let found = match within(&*self.world, deadline, self.store.get(&key)).await {
-                Ok(Ok(found)) => found,
-                Ok(Err(GetError::Key(key))) => return Err(ApplyError::Key(key)),
-                Ok(Err(error)) => return Err(StoreFault::Unavailable(error.to_string()).into()),
-                Err(_) => return Err(ApplyError::TooLate),
-            };
+            let found = within(&*self.world, deadline, self.store.get(&key)).await;
+            let found = found.map_err(|_| ApplyError::TooLate)?.map_err(GetError::before_write)?;
             let etag = found.as_ref().map(|item| item.etag.clone());
-            let concurrency =
-                if etag.is_some() { Concurrency::LastWrite } else { Concurrency::IfAbsent };
-            let sum = subtotal(found, &self.encryption)?.wrapping_add(delta).to_string();
-            let content_type = Some("application/json".to_owned());
-            let mut changes =
-                vec![Change::Set(Set { etag, concurrency, content_type, ..Set::new(&key, sum) })];
+            let number = subtotal(found, &self.encryption).map_err(GetError::before_write)?;
+            let mut changes = vec![addition(key.clone(), (number, etag), delta)];
             self.encryption
                 .encrypt(&mut changes)
                 .map_err(|why| StoreFault::Unavailable(why.to_string()))?;

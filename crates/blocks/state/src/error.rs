@@ -41,6 +41,19 @@ pub enum GetError {
     Status(StoreStatus),
 }
 
+impl GetError {
+    /// The error of a write that has not begun, because this read before it has failed.
+    #[must_use]
+    pub fn before_write(self) -> ApplyError {
+        match self {
+            Self::Key(key) => ApplyError::Key(key),
+            Self::Store(fault) if !fault.is_uncertain() => ApplyError::Store(fault),
+            Self::Status(status) => ApplyError::Status(StoreStatus { may_retry: true, ..status }),
+            other => StoreFault::Unavailable(other.to_string()).into(),
+        }
+    }
+}
+
 impl<T: Into<StoreFault>> From<T> for GetError {
     fn from(fault: T) -> Self {
         Self::Store(fault.into())

@@ -75,6 +75,7 @@ pub use apply::OPERATIONS_MAX;
 pub use block::StateBlock;
 pub use cache::{Cache, CacheSettings, TRUSTED_FOR, Writing, has_pending_write};
 pub use change::{Change, Concurrency, Delete, Set, Ttl};
+pub use counter::{Tally, counter_of};
 pub use encryption::{Encryption, EncryptionError, EncryptionKey};
 pub use error::{ApplyError, GetError, StoreStatus};
 pub use external::ExternalStore;

@@ -174,3 +174,28 @@ fn a_counter_is_copied_there_and_back() {
         }
     }
 }
+
+#[test]
+fn each_of_many_counters_is_copied_or_kept_as_a_whole() {
+    let sandbox = Sandbox::new();
+    sandbox.file("keys.json", "{}");
+    sandbox.file("resources/keys.yaml", SECRETS);
+    declare(&sandbox, "statestore", &[]);
+    declare(&sandbox, "copy", &[]);
+    let (_running, port) = sandbox.sidecar(&FLAGS);
+    let counter = |method, path: &str| {
+        http(port, method, &format!("/v1.0-alpha1/counters/{path}"), r#"{"add": 5}"#).body
+    };
+    (0..260).for_each(|number| drop(counter("POST", &format!("statestore/c{number:03}"))));
+    (0..3).for_each(|_| drop(counter("POST", "copy/c000")));
+    for (flag, report, value) in
+        [(&["--keep-existing"][..], "259 of 260", 15), (&[], "1 of 260", 5)]
+    {
+        let done =
+            sandbox.output(&[&["state", "copy", "statestore", "copy"], flag, &FLAGS].concat());
+        let said = stdout(&done) + &stderr(&done);
+        assert!(said.contains(report), "{said}");
+        assert_eq!(counter("GET", "copy/c000"), json!({"value": value}).to_string());
+        assert_eq!(counter("GET", "copy/c259"), r#"{"value":5}"#);
+    }
+}

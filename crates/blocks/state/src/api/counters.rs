@@ -1,18 +1,16 @@
 //! Counters and the hottest keys, over HTTP.
 
 use super::{
-    codes,
+    StateComponent, codes,
     operation::{StateStore, WriteKind, apply_class, find, read_class},
 };
 use crate::{
-    AnyStore, ApplyError, Change, Delete, GetError, IllegalKey, Store,
-    counter::{Additions, Striped, stripes, subtotal},
+    AnyStore, ApplyError, Change, Delete, Tally,
+    counter::{Additions, Striped, stripes},
     hot_keys::HotKeys,
-    tables::{COUNTERS, Tail},
 };
-use bytes::Bytes;
 use outrigger_kernel::Deadline;
-use outrigger_keyspace::{Level, Write};
+use outrigger_keyspace::Write;
 use outrigger_server::{
     errors::Fault,
     http::{
@@ -127,7 +125,8 @@ impl StateStore<'_> {
         let (host, component) = (self.host(), &*self.component);
         let store = match &component.store {
             AnyStore::Embedded(store) => {
-                let key = counter_key(store, &component.name, key)
+                let key = store
+                    .counter_row(&component.name, &key)
                     .map_err(|why| self.illegal_key("", &why))?;
                 return self
                     .apply_with(ADD, marker, Vec::new(), vec![Write::Add { key, delta }], deadline)
@@ -167,27 +166,6 @@ impl StateStore<'_> {
             self.run(ADD.0, deadline, apply_class, adding).await;
         self.written(ADD, result).map_err(|fault| attempts.overall(fault))
     }
-
-    /// The sum of the counter with this physical key. An embedded store has stripes if they were copied there.
-    async fn sum(&self, key: &str) -> Result<(i64, u64), GetError> {
-        let (component, keys) = (&*self.component, stripes(key).collect::<Vec<_>>());
-        let mut sum = 0;
-        if let AnyStore::Embedded(store) = &component.store {
-            let key = counter_key(store, &component.name, key.to_owned()).map_err(GetError::Key)?;
-            let found = store.space().snapshot(Level::Linearizable).await?.get(&key).await?;
-            sum =
-                found.map(|value| COUNTERS.decode(value.bytes)).transpose()?.unwrap_or_default().0;
-        }
-        for item in component.store.get_many(&keys).await? {
-            sum = sum.wrapping_add(subtotal(item, &component.encryption)?);
-        }
-        Ok((sum, 0))
-    }
-}
-
-fn counter_key(store: &Store, name: &str, key: String) -> Result<Bytes, IllegalKey> {
-    stripes(&key).last().map(|longest| store.stored_key(&longest)).transpose()?;
-    Ok(COUNTERS.key(&(name.to_owned(), Tail(key))))
 }
 
 async fn add(
@@ -220,7 +198,11 @@ async fn get(x: &Exchange<'_>, _: Request<'_, GetCounter>) -> Result<Json<Counte
     let store = find(x.host, x.trace, &store)?;
     let physical = store.physical(&key)?;
     store.count_uses([&*physical].into_iter(), false);
-    let result = store.run("get", x.deadline, read_class, |_| store.sum(&physical)).await;
+    let StateComponent { name, store: all, encryption, .. } = &*store.component;
+    let sum = |_| async {
+        Ok((Tally::read((all, name), encryption, &physical).await?.value.unwrap_or(0), 0))
+    };
+    let result = store.run("get", x.deadline, read_class, sum).await;
     Ok(Json(Counter {
         value: store.read(result, &codes::STATE_GET, &format!("get the counter {key} from"))?,
     }))
@@ -232,7 +214,7 @@ async fn delete(x: &Exchange<'_>, _: Request<'_, DeleteCounter>) -> Result<Empty
     let (physical, mut also) = (store.physical(&key)?, Vec::new());
     let changes = stripes(&physical).map(|key| Change::Delete(Delete::new(key))).collect();
     if let AnyStore::Embedded(embedded) = &store.component.store {
-        let key = counter_key(embedded, &store.component.name, physical);
+        let key = embedded.counter_row(&store.component.name, &physical);
         also.push(Write::Delete { key: key.map_err(|why| store.illegal_key("", &why))? });
     }
     let change =

@@ -4,23 +4,27 @@
 //! changes. Each write is conditional on the etag read from the target: if an app changes the entry meanwhile, it is
 //! compared again. Values are decrypted with the keys of the source, and encrypted with those of the target.
 //!
-//! What an embedded store has added to a counter counts as a part of the counter's first stripe, on either side.
+//! A counter is one entry, whatever its stripes are in either store.
 
 use super::bulk::{ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, list, rewrite, with_node, write};
+use futures_util::future::try_join_all;
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},
     output::{self, OutputArgs},
 };
-use outrigger_kernel::{TokioWorld, World, logical::HybridStamp};
+use outrigger_kernel::{TokioWorld, World};
 use outrigger_node::{settings::flags::Flags, state_stores::OpenStateStore};
 use outrigger_resources::json::Json;
-use outrigger_state::{AnyStore, Item, Listed, api::OutboxPublisher};
+use outrigger_state::{
+    AnyStore, Item, Listed, Tally, api::OutboxPublisher, counter_of, has_pending_write,
+};
 use serde_json::json;
-use std::{process::ExitCode, sync::Arc};
+use std::{collections::BTreeSet, process::ExitCode, sync::Arc};
 
 /// Prefix of a component name that selects the component's entries in the embedded store.
 const EMBEDDED: &str = "embedded:";
+const COUNTERS_AT_ONCE: usize = 16;
 
 /// Copy all entries of one state store to another, while apps use them.
 ///
@@ -66,9 +70,21 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
                 "Keys keep their prefix, which is {old:?} in {from}, but {to} uses {new:?}. Apps find the copies only with a keyPrefix that gives the same."
             ));
         }
-        let mut copy = Copy { args: &args, source, target, world, counts: Counts::default() };
+        if let Some(space) = node.space_of_caches(app)?
+            && has_pending_write(&space, "", |_| true).await == Ok(true)
+        {
+            output::note("Writes wait in a cache. They are copied only once they are flushed.");
+        }
+        let mut copy = Copy {
+            args: &args,
+            source,
+            target,
+            world,
+            counts: Counts::default(),
+            counters_seen: BTreeSet::new(),
+        };
         copy.all().await?;
-        copy.counters().await?;
+        copy.embedded_counters().await?;
         Ok(copy.counts)
     });
     let Counts { read, written, same, kept, bytes, waiting } = copied.await?;
@@ -112,6 +128,7 @@ struct Copy<'a> {
     target: OpenStateStore,
     world: Arc<TokioWorld>,
     counts: Counts,
+    counters_seen: BTreeSet<String>,
 }
 
 impl Copy<'_> {
@@ -122,6 +139,9 @@ impl Copy<'_> {
             let mut page = list(&self.source, &self.args.from, "", after.as_deref()).await?;
             let of_outbox = page.entries.extract_if(.., |entry| OutboxPublisher::owns(&entry.key));
             self.counts.waiting += of_outbox.filter(|it| !it.item.data.starts_with(b"{")).count();
+            let stripes = page.entries.extract_if(.., |entry| counter_of(&entry.key).is_some());
+            let counters = stripes.filter_map(|entry| counter_of(&entry.key).map(str::to_owned));
+            self.counters(counters.collect()).await?;
             let entries = page.entries.into_iter().map(|Listed { key, item }| {
                 let item = decrypt(&self.source, &self.args.from, &key, item)?;
                 Ok(Listed { key, item })
@@ -140,8 +160,8 @@ impl Copy<'_> {
         }
     }
 
-    /// Copies the counters of an embedded source that have no first stripe.
-    async fn counters(&mut self) -> Result<(), Failure> {
+    /// Copies the counters that were added to in an embedded source.
+    async fn embedded_counters(&mut self) -> Result<(), Failure> {
         let (from, mut after) = (&self.args.from, None);
         let AnyStore::Embedded(store) = self.source.store.clone() else { return Ok(()) };
         loop {
@@ -149,34 +169,48 @@ impl Copy<'_> {
             let keys = keys.map_err(|error| failed(from, "read", &error))?;
             let Some(last) = keys.last() else { return Ok(()) };
             after = Some(last.clone());
-            let found = self.source.store.get_many(&keys).await;
-            let found = found.map_err(|error| failed(from, "read", &error))?;
-            let zero = Item {
-                data: "0".into(),
-                content_type: Some("application/json".to_owned()),
-                etag: String::new(),
-                expires_at: None,
-                stamp: HybridStamp::default(),
-            };
-            let absent = keys.into_iter().zip(found).filter(|(_, found)| found.is_none());
-            self.page(absent.map(|(key, _)| Listed { key, item: zero.clone() }).collect()).await?;
+            self.counters(keys).await?;
         }
     }
 
-    /// Copies one page of source entries to the target.
-    async fn page(&mut self, mut entries: Vec<Listed>) -> Result<(), Failure> {
-        let to = &self.args.to;
-        for (open, name, sign) in [(&self.source, &self.args.from, 1), (&self.target, to, -1)] {
-            let AnyStore::Embedded(store) = &open.store else { continue };
-            for Listed { key, item } in &mut entries {
-                let added = store.added(name.trim_start_matches(EMBEDDED), key).await;
-                if let Some(added) = added.map_err(|error| failed(name, "read", &error))? {
-                    let stripe = serde_json::from_slice::<i64>(&item.data);
-                    let stripe = stripe.map_err(|error| failed(&self.args.from, "read", &error))?;
-                    item.data = stripe.wrapping_add(added.wrapping_mul(sign)).to_string().into();
-                }
+    async fn counters(&mut self, mut keys: Vec<String>) -> Result<(), Failure> {
+        keys.retain(|key| self.counters_seen.insert(key.clone()));
+        for some in keys.chunks(COUNTERS_AT_ONCE) {
+            for count in try_join_all(some.iter().map(|key| self.counter(key))).await? {
+                self.counts.read += 1;
+                *count(&mut self.counts) += 1;
             }
         }
+        Ok(())
+    }
+
+    /// Copies one counter, and returns the count to which it belongs.
+    async fn counter(&self, key: &str) -> Result<fn(&mut Counts) -> &mut u64, Failure> {
+        let CopyArgs { from, to, dry_run, keep_existing, .. } = self.args;
+        let read = async |open: &OpenStateStore, name: &str| {
+            let store = (&open.store, name.trim_start_matches(EMBEDDED));
+            let tally = Tally::read(store, &open.encryption, key).await;
+            tally.map_err(|error| failed(name, "read", &format!("the counter {key:?}: {error}")))
+        };
+        let value = read(&self.source, from).await?.value.unwrap_or(0);
+        for _ in 0..ATTEMPTS_MAX {
+            let found = read(&self.target, to).await?;
+            if found.value == Some(value) {
+                return Ok(|counts| &mut counts.same);
+            } else if found.value.is_some() && *keep_existing {
+                return Ok(|counts| &mut counts.kept);
+            } else if *dry_run
+                || write(&self.target, to, vec![found.set(value)], &*self.world).await?
+            {
+                return Ok(|counts| &mut counts.written);
+            }
+        }
+        Err(too_busy(to))
+    }
+
+    /// Copies one page of source entries to the target.
+    async fn page(&mut self, entries: Vec<Listed>) -> Result<(), Failure> {
+        let to = &self.args.to;
         let keys: Vec<String> = entries.iter().map(|entry| entry.key.clone()).collect();
         for _ in 0..ATTEMPTS_MAX {
             let found = if keys.is_empty() {
@@ -208,9 +242,7 @@ impl Copy<'_> {
                 return Ok(());
             }
         }
-        let why = "apps change its entries faster than they can be compared";
-        Err(failed(to, "written", &why)
-            .help("run it again when there are fewer writes, or with --keep-existing"))
+        Err(too_busy(to))
     }
 
     /// Whether `stored`, an item of the target, has the value of `entry` and needs no encrypting.
@@ -219,6 +251,11 @@ impl Copy<'_> {
         let lacks_encryption = self.target.encryption.primary.is_some() && found == *stored;
         Ok(is_same(&entry.item, &found) && !lacks_encryption)
     }
+}
+
+fn too_busy(target: &str) -> Failure {
+    failed(target, "written", &"apps change its entries faster than they can be compared")
+        .help("run it again when there are fewer writes, or with --keep-existing")
 }
 
 /// Whether two items are equivalent. Some stores reformat JSON, and some have no content types.
