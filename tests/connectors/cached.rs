@@ -85,3 +85,46 @@ fn writes_back_outlast_an_outage_a_kill_and_a_change_to_write_through() -> Resul
     assert_eq!(get(&node, "db/k"), "3");
     Ok(())
 }
+
+#[test]
+fn a_full_cache_takes_writes_of_its_pending_keys_only() -> Result<()> {
+    let mut redis = Redis::start(&[])?;
+    let store = component("db", "state.redis", "v1", &[("redisHost", &redis.address())]);
+    let entries = [("store", "db"), ("writes", "back"), ("maxPending", "300")];
+    let cache = component("cache", "state.cached", "v1", &entries);
+    let node =
+        Start::sidecar("shop").resource("a.yaml", &cache).resource("b.yaml", &store).ready()?;
+    redis.kill();
+    let items: Vec<_> = (0..300).map(|at| json!({"key": format!("k{at}"), "value": 1})).collect();
+    assert_eq!(node.post("/v1.0/state/cache", &json!(items))?.status, 204);
+    let mut number = 0;
+    let refusal = eventually("the refusal", || {
+        number += 1;
+        let item = json!([{"key": format!("new{number}"), "value": 1}]);
+        node.post("/v1.0/state/cache", &item).ok().filter(|it| it.status == 507)
+    });
+    assert!(refusal.text().contains("wait for db, and maxPending"), "{}", refusal.text());
+    assert_eq!(set(&node, "cache", json!({"key": "k7", "value": 2}))?, 204);
+    redis.restart()?;
+    wait::within(wait::SOON * 3, "the flush", || {
+        (0..300)
+            .all(|at| get(&node, &format!("db/k{at}")) == ["1", "2"][usize::from(at == 7)])
+            .then_some(())
+    });
+    Ok(())
+}
+
+#[test]
+fn a_write_through_comes_after_the_write_back_of_another_runtime() -> Result<()> {
+    let (redis, data) = (Redis::start(&[])?, Folder::new("cached")?);
+    let [old, new] =
+        [shop(&redis.address(), &data, "back")?, shop(&redis.address(), &data, "through")?];
+    for key in (0..10).map(|number| format!("k{number}")) {
+        // A write just before makes the other runtime pause in reading the log.
+        set(&new, "cache", json!({"key": "other", "value": 0}))?;
+        assert_eq!(set(&old, "cache", json!({"key": key, "value": 1}))?, 204);
+        assert_eq!(set(&new, "cache", json!({"key": key, "value": 2}))?, 204);
+        assert_eq!(get(&old, &format!("cache/{key}?consistency=strong")), "2");
+    }
+    Ok(())
+}

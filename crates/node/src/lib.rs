@@ -426,6 +426,7 @@ impl Node {
                 let by = match one.type_name.as_str() {
                     // Such as `redis`.
                     kind if one.external => kind.split_once('.').map_or(kind, |(_, system)| system),
+                    kind if kind.eq_ignore_ascii_case("state.cached") => "cache",
                     kind if kind.ends_with(".in-memory") => "memory",
                     kind if kind.starts_with("secretstores.") => "local",
                     _ => place,

@@ -96,6 +96,11 @@ impl StateStore<'_> {
         Some(self.cached.as_ref()?.running(self.host(), &self.component))
     }
 
+    /// The name by which the request has asked for it.
+    pub(super) fn name(&self) -> &str {
+        self.cached.as_ref().map_or(&self.component.name, |it| &it.settings.owner.1)
+    }
+
     pub(super) fn writes_back(&self) -> bool {
         self.cached.as_ref().is_some_and(|it| it.settings.writes_back)
     }

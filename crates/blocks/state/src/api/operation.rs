@@ -537,7 +537,7 @@ impl StateStore<'_> {
         WriteKind(_, entry, what): WriteKind,
         result: Result<Result<T, ApplyError>, GaveUp>,
     ) -> Result<T, Fault> {
-        let what = || format!("could not {what} {}", self.component.name);
+        let what = || format!("could not {what} {}", self.name());
         let fault = |gave_up: &GaveUp| Fault::new(entry, format!("{}: {gave_up}", what()));
         let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
         result.map_err(|error| self.apply_fault(error, entry, &what()))
@@ -611,7 +611,7 @@ impl StateStore<'_> {
         entry: &'static Entry,
         what: &str,
     ) -> Result<T, Fault> {
-        let what = format!("could not {what} state store {}", self.component.name);
+        let what = format!("could not {what} state store {}", self.name());
         let fault = |reason: &dyn Display| Fault::new(entry, format!("{what}: {reason}"));
         let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
         let (found, revision) = result.map_err(|error| {

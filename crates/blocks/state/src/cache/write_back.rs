@@ -3,7 +3,7 @@
 //! A flush reads the store's etag, then the row, writes by that etag, and deletes the row if it is unchanged. A key that is
 //! absent has no etag to hold a late write off, so no flush begins while another one's write may be on its way.
 
-use super::{CLOSING_MAX, Cache};
+use super::{CLOSING_MAX, Cache, CacheSettings, TRUSTED_FOR};
 use crate::{
     AnyStore, ApplyError, Change, Concurrency, Delete, IllegalKey, Item, OPERATIONS_MAX, Set, Ttl,
     apply::expiry,
@@ -60,6 +60,17 @@ pub async fn has_pending_write(
     Ok(false)
 }
 
+/// Says that a fault is not one of the cached store.
+fn of_own_store(fault: impl Into<StoreFault>) -> StoreFault {
+    let named = |why| format!("{why} (in Outrigger's own store, which has the pending writes)");
+    match fault.into() {
+        StoreFault::Unavailable(why) => StoreFault::Unavailable(named(why)),
+        StoreFault::Unknown(why) => StoreFault::Unknown(named(why)),
+        StoreFault::Full(why) => StoreFault::Full(named(why)),
+        other => other,
+    }
+}
+
 impl Cache {
     fn pending_key(&self, key: &str) -> Bytes {
         let (app, name) = self.settings.owner.clone();
@@ -71,12 +82,17 @@ impl Cache {
         &self,
         keys: &[String],
     ) -> Result<Vec<Option<Option<Item>>>, StoreFault> {
-        // Pending writes outlast a change to write-through.
-        if !self.settings.writes_back && *self.backlog.borrow() == Some(0) {
-            return Ok(vec![None; keys.len()]);
-        }
         let keys: Vec<_> = keys.iter().map(|key| self.pending_key(key)).collect();
-        let rows = self.space.snapshot(Level::Linearizable).await?.get_many(&keys).await?;
+        let reading =
+            async { self.space.snapshot(Level::Linearizable).await?.get_many(&keys).await };
+        // Another runtime may write back, as during a deploy. Unless that is known, write-through goes on without the key space.
+        let rows = if self.settings.writes_back || *self.backlog.borrow() != Some(0) {
+            reading.await.map_err(of_own_store)?
+        } else {
+            let patience = if self.is_trusted() { TRUSTED_FOR } else { Duration::ZERO };
+            let rows = within(self.world(), Deadline::after(self.world(), patience), reading).await;
+            rows.ok().and_then(Result::ok).unwrap_or_else(|| vec![None; keys.len()])
+        };
         let rows = rows.into_iter().map(|row| row.map(|row| PENDING.decode(row.bytes)).transpose());
         let now = self.space.now();
         Ok(rows.map(|row| row.map(|row| row.map(|row| row.item(now)))).collect::<Result<_, _>>()?)
@@ -94,16 +110,16 @@ impl Cache {
         if changes.len() > OPERATIONS_MAX {
             return Err(ApplyError::TooManyOperations { count: changes.len() });
         }
-        if let Some(count) =
-            self.backlog.borrow().filter(|count| *count >= self.settings.pending_max)
-        {
-            return Err(StoreFault::Full(format!(
-                "{count} writes of the cache wait to be flushed"
-            ))
-            .into());
+        let keys: Vec<_> = changes.iter().map(|it| it.key().to_owned()).collect();
+        let (CacheSettings { store, pending_max, .. }, backlog) =
+            (&self.settings, *self.backlog.borrow());
+        // A key that is pending takes no more room, and a new value may be what gets it through.
+        if backlog >= Some(*pending_max) && self.pending(&keys).await?.iter().any(Option::is_none) {
+            let why =
+                format!("{pending_max} writes wait for {store}, and maxPending allows no more");
+            return Err(StoreFault::Full(why).into());
         }
-        let (now, keys) =
-            (self.space.now(), changes.iter().map(|it| it.key().to_owned()).collect::<Vec<_>>());
+        let now = self.space.now();
         let delta = i64::try_from(keys.len()).unwrap_or(i64::MAX);
         let mut writes = vec![
             Write::Add { key: WRITTEN.key(&self.settings.owner), delta },
@@ -124,7 +140,8 @@ impl Cache {
         let writing = self.writing(keys);
         within(self.world(), deadline, self.space.write(writes))
             .await
-            .map_err(|_| StoreFault::Elapsed)??;
+            .map_err(|_| StoreFault::Elapsed)?
+            .map_err(of_own_store)?;
         // The commit has told the others.
         writing.end(false).await;
         Ok(())
@@ -191,6 +208,10 @@ impl Cache {
                 drop(backlog.wait_for(|it| *it > Some(0)).await);
             };
             if is_last {
+                if has_failed {
+                    let cache = &self.settings.owner.1;
+                    tracing::warn!(cache, "writes stay pending until a runtime has this cache");
+                }
                 return;
             }
             self.closing.run_until_cancelled(slot.draining.run_until_cancelled(next)).await;
@@ -305,13 +326,12 @@ impl Cache {
         fence: &Fence,
     ) -> Result<Result<(), ApplyError>, StoreFault> {
         let world = self.world();
-        let stored = match within(world, Deadline::after(world, TIMEOUT), self.store.get_many(keys))
-            .await
-        {
-            Ok(Ok(stored)) => stored,
-            Ok(Err(error)) => return Ok(Err(StoreFault::Unavailable(error.to_string()).into())),
-            Err(_) => return Ok(Err(ApplyError::TooLate)),
-        };
+        let stored =
+            match within(world, Deadline::after(world, TIMEOUT), self.store.get_many(keys)).await {
+                Ok(Ok(stored)) => stored,
+                Ok(Err(error)) => return Ok(Err(error.before_write())),
+                Err(_) => return Ok(Err(ApplyError::TooLate)),
+            };
         let (deadline, rows) = (
             Deadline::after(world, TIMEOUT),
             &keys.iter().map(|key| self.pending_key(key)).collect::<Vec<_>>(),
