@@ -47,7 +47,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 37] = [
+const MEASURES: [(&str, Measure); 40] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("idle", measure::idle::run),
@@ -57,6 +57,9 @@ const MEASURES: [(&str, Measure); 37] = [
     ("idempotency", measure::idempotency::run),
     ("data", measure::data::run),
     ("listing", measure::data::listing),
+    ("shards", measure::spread::shards),
+    ("sites", measure::spread::sites),
+    ("cassandra", measure::connectors::cassandra::run),
     ("invoke", measure::invoke::run),
     ("hosts", measure::invoke::between_runtimes),
     ("bodies", measure::bodies::run),

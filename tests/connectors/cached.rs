@@ -2,7 +2,11 @@
 
 use anyhow::Result;
 use outrigger_tests::{
-    Folder, Node, Start, components::component, eventually, servers::Redis, wait,
+    Folder, Node, Start,
+    components::component,
+    eventually,
+    servers::{Postgres, Redis},
+    wait,
 };
 use serde_json::{Value, json};
 
@@ -126,5 +130,30 @@ fn a_write_through_comes_after_the_write_back_of_another_runtime() -> Result<()>
         assert_eq!(set(&new, "cache", json!({"key": key, "value": 2}))?, 204);
         assert_eq!(get(&old, &format!("cache/{key}?consistency=strong")), "2");
     }
+    Ok(())
+}
+
+#[test]
+fn a_write_through_replaces_a_pending_write_that_the_store_refuses() -> Result<()> {
+    let (url, data) = (Postgres::shared()?.database()?.1, Folder::new("cached")?);
+    let start = |writes| {
+        let store = component("db", "state.postgresql", "v1", &[("connectionString", &url)]);
+        let cache =
+            component("cache", "state.cached", "v1", &[("store", "db"), ("writes", writes)]);
+        Start::sidecar("shop")
+            .data(data.path())
+            .resource("a.yaml", &cache)
+            .resource("b.yaml", &store)
+            .ready()
+    };
+    let mut node = start("back")?;
+    let refused = br#"[{"key": "k", "value": "\ud83d"}]"#;
+    assert_eq!(node.send("POST", "/v1.0/state/cache", &[], refused)?.status, 204);
+    node.stop()?;
+    let node = start("through")?;
+    assert_eq!(
+        (set(&node, "cache", json!({"key": "k", "value": 1}))?, &*get(&node, "db/k")),
+        (204, "1")
+    );
     Ok(())
 }

@@ -2,6 +2,7 @@
 #![cfg(test)]
 
 mod cached;
+mod cassandra;
 mod component;
 mod configuration;
 mod encryption;
@@ -29,5 +30,6 @@ mod redis;
 mod redis_operator;
 mod redis_state;
 mod secrets;
+mod sharded;
 mod state;
 mod two_phase;

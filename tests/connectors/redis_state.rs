@@ -72,8 +72,15 @@ async fn a_strong_write_waits_for_the_replica() {
     let (primary, replica, _sentinel) = Sentinel::with_servers().unwrap();
     eventually("it is online", || primary.cli(&["INFO", "replication"]).ok()?.find("state=online"));
     let store = open("state.redis", &[("redisHost", &primary.address())]);
-    let strong =
-        |key: usize| set(&store, Set { is_strong: true, ..Set::new(key.to_string(), "1") });
+    let strong = |key: usize| {
+        set(
+            &store,
+            Set {
+                consistency: outrigger_state::Consistency::Strong,
+                ..Set::new(key.to_string(), "1")
+            },
+        )
+    };
     let has_waited = || primary.cli(&["INFO", "commandstats"]).unwrap().contains("cmdstat_wait");
     set(&store, Set::new("a", "1")).await.unwrap();
     assert!(!has_waited());

@@ -195,6 +195,14 @@ const journeys = {
     await page.locator("code").getByText(ACCOUNT).waitFor();
     await inspect("stream");
   },
+  async "the shares of shards and the peers of a site are shown"() {
+    await open("Data");
+    await page.getByLabel("As seen by the app").selectOption("shipping");
+    await page.getByRole("row", { name: /embedded:b ready 75/ }).waitFor();
+    await see("This site has no peers.");
+    await inspect("shards");
+    await open("Overview");
+  },
   async "state is read and a lock is released with the keyboard alone"() {
     const tabTo = async (target) => {
       await target.waitFor();

@@ -24,6 +24,7 @@ pub mod mutate;
 pub mod network;
 pub mod node;
 pub mod ports;
+pub mod proxy;
 pub mod scenario;
 pub mod servers;
 pub mod table;

@@ -97,6 +97,14 @@ pub fn avro() -> Result<PathBuf> {
     installed(".tools/avro/lib")
 }
 
+/// The jars of Cassandra.
+///
+/// # Errors
+/// When they are not installed.
+pub fn cassandra() -> Result<PathBuf> {
+    installed(".tools/cassandra/lib")
+}
+
 /// HashiCorp Vault.
 ///
 /// # Errors

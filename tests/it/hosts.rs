@@ -440,3 +440,41 @@ fn the_authority_is_managed_from_the_command_line() -> Result<()> {
     ensure!(out.join("tls.crt").exists());
     Ok(())
 }
+
+#[test]
+fn a_tenant_reaches_its_own_cell_and_never_another() -> Result<()> {
+    let (hosts, apps) =
+        ([Host::new("a")?, Host::new("b")?, Host::new("front")?], [app("a")?, app("b")?]);
+    let _first = hosts[0]
+        .start("shop", &[])?
+        .environment("NAMESPACE", "a")
+        .app_port(apps[0].port)
+        .switch("--enable-mtls")
+        .ready()?;
+    let joined = |start: Start, app: &str, namespace: &str| {
+        let token = hosts[0].ca_output(&["token", "--app-id", app, "--namespace", namespace])?;
+        start
+            .environment("NAMESPACE", namespace)
+            .environment("OUTRIGGER_JOIN_TOKEN", token)
+            .flag("--ca", &hosts[0].address())
+            .ready()
+    };
+    let mut second = joined(hosts[1].start("shop", &[])?.app_port(apps[1].port), "shop", "b")?;
+    let resolution = json!({"component": "static", "configuration": {
+        "apps": {"shop.a": format!("127.0.0.1:{}", hosts[0].port), "shop.b": format!("127.0.0.1:{}", hosts[1].port)},
+        "cells": {"shop": {"header": "Tenant", "hashed": ["a"], "pins": {"acme": "b"}}},
+    }});
+    let file = json!({"apiVersion": "dapr.io/v1alpha1", "kind": "Configuration", "metadata": {"name": "c"}, "spec": {"nameResolution": resolution}});
+    let front = joined(hosts[2].configured("front", &file.to_string())?, "front", "default")?;
+    let cell = |tenant| {
+        front
+            .send("GET", "/v1.0/invoke/shop/method/x", &[("tenant", tenant)], b"")
+            .map(|it| it.json()["app"].take())
+    };
+    assert_eq!([cell("acme")?, cell("other")?], ["b", "a"]);
+    assert!(call(&front, "/v1.0/invoke/shop/method/x")?.text().contains("it has cells"));
+    second.kill()?;
+    assert_eq!([cell("acme")?, cell("other")?], [Value::Null, json!("a")]);
+    assert_eq!(requested_paths(&apps[0]).len(), 2);
+    Ok(())
+}

@@ -37,6 +37,7 @@ mod sagas;
 mod schemas;
 mod several;
 mod sharing;
+mod sites;
 mod sockets;
 mod storage;
 mod streams;

@@ -2,6 +2,7 @@
 //! `tests/released/stored/README.md` says what is in them and how they were made.
 
 mod sagas;
+mod spread;
 mod streams;
 mod waiting;
 

@@ -114,7 +114,7 @@ fn long(programs: &[TestProgram]) -> Result<Tally> {
     tally.add(step("end to end, on the release build", || end_to_end(programs, &release))?);
     for program in programs.iter().filter(|program| program.name == "connectors") {
         let mut command = with_binary(program, &release)?;
-        command.args(["--ignored", "--test-threads=1", "operations::", "kafka::"]);
+        command.args(["--ignored", "--test-threads=1", "operations::", "kafka::", "cassandra::"]);
         tally.add(step("servers with several nodes", || shell::tally(&mut command))?);
     }
     step("many seeds", || sim::run(&[]))?;

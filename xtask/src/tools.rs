@@ -48,6 +48,7 @@ pub(crate) fn install() -> Result<()> {
     let kafka =
         [["org.apache.kafka", "kafka_2.13", "4.1.1"], ["org.slf4j", "slf4j-simple", "1.7.36"]];
     maven::install("kafka", &kafka)?;
+    maven::install("cassandra", &[["org.apache.cassandra", "cassandra-all", "5.0.9"]])?;
     maven::install("avro", &[["org.apache.avro", "avro", "1.12.1"]])?;
     conda("valkey", &["valkey-server=9.1.0"])?;
     conda("vault", &["vault=2.0.1"])?;

@@ -3,6 +3,7 @@
 //! Both do the same work in one process, alternately, on the same kind of connection: one that all clients share, and a
 //! pool of 8 for writes to PostgreSQL. A connector's memory is measured in a process that does nothing else.
 
+pub(crate) mod cassandra;
 mod kafka;
 
 use crate::{

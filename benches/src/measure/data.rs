@@ -25,7 +25,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-const CLIENTS: usize = 64;
+pub(super) const CLIENTS: usize = 64;
 const ROUNDS: usize = 9;
 const ROUND: Duration = Duration::from_millis(700);
 const READERS: usize = 10_000;
@@ -34,7 +34,7 @@ const DATA: &str = r#"{"cents": 1990, "currency": "EUR", "reference": "order-123
 /// The rate of one round, given its number.
 type Rate<'a> = &'a dyn Fn(usize) -> Result<f64>;
 
-fn compared(
+pub(super) fn compared(
     question: &str,
     ours: Rate<'_>,
     (name, other): (&str, Rate<'_>),
@@ -50,7 +50,7 @@ fn compared(
         .goal(&format!("{goal} or more"), ratio >= goal))
 }
 
-fn load(
+pub(super) fn load(
     server: &Server,
     connections: usize,
     request: &(dyn Fn(usize, usize) -> Vec<u8> + Sync),
@@ -65,7 +65,7 @@ fn load(
     Ok(target.closed(ROUND)?.rate())
 }
 
-fn save(store: &str, key: &str) -> Vec<u8> {
+pub(super) fn save(store: &str, key: &str) -> Vec<u8> {
     request(
         "POST",
         &format!("/v1.0/state/{store}"),

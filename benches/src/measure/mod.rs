@@ -31,6 +31,7 @@ pub(crate) mod redrive;
 pub(crate) mod replicas;
 pub(crate) mod share;
 pub(crate) mod size;
+pub(crate) mod spread;
 pub(crate) mod start;
 pub(crate) mod tail;
 pub(crate) mod workflows;

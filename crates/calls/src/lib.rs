@@ -57,9 +57,9 @@ pub use app_health::{AppHealth, Health, Probe, ProbeSettings, http_probe};
 pub use body::{Body, BoxError};
 pub use caller_limits::{CallerBulkhead, CallerLimits, CallerRateLimit, LimitKey};
 pub use directory::{
-    AppChannel, AppProtocol, AppTarget, Base, ChannelSettings, Directory, HttpEndpoint, Instances,
-    Lookup, LookupSettings, PeerInstance, Registration, RequestFilter, ResponseHook, Target,
-    UnknownProtocol, split_invocation,
+    AppChannel, AppProtocol, AppTarget, Base, Cells, ChannelSettings, Directory, HttpEndpoint,
+    Instances, Lookup, LookupSettings, PeerInstance, Registration, RequestFilter, ResponseHook,
+    Target, UnknownProtocol, split_invocation,
 };
 pub use error::{CallError, Phase};
 pub use external::{External, ServiceLocation};

@@ -9,6 +9,8 @@
 
 mod aws_signature;
 pub mod bindings;
+#[cfg(feature = "cassandra")]
+pub mod cassandra;
 pub mod claim_check;
 pub mod configuration;
 mod http_service;

@@ -13,6 +13,8 @@ pub const TYPES: &[&str] = &[
     "state.postgres",
     #[cfg(feature = "postgres")]
     "state.postgresql",
+    #[cfg(feature = "cassandra")]
+    "state.cassandra",
 ];
 
 /// Creates the store that a component describes; `None` for a type that is not in [`TYPES`].
@@ -39,6 +41,10 @@ pub fn open(
         #[cfg(feature = "postgres")]
         "state.postgres" | "state.postgresql" => {
             Some(Arc::new(crate::postgres::StateStore::open(settings, context)?))
+        }
+        #[cfg(feature = "cassandra")]
+        "state.cassandra" => {
+            Some(Arc::new(crate::cassandra::CassandraStore::open(settings, context)?))
         }
         _ => None,
     })

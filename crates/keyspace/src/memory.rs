@@ -8,7 +8,7 @@ use crate::{
     CommitError, Committed, Direction, Entry, KeyRange, KeySpace, Level, Page, ReadError, Snapshot,
     Status, Transaction, Value, Watch, Write,
     clock::SteadyClock,
-    limits::{PAGE_BYTES_MAX, PAGE_ENTRIES_MAX},
+    limits::{PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, REVISIONS_SKIPPED},
     planted::{self, Bug},
     sequencer::{Latest, Plan, Sequencer},
     watch::Registry,
@@ -63,6 +63,20 @@ impl Memory {
             visible: watch::channel(0).0,
             registry: Registry::default(),
         })
+    }
+
+    /// Another engine with what this one has now, as if it was restored from a backup: it skips [`REVISIONS_SKIPPED`].
+    #[must_use]
+    pub fn restored(&self) -> Arc<Self> {
+        let (state, copy) = (self.state(), Self::new(Arc::clone(&self.world)));
+        let revision = state.sequencer.revision() + REVISIONS_SKIPPED;
+        let mut sequencer = Sequencer::new(revision, Wall::default());
+        for (key, value) in &state.map {
+            value.expires_at.into_iter().for_each(|at| sequencer.restore_expiry(key, at));
+        }
+        *copy.state() = State { sequencer, map: state.map.clone(), ..*state };
+        copy.visible.send_replace(revision);
+        copy
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

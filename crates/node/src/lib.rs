@@ -427,6 +427,8 @@ impl Node {
                     // Such as `redis`.
                     kind if one.external => kind.split_once('.').map_or(kind, |(_, system)| system),
                     kind if kind.eq_ignore_ascii_case("state.cached") => "cache",
+                    kind if kind.eq_ignore_ascii_case("state.sharded") => "sharded",
+                    kind if kind.eq_ignore_ascii_case("state.replicated") => "replicated",
                     kind if kind.ends_with(".in-memory") => "memory",
                     kind if kind.starts_with("secretstores.") => "local",
                     _ => place,

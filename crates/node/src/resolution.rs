@@ -11,7 +11,7 @@
 //! The first app of the process whose configuration names a component sets it for all apps.
 
 use outrigger_calls::{
-    Lookup, LookupSettings,
+    Cells, Lookup, LookupSettings,
     discovery::{
         AppSources, DnsApps, DnsClient, DnsSettings, Endpoint, EndpointAddress, FindError,
         FixedList, Found, ListedApps, Source, listed,
@@ -88,12 +88,14 @@ impl Resolution {
                  in Consul or a cloud's service registry can be resolved with dns"
             )),
         };
-        let sources = sources.map_err(&fail)?;
+        let (sources, cells) =
+            (sources.map_err(&fail)?, cells(fields.take("cells")).map_err(&fail)?);
         let notices = fields.unread().map(|name| {
             format!("name resolution by {component} has no setting called {name}; it has no effect")
         });
         let notices = notices.collect();
-        let settings = LookupSettings { zone: zone.map(Into::into), ..LookupSettings::default() };
+        let settings =
+            LookupSettings { zone: zone.map(Into::into), cells, ..LookupSettings::default() };
         let lookup = Lookup::new(Arc::clone(world), sources, settings);
         Ok(Self { lookup: Some(lookup), notices })
     }
@@ -183,6 +185,40 @@ fn list(fields: &mut ComponentFields, world: &Arc<dyn World>) -> Sources {
     Ok(Arc::new(ListedApps::new(endpoints, &dns)))
 }
 
+/// Reads `cells`. A mistake in it would send tenants to a cell without their data, so nothing is passed over.
+fn cells(given: Option<Value>) -> Result<HashMap<String, Cells>, String> {
+    let of_app = |given: &Value| {
+        let mut fields = ComponentFields::new(Some(given)).map_err(|_| "it must be a mapping")?;
+        let header = fields.text("header")?.and_then(|name| name.trim().parse().ok());
+        let hashed = fields.take("hashed").map_or(Some(Vec::new()), |it| texts(&it));
+        let pins = fields.take("pins").map(serde_json::from_value).transpose();
+        let cells = Cells {
+            header: header.ok_or("header must name the header with the tenant")?,
+            hashed: hashed.ok_or("hashed must be a list of cells")?,
+            pins: pins.map_err(|_| "pins must map tenants to cells")?.unwrap_or_default(),
+        };
+        let is_name = |cell: &String| {
+            !cell.is_empty()
+                && cell.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+        };
+        if let Some(name) = fields.unread().next() {
+            return Err(format!("{name} is none of header, hashed and pins"));
+        } else if let Some(cell) =
+            cells.hashed.iter().chain(cells.pins.values()).find(|it| !is_name(it))
+        {
+            return Err(format!("the cell {cell:?} is not the name of a namespace"));
+        }
+        Ok(cells)
+    };
+    let apps =
+        ComponentFields::new(given.as_ref()).map_err(|_| "cells must be a mapping from app ids")?;
+    let named = |(app, given): (String, Value)| {
+        let cells = of_app(&given).map_err(|why: String| format!("cells.{app}: {why}"))?;
+        Ok((app, cells))
+    };
+    apps.0.into_iter().map(named).collect()
+}
+
 fn structured(fields: &mut ComponentFields, world: &Arc<dyn World>) -> Sources {
     let kind = fields.text("structuredType")?.ok_or("it has no structuredType")?;
     let dns = fields.dns(world)?;
@@ -257,9 +293,9 @@ struct FileApps {
 }
 
 impl AppSources for FileApps {
-    fn source(&self, app_id: &str, _namespace: &str) -> Option<Arc<dyn Source>> {
-        let (apps, app_id) = (self.clone(), app_id.to_owned());
-        Some(Arc::new(FileApp { apps, app_id, read: Mutex::default() }))
+    fn source(&self, app_id: &str, namespace: &str) -> Option<Arc<dyn Source>> {
+        let names = [format!("{app_id}.{namespace}"), app_id.to_owned()];
+        Some(Arc::new(FileApp { apps: self.clone(), names, read: Mutex::default() }))
     }
 }
 
@@ -269,7 +305,8 @@ type Listed = (Vec<Endpoint>, Arc<dyn Source>);
 #[derive(Debug)]
 struct FileApp {
     apps: FileApps,
-    app_id: String,
+    /// Its names in the file, with and without its namespace.
+    names: [String; 2],
     /// The endpoints last read from the file, and their source, which caches DNS results.
     read: Mutex<Option<Listed>>,
 }
@@ -278,7 +315,8 @@ impl Source for FileApp {
     fn find(&self) -> BoxFuture<'_, Result<Found, FindError>> {
         Box::pin(async {
             let mut apps = read_file(&self.apps.path).map_err(FindError)?;
-            let endpoints = apps.remove(&self.app_id).unwrap_or_default();
+            let endpoints =
+                self.names.iter().find_map(|name| apps.remove(name)).unwrap_or_default();
             let source = {
                 let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
                 match &*read {

@@ -84,7 +84,12 @@ impl Node {
             let failure = Failure::new("OUTR-0001", Exit::Usage, format!("{name} is a cache"));
             return Err(failure.help("name the store behind it"));
         }
-        let mut known = Vec::new();
+        let shards = |it: &outrigger_resources::Resource| match &it.body {
+            Body::Component(it) if it.head.name == name => components::sharded::shards_of(it),
+            _ => Vec::new(),
+        };
+        let (shards, mut known) =
+            (loaded.resources.iter().flat_map(shards).collect::<Vec<_>>(), Vec::new());
         loaded.resources.retain_mut(|resource| {
             let Body::Component(component) = &mut resource.body else { return false };
             let block = Block::of(&component.type_name);
@@ -94,7 +99,9 @@ impl Node {
                 // No broker is built, so an outbox would be reported as broken.
                 component.metadata.retain(|entry| !entry.name.to_lowercase().starts_with("outbox"));
             }
-            block == Some(Block::SecretStores) || component.head.name == name
+            block == Some(Block::SecretStores)
+                || component.head.name == name
+                || shards.contains(&component.head.name)
         });
         let built = Box::pin(components::build(self, app, &configuration, &loaded, None)).await?;
         let Some(found) = built.components.of::<StateComponent>().get(name) else {

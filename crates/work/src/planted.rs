@@ -57,6 +57,16 @@ pub enum Bug {
     TrustCacheWhenCutOff,
     /// A pending write is deleted after a flush, even if a newer one has replaced it.
     DropNewerPendingWrite,
+    /// The guard of a shard is checked before a write, and not in its commit.
+    GuardWithoutLock,
+    /// A key is copied to its new shard although its marker has appeared meanwhile.
+    CopyWithoutMarkers,
+    /// The copy of another site is not brought to one moment by a replay of the log.
+    CopyWithoutReplay,
+    /// A site does not log that it has caught up by a copy.
+    CopyWithoutJump,
+    /// A merge keeps the versions that one side has seen and lacks.
+    MergeAsUnion,
 }
 
 #[cfg(feature = "planted")]

@@ -39,3 +39,15 @@ apiVersion: dapr.io/v1alpha1
 kind: Component
 metadata: {name: locks}
 spec: {type: lock.outrigger, version: v1, metadata: []}
+---
+apiVersion: dapr.io/v1alpha1
+kind: Component
+metadata: {name: profiles}
+spec: {type: state.sharded, version: v1, metadata: [{name: shards, value: "embedded:a, embedded:b:3"}]}
+scopes: [shipping]
+---
+apiVersion: dapr.io/v1alpha1
+kind: Component
+metadata: {name: visits}
+spec: {type: state.replicated, version: v1, metadata: [{name: site, value: eu}]}
+scopes: [shipping]

@@ -3,6 +3,7 @@
 //! Tests of one process share a server. Servers end with the test process, even when that is killed: each runs under a
 //! shell that waits for the end of its standard input.
 
+pub mod cassandra;
 pub mod kafka;
 pub mod kubernetes;
 pub mod nats;
@@ -10,6 +11,7 @@ pub mod postgres;
 pub mod redis;
 pub mod vault;
 
+pub use cassandra::Cassandra;
 pub use kafka::Kafka;
 pub use kubernetes::Kubernetes;
 pub use nats::Nats;

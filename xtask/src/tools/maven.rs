@@ -1,4 +1,4 @@
-//! Java libraries for the tests, from Maven Central: a Kafka broker, and Apache Avro.
+//! Java libraries for the tests, from Maven Central: a Kafka broker, Cassandra, and Apache Avro.
 
 use super::{TOOLS, installed, record};
 use crate::shell;

@@ -245,7 +245,9 @@ fn put(stored_key: Bytes, set: Set, now: Wall, stamp: HybridStamp) -> Result<Wri
     })
 }
 
-pub(crate) fn expiry(ttl: Ttl, now: Wall) -> Option<Wall> {
+/// When a value expires that is written `now`.
+#[must_use]
+pub fn expiry(ttl: Ttl, now: Wall) -> Option<Wall> {
     match ttl {
         Ttl::After(lifetime) if !lifetime.is_zero() => {
             // A lifetime of less than a millisecond still expires after `now`.

@@ -9,6 +9,7 @@
 //!
 //! The same table holds for sets and deletes. An empty etag counts as none.
 
+use crate::Consistency;
 use bytes::Bytes;
 use std::{collections::BTreeMap, time::Duration};
 
@@ -25,9 +26,8 @@ impl Change {
     /// Whether the request asks for strong consistency.
     #[must_use]
     pub fn is_strong(&self) -> bool {
-        match self {
-            Self::Set(Set { is_strong, .. }) | Self::Delete(Delete { is_strong, .. }) => *is_strong,
-        }
+        let (Self::Set(Set { consistency, .. }) | Self::Delete(Delete { consistency, .. })) = self;
+        *consistency == Consistency::Strong
     }
 
     /// The key it changes.
@@ -37,6 +37,12 @@ impl Change {
             Self::Set(set) => &set.key,
             Self::Delete(delete) => &delete.key,
         }
+    }
+
+    /// Its key and etag, to be replaced.
+    pub fn key_and_etag(&mut self) -> (&mut String, &mut Option<String>) {
+        let (Self::Set(Set { key, etag, .. }) | Self::Delete(Delete { key, etag, .. })) = self;
+        (key, etag)
     }
 
     /// The etag its key must have, if it names one.
@@ -74,8 +80,8 @@ pub struct Set {
     pub concurrency: Concurrency,
     /// How long the value lives. A set without a TTL removes the TTL of the key's earlier value.
     pub ttl: Ttl,
-    /// Whether the request asks for strong consistency: a store with asynchronous replicas then waits for them.
-    pub is_strong: bool,
+    /// The consistency that the request asks for.
+    pub consistency: Consistency,
     /// The app's metadata, for a store that [takes it](crate::ExternalStore::for_request).
     pub metadata: BTreeMap<String, String>,
 }
@@ -118,8 +124,8 @@ pub struct Delete {
     pub etag: Option<String>,
     /// The concurrency mode, which applies if there is no etag.
     pub concurrency: Concurrency,
-    /// Whether the request asks for strong consistency: a store with asynchronous replicas then waits for them.
-    pub is_strong: bool,
+    /// The consistency that the request asks for.
+    pub consistency: Consistency,
     /// The app's metadata, for a store that [takes it](crate::ExternalStore::for_request).
     pub metadata: BTreeMap<String, String>,
 }

@@ -6,11 +6,11 @@
 use crate::{
     AnyStore, ApplyError, Change, Concurrency, Encryption, GetError, IllegalKey, Item,
     KEY_SEPARATOR, Set, Store, StoreStatus,
-    tables::{COUNTERS, Tail},
+    tables::{COUNTERS, ENTRIES, Tail},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_keyspace::{Level, StoreFault};
+use outrigger_keyspace::{Direction, KeyRange, Level, StoreFault};
 use outrigger_work::{Limit, Scan};
 use std::{
     collections::HashMap,
@@ -122,6 +122,17 @@ impl Store {
             .rows()
             .await?;
         Ok(rows.into_iter().map(|row| row.key.1.0).collect())
+    }
+
+    /// Whether a counter whose key begins with `prefix` was added to in this store.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn has_counters(&self, prefix: &str) -> Result<bool, StoreFault> {
+        let (name, _) = ENTRIES.decode_key(&self.region().key(""))?;
+        let range = KeyRange::prefix(COUNTERS.key(&(name, Tail(prefix.to_owned()))));
+        let snapshot = self.space().snapshot(Level::Linearizable).await?;
+        Ok(!snapshot.scan(&range, 1, Direction::Forward).await?.entries.is_empty())
     }
 
     /// The row of a counter, if its stripes would fit into the store too.

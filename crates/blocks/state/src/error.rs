@@ -1,6 +1,7 @@
 //! Errors of state keys, reads and writes. Each variant names its cause: the key, the limit, or the engine.
 
 use outrigger_keyspace::{CommitError, StoreFault, limits};
+use outrigger_server::errors::Entry;
 
 use crate::{ANSWER_BYTES_MAX, IllegalKey, KEYS_PER_READ_MAX, OPERATIONS_MAX};
 
@@ -17,6 +18,27 @@ pub struct StoreStatus {
     /// Whether the operation certainly had no effect.
     pub may_retry: bool,
 }
+
+/// A request that a store does not carry out, with the code that the app gets. Nothing has changed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{1}")]
+pub struct Refusal(pub &'static Entry, pub String);
+
+impl Refusal {
+    /// The refusal of what the store cannot promise.
+    #[must_use]
+    pub fn unsupported(why: impl Into<String>) -> Self {
+        Self(&crate::api::codes::STATE_UNSUPPORTED, why.into())
+    }
+}
+
+impl PartialEq for Refusal {
+    fn eq(&self, other: &Self) -> bool {
+        (self.0.code, &self.1) == (other.0.code, &other.1)
+    }
+}
+
+impl Eq for Refusal {}
 
 /// Why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,6 +61,9 @@ pub enum GetError {
     /// An external store failed, and named the statuses to answer with.
     #[error(transparent)]
     Status(StoreStatus),
+    /// The store refuses it.
+    #[error(transparent)]
+    Refused(Refusal),
 }
 
 impl GetError {
@@ -47,6 +72,7 @@ impl GetError {
     pub fn before_write(self) -> ApplyError {
         match self {
             Self::Key(key) => ApplyError::Key(key),
+            Self::Refused(refusal) => ApplyError::Refused(refusal),
             Self::Store(fault) if !fault.is_uncertain() => ApplyError::Store(fault),
             Self::Status(status) => ApplyError::Status(StoreStatus { may_retry: true, ..status }),
             other => StoreFault::Unavailable(other.to_string()).into(),
@@ -133,11 +159,27 @@ pub enum ApplyError {
     /// An external store failed, and named the statuses to answer with.
     #[error(transparent)]
     Status(StoreStatus),
+    /// The store refuses it.
+    #[error(transparent)]
+    Refused(Refusal),
 }
 
 impl ApplyError {
+    /// This error of one part of a request whose other parts may have been applied.
+    #[must_use]
+    pub fn in_part(self) -> Self {
+        match self {
+            Self::Store(fault) if !fault.is_uncertain() => {
+                StoreFault::Unknown(fault.to_string()).into()
+            }
+            Self::TooLate => StoreFault::Elapsed.into(),
+            other => other,
+        }
+    }
+
     /// Whether the changes may have been applied all the same.
-    pub(crate) fn may_have_effect(&self) -> bool {
+    #[must_use]
+    pub fn may_have_effect(&self) -> bool {
         match self {
             Self::Store(failure) => failure.is_uncertain(),
             Self::Status(status) => !status.may_retry && status.http >= 500,

@@ -1,8 +1,23 @@
 //! The interface that connectors implement for external state stores such as Redis.
 
-use crate::{ApplyError, Change, GetError, Item, Listing};
+use crate::{ApplyError, Change, GetError, Guarded, Item, Listing};
 use outrigger_kernel::{BoxFuture, Deadline};
 use std::{collections::BTreeMap, sync::Arc};
+
+/// The header that tells what a client has read and written, so that another site can wait for that.
+pub const CONTEXT: &str = "outrigger-context";
+
+/// The consistency that a request asks for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Consistency {
+    /// That of the store.
+    #[default]
+    Unspecified,
+    /// One replica is enough.
+    Eventual,
+    /// A store with replicas waits for them.
+    Strong,
+}
 
 /// An external state store. Keys are physical: they include the [`KeyPrefix`](crate::KeyPrefix).
 ///
@@ -60,14 +75,39 @@ pub trait ExternalStore: Send + Sync + 'static {
         true
     }
 
-    /// The store for one request, whose reads and transactions carry the app's `metadata`, and whose reads are strongly
-    /// consistent if `is_strong`. `None` if the system has no use for metadata.
+    /// The store for one request, whose reads and transactions carry the app's `metadata`, and whose reads have this
+    /// `consistency`. `None` if the system has no use for metadata.
     fn for_request(
         &self,
         _metadata: &BTreeMap<String, String>,
-        _is_strong: bool,
+        _consistency: Consistency,
     ) -> Option<Arc<dyn ExternalStore>> {
         None
+    }
+
+    /// The store for one request with this [`CONTEXT`], which may be empty. `None` if the store has no sites.
+    fn for_session(&self, _context: &str) -> Option<Arc<dyn ExternalStore>> {
+        None
+    }
+
+    /// The headers for the response to the request of a [session](ExternalStore::for_session).
+    fn response_headers(&self) -> Vec<(&'static str, String)> {
+        Vec::new()
+    }
+
+    /// Its operations with a guard, if it can be a shard.
+    fn guarded(&self) -> Option<&dyn Guarded> {
+        None
+    }
+
+    /// The key under which `key` can be in one transaction with `sibling`.
+    fn beside(&self, key: String, _sibling: &str) -> String {
+        key
+    }
+
+    /// What the keys that it takes begin with.
+    fn key_prefix(&self) -> &str {
+        ""
     }
 
     /// Where its keys are, without credentials. Two components with the same location have the same keys.

@@ -61,6 +61,7 @@ mod encryption;
 mod error;
 mod etag;
 mod external;
+mod guard;
 mod hot_keys;
 mod list;
 mod metrics;
@@ -71,14 +72,15 @@ mod tables;
 #[cfg(test)]
 mod tests;
 
-pub use apply::OPERATIONS_MAX;
+pub use apply::{OPERATIONS_MAX, expiry};
 pub use block::StateBlock;
 pub use cache::{Cache, CacheSettings, TRUSTED_FOR, Writing, has_pending_write};
 pub use change::{Change, Concurrency, Delete, Set, Ttl};
 pub use counter::{Tally, counter_of};
 pub use encryption::{Encryption, EncryptionError, EncryptionKey};
-pub use error::{ApplyError, GetError, StoreStatus};
-pub use external::ExternalStore;
+pub use error::{ApplyError, GetError, Refusal, StoreStatus};
+pub use external::{CONTEXT, Consistency, ExternalStore};
+pub use guard::{Guarded, GuardedItems};
 pub use list::{Listed, Listing};
 pub use outrigger_server::key_prefix::{IllegalKey, KEY_SEPARATOR, KeyPrefix};
 pub use read::{ANSWER_BYTES_MAX, KEYS_PER_READ_MAX};

@@ -13,7 +13,7 @@
 //! down, or a failed reconnect, removes nothing.
 
 use crate::{
-    AppChannel, CallError, Directory, PeerConnector,
+    AppChannel, CallError, Cells, Directory, PeerConnector,
     discovery::{
         AppSources, Discovery, DiscoverySettings, Endpoint, EndpointAddress, EndpointSet,
         FindError, Found, Source,
@@ -51,6 +51,8 @@ pub struct LookupSettings {
     pub zone: Option<Arc<str>>,
     /// How the sources are queried.
     pub discovery: DiscoverySettings,
+    /// The cells of the apps that have some, by app id.
+    pub cells: HashMap<String, Cells>,
 }
 
 impl Default for LookupSettings {
@@ -61,7 +63,7 @@ impl Default for LookupSettings {
             ..DiscoverySettings::default()
         };
         let idle_for = Duration::from_secs(600);
-        Self { names_max: 1_000, idle_for, zone: None, discovery }
+        Self { names_max: 1_000, idle_for, zone: None, discovery, cells: HashMap::new() }
     }
 }
 
@@ -96,6 +98,12 @@ impl Lookup {
     /// The zone of this machine.
     pub(crate) fn zone(&self) -> Option<&Arc<str>> {
         self.settings.zone.as_ref()
+    }
+
+    /// The cells of the apps that have some, by app id.
+    #[must_use]
+    pub fn cells(&self) -> &HashMap<String, Cells> {
+        &self.settings.cells
     }
 
     /// Resolves an app once, without caching the result or making channels.

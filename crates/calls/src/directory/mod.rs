@@ -7,12 +7,14 @@
 //! Read on every call and written when something starts or stops, so readers take a snapshot without a lock and writers
 //! replace it whole.
 
+mod cells;
 mod channel;
 mod lookup;
 mod resolve;
 mod table;
 mod target;
 
+pub use cells::Cells;
 pub use channel::{
     AppChannel, AppProtocol, AppTarget, ChannelSettings, RequestFilter, ResponseHook,
     UnknownProtocol,

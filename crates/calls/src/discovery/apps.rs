@@ -14,7 +14,7 @@ pub trait AppSources: fmt::Debug + Send + Sync {
 pub struct ListedApps(HashMap<String, Arc<dyn Source>>);
 
 impl ListedApps {
-    /// These apps, in any namespace. An endpoint with a host name stands for all of that host's addresses in DNS.
+    /// These apps, each as `id.namespace`, or as `id` for any namespace. An endpoint with a host name stands for all of that host's addresses in DNS.
     #[must_use]
     pub fn new(apps: impl IntoIterator<Item = (String, Vec<Endpoint>)>, dns: &DnsClient) -> Self {
         Self(apps.into_iter().map(|(app, endpoints)| (app, listed(endpoints, dns))).collect())
@@ -48,8 +48,8 @@ pub fn listed(endpoints: Vec<Endpoint>, dns: &DnsClient) -> Arc<dyn Source> {
 const HOSTS_MAX: usize = 64;
 
 impl AppSources for ListedApps {
-    fn source(&self, app_id: &str, _namespace: &str) -> Option<Arc<dyn Source>> {
-        self.0.get(app_id).cloned()
+    fn source(&self, app_id: &str, namespace: &str) -> Option<Arc<dyn Source>> {
+        self.0.get(&format!("{app_id}.{namespace}")).or_else(|| self.0.get(app_id)).cloned()
     }
 }
 

@@ -29,6 +29,41 @@ pub(super) const TABLES: &[Table] = &[
         ],
     },
     Table {
+        title: "A sharded state store",
+        types: "state.sharded",
+        keys: &[
+            used("shards", "the state stores that it may use, each as `NAME` or `NAME:WEIGHT`"),
+            used("strategy", "for the first map: `hash` (the default) or `range`"),
+            used("pins", "for the first map: `KEY=SHARD` or `PREFIX*=SHARD`, with commas between"),
+            refused("durability", "each shard has its own"),
+        ],
+    },
+    Table {
+        title: "A state store at several sites",
+        types: "state.replicated",
+        keys: &[
+            used("site", "the name of this site"),
+            used(
+                "peers",
+                "the other sites, each as `NAME=HOST:PORT`, or as `NAME` if it connects to this one",
+            ),
+            used("listen", "the address at which they reach this one"),
+            used(
+                "secret previousSecret",
+                "what all sites know, and what some still know while it changes",
+            ),
+            used("conflicts", "`last-write-wins` (the default) or `siblings`"),
+            used("conflictTopic", "`BROKER/TOPIC`, where conflicts are announced"),
+            used("writer", "`any` (the default), or the one site that takes writes at first"),
+            used("keepLog", "how long writes are kept for a site that is away; `7d`"),
+            refused("durability", "another site must not have a write that this one loses"),
+            refused(
+                "outboxPublishPubsub outboxPublishTopic",
+                "every site would publish the events",
+            ),
+        ],
+    },
+    Table {
         title: "SQLite",
         types: "state.sqlite state.sqlite3",
         keys: &[no_effect(

@@ -4,6 +4,7 @@
 //! from them. The tables do not depend on Cargo features, since the embedded store can serve a type without its connector.
 
 mod blocks;
+mod cassandra;
 mod kafka;
 mod local;
 mod nats;
@@ -19,6 +20,7 @@ use outrigger_resources::{MetadataKey, MetadataKeys, Support};
 const TABLES: &[&[Table]] = &[
     redis::TABLES,
     postgres::TABLES,
+    cassandra::TABLES,
     kafka::TABLES,
     nats::TABLES,
     services::TABLES,

@@ -65,7 +65,7 @@ fn keys_of_a_system_that_is_not_used_are_not_judged() {
     for (kind, served, expected) in [
         ("state.redis", ServedBy::Embedded, 2),
         ("state.outrigger", ServedBy::Embedded, 2),
-        ("state.cassandra", ServedBy::Embedded, 1),
+        ("state.memcached", ServedBy::Embedded, 1),
         ("state.redis", ServedBy::Pluggable, 1),
     ] {
         let lines = check(kind, served, &[("madeUp", "1"), ("keyprefx", "a")]);

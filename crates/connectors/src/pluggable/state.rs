@@ -19,8 +19,8 @@ use outrigger_proto::{
     rpc,
 };
 use outrigger_state::{
-    ApplyError, Change, Concurrency, Delete, ExternalStore, GetError, Item, Listing, Set,
-    StoreStatus, Ttl,
+    ApplyError, Change, Concurrency, Consistency, Delete, ExternalStore, GetError, Item, Listing,
+    Set, StoreStatus, Ttl,
 };
 use prost::Message;
 use std::{
@@ -222,8 +222,9 @@ impl ExternalStore for PluggableStore {
     fn for_request(
         &self,
         metadata: &BTreeMap<String, String>,
-        is_strong: bool,
+        consistency: Consistency,
     ) -> Option<Arc<dyn ExternalStore>> {
+        let is_strong = consistency == Consistency::Strong;
         Some(Arc::new(Self { link: Arc::clone(&self.link), metadata: metadata.clone(), is_strong }))
     }
 
@@ -332,7 +333,8 @@ fn consistency(is_strong: bool) -> i32 {
 }
 
 fn set_request(set: Set) -> pb::SetRequest {
-    let options = options(set.concurrency, set.etag.as_deref(), set.is_strong);
+    let options =
+        options(set.concurrency, set.etag.as_deref(), set.consistency == Consistency::Strong);
     let mut metadata = set.metadata;
     let count = metadata.len();
     metadata.retain(|name, _| !name.eq_ignore_ascii_case(TTL));
@@ -356,7 +358,11 @@ fn set_request(set: Set) -> pb::SetRequest {
 }
 
 fn delete_request(delete: Delete) -> pb::DeleteRequest {
-    let options = options(delete.concurrency, delete.etag.as_deref(), delete.is_strong);
+    let options = options(
+        delete.concurrency,
+        delete.etag.as_deref(),
+        delete.consistency == Consistency::Strong,
+    );
     pb::DeleteRequest {
         key: delete.key,
         etag: delete.etag.map(|value| pb::Etag { value }),

@@ -20,6 +20,7 @@ mod client;
 mod columns;
 mod configuration;
 mod fault;
+mod guard;
 mod hosts;
 mod lease;
 mod outbox;

@@ -7,6 +7,7 @@
 use super::{
     client::{PostgresClient, Sql, Values},
     fault::PostgresFault,
+    guard,
     tables::{Tables, Version},
     target::time,
 };
@@ -16,8 +17,8 @@ use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, Wall, logical::HybridSta
 use outrigger_keyspace::limits;
 use outrigger_resources::{Issue, Settings};
 use outrigger_state::{
-    ApplyError, Change, Concurrency, ExternalStore, GetError, IllegalKey, Item, KEYS_PER_READ_MAX,
-    Listed, Listing, OPERATIONS_MAX, StoreStatus, Ttl,
+    ApplyError, Change, Concurrency, ExternalStore, GetError, Guarded, GuardedItems, IllegalKey,
+    Item, KEYS_PER_READ_MAX, Listed, Listing, OPERATIONS_MAX, StoreStatus, Ttl,
 };
 use serde::de::IgnoredAny;
 use std::{
@@ -56,7 +57,10 @@ struct StateStoreInner {
     client: PostgresClient,
     tables: Tables,
     statements: Statements,
+    /// The same for a shard, where writes have the guard's key and etag as `$6` and `$7`.
+    guarded: Statements,
     prepared: AtomicBool,
+    has_guard_function: AtomicBool,
     preparing: Mutex<()>,
 }
 
@@ -66,6 +70,8 @@ struct Statements {
     /// Reads a single key: with a list of keys, the server plans the query again each time.
     get: Sql,
     get_many: Sql,
+    /// The same two with the guard `$2`, of which only the etag is read.
+    get_with_guard: [Sql; 2],
     list: Sql,
     set: Sql,
     set_absent: Sql,
@@ -113,7 +119,9 @@ impl StateStore {
         };
         let inner = Arc::new(StateStoreInner {
             client: PostgresClient::open(settings, context)?.for_writes().with_reading_ping(),
-            statements: Statements::new(&tables),
+            statements: Statements::new(&tables, false),
+            guarded: Statements::new(&tables, true),
+            has_guard_function: AtomicBool::new(false),
             tables,
             prepared: AtomicBool::new(false),
             preparing: Mutex::default(),
@@ -182,6 +190,8 @@ impl StateStoreInner {
     fn note_fault(&self, fault: PostgresFault) -> PostgresFault {
         if fault.code() == Some(&SqlState::UNDEFINED_TABLE) {
             self.prepared.store(false, Ordering::Release);
+        } else if fault.code() == Some(&SqlState::UNDEFINED_FUNCTION) {
+            self.has_guard_function.store(false, Ordering::Release);
         }
         fault
     }
@@ -191,12 +201,27 @@ impl StateStoreInner {
         Ok(self.client.read(sql, values).await.map_err(|fault| self.note_fault(fault))?)
     }
 
-    async fn apply(&self, changes: &[Change], due: Deadline) -> Result<(), ApplyError> {
+    async fn apply(
+        &self,
+        changes: &[Change],
+        guard: Option<(&str, &str)>,
+        due: Deadline,
+    ) -> Result<(), ApplyError> {
         let steps = steps(changes, self.tables.version)?;
         self.prepare().await.map_err(PostgresFault::for_read)?;
+        if guard.is_some() && !self.has_guard_function.load(Ordering::Acquire) {
+            let created = self.client.lease(due).await?.batch(&guard::create(&self.tables)).await;
+            created.map_err(PostgresFault::for_read)?;
+            self.has_guard_function.store(true, Ordering::Release);
+        }
         let mut attempts = 1;
         loop {
-            match self.attempt(&steps, due).await {
+            match self.attempt(&steps, guard, due).await {
+                Err(fault) if fault.code().map(SqlState::code) == Some(guard::CHANGED) => {
+                    return Err(ApplyError::EtagMismatch {
+                        key: guard.unwrap_or_default().0.to_owned(),
+                    });
+                }
                 Err(fault) if fault.is_contended() && attempts < ATTEMPTS => attempts += 1,
                 Err(fault) if fault.is_of_data() => return Err(invalid_argument(&fault)),
                 Err(fault) => return Err(self.note_fault(fault).into()),
@@ -208,10 +233,12 @@ impl StateStoreInner {
     async fn attempt(
         &self,
         steps: &[Step<'_>],
+        guard: Option<(&str, &str)>,
         due: Deadline,
     ) -> Result<Result<(), ApplyError>, PostgresFault> {
-        let values: Vec<_> = steps.iter().map(Step::values).collect();
-        let statements = steps.iter().map(|step| self.statements.of(step));
+        let values: Vec<_> = steps.iter().map(|step| step.values(guard.as_ref())).collect();
+        let statements = if guard.is_some() { &self.guarded } else { &self.statements };
+        let statements = steps.iter().map(|step| statements.of(step));
         let all: Vec<(&Sql, Values<'_>)> =
             statements.zip(&values).map(|(sql, values)| (sql, &values[..])).collect();
         let check = |counts: &[u64]| match steps
@@ -273,8 +300,12 @@ impl<'a> Step<'a> {
         Ok(step)
     }
 
-    fn values(&self) -> [&(dyn ToSql + Sync); 5] {
-        [&self.key, &self.data, &self.binary, &self.lifetime, &self.etag]
+    fn values(&'a self, guard: Option<&'a (&str, &str)>) -> Vec<&'a (dyn ToSql + Sync)> {
+        let own: [&(dyn ToSql + Sync); 5] =
+            [&self.key, &self.data, &self.binary, &self.lifetime, &self.etag];
+        own.into_iter()
+            .chain(guard.into_iter().flat_map(|(key, etag)| [key as _, etag as _]))
+            .collect()
     }
 
     /// Whether the step's condition held, given the number of rows that its statement matched.
@@ -327,7 +358,8 @@ impl Statements {
         }
     }
 
-    fn new(tables: &Tables) -> Self {
+    #[expect(clippy::too_many_lines, reason = "a list of statements")]
+    fn new(tables: &Tables, is_guarded: bool) -> Self {
         let Tables { version, state, .. } = tables;
         // The column names and value encoding of each layout.
         let (etag, expires, updated, flag, kept, data, tag) = match version {
@@ -353,7 +385,19 @@ impl Statements {
         let until = "now() + $4 * interval '1 millisecond'";
         let live = format!("({expires} IS NULL OR {expires} > now())");
         let change = |text: String| {
-            Sql::new(text, [Type::TEXT, Type::BYTEA, Type::BOOL, Type::INT8, Type::TEXT])
+            let types = [
+                Type::TEXT,
+                Type::BYTEA,
+                Type::BOOL,
+                Type::INT8,
+                Type::TEXT,
+                Type::TEXT,
+                Type::TEXT,
+            ];
+            if is_guarded {
+                return Sql::new(text.replace("$1", &guard::key(tables)), types);
+            }
+            Sql::new(text, &types[..5])
         };
         let new =
             format!("(value{flag}, {expires}, {updated}) = ROW ({kept}, {until}, now()){tag}");
@@ -362,7 +406,15 @@ impl Statements {
         );
         let columns =
             format!("key, {data}, {etag}, (extract(epoch FROM {expires}) * 1000)::bigint");
+        let with_guard = |(wanted, kind)| {
+            let guard = format!("SELECT key, '', true, {etag}, NULL FROM {state} WHERE key = $2");
+            let text = format!(
+                "SELECT {columns} FROM {state} WHERE key = {wanted} AND {live} UNION ALL {guard}"
+            );
+            Sql::new(text, [kind, Type::TEXT])
+        };
         Self {
+            get_with_guard: [("$1", Type::TEXT), ("ANY($1)", Type::TEXT_ARRAY)].map(with_guard),
             get: Sql::new(
                 format!("SELECT {columns} FROM {state} WHERE key = $1 AND {live}"),
                 [Type::TEXT],
@@ -426,7 +478,7 @@ impl ExternalStore for StateStore {
     }
 
     fn apply(&self, changes: Vec<Change>, due: Deadline) -> BoxFuture<'_, Result<(), ApplyError>> {
-        Box::pin(async move { self.inner.apply(&changes, due).await })
+        Box::pin(async move { self.inner.apply(&changes, None, due).await })
     }
 
     fn list<'a>(
@@ -447,11 +499,57 @@ impl ExternalStore for StateStore {
         })
     }
 
+    fn guarded(&self) -> Option<&dyn Guarded> {
+        Some(self)
+    }
+
     fn location(&self) -> Option<&str> {
         Some(&self.location)
     }
 
     fn capabilities(&self) -> &'static [&'static str] {
         &["ETAG", "TRANSACTIONAL", "TTL"]
+    }
+}
+
+impl Guarded for StateStore {
+    fn get_with_guard<'a>(
+        &'a self,
+        guard: &'a str,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<GuardedItems, GetError>> {
+        Box::pin(async move {
+            let [one, many] = &self.inner.statements.get_with_guard;
+            let rows = match keys {
+                [key] => self.inner.read(one, &[key, &guard]).await?,
+                _ => self.inner.read(many, &[&keys, &guard]).await?,
+            };
+            let mut found: BTreeMap<_, _> =
+                rows.iter().map(item).map(|it| (it.key, it.item)).collect();
+            let etag = found.remove(guard).map(|it| it.etag);
+            Ok((keys.iter().map(|key| found.get(key).cloned()).collect(), etag))
+        })
+    }
+
+    fn apply_with_guard<'a>(
+        &'a self,
+        guard: (&'a str, &'a str),
+        changes: Vec<Change>,
+        due: Deadline,
+    ) -> BoxFuture<'a, Result<(), ApplyError>> {
+        Box::pin(async move {
+            match self.inner.apply(&changes, Some(guard), due).await {
+                // A statement that matches no row may not have looked at the guard.
+                Err(ApplyError::EtagMismatch { key }) if key != guard.0 => {
+                    let (_, etag) =
+                        self.get_with_guard(guard.0, &[]).await.map_err(GetError::before_write)?;
+                    let holds = etag.as_deref() == Some(guard.1);
+                    Err(ApplyError::EtagMismatch {
+                        key: if holds { key } else { guard.0.to_owned() },
+                    })
+                }
+                result => result,
+            }
+        })
     }
 }

@@ -15,8 +15,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, logical::HybridStamp, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
-    ANSWER_BYTES_MAX, ApplyError, Change, Concurrency, ExternalStore, GetError, Item,
-    KEYS_PER_READ_MAX, Listed, Listing, OPERATIONS_MAX, Ttl,
+    ANSWER_BYTES_MAX, ApplyError, Change, Concurrency, ExternalStore, GetError, Guarded,
+    GuardedItems, Item, KEYS_PER_READ_MAX, Listed, Listing, OPERATIONS_MAX, Ttl,
 };
 use redis::{Script, ScriptInvocation, cmd, pipe};
 use std::{
@@ -29,7 +29,7 @@ const READS_AT_ONCE: usize = 64;
 /// Maximum `COUNT` of one `SCAN`.
 const SCAN_MAX: usize = 10_000;
 
-/// Checks every condition, then applies every change. Each key has five arguments: the operation (`set`, `del`), the
+/// Checks every condition, then applies every change. Each key has five arguments: the operation (`set`, `del`, `check`), the
 /// condition (`any`, `absent`, or an etag), the value, the TTL in milliseconds (0 for none), and whether the key is
 /// marked as first-write. Returns 0, or the 1-based index of the first key whose condition fails.
 ///
@@ -85,7 +85,7 @@ for i, key in ipairs(KEYS) do
   local at = (i - 1) * 5
   if ARGV[at + 1] == "del" then
     redis.call("DEL", key)
-  else
+  elseif ARGV[at + 1] == "set" then
     local version, first = string.format("%.0f", (known[i] or 0) + 1), ARGV[at + 5] == "1"
     local stored = document[i] and redis.pcall("JSON.SET", key, ".data", ARGV[at + 3])
     if stored and not stored.err then
@@ -130,6 +130,9 @@ return 0
 "#,
     )
 });
+
+/// The key and the etag of a shard's guard.
+type Guard<'a> = Option<(&'a str, &'a str)>;
 
 /// A state store in Redis.
 pub(crate) struct RedisState {
@@ -202,7 +205,7 @@ impl RedisState {
     async fn apply_in_time(
         &self,
         changes: Vec<Change>,
-        is_transaction: bool,
+        (is_transaction, guard): (bool, Guard<'_>),
         due: Deadline,
     ) -> Result<(), ApplyError> {
         if changes.len() > OPERATIONS_MAX {
@@ -218,14 +221,20 @@ impl RedisState {
         if due.expired(self.world.mono()) {
             return Err(ApplyError::TooLate);
         }
-        let outcome = within(&*self.world, due, self.apply_all(&changes, is_transaction)).await;
+        let outcome =
+            within(&*self.world, due, self.apply_all(&changes, is_transaction, guard)).await;
         outcome.unwrap_or(Err(ApplyError::Store(StoreFault::Elapsed)))
     }
 
-    async fn apply_all(&self, changes: &[Change], is_transaction: bool) -> Result<(), ApplyError> {
+    async fn apply_all(
+        &self,
+        changes: &[Change],
+        is_transaction: bool,
+        guard: Guard<'_>,
+    ) -> Result<(), ApplyError> {
         let is_strong = changes.iter().any(Change::is_strong);
         let client = if is_strong { &self.replicated.client } else { &self.client };
-        match apply_together(client, changes).await {
+        match apply_together(client, changes, guard).await {
             // A cluster, or a proxy before several servers, cannot change keys of several slots together.
             Err(fault)
                 if fault.code() == Some("CROSSSLOT")
@@ -313,7 +322,7 @@ impl ExternalStore for RedisState {
     }
 
     fn apply(&self, changes: Vec<Change>, due: Deadline) -> BoxFuture<'_, Result<(), ApplyError>> {
-        Box::pin(self.apply_in_time(changes, true, due))
+        Box::pin(self.apply_in_time(changes, (true, None), due))
     }
 
     fn apply_bulk(
@@ -321,7 +330,7 @@ impl ExternalStore for RedisState {
         changes: Vec<Change>,
         due: Deadline,
     ) -> BoxFuture<'_, Result<(), ApplyError>> {
-        Box::pin(self.apply_in_time(changes, false, due))
+        Box::pin(self.apply_in_time(changes, (false, None), due))
     }
 
     fn list<'a>(
@@ -333,6 +342,10 @@ impl ExternalStore for RedisState {
         Box::pin(self.list_from(prefix, after, limit))
     }
 
+    fn guarded(&self) -> Option<&dyn Guarded> {
+        (!self.client.is_cluster()).then_some(self)
+    }
+
     fn location(&self) -> Option<&str> {
         Some(&self.location)
     }
@@ -342,30 +355,69 @@ impl ExternalStore for RedisState {
     }
 }
 
+impl Guarded for RedisState {
+    fn get_with_guard<'a>(
+        &'a self,
+        guard: &'a str,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<GuardedItems, GetError>> {
+        Box::pin(async move {
+            let mut etag = cmd("HGET");
+            etag.arg(guard).arg("version");
+            if let [key] = keys {
+                let mut reading = pipe();
+                reading.cmd("HMGET").arg(key).arg("data").arg("version").cmd("PTTL").arg(key);
+                type Found = ((Option<Vec<u8>>, Option<String>), i64, Option<String>);
+                match self.client.read_all::<Found>(reading.add_command(etag.clone())).await {
+                    Ok(((data, version), ttl, etag)) => {
+                        let item =
+                            data.zip(version).map(|(data, it)| self.item(data.into(), it, ttl));
+                        return Ok((vec![item], etag));
+                    }
+                    Err(fault) if fault.code() == Some("WRONGTYPE") => {}
+                    Err(fault) => return Err(fault.into()),
+                }
+            }
+            Ok((self.get_many(keys).await?, self.client.read(&etag).await?))
+        })
+    }
+
+    fn apply_with_guard<'a>(
+        &'a self,
+        guard: (&'a str, &'a str),
+        changes: Vec<Change>,
+        due: Deadline,
+    ) -> BoxFuture<'a, Result<(), ApplyError>> {
+        Box::pin(self.apply_in_time(changes, (true, Some(guard)), due))
+    }
+}
+
 /// Applies all changes atomically. The inner error is a condition that does not hold.
 async fn apply_together(
     client: &RedisClient,
     changes: &[Change],
+    guard: Guard<'_>,
 ) -> Result<Result<(), ApplyError>, RedisFault> {
     let mut failed: i64 = -1;
     if let [change @ Change::Set(set)] = changes
         && (change.etag(), change.concurrency()) == (None, Concurrency::LastWrite)
         && milliseconds(set.ttl) == 0
+        && guard.is_none()
     {
         failed = client.run(&SET, SET.key(change.key()).arg(&set.data[..])).await?;
     }
     if failed < 0 {
-        failed = client.run(&APPLY, &script(changes)).await?;
+        failed = client.run(&APPLY, &script(changes, guard)).await?;
     }
-    let failed = usize::try_from(failed - 1).ok().and_then(|index| changes.get(index));
-    Ok(failed
-        .map_or(Ok(()), |change| Err(ApplyError::EtagMismatch { key: change.key().to_owned() })))
+    let mut keys = guard.map(|(key, _)| key).into_iter().chain(changes.iter().map(Change::key));
+    let failed = usize::try_from(failed - 1).ok().and_then(|index| keys.nth(index));
+    Ok(failed.map_or(Ok(()), |key| Err(ApplyError::EtagMismatch { key: key.to_owned() })))
 }
 
 /// Applies one change after the other, up to the first that fails.
 async fn apply_separately(client: &RedisClient, changes: &[Change]) -> Result<(), ApplyError> {
     for (done, change) in changes.chunks(1).enumerate() {
-        let outcome = apply_together(client, change).await;
+        let outcome = apply_together(client, change, None).await;
         outcome.map_err(|fault| {
             if done > 0 && !fault.is_full() { fault.after_write() } else { fault }
         })??;
@@ -374,8 +426,11 @@ async fn apply_separately(client: &RedisClient, changes: &[Change]) -> Result<()
 }
 
 /// [`APPLY`] with the arguments for `changes`.
-fn script(changes: &[Change]) -> ScriptInvocation<'static> {
+fn script(changes: &[Change], guard: Guard<'_>) -> ScriptInvocation<'static> {
     let mut run = APPLY.prepare_invoke();
+    if let Some((key, etag)) = guard {
+        run.key(key).arg("check").arg(etag).arg("").arg(0).arg(0);
+    }
     for change in changes {
         let wanted = match (change.etag(), change.concurrency()) {
             (Some(etag), _) => etag,

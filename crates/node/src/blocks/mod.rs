@@ -14,6 +14,8 @@ pub static BLOCKS: LazyLock<Blocks> = LazyLock::new(|| {
         &outrigger_locks::LocksBlock,
         &outrigger_state::StateBlock,
         &outrigger_streams::StreamsBlock,
+        &outrigger_shards::ShardsBlock,
+        &outrigger_sites::SitesBlock,
         &outrigger_workflow::WorkflowBlock,
         &outrigger_jobs::JobsBlock,
         &outrigger_configuration::ConfigurationBlock,

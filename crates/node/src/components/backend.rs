@@ -229,7 +229,7 @@ mod tests {
     ) -> Option<(Backend, bool)> {
         let setting = match kind {
             "pubsub.kafka" => "brokers",
-            "state.cassandra" => "hosts",
+            "state.memcached" => "hosts",
             _ => "redisHost",
         };
         let lookups = Lookups { listens: &|_| listens, was_external: false, plugged: None };
@@ -250,15 +250,15 @@ mod tests {
         assert_eq!(serving("state.redis", here, Real, false), Some((Backend::External, true)));
         assert_eq!(serving("state.redis", here, Auto, false), Some((Backend::Engine, true)));
         assert_eq!(serving("state.redis", here, Auto, true), Some((Backend::External, true)));
-        assert_eq!(serving("state.cassandra", here, Real, false), None);
-        assert_eq!(serving("state.cassandra", here, Auto, false), Some((Backend::Engine, true)));
-        assert_eq!(serving("state.cassandra", here, Auto, true), None);
+        assert_eq!(serving("state.memcached", here, Real, false), None);
+        assert_eq!(serving("state.memcached", here, Auto, false), Some((Backend::Engine, true)));
+        assert_eq!(serving("state.memcached", here, Auto, true), None);
         assert_eq!(
             serving("pubsub.kafka", "127.0.0.1:9092", Auto, false),
             Some((Backend::Engine, true))
         );
         assert_eq!(serving("state.redis", remote, Auto, false), Some((Backend::External, true)));
-        assert_eq!(serving("state.cassandra", remote, Auto, false), None);
+        assert_eq!(serving("state.memcached", remote, Auto, false), None);
         assert_eq!(serving("state.redis", remote, Embedded, true), Some((Backend::Engine, true)));
         assert_eq!(serving("bindings.cron", here, Real, false), Some((Backend::Local, false)));
         assert_eq!(serving("bindings.wasm", here, Auto, false), None);
@@ -267,12 +267,12 @@ mod tests {
 
     #[test]
     fn an_unserved_component_names_the_remedy() {
-        let cassandra = component("state.cassandra", "hosts", "localhost:6379");
-        let unserved = decide(&cassandra, Auto, &LISTENS).unwrap_err();
+        let memcached = component("state.memcached", "hosts", "localhost:6379");
+        let unserved = decide(&memcached, Auto, &LISTENS).unwrap_err();
         assert!(unserved.explanation().contains("localhost:6379"), "{unserved:?}");
         assert!(unserved.explanation().contains("write `type: state.outrigger`"), "{unserved:?}");
-        assert!(unserved.is_fatal(&cassandra));
-        assert_eq!(unserved.into_failure(&cassandra).code(), "OUTR-0012");
+        assert!(unserved.is_fatal(&memcached));
+        assert_eq!(unserved.into_failure(&memcached).code(), "OUTR-0012");
         let mut wasm = component("bindings.wasm", "url", "file://a.wasm");
         let unserved = decide(&wasm, Real, &LISTENS).unwrap_err();
         assert!(!unserved.is_fatal(&wasm));

@@ -15,8 +15,10 @@ pub(super) mod ineffective;
 mod outbox;
 mod pipelines;
 mod references;
+mod replicated;
 mod retention;
 pub(super) mod served_externally;
+pub(crate) mod sharded;
 
 use super::{
     Node,
@@ -264,13 +266,15 @@ impl Builder<'_> {
             return Ok(());
         }
         let is_state = Block::of(&component.type_name) == Some(Block::State);
+        // No commit of the key space covers the keys of a sharded store.
+        let kept = if sharded::is_sharded(component) { Backend::External } else { backend };
         let outbox = is_state.then(|| self.outbox_topic(component, &settings));
         let outbox = match outbox.transpose()?.flatten() {
-            Some(topic) => Some(self.outbox(component, backend, topic)?),
+            Some(topic) => Some(self.outbox(component, kept, topic)?),
             None => None,
         };
         let capabilities = match Block::of(&component.type_name) {
-            Some(Block::State) => self.add_state(component, &settings, backend, outbox)?,
+            Some(Block::State) => self.add_state(component, &settings, kept, outbox)?,
             Some(Block::Pubsub) => self.add_pubsub(component, &settings, backend)?,
             Some(Block::Lock) => self.add_locks(component, &settings, backend)?,
             Some(Block::Configuration) => self.add_configuration(component, &settings, backend)?,
@@ -399,33 +403,22 @@ impl Builder<'_> {
         mut outbox: Option<Outbox>,
     ) -> Result<Vec<&'static str>, Failure> {
         let name = &component.head.name;
-        let refused = |what: String, help: &str| {
-            let what = format!("component {name} asks for {what}");
-            Err(Failure::new("OUTR-0015", Exit::Usage, what).at(&component.origin).help(help))
-        };
         let encryption = self.encryption(component, settings, backend)?;
         if settings.switch("actorStateStore")? == Some(true) {
             tracing::info!(
                 "actorStateStore of {name} has no effect: workflows are kept in the embedded store"
             );
         }
-        let durability = match settings.text("durability").map(str::to_ascii_lowercase).as_deref() {
-            Some(_) if backend == Backend::Memory => {
-                let kind = &component.type_name;
-                return refused(
-                    format!("a durability, but a store of type {kind} keeps nothing"),
-                    "remove the entry, or choose a type that persists data, such as state.outrigger",
-                );
-            }
-            None | Some("flush") => Durability::Flush,
-            Some("relaxed") => Durability::Relaxed,
-            Some(_) => {
-                let wanted = "flush (on disk before a write is answered) or relaxed";
-                return Err(settings.malformed("durability", wanted).into());
-            }
-        };
+        let durability = durability(component, settings, backend)?;
         let prefix = self.state_prefix(name, settings, backend)?;
+        let start = prefix.start(&self.app.id, &self.app.namespace, name);
         let store = match backend {
+            _ if sharded::is_sharded(component) => {
+                AnyStore::External(self.sharded(name, settings, start)?)
+            }
+            _ if replicated::is_replicated(component) => {
+                AnyStore::External(self.replicated(name, settings, (start, encryption.clone()))?)
+            }
             Backend::External => {
                 let context = self.connector_context(component);
                 let opened = state::open(&component.type_name, settings, &context)?;
@@ -654,6 +647,34 @@ impl Builder<'_> {
         self.built.insert(name.clone(), Arc::new(secrets));
         Ok(Vec::new())
     }
+}
+
+fn durability(
+    component: &Component,
+    settings: &Settings<'_>,
+    backend: Backend,
+) -> Result<Durability, Failure> {
+    let name = &component.head.name;
+    let refused = |what: String, help: &str| {
+        let what = format!("component {name} asks for {what}");
+        Err(Failure::new("OUTR-0015", Exit::Usage, what).at(&component.origin).help(help))
+    };
+    let durability = match settings.text("durability").map(str::to_ascii_lowercase).as_deref() {
+        Some(_) if backend == Backend::Memory => {
+            let kind = &component.type_name;
+            return refused(
+                format!("a durability, but a store of type {kind} keeps nothing"),
+                "remove the entry, or choose a type that persists data, such as state.outrigger",
+            );
+        }
+        None | Some("flush") => Durability::Flush,
+        Some("relaxed") => Durability::Relaxed,
+        Some(_) => {
+            let wanted = "flush (on disk before a write is answered) or relaxed";
+            return Err(settings.malformed("durability", wanted).into());
+        }
+    };
+    Ok(durability)
 }
 
 fn no_connector(component: &Component) -> Failure {

@@ -121,9 +121,13 @@ impl Builder<'_> {
         let is_store = |one: &&Component| Block::of(&one.type_name) == Some(Block::SecretStores);
         let (mut stores, mut others): (Vec<_>, Vec<_>) =
             components.iter().copied().partition(is_store);
-        // State stores come last, since their outboxes may publish to brokers, and their caches after them.
+        // State stores come last, since their outboxes may publish to brokers, and after them those that are made of others.
         others.sort_by_key(|one| {
-            (Block::of(&one.type_name) == Some(Block::State), super::cached::is_cache(one))
+            (
+                Block::of(&one.type_name) == Some(Block::State),
+                super::cached::is_cache(one),
+                super::sharded::is_sharded(one),
+            )
         });
         while !stores.is_empty() {
             let store = stores.remove(first_independent(&stores));

@@ -80,13 +80,13 @@ fn a_data_folder_that_cannot_be_written() {
     assert!(printed.contains("OUTR-0008"), "{printed}");
 }
 
-const CASSANDRA: &str = "\
+const MEMCACHED: &str = "\
 apiVersion: dapr.io/v1alpha1
 kind: Component
 metadata:
   name: statestore
 spec:
-  type: state.cassandra
+  type: state.memcached
   version: v1
   metadata:
   - name: hosts
@@ -96,20 +96,20 @@ spec:
 #[test]
 fn a_type_that_is_not_served_yet() {
     let sandbox = Sandbox::new();
-    sandbox.file("resources/cassandra.yaml", CASSANDRA);
+    sandbox.file("resources/memcached.yaml", MEMCACHED);
     let arguments =
         sidecar(&["--dapr-http-port", "0", "--ephemeral", "--resources-path", "resources"]);
     let (code, printed) = refused(&sandbox, &arguments);
     assert_eq!(code, 2, "{printed}");
     for part in
-        ["OUTR-0012", "resources/cassandra.yaml:1", "state.cassandra", "--components=embedded"]
+        ["OUTR-0012", "resources/memcached.yaml:1", "state.memcached", "--components=embedded"]
     {
         assert!(printed.contains(part), "{part} in {printed}");
     }
     // With `ignoreErrors`, the component is left out.
     sandbox.file(
-        "resources/cassandra.yaml",
-        &CASSANDRA.replace("version: v1", "version: v1\n  ignoreErrors: true"),
+        "resources/memcached.yaml",
+        &MEMCACHED.replace("version: v1", "version: v1\n  ignoreErrors: true"),
     );
     let (running, _) = sandbox.sidecar(&["--ephemeral", "--resources-path", "resources"]);
     let (_, printed) = running.stop();
@@ -126,7 +126,7 @@ fn a_type_that_is_not_served_yet() {
     let (_, printed) = running.stop();
     assert!(printed.contains("warning OUTR-0012: tick (bindings.wasm) is left out"), "{printed}");
     // With `--components=embedded`, the embedded store serves it.
-    sandbox.file("resources/cassandra.yaml", CASSANDRA);
+    sandbox.file("resources/memcached.yaml", MEMCACHED);
     let (running, port) =
         sandbox.sidecar(&["--ephemeral", "--resources-path", "resources", "--components=embedded"]);
     assert_eq!(crate::harness::set(port, "k", "1"), 204);
@@ -137,7 +137,7 @@ fn a_type_that_is_not_served_yet() {
 #[test]
 fn an_incomplete_outbox_is_reported_and_does_not_fail_the_start() {
     let sandbox = Sandbox::new();
-    let store = CASSANDRA.replace("state.cassandra", "state.in-memory");
+    let store = MEMCACHED.replace("state.memcached", "state.in-memory");
     let store = store.replace("name: hosts", "name: outboxPublishPubsub");
     sandbox.file("resources/store.yaml", &store);
     let (running, port) = sandbox.sidecar(&["--ephemeral", "--resources-path", "resources"]);
@@ -231,8 +231,8 @@ fn daprd_has_no_default_components() {
 #[test]
 fn two_components_of_one_name() {
     let sandbox = Sandbox::new();
-    sandbox.file("resources/a.yaml", CASSANDRA);
-    sandbox.file("resources/b.yaml", &CASSANDRA.replace("state.cassandra", "state.in-memory"));
+    sandbox.file("resources/a.yaml", MEMCACHED);
+    sandbox.file("resources/b.yaml", &MEMCACHED.replace("state.memcached", "state.in-memory"));
     let arguments = sidecar(&[
         "--dapr-http-port",
         "0",

@@ -20,6 +20,8 @@ pub const ALL: &[ComponentType] = &[
     local("state.in-memory", Block::State, Provision::Memory),
     local("state.outrigger", Block::State, Provision::Engine),
     local("state.cached", Block::State, Provision::Engine),
+    local("state.sharded", Block::State, Provision::Engine),
+    local("state.replicated", Block::State, Provision::Engine),
     local("state.sqlite", Block::State, Provision::SingleFile),
     local("state.sqlite3", Block::State, Provision::SingleFile),
     server("state.redis", Block::State, &["redisHost"], 6379),

@@ -50,7 +50,7 @@ async fn invoke(
         Some(verb) => verb.as_str_name(),
     };
     let mut observed = ObservedCall::begin(&x.host, &x.trace, id, (method, path.as_str()));
-    let callee = resolve(&x.host, id, x.named_deadline).await;
+    let callee = resolve(&x.host, (id, metadata.as_ref()), x.named_deadline).await;
     let callee = callee.inspect_err(|error| observed.unresolved(error));
     let callee = callee.map_err(|error| fault(id, &error))?;
     let headers = app_grpc::forwardable_headers(metadata.as_ref());
@@ -246,7 +246,7 @@ pub(crate) async fn proxy(
         Err(bad) => return refuse(&bad.into()),
     };
     let mut observed = ObservedCall::begin(&x.host, &x.trace, address, ("", path.as_str()));
-    let callee = resolve(host, address, x.named_deadline).await;
+    let callee = resolve(host, (address, &head.headers), x.named_deadline).await;
     let callee = match callee.inspect_err(|error| observed.unresolved(error)) {
         Ok(callee) => callee,
         Err(error) => return refuse(&error),

@@ -168,7 +168,7 @@ impl<'a> HttpCall<'a> {
     ) -> Result<Reply, Fault> {
         let x = &self;
         let mut observed = ObservedCall::begin(x.host, x.trace, address, (x.method.as_str(), path));
-        let callee = resolve(x.host, address, x.named_deadline).await;
+        let callee = resolve(x.host, (address, &headers), x.named_deadline).await;
         let callee = callee.inspect_err(|error| observed.unresolved(error));
         let mut callee = callee.map_err(|error| fault(address, &error))?;
         callee.is_sent_once = x.exchange.is_none();

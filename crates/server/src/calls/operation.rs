@@ -88,9 +88,11 @@ pub(crate) struct Callee {
 /// Resolves `address` to a target and its policy. Looking up an app on another host is bounded by the call's deadline.
 pub(crate) async fn resolve(
     host: &Host,
-    address: &str,
+    (address, headers): (&str, &http::HeaderMap),
     named: Option<Deadline>,
 ) -> Result<Callee, CallError> {
+    let in_cell = host.directory.in_cell(address, headers)?;
+    let address = in_cell.as_deref().unwrap_or(address);
     let Settings { call_timeout, request_timeout, .. } = host.settings;
     let default_deadline = Deadline::after(&*host.world, call_timeout.min(request_timeout));
     let deadline = named.map_or(default_deadline, |named| named.earliest(default_deadline));
@@ -294,7 +296,8 @@ impl Alternates for FallbackTargets<'_> {
         deadline: Deadline,
     ) -> BoxFuture<'f, Result<Alternate<'f>, CallError>> {
         Box::pin(async move {
-            let callee = resolve(self.host, name, Some(deadline)).await?;
+            let callee =
+                resolve(self.host, (name, &http::HeaderMap::new()), Some(deadline)).await?;
             let reason = match self.is_grpc {
                 true if callee.speaks_http1() => Some("it speaks HTTP, and the call uses gRPC"),
                 false if callee.is_grpc_app() => Some("it speaks gRPC, and the call uses HTTP"),

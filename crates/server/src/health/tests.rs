@@ -250,7 +250,9 @@ async fn an_app_that_does_not_start_or_is_unhealthy_is_a_problem() {
 async fn a_call_of_an_unknown_app_waits_for_the_start_of_the_runtime() {
     let host = host(Settings::default());
     host.directory.set_starting(true);
-    let (began, resolve) = (host.world.mono(), || crate::calls::resolve(&host, "till", None));
+    let headers = http::HeaderMap::new();
+    let (began, resolve) =
+        (host.world.mono(), || crate::calls::resolve(&host, ("till", &headers), None));
     assert!(resolve().await.is_err());
     assert_eq!(host.world.mono().since(began), Duration::from_secs(3));
     let starting = async {

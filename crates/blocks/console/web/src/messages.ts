@@ -43,7 +43,7 @@ export type Instance = {
 };
 export type Registry = { instances: Instance[]; hosts?: { host: string; silentMs: number }[] };
 export type Metadata = {
-  components?: { name: string; type: string }[];
+  components?: { name: string; type: string; capabilities?: string[] }[];
   subscriptions?: { pubsubname: string; topic: string; deadLetterTopic: string }[];
 };
 

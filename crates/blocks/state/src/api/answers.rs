@@ -35,11 +35,17 @@ pub struct AtRevision<A> {
     revision: Option<u64>,
     /// The saga for which one of the keys is pending.
     pending: Option<String>,
+    headers: Vec<(&'static str, String)>,
 }
 
 impl<A> AtRevision<A> {
     pub(super) fn of(store: &StateStore<'_>, answer: A) -> Self {
-        Self { answer, revision: store.revision(), pending: store.pending.seen.get().cloned() }
+        Self {
+            answer,
+            revision: store.revision(),
+            pending: store.pending.seen.get().cloned(),
+            headers: store.response_headers(),
+        }
     }
 }
 
@@ -52,6 +58,9 @@ impl<A: Answer> Answer for AtRevision<A> {
         }
         if let Some(saga) = &self.pending {
             set_header(&mut reply, HeaderName::from_static(names::PENDING), saga);
+        }
+        for (name, value) in &self.headers {
+            set_header(&mut reply, HeaderName::from_static(name), value);
         }
         Ok(reply)
     }

@@ -146,25 +146,41 @@ impl StateStore<'_> {
         let Some((cache, _)) = self.cache() else {
             return self.write(kind, changes, conditions, also, deadline).await;
         };
+        let is_conditional =
+            |it: &Change| it.etag().is_some() || it.concurrency() != Concurrency::LastWrite;
+        let is_plain =
+            kind.0 != TRANSACT.0 && conditions.0.is_empty() && !changes.iter().any(is_conditional);
         if !self.writes_back() {
-            let writing = cache
-                .write_through(changes.iter().map(|it| it.key().to_owned()).collect(), deadline)
-                .await;
+            let keys: Vec<_> = changes.iter().map(|it| it.key().to_owned()).collect();
+            // The store may refuse a pending write for ever, so it is replaced, and the flush is what writes through.
+            if is_plain
+                && cache.has_backlog()
+                && cache.pending(&keys).await.is_ok_and(|all| all.iter().any(Option::is_some))
+            {
+                self.encrypt(kind, &mut changes)?;
+                self.written(kind, Ok(cache.write_back(changes, deadline).await))?;
+                let flushed = cache.write_through(keys, deadline).await;
+                let flushed = flushed.map_err(|_| {
+                    StoreFault::Unknown("the write waits in the cache".to_owned()).into()
+                });
+                self.written(kind, Ok(flushed))?.end(false).await;
+                return Ok(());
+            }
+            let writing = cache.write_through(keys, deadline).await;
             let writing = self.written(kind, Ok(writing.map_err(Into::into)))?;
+            let is_atomic = changes.len() == 1 || kind.0 == TRANSACT.0 || self.space().is_some();
             let result = self.write(kind, changes, conditions, also, deadline).await;
             match &result {
                 Err(fault) if fault.effect() == Some(Effect::Unknown) => drop(writing),
-                // A store without transactions keeps the changes before the one that it refuses.
+                // A store that splits a request keeps the changes before the one that it refuses.
                 Err(fault) if fault.http().is_client_error() => {
-                    writing.end(!self.store().is_transactional()).await;
+                    writing.end(!is_atomic).await;
                 }
                 _ => writing.end(true).await,
             }
             return result;
         }
-        let is_conditional =
-            |it: &Change| it.etag().is_some() || it.concurrency() != Concurrency::LastWrite;
-        if kind.0 == TRANSACT.0 || !conditions.0.is_empty() || changes.iter().any(is_conditional) {
+        if !is_plain {
             let message = format!(
                 "{} writes back, so it has no transactions, etags, first-write or fences: set its writes to through",
                 cache.settings().owner.1

@@ -1,7 +1,9 @@
 //! Counters and the hottest keys, over HTTP.
 
 use super::{
-    StateComponent, codes,
+    StateComponent,
+    answers::AtRevision,
+    codes,
     operation::{StateStore, WriteKind, apply_class, find, read_class},
 };
 use crate::{
@@ -12,7 +14,7 @@ use crate::{
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::Write;
 use outrigger_server::{
-    errors::Fault,
+    errors::{Effect, Fault},
     http::{
         Exchange, Request,
         answer::{Empty, Json, WithHeaders},
@@ -39,21 +41,21 @@ routes! {
         api: "state",
         headers: ["Idempotency-Key"],
         json: Addition,
-        answer: WithHeaders<Empty>,
+        answer: AtRevision<WithHeaders<Empty>>,
         handler: add,
     }
     /// Returns the value of a counter, which is 0 before its first addition.
     GetCounter: Read GET ALPHA1 "counters/{store}/{key+}" {
         api: "state",
         console: Read,
-        answer: Json<Counter>,
+        answer: AtRevision<Json<Counter>>,
         handler: get,
     }
     /// Deletes a counter.
     DeleteCounter: App DELETE ALPHA1 "counters/{store}/{key+}" {
         api: "state",
         headers: ["Idempotency-Key"],
-        answer: Empty,
+        answer: AtRevision<Empty>,
         handler: delete,
     }
     /// Returns the keys and counters that the app has used most through this runtime, in the last half minute to minute.
@@ -171,13 +173,13 @@ impl StateStore<'_> {
 async fn add(
     x: &Exchange<'_>,
     request: Request<'_, AddToCounter>,
-) -> Result<WithHeaders<Empty>, Fault> {
+) -> Result<AtRevision<WithHeaders<Empty>>, Fault> {
     let [store, key] = x.name_and_key()?;
-    let store = find(x.host, x.trace, &store)?.without_cache();
+    let store = find(x.host, x.trace, &store)?.in_session(&x.parts.headers).without_cache();
     let (Addition { add, inbox_id }, physical) = (request.json().await?, store.physical(&key)?);
     store.count_uses([&*physical].into_iter(), true);
     let id = inbox_id.filter(|id| !id.is_empty()).map(|id| format!("{}:{key}:{id}", key.len()));
-    let marker = id.map(|id| store.marker(&id, &x.metadata())).transpose()?;
+    let marker = id.map(|id| store.marker(&id, Some(&physical), &x.metadata())).transpose()?;
     let (mut answer, store) = (WithHeaders::new(Empty), &store);
     let duplicate = &mut answer;
     let change = |deadline| async move {
@@ -189,28 +191,35 @@ async fn add(
         }
         Ok(())
     };
+    store.renew_session().await?;
     once(RequestKey::of_http(x)?, store.commit(), x.deadline, change).await?;
-    Ok(answer)
+    store.renew_session().await.map_err(|fault| fault.with_effect(Effect::Unknown))?;
+    Ok(AtRevision::of(store, answer))
 }
 
-async fn get(x: &Exchange<'_>, _: Request<'_, GetCounter>) -> Result<Json<Counter>, Fault> {
+async fn get(
+    x: &Exchange<'_>,
+    _: Request<'_, GetCounter>,
+) -> Result<AtRevision<Json<Counter>>, Fault> {
     let [store, key] = x.name_and_key()?;
-    let store = find(x.host, x.trace, &store)?;
+    let store = find(x.host, x.trace, &store)?.in_session(&x.parts.headers);
     let physical = store.physical(&key)?;
     store.count_uses([&*physical].into_iter(), false);
-    let StateComponent { name, store: all, encryption, .. } = &*store.component;
+    let StateComponent { name, encryption, .. } = &*store.component;
     let sum = |_| async {
-        Ok((Tally::read((all, name), encryption, &physical).await?.value.unwrap_or(0), 0))
+        Ok((Tally::read((store.store(), name), encryption, &physical).await?.value.unwrap_or(0), 0))
     };
     let result = store.run("get", x.deadline, read_class, sum).await;
-    Ok(Json(Counter {
-        value: store.read(result, &codes::STATE_GET, &format!("get the counter {key} from"))?,
-    }))
+    let value = store.read(result, &codes::STATE_GET, &format!("get the counter {key} from"))?;
+    Ok(AtRevision::of(&store, Json(Counter { value })))
 }
 
-async fn delete(x: &Exchange<'_>, _: Request<'_, DeleteCounter>) -> Result<Empty, Fault> {
+async fn delete(
+    x: &Exchange<'_>,
+    _: Request<'_, DeleteCounter>,
+) -> Result<AtRevision<Empty>, Fault> {
     let [store, key] = x.name_and_key()?;
-    let store = find(x.host, x.trace, &store)?.without_cache();
+    let store = find(x.host, x.trace, &store)?.in_session(&x.parts.headers).without_cache();
     let (physical, mut also) = (store.physical(&key)?, Vec::new());
     let changes = stripes(&physical).map(|key| Change::Delete(Delete::new(key))).collect();
     if let AnyStore::Embedded(embedded) = &store.component.store {
@@ -219,7 +228,8 @@ async fn delete(x: &Exchange<'_>, _: Request<'_, DeleteCounter>) -> Result<Empty
     }
     let change =
         |deadline| store.apply_with(super::operation::DELETE, changes, Vec::new(), also, deadline);
-    once(RequestKey::of_http(x)?, store.commit(), x.deadline, change).await.map(|()| Empty)
+    once(RequestKey::of_http(x)?, store.commit(), x.deadline, change).await?;
+    Ok(AtRevision::of(&store, Empty))
 }
 
 async fn hot_keys(

@@ -7,7 +7,7 @@ use super::{
     outbox::Transaction,
     search::{Found, Search},
 };
-use crate::{Change, Concurrency};
+use crate::{Change, Concurrency, Consistency};
 use outrigger_events::envelope::is_content_type;
 use outrigger_kernel::Deadline;
 use outrigger_locks::api::fences;
@@ -88,8 +88,8 @@ async fn get_many(
 async fn save(x: Call, request: Request<pb::SaveStateRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
     let key = RequestKey::of_grpc(&x, &request)?;
-    let request = request.into_inner();
-    let store = find(&x.host, &x.trace, &request.store_name)?;
+    let (headers, _, request) = request.into_parts();
+    let store = find(&x.host, &x.trace, &request.store_name)?.in_session(headers.as_ref());
     let changes = request.states.into_iter().map(|item| set(&store, item, &BTreeMap::new()));
     let changes = changes.collect::<Result<_, _>>()?;
     once(key, store.commit(), x.deadline, |due| store.apply(SAVE, changes, fences, due)).await?;
@@ -112,8 +112,8 @@ pub async fn save_items(
 async fn delete(x: Call, request: Request<pb::DeleteStateRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
     let key = RequestKey::of_grpc(&x, &request)?;
-    let request = request.into_inner();
-    let store = find(&x.host, &x.trace, &request.store_name)?;
+    let (headers, _, request) = request.into_parts();
+    let store = find(&x.host, &x.trace, &request.store_name)?.in_session(headers.as_ref());
     let write_options =
         write_options(request.etag, request.options, request.metadata, &BTreeMap::new());
     let change = store.delete(&request.key, write_options)?;
@@ -125,8 +125,8 @@ async fn delete(x: Call, request: Request<pb::DeleteStateRequest>) -> Answer<()>
 async fn delete_many(x: Call, request: Request<pb::DeleteBulkStateRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
     let key = RequestKey::of_grpc(&x, &request)?;
-    let request = request.into_inner();
-    let store = find(&x.host, &x.trace, &request.store_name)?;
+    let (headers, _, request) = request.into_parts();
+    let store = find(&x.host, &x.trace, &request.store_name)?.in_session(headers.as_ref());
     let changes = request.states.into_iter().map(|item| remove(&store, item, &BTreeMap::new()));
     let changes = changes.collect::<Result<_, _>>()?;
     once(key, store.commit(), x.deadline, |due| store.apply(BULK_DELETE, changes, fences, due))
@@ -137,8 +137,10 @@ async fn delete_many(x: Call, request: Request<pb::DeleteBulkStateRequest>) -> A
 async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
     let key = RequestKey::of_grpc(&x, &request)?;
-    let request = request.into_inner();
-    let store = find(&x.host, &x.trace, &request.store_name)?.with_metadata(&request.metadata);
+    let (headers, _, request) = request.into_parts();
+    let store = find(&x.host, &x.trace, &request.store_name)?
+        .in_session(headers.as_ref())
+        .with_metadata(&request.metadata);
     let mut changes = Transaction::new(&store);
     for step in request.operations {
         let item = step.request.ok_or_else(|| malformed("an operation has no request"))?;
@@ -158,8 +160,9 @@ async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>)
 }
 
 async fn query(x: Call, request: Request<pb::QueryStateRequest>) -> Answer<pb::QueryStateResponse> {
-    let request = request.into_inner();
-    let store = find(&x.host, &x.trace, &request.store_name)?.without_cache();
+    let (headers, _, request) = request.into_parts();
+    let store =
+        find(&x.host, &x.trace, &request.store_name)?.in_session(headers.as_ref()).without_cache();
     let (found, token) =
         Search::query(&store, request.query.as_bytes(), &request.metadata, x.deadline).await?;
     let result = |(key, item): Found| {
@@ -171,7 +174,7 @@ async fn query(x: Call, request: Request<pb::QueryStateRequest>) -> Answer<pb::Q
         })
     };
     let results = found.into_iter().map(result).collect::<Result<_, _>>()?;
-    Ok(Response::new(pb::QueryStateResponse { results, token, ..Default::default() }))
+    Ok(respond(&store, pb::QueryStateResponse { results, token, ..Default::default() }))
 }
 
 /// A response with the revision that was read or written.
@@ -182,6 +185,12 @@ fn respond<T>(store: &StateStore<'_>, message: T) -> Response<T> {
     }
     if let Some(saga) = store.pending.seen.get().and_then(|saga| saga.parse().ok()) {
         response.metadata_mut().insert(names::PENDING, saga);
+    }
+    for (name, value) in store.response_headers() {
+        value
+            .parse()
+            .into_iter()
+            .for_each(|value| drop(response.metadata_mut().insert(name, value)));
     }
     response
 }
@@ -228,9 +237,12 @@ fn write_options(
         StateConcurrency::ConcurrencyFirstWrite => Some(Concurrency::FirstWrite),
         StateConcurrency::ConcurrencyLastWrite => Some(Concurrency::LastWrite),
     });
-    let is_strong =
-        options.is_some_and(|options| options.consistency() == StateConsistency::ConsistencyStrong);
-    WriteOptions { etag: etag.map(|etag| etag.value), concurrency, is_strong, metadata: own }
+    let consistency = match options.unwrap_or_default().consistency() {
+        StateConsistency::ConsistencyUnspecified => Consistency::Unspecified,
+        StateConsistency::ConsistencyEventual => Consistency::Eventual,
+        StateConsistency::ConsistencyStrong => Consistency::Strong,
+    };
+    WriteOptions { etag: etag.map(|etag| etag.value), concurrency, consistency, metadata: own }
 }
 
 fn content_type(metadata: &Metadata) -> Option<String> {

@@ -77,14 +77,14 @@ routes! {
     QueryStateAlpha1: Read WRITE ALPHA1 "state/{store}/query" {
         console: Read,
         content: "application/json",
-        answer: QueryResults,
+        answer: AtRevision<QueryResults>,
         handler: query,
     }
     /// Lists the keys of the app, in the store's own order. A page may be short or empty, and still have a next one.
     ListState: Read GET ALPHA1 "state/{store}" {
         console: Read,
         query: ListQuery,
-        answer: KeyPage,
+        answer: AtRevision<KeyPage>,
         handler: list,
     }
 }
@@ -106,7 +106,7 @@ async fn delete(
     request: Request<'_, DeleteState>,
 ) -> Result<AtRevision<Empty>, Fault> {
     let ([store, key], query) = (x.name_and_key()?, request.query());
-    let store = find(x.host, x.trace, &store)?;
+    let store = find(x.host, x.trace, &store)?.in_session(&x.parts.headers);
     let mut tags = x.parts.headers.get_all(header::IF_MATCH).iter();
     let etag = tags.next().map(|value| {
         let text = value.to_str().map_err(|_| malformed("If-Match is not text"))?;
@@ -116,10 +116,10 @@ async fn delete(
     if tags.next().is_some() {
         return Err(malformed("If-Match is given more than once"));
     }
-    let is_strong = check_consistency(query.consistency.get())?;
+    let consistency = check_consistency(query.consistency.get())?;
     let concurrency = concurrency(query.concurrency.get())?;
     let write_options =
-        WriteOptions { etag: etag.transpose()?, concurrency, is_strong, metadata: x.metadata() };
+        WriteOptions { etag: etag.transpose()?, concurrency, consistency, metadata: x.metadata() };
     let fences = fences(x.host, &x.parts.headers)?;
     let changes = vec![store.delete(&key, write_options)?];
     let change = |deadline| store.apply(DELETE, changes, fences, deadline);
@@ -131,7 +131,7 @@ async fn save(
     x: &Exchange<'_>,
     request: Request<'_, SaveState>,
 ) -> Result<AtRevision<Empty>, Fault> {
-    let store = find(x.host, x.trace, &request.path()?[0])?;
+    let store = find(x.host, x.trace, &request.path()?[0])?.in_session(&x.parts.headers);
     let items = request.json_with(parse_list).await?;
     let changes = changes(&store, items, x.content(), &x.metadata())?;
     let fences = fences(x.host, &x.parts.headers)?;
@@ -167,7 +167,7 @@ async fn transact(
     x: &Exchange<'_>,
     request: Request<'_, ExecuteStateTransaction>,
 ) -> Result<AtRevision<WithHeaders<Empty>>, Fault> {
-    let store = find(x.host, x.trace, &request.path()?[0])?;
+    let store = find(x.host, x.trace, &request.path()?[0])?.in_session(&x.parts.headers);
     let transaction = request.json().await?;
     let Metadata(mut metadata) = transaction.metadata.unwrap_or_default();
     metadata.extend(x.metadata());
@@ -244,16 +244,22 @@ async fn get_many(
 async fn query(
     x: &Exchange<'_>,
     request: Request<'_, QueryStateAlpha1>,
-) -> Result<QueryResults, Fault> {
-    let store = find(x.host, x.trace, &request.path()?[0])?.without_cache();
+) -> Result<AtRevision<QueryResults>, Fault> {
+    let store =
+        find(x.host, x.trace, &request.path()?[0])?.without_cache().in_session(&x.parts.headers);
     let (found, token) =
         Search::query(&store, request.bytes().await?, &x.metadata(), x.deadline).await?;
-    Ok(QueryResults { found, token })
+    Ok(AtRevision::of(&store, QueryResults { found, token }))
 }
 
-async fn list(x: &Exchange<'_>, request: Request<'_, ListState>) -> Result<KeyPage, Fault> {
-    let (store, query) =
-        (find(x.host, x.trace, &request.path()?[0])?.without_cache(), request.query());
+async fn list(
+    x: &Exchange<'_>,
+    request: Request<'_, ListState>,
+) -> Result<AtRevision<KeyPage>, Fault> {
+    let (store, query) = (
+        find(x.host, x.trace, &request.path()?[0])?.without_cache().in_session(&x.parts.headers),
+        request.query(),
+    );
     let limit = query
         .limit
         .get()
@@ -263,7 +269,7 @@ async fn list(x: &Exchange<'_>, request: Request<'_, ListState>) -> Result<KeyPa
     let has_values = has_values.map_err(|_| malformed("values is true or false"))?;
     let search = Search::new(&store, query.prefix.get().unwrap_or_default(), x.deadline)?;
     let (found, next) = search.list(query.after.get().unwrap_or_default(), limit).await?;
-    Ok(KeyPage { found, next, has_values })
+    Ok(AtRevision::of(&store, KeyPage { found, next, has_values }))
 }
 
 /// Builds the change for `item`: with `body` (which contains the value) a set, without it a delete.
@@ -277,11 +283,11 @@ fn change(
         return Err(malformed("\"key\" is a required field"));
     };
     let options = item.options.unwrap_or_default();
-    let is_strong = check_consistency(options.consistency.as_deref())?;
+    let consistency = check_consistency(options.consistency.as_deref())?;
     let Metadata(mut own) = item.metadata.unwrap_or_default();
     own.extend(metadata.iter().map(|(name, value)| (name.clone(), value.clone())));
     let concurrency = concurrency(options.concurrency.as_deref())?;
-    let write_options = WriteOptions { etag: item.etag, concurrency, is_strong, metadata: own };
+    let write_options = WriteOptions { etag: item.etag, concurrency, consistency, metadata: own };
     let Some(body) = body else { return store.delete(&key, write_options) };
     let value = item.value.map(|value| body.slice_ref(value.get().as_bytes()));
     let value = value.unwrap_or(Bytes::from_static(b"null"));

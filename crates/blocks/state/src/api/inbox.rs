@@ -7,7 +7,7 @@ use super::{
     operation::{StateStore, WriteOptions},
     outbox::Transaction,
 };
-use crate::{Change, Concurrency};
+use crate::{AnyStore, Change, Concurrency, Consistency};
 use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_kernel::Deadline;
@@ -54,7 +54,8 @@ impl Transaction<'_> {
         deadline: Deadline,
     ) -> Result<bool, Fault> {
         let store = self.store;
-        let marker = entry(metadata, names::INBOX_ID).map(|id| store.marker(id, metadata));
+        let sibling = self.changes.first().map(Change::key);
+        let marker = entry(metadata, names::INBOX_ID).map(|id| store.marker(id, sibling, metadata));
         let (key, change) = marker.transpose()?.unzip();
         self.changes.extend(change);
         let result = self.commit(fences, trace, deadline).await;
@@ -63,10 +64,12 @@ impl Transaction<'_> {
 }
 
 impl StateStore<'_> {
-    /// The key of the id `id`, and the change that writes it if it is absent. `metadata` is that of the request.
+    /// The physical key of the id `id`, and the change that writes it if it is absent, in a transaction with the key `sibling`.
+    /// `metadata` is that of the request.
     pub(super) fn marker(
         &self,
         id: &str,
+        sibling: Option<&str>,
         metadata: &BTreeMap<String, String>,
     ) -> Result<(String, Change), Fault> {
         let (key, ttl) =
@@ -77,17 +80,21 @@ impl StateStore<'_> {
         own.insert(names::TTL_IN_SECONDS.to_owned(), ttl.to_owned());
         let write_options = WriteOptions {
             etag: None,
-            is_strong: false,
+            consistency: Consistency::Unspecified,
             concurrency: Some(Concurrency::FirstWrite),
             metadata: own,
         };
-        let change = self.set(
+        let mut change = self.set(
             &key,
             Bytes::from_static(MARKER),
             Some(names::JSON.to_owned()),
             write_options,
         )?;
-        Ok((key, change))
+        let (key, _) = change.key_and_etag();
+        if let (AnyStore::External(store), Some(sibling)) = (self.store(), sibling) {
+            *key = store.beside(std::mem::take(key), sibling);
+        }
+        Ok((key.clone(), change))
     }
 
     /// Whether a write with the marker `key` has failed because it was done before.
@@ -98,8 +105,9 @@ impl StateStore<'_> {
         deadline: Deadline,
     ) -> Result<bool, Fault> {
         let Err(fault) = result else { return Ok(false) };
-        match key {
-            Some(key) if matches!(self.get_stored(key, deadline).await, Ok(Some(_))) => Ok(true),
+        let Some(key) = key else { return Err(fault) };
+        match self.get_physical(key.to_owned(), self.logical_key(key), deadline).await {
+            Ok(Some(_)) => Ok(true),
             _ => Err(fault),
         }
     }

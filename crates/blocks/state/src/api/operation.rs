@@ -2,8 +2,9 @@
 
 use super::{CachedComponent, outbox::Outbox, pending::Pending, telemetry};
 use crate::{
-    AnyStore, ApplyError, Change, Concurrency, Delete, Encryption, EncryptionError, GetError,
-    IllegalKey, Item, KeyPrefix, Set, StoreStatus, Ttl, api::codes, apply::Guard,
+    AnyStore, ApplyError, CONTEXT, Change, Concurrency, Consistency, Delete, Encryption,
+    EncryptionError, GetError, IllegalKey, Item, KeyPrefix, Set, StoreStatus, Ttl, api::codes,
+    apply::Guard,
 };
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
@@ -91,8 +92,10 @@ pub(super) struct StateStore<'a> {
     pub(super) oldest: Option<u64>,
     /// The revision that was read or written; 0 for none.
     revision: AtomicU64,
-    /// Whether a read asks for strong consistency.
-    is_strong: bool,
+    /// The consistency that a read asks for.
+    consistency: Consistency,
+    /// Whether the request has a context, if the store has sites.
+    session: Option<bool>,
     /// The store with the request's metadata, if it takes metadata.
     for_request: Option<AnyStore>,
     /// The size of the request's metadata.
@@ -110,8 +113,7 @@ pub(super) struct WriteOptions {
     pub(super) etag: Option<String>,
     /// `None` if the client gave none: then an etag is checked, as with first-write concurrency.
     pub(super) concurrency: Option<Concurrency>,
-    /// Whether the client asked for strong consistency.
-    pub(super) is_strong: bool,
+    pub(super) consistency: Consistency,
     pub(super) metadata: BTreeMap<String, String>,
 }
 
@@ -166,7 +168,8 @@ pub(super) fn find<'a>(
         joined: None,
         oldest: None,
         revision: AtomicU64::new(0),
-        is_strong: false,
+        consistency: Consistency::Unspecified,
+        session: None,
         for_request: None,
         request_bytes: 0,
         passed_bytes: AtomicUsize::new(0),
@@ -180,10 +183,12 @@ fn size(metadata: &BTreeMap<String, String>) -> usize {
     metadata.iter().map(|(name, value)| name.len() + value.len() + METADATA_ENTRY_BYTES).sum()
 }
 
-/// Whether `consistency` is `strong`; rejects anything but that and `eventual`.
-pub(super) fn check_consistency(consistency: Option<&str>) -> Result<bool, Fault> {
+/// Rejects anything but `strong` and `eventual`.
+pub(super) fn check_consistency(consistency: Option<&str>) -> Result<Consistency, Fault> {
     match consistency {
-        None | Some("" | "strong" | "eventual") => Ok(consistency == Some("strong")),
+        None | Some("") => Ok(Consistency::Unspecified),
+        Some("eventual") => Ok(Consistency::Eventual),
+        Some("strong") => Ok(Consistency::Strong),
         Some(other) => Err(malformed(&format!("consistency is strong or eventual, not {other:?}"))),
     }
 }
@@ -211,7 +216,7 @@ impl StateStore<'_> {
         consistency: Option<&str>,
         headers: &HeaderMap,
     ) -> Result<Self, Fault> {
-        let is_strong = check_consistency(consistency)?;
+        let consistency = check_consistency(consistency)?;
         let seen = headers.get(names::REVISION).filter(|value| !value.is_empty()).map(|value| {
             let revision = value.to_str().ok().and_then(|text| text.trim().parse().ok());
             revision.ok_or_else(|| {
@@ -222,11 +227,36 @@ impl StateStore<'_> {
             })
         });
         let oldest = match (consistency, seen.transpose()?) {
-            (Some("strong"), _) => None,
-            (Some("eventual"), None) => Some(0),
+            (Consistency::Strong, _) => None,
+            (Consistency::Eventual, None) => Some(0),
             (_, seen) => seen,
         };
-        Ok(Self { oldest, is_strong, ..self })
+        Ok(Self { oldest, consistency, ..self }.in_session(headers))
+    }
+
+    /// Passes the request's context to a store that has sites.
+    pub(super) fn in_session(self, headers: &HeaderMap) -> Self {
+        let AnyStore::External(store) = &self.component.store else { return self };
+        let context = headers.get(CONTEXT).map_or(&b""[..], |it| it.as_bytes());
+        let Some(store) = store.for_session(&String::from_utf8_lossy(context)) else { return self };
+        let (for_request, session) = (Some(AnyStore::External(store)), Some(!context.is_empty()));
+        Self { for_request, session, ..self }
+    }
+
+    /// Waits for the request's context, and notes the store's, for work that passes the request's store by.
+    pub(super) async fn renew_session(&self) -> Result<(), Fault> {
+        if self.session.is_some() {
+            self.read(Ok(self.store().read(&[], None).await), &codes::STATE_GET, "read")?;
+        }
+        Ok(())
+    }
+
+    /// The headers that the store has for the response.
+    pub(super) fn response_headers(&self) -> Vec<(&'static str, String)> {
+        match &self.for_request {
+            Some(AnyStore::External(store)) => store.response_headers(),
+            _ => Vec::new(),
+        }
     }
 
     /// Passes the metadata of a read or a transaction, and the consistency set before, to a store that takes them.
@@ -236,7 +266,7 @@ impl StateStore<'_> {
         let (AnyStore::External(store), false) = (&self.component.store, self.writes_back()) else {
             return self;
         };
-        let Some(store) = store.for_request(metadata, self.is_strong) else { return self };
+        let Some(store) = store.for_request(metadata, self.consistency) else { return self };
         Self { for_request: Some(AnyStore::External(store)), request_bytes: size(metadata), ..self }
     }
 
@@ -247,7 +277,11 @@ impl StateStore<'_> {
 
     /// Whether a read must not be answered by a cache.
     pub(super) fn needs_fresh_values(&self) -> bool {
-        self.is_strong || self.oldest > Some(0) || self.request_bytes > 0 || self.pending.yields()
+        self.consistency == Consistency::Strong
+            || self.session == Some(true)
+            || self.oldest > Some(0)
+            || self.request_bytes > 0
+            || self.pending.yields()
     }
 
     pub(super) fn store(&self) -> &AnyStore {
@@ -317,7 +351,17 @@ impl StateStore<'_> {
         key: &str,
         deadline: Deadline,
     ) -> Result<Option<Item>, Fault> {
-        Ok(self.fetch(&[self.physical(key)?], Some(key), deadline).await?.pop().flatten())
+        self.get_physical(self.physical(key)?, key, deadline).await
+    }
+
+    /// The same for the `physical` form of `key`.
+    pub(super) async fn get_physical(
+        &self,
+        physical: String,
+        key: &str,
+        deadline: Deadline,
+    ) -> Result<Option<Item>, Fault> {
+        Ok(self.fetch(&[physical], Some(key), deadline).await?.pop().flatten())
     }
 
     /// Reads the `physical` keys. `single` is the key of a request that is no bulk read.
@@ -396,7 +440,7 @@ impl StateStore<'_> {
                 .map_err(|error| malformed(&format!("the lifetime of key {key}: {error}")))?
                 .map_or(Ttl::Never, Ttl::After),
         };
-        let is_strong = write_options.is_strong;
+        let consistency = write_options.consistency;
         let metadata = self.passed(std::mem::take(&mut write_options.metadata))?;
         let (key, (etag, concurrency)) = (self.physical(key)?, write_options.condition());
         Ok(Change::Set(Set {
@@ -406,7 +450,7 @@ impl StateStore<'_> {
             etag,
             concurrency,
             ttl,
-            is_strong,
+            consistency,
             metadata,
         }))
     }
@@ -417,10 +461,10 @@ impl StateStore<'_> {
         key: &str,
         mut write_options: WriteOptions,
     ) -> Result<Change, Fault> {
-        let is_strong = write_options.is_strong;
+        let consistency = write_options.consistency;
         let metadata = self.passed(std::mem::take(&mut write_options.metadata))?;
         let (key, (etag, concurrency)) = (self.physical(key)?, write_options.condition());
-        Ok(Change::Delete(Delete { key, etag, concurrency, is_strong, metadata }))
+        Ok(Change::Delete(Delete { key, etag, concurrency, consistency, metadata }))
     }
 
     /// Applies the changes atomically, and only if all `fences` hold.
@@ -627,6 +671,7 @@ impl StateStore<'_> {
                 GetError::Store(failure) if failure.lacks_majority() => fault.of_store(&failure),
                 GetError::Store(_) => fault,
                 GetError::Status(status) => with_status(fault, &status),
+                GetError::Refused(refusal) => Fault::new(refusal.0, fault.message()),
             }
         })?;
         self.revision.store(revision, Ordering::Relaxed);
@@ -678,6 +723,7 @@ impl StateStore<'_> {
             ApplyError::TooLate => {
                 fault(&error).status(StatusCode::GATEWAY_TIMEOUT, Code::DeadlineExceeded)
             }
+            ApplyError::Refused(refusal) => Fault::new(refusal.0, format!("{what}: {refusal}")),
             ApplyError::Store(ref failure) => fault(&error).of_store(failure),
             ApplyError::Status(ref status) => {
                 with_status(fault(&error), status).with_effect(Effect::Nothing)

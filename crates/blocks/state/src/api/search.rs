@@ -243,8 +243,7 @@ impl<'a> Search<'a> {
     ) -> Result<(Vec<Found>, Option<String>), Fault> {
         let (store, start) = (self.store, self.store.key_start());
         let prefix = format!("{start}{}", self.prefix);
-        let listing =
-            |_| async { Ok((store.component.store.list(&prefix, after, step).await?, 0)) };
+        let listing = |_| async { Ok((store.store().list(&prefix, after, step).await?, 0)) };
         let result = store.run("list", self.deadline, read_class, listing).await;
         let page = store.read(result, &codes::STATE_QUERY, "list the keys of")?;
         self.spent.requests += 1;

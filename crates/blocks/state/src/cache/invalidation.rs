@@ -18,6 +18,8 @@ const KEPT: Duration = Duration::from_secs(60);
 const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
 /// The pauses, in seconds, after which a write of unknown outcome may have reached the store.
 const LATE_PAUSES: [u64; 6] = [1, 1, 2, 4, 8, 16];
+/// How long a write waits for the flush of its key, which may follow a crash.
+const FLUSHED_WITHIN: Duration = Duration::from_secs(20);
 /// The most keys that wait to be appended. Beyond, one entry evicts everything.
 const UNLOGGED_MAX: usize = 10_000;
 
@@ -67,7 +69,7 @@ impl Cache {
     /// Begins a write of `keys` to the store, once none of them has a pending write, which would overwrite it.
     ///
     /// # Errors
-    /// If that is not so by `deadline`.
+    /// If that is not so by `deadline`, or after the time that a flush takes at most.
     pub async fn write_through(
         self: &Arc<Self>,
         keys: Vec<String>,
@@ -80,8 +82,12 @@ impl Cache {
             Ok::<_, StoreFault>(())
         };
         let why = |_| {
-            StoreFault::Unavailable("an earlier write of the key is not flushed yet".to_owned())
+            StoreFault::Unavailable(
+                "a write of the key waits in the cache; a plain save or delete replaces it"
+                    .to_owned(),
+            )
         };
+        let deadline = deadline.earliest(Deadline::after(self.world(), FLUSHED_WITHIN));
         within(self.world(), deadline, flushed).await.map_err(why)??;
         Ok(self.writing(keys))
     }

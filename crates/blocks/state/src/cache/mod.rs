@@ -140,6 +140,11 @@ impl Cache {
         &self.settings
     }
 
+    /// Whether writes were pending at the last read of the log, or may have been.
+    pub(crate) fn has_backlog(&self) -> bool {
+        *self.backlog.borrow() != Some(0)
+    }
+
     /// Whether entries are used now.
     #[must_use]
     pub fn is_trusted(&self) -> bool {

@@ -78,7 +78,7 @@ impl Cache {
     }
 
     /// For each key that has a pending write, the value that this gives it.
-    pub(super) async fn pending(
+    pub(crate) async fn pending(
         &self,
         keys: &[String],
     ) -> Result<Vec<Option<Option<Item>>>, StoreFault> {
@@ -86,7 +86,7 @@ impl Cache {
         let reading =
             async { self.space.snapshot(Level::Linearizable).await?.get_many(&keys).await };
         // Another runtime may write back, as during a deploy. Unless that is known, write-through goes on without the key space.
-        let rows = if self.settings.writes_back || *self.backlog.borrow() != Some(0) {
+        let rows = if self.settings.writes_back || self.has_backlog() {
             reading.await.map_err(of_own_store)?
         } else {
             let patience = if self.is_trusted() { TRUSTED_FOR } else { Duration::ZERO };
@@ -210,7 +210,10 @@ impl Cache {
             if is_last {
                 if has_failed {
                     let cache = &self.settings.owner.1;
-                    tracing::warn!(cache, "writes stay pending until a runtime has this cache");
+                    tracing::warn!(
+                        cache,
+                        "the cache stops or is reloaded with pending writes; only a cache of its name flushes them"
+                    );
                 }
                 return;
             }

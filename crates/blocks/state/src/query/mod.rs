@@ -1,6 +1,7 @@
 //! Queries over the JSON values of a store: a filter, an order and a page. They are evaluated here and not by the store, so
 //! every store gives the same result.
 
+mod document;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -85,7 +86,7 @@ impl Query {
         if self.filter.is_none() && !self.is_sorted() {
             return Some(Vec::new());
         }
-        let document = serde_json::from_slice(without_bom(value)).unwrap_or(Json::NULL);
+        let document = document::read(without_bom(value));
         let matches = self.filter.as_ref().is_none_or(|filter| filter.holds(&document));
         matches.then(|| self.sort.iter().map(|(path, _)| path.value(&document)).collect())
     }

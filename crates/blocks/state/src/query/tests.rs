@@ -93,3 +93,12 @@ proptest! {
         prop_assert_eq!(Some(order), one.partial_cmp(&other));
     }
 }
+
+#[test]
+fn half_a_character_and_deep_nesting_hide_no_other_field() {
+    let deep = format!(r#"{}"]\"" {}"#, "[".repeat(200), "]".repeat(200));
+    for odd in [r#""\ud83d""#, r#"{"\ude00\\ud83d": 1}"#, &deep] {
+        let value = format!(r#"{{"odd": {odd}, "face": "\ud83d\ude00"}}"#);
+        assert!(matches("{\"EQ\": {\"face\": \"\u{1f600}\"}}", &value), "{odd}");
+    }
+}

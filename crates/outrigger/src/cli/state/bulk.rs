@@ -15,7 +15,9 @@ use outrigger_node::{
     },
     state_stores::OpenStateStore,
 };
-use outrigger_state::{ApplyError, Change, Concurrency, GetError, Item, Listed, Listing, Set, Ttl};
+use outrigger_state::{
+    AnyStore, ApplyError, Change, Concurrency, GetError, Item, Listed, Listing, Set, Ttl,
+};
 use std::{sync::Arc, time::Duration};
 
 /// Number of entries that are compared and written together.
@@ -89,7 +91,12 @@ pub(super) async fn write(
         return Ok(true);
     }
     store.encryption.encrypt(&mut changes).map_err(|error| failed(name, "written", &error))?;
-    match store.store.apply(changes, Vec::new(), Deadline::after(world, WRITE_TIMEOUT)).await {
+    let deadline = Deadline::after(world, WRITE_TIMEOUT);
+    let applied = match &store.store {
+        AnyStore::External(store) => store.apply_bulk(changes, deadline).await,
+        AnyStore::Embedded(store) => store.apply(changes, deadline).await.map(drop),
+    };
+    match applied {
         Ok(()) => Ok(true),
         Err(ApplyError::EtagMismatch { .. } | ApplyError::SomeEtagMismatch) => Ok(false),
         Err(error) => Err(failed(name, "written", &error)),

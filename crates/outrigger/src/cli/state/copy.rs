@@ -17,7 +17,8 @@ use outrigger_kernel::{TokioWorld, World};
 use outrigger_node::{settings::flags::Flags, state_stores::OpenStateStore};
 use outrigger_resources::json::Json;
 use outrigger_state::{
-    AnyStore, Item, Listed, Tally, api::OutboxPublisher, counter_of, has_pending_write,
+    AnyStore, Change, Concurrency, Item, Listed, Tally, api::OutboxPublisher, counter_of,
+    has_pending_write,
 };
 use serde_json::json;
 use std::{collections::BTreeSet, process::ExitCode, sync::Arc};
@@ -76,6 +77,7 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             output::note("Writes wait in a cache. They are copied only once they are flushed.");
         }
         let mut copy = Copy {
+            prefix: only_prefix([&target.store, &source.store]),
             args: &args,
             source,
             target,
@@ -111,6 +113,22 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
+/// The prefix of all keys that are copied. A sharded store has the keys of one app alone.
+fn only_prefix(stores: [&AnyStore; 2]) -> String {
+    let prefix = stores.into_iter().find_map(|it| match it {
+        AnyStore::External(store) if !store.key_prefix().is_empty() => {
+            Some(store.key_prefix().to_owned())
+        }
+        _ => None,
+    });
+    if let Some(prefix) = &prefix {
+        output::note(&format!(
+            "A sharded store has the keys of one app, so only those with the prefix {prefix:?} are copied."
+        ));
+    }
+    prefix.unwrap_or_default()
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 struct Counts {
     read: u64,
@@ -127,6 +145,8 @@ struct Copy<'a> {
     source: OpenStateStore,
     target: OpenStateStore,
     world: Arc<TokioWorld>,
+    /// What the keys that are copied begin with.
+    prefix: String,
     counts: Counts,
     counters_seen: BTreeSet<String>,
 }
@@ -136,7 +156,8 @@ impl Copy<'_> {
         let mut after = None;
         let mut last_report = self.world.mono();
         loop {
-            let mut page = list(&self.source, &self.args.from, "", after.as_deref()).await?;
+            let mut page =
+                list(&self.source, &self.args.from, &self.prefix, after.as_deref()).await?;
             let of_outbox = page.entries.extract_if(.., |entry| OutboxPublisher::owns(&entry.key));
             self.counts.waiting += of_outbox.filter(|it| !it.item.data.starts_with(b"{")).count();
             let stripes = page.entries.extract_if(.., |entry| counter_of(&entry.key).is_some());
@@ -169,7 +190,8 @@ impl Copy<'_> {
             let keys = keys.map_err(|error| failed(from, "read", &error))?;
             let Some(last) = keys.last() else { return Ok(()) };
             after = Some(last.clone());
-            self.counters(keys).await?;
+            self.counters(keys.into_iter().filter(|key| key.starts_with(&self.prefix)).collect())
+                .await?;
         }
     }
 
@@ -229,7 +251,13 @@ impl Copy<'_> {
                     Some(found) if self.is_copied(entry, found)? => counts.same += 1,
                     Some(_) if self.args.keep_existing => counts.kept += 1,
                     _ => {
-                        if let Some(change) = rewrite(entry, found.as_ref(), &*self.world) {
+                        if let Some(mut change) = rewrite(entry, found.as_ref(), &*self.world) {
+                            if let (Change::Set(set), AnyStore::External(store)) =
+                                (&mut change, &self.target.store)
+                                && !store.capabilities().contains(&"ETAG")
+                            {
+                                set.concurrency = Concurrency::LastWrite;
+                            }
                             counts.written += 1;
                             counts.bytes += entry.item.data.len() as u64;
                             changes.push(change);

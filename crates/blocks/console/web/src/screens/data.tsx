@@ -7,6 +7,8 @@ import { appsIn, Badge, Card, Choice, Loaded, Page, Table, Time, useRegistry } f
 import { here, type Parameters, useSession } from "../place";
 import { appOption, command, counted, NONE } from "../words";
 import { Groups, Locks } from "./locks";
+import { Shards } from "./shards";
+import { Sites } from "./sites";
 import { State } from "./state";
 
 type Flag = {
@@ -204,9 +206,15 @@ export function Data({ at }: { at: Parameters }) {
       {stores("configuration").map(({ name }) => (
         <Configuration key={name} app={app} store={name} />
       ))}
-      {stores("state").map(({ name }) => (
-        <State key={name} app={app} store={name} at={at} />
-      ))}
+      {stores("state")
+        .filter((it) => !it.capabilities?.includes("SHARD"))
+        .map(({ name, type }) => (
+          <Fragment key={name}>
+            <State app={app} store={name} at={at} />
+            {type === "state.sharded" && <Shards app={app} store={name} />}
+            {type === "state.replicated" && <Sites app={app} store={name} />}
+          </Fragment>
+        ))}
       {stores("lock").map(({ name }) => (
         <Fragment key={name}>
           <Locks app={app} store={name} at={at} />

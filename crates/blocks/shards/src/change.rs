@@ -1,0 +1,318 @@
+//! What an operator changes: the next map is planned, and decided. Movers do the rest.
+
+use crate::{
+    Sharded,
+    api::{
+        codes,
+        messages::{PlannedMove, PlannedShard, ShardPlan},
+    },
+    map::{Map, Phase, Place, Shard, Strategy},
+    plan::Units,
+    survey::Survey,
+};
+use outrigger_state::{GetError, Refusal};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// By how much a shard may miss its share before a rebalancing moves keys.
+const TOLERANCE: f64 = 0.1;
+/// The most pins, and the most ranges.
+const PLACES_MAX: (usize, usize) = (1_000, 4_096);
+const PATTERN_BYTES_MAX: usize = 256;
+
+/// A change of the map.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "action", rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "ShardChange")]
+pub enum MapChange {
+    /// Adds a shard, or gives one another weight.
+    Add {
+        /// A store of the setting `shards`.
+        shard: String,
+        /// Up to 1,000; that of the setting by default. With 0 it has only pinned keys.
+        weight: Option<u32>,
+    },
+    /// Moves all keys off a shard, and takes it off the map.
+    Remove {
+        /// The shard.
+        shard: String,
+    },
+    /// Gives a part of one shard to another, which may be new.
+    Split {
+        /// The shard that gives.
+        from: String,
+        /// The shard that takes.
+        to: String,
+        /// With the strategy `range`, the first shard key that moves. Half moves by default.
+        at: Option<String>,
+    },
+    /// Evens out sizes and load, by the weights.
+    Rebalance,
+    /// Keeps a shard key, or all with a prefix, on one shard.
+    Pin {
+        /// A shard key, or a prefix and `*`.
+        pattern: String,
+        /// The shard, which may be new.
+        shard: String,
+    },
+    /// Removes a pin.
+    Unpin {
+        /// Its pattern.
+        pattern: String,
+    },
+    /// Uses a shard again that has lost its data or was restored, with the keys that it has now.
+    Accept {
+        /// The shard.
+        shard: String,
+    },
+}
+
+fn known(map: &Map, name: &str) -> Result<usize, GetError> {
+    map.shards
+        .iter()
+        .position(|it| it.name == name)
+        .ok_or_else(|| refused(format!("{name} is none of the shards")))
+}
+
+fn refused(why: impl Into<String>) -> GetError {
+    GetError::Refused(Refusal(&codes::CHANGE, why.into()))
+}
+
+fn busy() -> GetError {
+    GetError::Refused(Refusal(&codes::BUSY, "keys are moving for another change".to_owned()))
+}
+
+impl Sharded {
+    /// Plans a change and, unless it is a dry run, begins it.
+    ///
+    /// # Errors
+    /// If the change makes no sense, another is under way, or a shard does not answer.
+    pub async fn change(
+        &self,
+        change: &MapChange,
+        is_dry_run: bool,
+    ) -> Result<ShardPlan, GetError> {
+        if let MapChange::Accept { shard } = change {
+            return self.accept(shard, is_dry_run).await;
+        }
+        let map = &*self.current_map().await?;
+        if !matches!(map.phase, Phase::Settled) {
+            return Err(busy());
+        }
+        let mut next = map.followed_by(Phase::Moving(map.layout.clone()));
+        self.edit(&mut next, change)?;
+        let needs_survey = match change {
+            MapChange::Pin { .. } | MapChange::Unpin { .. } => false,
+            MapChange::Split { at: Some(_), .. } => is_dry_run,
+            _ => matches!(change, MapChange::Rebalance) || map.layout.strategy == Strategy::Range,
+        };
+        let survey = if needs_survey { Some(self.survey(map).await?) } else { None };
+        let cut = if let MapChange::Split { at, .. } = change { at.as_deref() } else { None };
+        let mut units = Units::of(&map.layout, survey.as_ref().map(|it| &it.costs), cut);
+        match change {
+            MapChange::Add { .. }
+                if next.shards.iter().map(|it| it.weight).filter(|it| *it > 0).eq(map
+                    .shards
+                    .iter()
+                    .map(|it| it.weight)
+                    .filter(|it| *it > 0)) => {}
+            MapChange::Add { .. } | MapChange::Remove { .. } => units.balance(&next.shards, 0.0),
+            MapChange::Rebalance => units.balance(&next.shards, TOLERANCE),
+            MapChange::Split { from, to, .. } => units.split((from, to), cut),
+            _ => {}
+        }
+        next.layout.ranges = units.ranges(next.epoch);
+        if matches!(change, MapChange::Unpin { .. }) {
+            // Keys return to places that they may have had before.
+            next.layout
+                .ranges
+                .iter_mut()
+                .chain(&mut next.layout.pins)
+                .for_each(|it| it.since = next.epoch);
+        }
+        if next.layout.pins.len() > PLACES_MAX.0 || next.layout.ranges.len() > PLACES_MAX.1 {
+            return Err(refused("a map has at most 1,000 pins and 4,096 ranges"));
+        }
+        let described = |map: &Map| {
+            map.shards
+                .iter()
+                .map(|it| (it.name.clone(), it.weight, it.is_leaving))
+                .collect::<Vec<_>>()
+        };
+        let changes = !units.moves().is_empty()
+            || next.layout.pins != map.layout.pins
+            || described(&next) != described(map);
+        next.layout.version = next.epoch;
+        for shard in next.shards.iter().filter(|it| map.shard(&it.name).is_none()) {
+            self.join(&shard.name, map, is_dry_run).await?;
+        }
+        let plan = plan(&next, &units, survey.as_ref(), changes);
+        if changes && !is_dry_run && !self.advance(map, next).await? {
+            return Err(busy());
+        }
+        Ok(plan)
+    }
+
+    /// Changes the shards and the pins.
+    fn edit(&self, next: &mut Map, change: &MapChange) -> Result<(), GetError> {
+        match change {
+            MapChange::Add { weight: Some(1_001..), .. } => {
+                return Err(refused("a weight is at most 1000"));
+            }
+            MapChange::Add { shard, weight } => {
+                let (shard, of_setting) = self.listed(next, shard, None)?;
+                shard.weight = weight.unwrap_or(of_setting);
+            }
+            MapChange::Remove { shard } => {
+                if let Some(pin) = next.layout.pins.iter().find(|it| it.shard == *shard) {
+                    return Err(refused(format!(
+                        "{} is pinned to {shard}: pin it elsewhere, or unpin it",
+                        pin.keys
+                    )));
+                }
+                let at = known(next, shard)?;
+                (next.shards[at].weight, next.shards[at].is_leaving) = (0, true);
+            }
+            MapChange::Split { from, to, .. } if from == to => {
+                return Err(refused("name two shards"));
+            }
+            MapChange::Split { at: Some(at), .. }
+                if next.layout.strategy == Strategy::Hash || at.len() > PATTERN_BYTES_MAX =>
+            {
+                return Err(refused(
+                    "only the strategy range is split at a key, of up to 256 bytes",
+                ));
+            }
+            MapChange::Split { from, to, .. } => {
+                known(next, from)?;
+                if self.listed(next, to, None)?.0.weight == 0 {
+                    return Err(refused(format!(
+                        "{to} has the weight 0, and takes only pinned keys"
+                    )));
+                }
+            }
+            MapChange::Pin { pattern, .. } if !Self::is_pattern(pattern) => {
+                return Err(refused(
+                    "a pattern is a shard key of up to 256 bytes, or a prefix and *",
+                ));
+            }
+            MapChange::Pin { pattern, shard } => {
+                self.listed(next, shard, Some(0))?;
+                if !next.layout.pins.iter().any(|it| it.keys == *pattern && it.shard == *shard) {
+                    next.layout.pins.retain(|it| it.keys != *pattern);
+                    next.layout.pins.push(Place {
+                        keys: pattern.clone(),
+                        shard: shard.clone(),
+                        since: next.epoch,
+                    });
+                }
+            }
+            MapChange::Unpin { pattern } => {
+                let at = next.layout.pins.iter().position(|it| it.keys == *pattern);
+                next.layout
+                    .pins
+                    .remove(at.ok_or_else(|| refused(format!("there is no pin {pattern:.300}")))?);
+            }
+            MapChange::Rebalance | MapChange::Accept { .. } => {}
+        }
+        if next.shards.iter().all(|it| it.weight == 0) {
+            Err(refused("one shard must have a weight above 0"))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether `text` is a shard key, or a prefix and `*`.
+    #[must_use]
+    pub fn is_pattern(text: &str) -> bool {
+        (1..=PATTERN_BYTES_MAX).contains(&text.len())
+            && !text.strip_suffix('*').unwrap_or(text).contains('*')
+    }
+
+    /// A shard, and its weight in the settings. A new one is added with `weight`, or else with that.
+    fn listed<'a>(
+        &self,
+        next: &'a mut Map,
+        name: &str,
+        weight: Option<u32>,
+    ) -> Result<(&'a mut Shard, u32), GetError> {
+        let of_setting = self
+            .settings
+            .stores
+            .iter()
+            .find(|(known, ..)| known == name)
+            .map(|(_, weight, _)| *weight);
+        let of_setting = of_setting.ok_or_else(|| {
+            refused(format!("first add {name:.100} to the setting shards of every runtime"))
+        })?;
+        let at = next.shards.iter().position(|it| it.name == name).unwrap_or_else(|| {
+            let (weight, epoch_min) = (weight.unwrap_or(of_setting), next.epoch - 1);
+            next.shards.push(Shard { name: name.to_owned(), weight, epoch_min, is_leaving: false });
+            next.shards.len() - 1
+        });
+        Ok((&mut next.shards[at], of_setting))
+    }
+
+    /// Gives an empty store the map that does not have it yet, so that it is noticed if it ever loses its guard.
+    async fn join(&self, shard: &str, map: &Map, is_dry_run: bool) -> Result<(), GetError> {
+        let guard = self.read_guard(shard).await?;
+        if guard.as_ref().is_some_and(|(epoch, _)| *epoch > map.epoch) {
+            return Err(busy());
+        } else if !self.is_empty(shard).await? {
+            return Err(refused(format!(
+                "{shard} has keys of the app, and a new shard must have none"
+            )));
+        }
+        let is_joined =
+            is_dry_run || self.put(shard, guard.as_ref().map(|(_, etag)| &**etag), map).await?;
+        if is_joined { Ok(()) } else { Err(busy()) }
+    }
+
+    /// The keys that the shard no longer owns are swept, or they would return with a later move.
+    async fn accept(&self, shard: &str, is_dry_run: bool) -> Result<ShardPlan, GetError> {
+        for other in &self.map().await?.shards {
+            self.read_guard(&other.name).await?;
+        }
+        let (guard, map) = (self.read_guard(shard).await?, &*self.map().await?);
+        let epoch_min = map
+            .shard(shard)
+            .ok_or_else(|| refused(format!("{shard} is none of the shards")))?
+            .epoch_min;
+        let changes = guard.as_ref().is_none_or(|(epoch, _)| *epoch < epoch_min);
+        if changes && !is_dry_run {
+            self.put(shard, guard.as_ref().map(|(_, etag)| &**etag), map).await?;
+            if !matches!(map.phase, Phase::Moving(_)) {
+                let phase = Phase::Sweeping(map.shards.iter().map(|it| it.name.clone()).collect());
+                // Other shards may be waiting to be accepted, so only the first is asked.
+                let (first, next) =
+                    (&map.shards[0].name, Map { epoch: map.epoch + 1, phase, ..map.clone() });
+                if let Ok(Some(etag)) = self.confirmed(first, map).await {
+                    self.put(first, Some(&etag), &next).await?;
+                }
+            }
+        }
+        Ok(plan(map, &Units::of(&map.layout, None, None), None, changes))
+    }
+}
+
+fn plan(next: &Map, units: &Units, survey: Option<&Survey>, changes: bool) -> ShardPlan {
+    let has_shares = survey.is_some() || next.layout.strategy == Strategy::Hash;
+    let percent = |share: f64| has_shares.then_some((share * 1_000.0).round() / 10.0);
+    let shard = |it: &Shard| {
+        let ((before, after), size) =
+            (units.shares(&it.name), survey.and_then(|survey| survey.sizes.get(&it.name)));
+        PlannedShard {
+            shard: it.name.clone(),
+            keys: size.map(|it| it.0),
+            bytes: size.map(|it| it.1),
+            percent_before: percent(before),
+            percent_after: percent(after),
+        }
+    };
+    let moves = units.moves().into_iter().map(|((from, to), share)| PlannedMove {
+        from,
+        to,
+        percent: percent(share),
+    });
+    ShardPlan { changes, shards: next.shards.iter().map(shard).collect(), moves: moves.collect() }
+}

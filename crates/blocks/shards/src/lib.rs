@@ -1,0 +1,41 @@
+//! # Shards: one state store on top of several
+//!
+//! Every shard holds a copy of the *map* in its *guard*, one key whose etag each read and write depends on. So a runtime with an
+//! old map cannot use a shard that has a newer one, and neither a directory service nor a clock is needed. A new map is decided by
+//! one write at the first shard; anyone may then bring it to the others.
+//!
+//! ```text
+//!   settled --change--> moving: old shards are frozen for the keys that leave them, and each key is copied once,
+//!      ^                   |    by the first request for it or by the mover, together with a marker
+//!      '--- sweeping <-----'    then the old keys and the markers are deleted
+//! ```
+//!
+//! The invariant: at each moment one shard takes the writes of a key, and it has all earlier ones.
+//!
+//! | file | what |
+//! |---|---|
+//! | `key.rs`, `map.rs` | the shard key of a key, and its shard |
+//! | `guards.rs` | reading, deciding and spreading maps |
+//! | `store.rs`, `list.rs` | the requests of apps |
+//! | `plan.rs`, `survey.rs`, `change.rs` | what an operator changes, and which keys move for that |
+//! | `mover.rs` | copying keys, and deleting the old ones |
+#![forbid(unsafe_code)]
+
+pub mod api;
+mod block;
+mod change;
+mod command;
+mod guards;
+mod key;
+mod list;
+mod map;
+mod metrics;
+mod mover;
+mod plan;
+mod store;
+mod survey;
+
+pub use block::{ShardedComponent, ShardsBlock};
+pub use change::MapChange;
+pub use guards::{ShardSettings, Sharded};
+pub use map::Strategy;

@@ -1,0 +1,128 @@
+//! Listing: one shard after the other, in the order of their names.
+//!
+//! A token is the layout that it is valid for, the shard, and that shard's own token, with blanks between them.
+
+use crate::{
+    Sharded,
+    api::codes,
+    guards::TIMEOUT,
+    map::{Map, Phase},
+    store::with_epoch,
+};
+use outrigger_state::{GetError, Listed, Listing, Refusal};
+
+/// The most entries that the store's own passes over a shard read at once.
+const PAGE: usize = 500;
+
+impl Sharded {
+    pub(crate) async fn list_page(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Listing, GetError> {
+        let prefix = if self.prefix.0.starts_with(prefix) {
+            self.prefix.0.clone()
+        } else {
+            self.prefix.stored(prefix)
+        };
+        let mut parts = after.unwrap_or_default().splitn(3, ' ');
+        let (given, name, inner) =
+            (parts.next().unwrap_or_default(), parts.next().unwrap_or_default(), parts.next());
+        loop {
+            let map = &self.map().await?;
+            let names = || map.shards.iter().map(|it| &*it.name);
+            // The shard of the token may have left the map.
+            let following = names().filter(|it| *it >= name).min();
+            let shard = following.unwrap_or(&map.shards[0].name);
+            let layout = format!(
+                "{}{}",
+                map.layout.version,
+                if matches!(map.phase, Phase::Moving(_)) { "m" } else { "" }
+            );
+            let Some(guard) = self.guard(shard, map).await? else { continue };
+            let page =
+                self.store(shard)?.list(&prefix, inner.filter(|_| shard == name), limit).await?;
+            let entries = self.current(map, shard, page.entries).await?;
+            if self.confirmed(shard, map).await? != Some(guard) {
+                continue;
+            } else if after.is_some() && given != layout {
+                let why = "keys have moved between shards since the page before".to_owned();
+                return Err(GetError::Refused(Refusal(&codes::MOVED, why)));
+            } else if following.is_none() {
+                return Ok(Listing::default());
+            }
+            let following =
+                || names().filter(|it| *it > shard).min().map(|next| format!("{layout} {next}"));
+            return Ok(Listing {
+                entries,
+                next: page.next.map(|inner| format!("{layout} {shard} {inner}")).or_else(following),
+            });
+        }
+    }
+
+    /// The entries of a shard's page that count. A moving key counts at its old shard, unless that never had it.
+    async fn current(
+        &self,
+        map: &Map,
+        shard: &str,
+        page: Vec<Listed>,
+    ) -> Result<Vec<Listed>, GetError> {
+        let (mut entries, mut leaving, mut arrived) = (Vec::new(), Vec::new(), Vec::new());
+        for Listed { key, item } in page {
+            let Some(shard_key) = self.prefix.shard_key(&key) else { continue };
+            let place = map.layout.place(shard_key);
+            match map.source(shard_key) {
+                Some(source) if source == shard => leaving.push(key),
+                _ if place.shard != shard => {}
+                Some(_) => arrived.push(Listed { item: with_epoch(item, place), key }),
+                None => entries.push(Listed { item: with_epoch(item, place), key }),
+            }
+        }
+        let items = self.read(&leaving).await?;
+        entries.extend(
+            leaving
+                .into_iter()
+                .zip(items)
+                .filter_map(|(key, item)| Some(Listed { key, item: item? })),
+        );
+        let old = self
+            .at_sources(map, &arrived.iter().map(|it| it.key.clone()).collect::<Vec<_>>())
+            .await?;
+        entries.extend(arrived.into_iter().filter(|it| !old.contains_key(&it.key)));
+        Ok(entries
+            .into_iter()
+            .map(|it| Listed { key: self.prefix.physical(&it.key).to_owned(), ..it })
+            .collect())
+    }
+
+    /// A page of all that a shard has under `prefix`. It is smaller where values are large.
+    pub(crate) async fn page(
+        &self,
+        shard: &str,
+        prefix: &str,
+        after: Option<&str>,
+    ) -> Result<Listing, GetError> {
+        let mut limit = PAGE;
+        loop {
+            match self.in_time(TIMEOUT, shard, self.store(shard)?.list(prefix, after, limit)).await
+            {
+                Err(GetError::AnswerTooLarge) if limit > 1 => limit = limit.div_ceil(4),
+                page => return page,
+            }
+        }
+    }
+
+    /// Whether a store has no key of the app.
+    pub(crate) async fn is_empty(&self, shard: &str) -> Result<bool, GetError> {
+        let mut after = None;
+        loop {
+            let page = self.page(shard, &self.prefix.0, after.as_deref()).await?;
+            let has_key = page.entries.iter().any(|it| self.prefix.shard_key(&it.key).is_some());
+            after = page.next;
+            if has_key || after.is_none() {
+                return Ok(!has_key);
+            }
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The map: which shard has which keys. It is stored as JSON, so its fields keep their names.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::{borrow::Cow, collections::BTreeSet};
+
+/// The number of slots of the strategy `hash`.
+pub(crate) const SLOTS: u32 = 1_024;
+
+/// How shard keys are ordered into ranges.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(rename = "ShardStrategy")]
+pub enum Strategy {
+    /// By their CRC-32, into 1,024 slots.
+    Hash,
+    /// As they are.
+    Range,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Map {
+    /// Tells the maps of different stores apart.
+    pub(crate) id: u64,
+    /// Grows with each decision.
+    pub(crate) epoch: u64,
+    /// When the first shard, which had keys before, was taken over; 0 if it had none.
+    pub(crate) adopted_at_ms: u64,
+    /// The first one decides the next map.
+    pub(crate) shards: Vec<Shard>,
+    pub(crate) layout: Layout,
+    pub(crate) phase: Phase,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Shard {
+    pub(crate) name: String,
+    pub(crate) weight: u32,
+    /// It has had a map of this epoch. With an older one it has been restored from a backup.
+    pub(crate) epoch_min: u64,
+    /// Whether it is taken off the map once it is swept.
+    pub(crate) is_leaving: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Phase {
+    /// The first map is being brought to the shards, and is not used yet.
+    Joining,
+    Settled,
+    /// Keys move from where this layout has them.
+    Moving(Layout),
+    /// These shards have markers, or keys that have moved.
+    Sweeping(BTreeSet<String>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Layout {
+    /// The epoch of the map that introduced it.
+    pub(crate) version: u64,
+    pub(crate) strategy: Strategy,
+    /// In order. The first begins before all positions, and each ends where the next begins.
+    pub(crate) ranges: Vec<Place>,
+    pub(crate) pins: Vec<Place>,
+}
+
+/// A range by its first position, or a pin by its pattern.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Place {
+    pub(crate) keys: String,
+    pub(crate) shard: String,
+    /// The epoch at which the keys came there. Their etags carry it, since those of two shards may be equal.
+    pub(crate) since: u64,
+}
+
+pub(crate) fn slot(number: u32) -> String {
+    format!("{number:04}")
+}
+
+impl Layout {
+    pub(crate) fn position<'a>(&self, shard_key: &'a str) -> Cow<'a, str> {
+        match self.strategy {
+            Strategy::Hash => slot(crc32fast::hash(shard_key.as_bytes()) % SLOTS).into(),
+            Strategy::Range => shard_key.into(),
+        }
+    }
+
+    pub(crate) fn range_at(&self, position: &str) -> &Place {
+        &self.ranges[self.ranges.partition_point(|it| *it.keys <= *position).saturating_sub(1)]
+    }
+
+    /// The pin of the key itself, or else that with the longest prefix.
+    pub(crate) fn pin(&self, shard_key: &str) -> Option<&Place> {
+        let length = |pin: &Place| match pin.keys.strip_suffix('*') {
+            Some(prefix) => shard_key.starts_with(prefix).then_some(prefix.len()),
+            None => (pin.keys == shard_key).then_some(usize::MAX),
+        };
+        self.pins.iter().filter(|pin| length(pin).is_some()).max_by_key(|pin| length(pin))
+    }
+
+    pub(crate) fn place(&self, shard_key: &str) -> &Place {
+        self.pin(shard_key).unwrap_or_else(|| self.range_at(&self.position(shard_key)))
+    }
+
+    /// The shards that may gain or lose keys between the two layouts.
+    pub(crate) fn differing(&self, other: &Self) -> BTreeSet<String> {
+        let places = || [self, other].into_iter().flat_map(|it| it.ranges.iter().chain(&it.pins));
+        let pins = |it: &Self| {
+            it.pins.iter().map(|pin| (pin.keys.clone(), pin.shard.clone())).collect::<Vec<_>>()
+        };
+        if pins(self) != pins(other) {
+            return places().map(|it| it.shard.clone()).collect();
+        }
+        let owners =
+            places().map(|it| [self, other].map(|layout| &layout.range_at(&it.keys).shard));
+        owners.filter(|[one, other]| one != other).flatten().cloned().collect()
+    }
+
+    /// How many slots a shard has, or with the strategy `range` how many ranges.
+    pub(crate) fn count(&self, shard: &str) -> usize {
+        let is_own = |place: &Place| place.shard == shard;
+        match self.strategy {
+            Strategy::Hash => (0..SLOTS).filter(|it| is_own(self.range_at(&slot(*it)))).count(),
+            Strategy::Range => self
+                .ranges
+                .chunk_by(|one, next| one.shard == next.shard)
+                .filter(|it| is_own(&it[0]))
+                .count(),
+        }
+    }
+}
+
+impl Map {
+    /// The shard that a key is moving away from.
+    pub(crate) fn source(&self, shard_key: &str) -> Option<&str> {
+        let Phase::Moving(before) = &self.phase else { return None };
+        Some(&*before.place(shard_key).shard)
+            .filter(|source| *source != self.layout.place(shard_key).shard)
+    }
+
+    pub(crate) fn shard(&self, name: &str) -> Option<&Shard> {
+        self.shards.iter().find(|it| it.name == name)
+    }
+
+    /// The next map, once all shards have this one.
+    pub(crate) fn followed_by(&self, phase: Phase) -> Self {
+        let mut next = Self { epoch: self.epoch + 1, phase, ..self.clone() };
+        next.shards.iter_mut().for_each(|it| it.epoch_min = self.epoch);
+        next
+    }
+}

@@ -1,0 +1,357 @@
+//! Moving keys. Every step depends on a guard and can be repeated, so any number of movers may run, pause or end at any moment.
+//! The progress that they store only keeps them from doing the same work.
+
+use crate::{
+    Sharded,
+    guards::{TIMEOUT, json, unwritten},
+    map::{Map, Phase},
+};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use futures_util::future::{join_all, try_join_all};
+use outrigger_kernel::Mono;
+use outrigger_server::idempotency::digest;
+use outrigger_state::{ApplyError, Change, Concurrency, Delete, GetError, Item, Listed, Set, Ttl};
+use outrigger_work::planted::Bug;
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::PoisonError,
+    time::Duration,
+};
+
+/// The pause between two looks at the shards.
+const POLL: Duration = Duration::from_secs(1);
+/// How often a mover stores its progress, and after how long a silence another takes over.
+const REPORTS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
+/// The most keys of one commit.
+const COPIED_AT_ONCE: usize = 128;
+
+/// How far the work of one map has come.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    epoch: u64,
+    mover: u64,
+    /// The shard that is being passed over. Those before it are done.
+    pub(crate) shard: String,
+    after: Option<String>,
+    pub(crate) examined: u64,
+    /// The keys that were copied, or deleted.
+    pub(crate) handled: u64,
+}
+
+/// One mover's work for one map. A step returns `None` when that has passed to another mover, or to another map.
+struct Run<'a> {
+    store: &'a Sharded,
+    map: &'a Map,
+    progress: Progress,
+    reported: Mono,
+}
+
+fn markers(map: &Map) -> String {
+    format!("||moved||{}||", map.id)
+}
+
+impl Sharded {
+    /// Copies those of these moving keys to their new shard that are not there yet, and returns how many those were. `None` if
+    /// the guard has changed.
+    pub(crate) async fn copy(
+        &self,
+        map: &Map,
+        target: &str,
+        mut keys: Vec<String>,
+    ) -> Result<Option<u64>, GetError> {
+        let marker = |key: &String| {
+            format!(
+                "{}{}||{}",
+                markers(map),
+                map.epoch,
+                URL_SAFE_NO_PAD.encode(digest([key.as_bytes()]))
+            )
+        };
+        keys.sort_unstable();
+        keys.dedup();
+        let (mut rest, mut at_once, mut copied) = (&keys[..], COPIED_AT_ONCE, 0);
+        while !rest.is_empty() {
+            let (some, later) = rest.split_at(at_once.min(rest.len()));
+            let Some(guard) = self.guard(target, map).await? else { return Ok(None) };
+            let marked =
+                self.store(target)?.get_many(&some.iter().map(marker).collect::<Vec<_>>()).await?;
+            let missing: Vec<_> = some
+                .iter()
+                .zip(marked)
+                .filter(|(_, marker)| marker.is_none())
+                .map(|(key, _)| key.clone())
+                .collect();
+            // A shard that has the map no longer changes the keys that leave it.
+            for source in missing
+                .iter()
+                .filter_map(|key| map.source(self.shard_key(key)))
+                .collect::<BTreeSet<_>>()
+            {
+                let Some(_) = self.guard(source, map).await? else { return Ok(None) };
+            }
+            let items = match self.at_sources(map, &missing).await {
+                Err(GetError::AnswerTooLarge) if at_once > 1 => {
+                    at_once /= 2;
+                    continue;
+                }
+                items => items?,
+            };
+            let concurrency = if Bug::CopyWithoutMarkers.is_planted() {
+                Concurrency::LastWrite
+            } else {
+                Concurrency::IfAbsent
+            };
+            let mut changes: Vec<_> = missing
+                .iter()
+                .map(|key| Change::Set(Set { concurrency, ..Set::new(marker(key), "1") }))
+                .collect();
+            changes.extend(items.into_iter().filter_map(|(key, item)| self.copy_of(key, item)));
+            let is_written = if changes.is_empty() {
+                Ok(true)
+            } else {
+                self.commit((target, &guard), changes, self.deadline()).await
+            };
+            match is_written {
+                Ok(true) => (rest, copied) = (later, copied + missing.len() as u64),
+                Ok(false) => {}
+                // Another has copied one of them.
+                Err(ApplyError::EtagMismatch { key }) if key.starts_with(&markers(map)) => {
+                    at_once = (at_once / 2).max(1)
+                }
+                Err(ApplyError::TooLarge { .. }) if at_once > 1 => at_once /= 2,
+                Err(error) => return Err(unwritten(error)),
+            }
+        }
+        Ok(Some(copied))
+    }
+
+    /// `None` if it has expired.
+    fn copy_of(
+        &self,
+        key: String,
+        Item { data, content_type, expires_at, .. }: Item,
+    ) -> Option<Change> {
+        let left = expires_at.map(|at| at.since(self.world.wall()));
+        let set =
+            Set { content_type, ttl: left.map_or(Ttl::Never, Ttl::After), ..Set::new(key, data) };
+        (left != Some(Duration::ZERO)).then_some(Change::Set(set))
+    }
+
+    /// What the old shards of these moving keys have of them.
+    pub(crate) async fn at_sources(
+        &self,
+        map: &Map,
+        keys: &[String],
+    ) -> Result<BTreeMap<String, Item>, GetError> {
+        let mut groups = BTreeMap::<&str, Vec<String>>::new();
+        for key in keys {
+            groups
+                .entry(map.source(self.shard_key(key)).unwrap_or_default())
+                .or_default()
+                .push(key.clone());
+        }
+        let mut found = BTreeMap::new();
+        for (source, keys) in groups {
+            let items = self.store(source)?.get_many(&keys).await?;
+            found.extend(keys.into_iter().zip(items).filter_map(|(key, item)| Some((key, item?))));
+        }
+        Ok(found)
+    }
+
+    fn progress_key(&self) -> String {
+        format!("||progress{}", self.guard_key)
+    }
+
+    /// The stored progress of the work of `map`.
+    pub(crate) async fn progress(&self, map: &Map) -> Result<Option<Progress>, GetError> {
+        let found = self.store(&map.shards[0].name)?.get(&self.progress_key()).await?;
+        Ok(found
+            .and_then(|it| serde_json::from_slice::<Progress>(&it.data).ok())
+            .filter(|it| it.epoch == map.epoch))
+    }
+
+    /// Follows the map, and moves keys whenever it says so and no other runtime does.
+    pub async fn keep_moving(&self) -> Infallible {
+        let (mover, mut seen) = (self.world.random() >> 11, (None, self.world.mono()));
+        loop {
+            let began = self.world.wall();
+            let result = Box::pin(self.work(mover, &mut seen)).await;
+            {
+                let mut trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
+                match &result {
+                    Ok(_) => trouble.has_worked_since(began),
+                    Err(error) => trouble.fail(self.world.wall(), error.to_string()),
+                }
+            }
+            if result != Ok(true) {
+                self.world.sleep(POLL).await;
+            }
+        }
+    }
+
+    /// Returns whether it has brought on the next phase. `seen` is the progress of others, and since when it is the same.
+    async fn work(
+        &self,
+        mover: u64,
+        seen: &mut (Option<Progress>, Mono),
+    ) -> Result<bool, GetError> {
+        let map = &*self.map().await?;
+        let all = join_all(
+            map.shards
+                .iter()
+                .map(|it| self.in_time(TIMEOUT, &it.name, self.confirmed(&it.name, map))),
+        )
+        .await;
+        if all.into_iter().collect::<Result<Vec<_>, _>>()?.contains(&None) {
+            return Ok(true);
+        }
+        let (shards, next) = match &map.phase {
+            Phase::Joining | Phase::Settled => return Ok(false),
+            Phase::Moving(before) => {
+                let shards = before.differing(&map.layout);
+                (shards.clone(), map.followed_by(Phase::Sweeping(shards)))
+            }
+            Phase::Sweeping(shards) => {
+                let mut next = map.followed_by(Phase::Settled);
+                next.shards.retain(|it| !it.is_leaving);
+                (shards.clone(), next)
+            }
+        };
+        let stored = self.progress(map).await?;
+        if stored != seen.0 {
+            *seen = (stored.clone(), self.world.mono());
+        }
+        if stored.as_ref().is_some_and(|it| it.mover != mover)
+            && self.world.mono().since(seen.1) < REPORTS.1
+        {
+            return Ok(false);
+        }
+        let progress = Progress { epoch: map.epoch, mover, ..stored.unwrap_or_default() };
+        let mut run = Run { store: self, map, progress, reported: self.world.mono() };
+        let is_done = run.all(&shards).await?.is_some() && self.advance(map, next).await?;
+        if is_done && matches!(map.phase, Phase::Sweeping(_)) {
+            tracing::info!(epoch = map.epoch + 1, "the keys of a sharded store have moved");
+        }
+        Ok(is_done)
+    }
+}
+
+impl Run<'_> {
+    /// All shards have the map.
+    async fn all(&mut self, shards: &BTreeSet<String>) -> Result<Option<()>, GetError> {
+        self.save().await?;
+        for shard in shards.range(self.progress.shard.clone()..) {
+            if self.progress.shard != *shard {
+                (self.progress.shard, self.progress.after) = (shard.clone(), None);
+            }
+            // The token of a store may not outlast its restart, so only a whole pass that finds nothing to do counts.
+            loop {
+                let is_whole = self.progress.after.is_none();
+                match self.pass(shard, &self.store.prefix.0).await? {
+                    Some(0) if is_whole => break,
+                    Some(_) => {}
+                    None => return Ok(None),
+                }
+            }
+            if matches!(self.map.phase, Phase::Sweeping(_))
+                && self.pass(shard, &markers(self.map)).await?.is_none()
+            {
+                return Ok(None);
+            }
+        }
+        Ok(Some(()))
+    }
+
+    /// Returns how many keys it has handled.
+    async fn pass(&mut self, shard: &str, prefix: &str) -> Result<Option<u64>, GetError> {
+        let (store, mut handled) = (self.store, 0);
+        let is_of_markers = prefix != store.prefix.0;
+        let mut after = self.progress.after.take();
+        loop {
+            let page = store.page(shard, prefix, after.as_deref()).await?;
+            self.progress.examined += page.entries.len() as u64;
+            let work = async {
+                match self.map.phase {
+                    Phase::Moving(_) => self.copy(shard, page.entries).await,
+                    _ => self.sweep(shard, page.entries, is_of_markers).await,
+                }
+            };
+            let Some(count) = store.in_time(2 * TIMEOUT, "a shard", work).await? else {
+                return Ok(None);
+            };
+            (handled, after) = (handled + count, page.next);
+            self.progress.handled += if is_of_markers { 0 } else { count };
+            self.progress.after = after.clone().filter(|_| !is_of_markers);
+            if store.world.mono().since(self.reported) >= REPORTS.0 {
+                if store.progress(self.map).await?.is_none_or(|it| it.mover != self.progress.mover)
+                {
+                    return Ok(None);
+                }
+                self.save().await?;
+            }
+            if after.is_none() {
+                return Ok(Some(handled));
+            }
+            // Reads of the embedded store never wait.
+            store.world.sleep(Duration::ZERO).await;
+        }
+    }
+
+    async fn copy(&self, source: &str, entries: Vec<Listed>) -> Result<Option<u64>, GetError> {
+        let (Self { store, map, .. }, mut groups) = (self, BTreeMap::<&str, Vec<String>>::new());
+        for Listed { key, .. } in entries {
+            if let Some(shard_key) =
+                store.prefix.shard_key(&key).filter(|it| map.source(it) == Some(source))
+            {
+                groups.entry(&map.layout.place(shard_key).shard).or_default().push(key);
+            }
+        }
+        Ok(try_join_all(groups.into_iter().map(|(target, keys)| store.copy(map, target, keys)))
+            .await?
+            .into_iter()
+            .sum())
+    }
+
+    async fn sweep(
+        &self,
+        shard: &str,
+        entries: Vec<Listed>,
+        are_markers: bool,
+    ) -> Result<Option<u64>, GetError> {
+        let Self { store, map, .. } = self;
+        // In Redis, a key without an etag may be a lock or a configuration item.
+        let has_left = |it: &Listed| {
+            !it.item.etag.is_empty()
+                && store
+                    .prefix
+                    .shard_key(&it.key)
+                    .is_some_and(|key| map.layout.place(key).shard != shard)
+        };
+        let changes: Vec<_> = entries
+            .into_iter()
+            .filter(|it| are_markers || has_left(it))
+            .map(|it| Change::Delete(Delete::new(it.key)))
+            .collect();
+        let (count, Some(guard)) = (changes.len() as u64, store.guard(shard, map).await?) else {
+            return Ok(None);
+        };
+        Ok((count == 0
+            || store
+                .commit((shard, &guard), changes, store.deadline())
+                .await
+                .map_err(unwritten)?)
+        .then_some(count))
+    }
+
+    async fn save(&mut self) -> Result<(), GetError> {
+        let (store, first) = (self.store, &self.map.shards[0].name);
+        let changes = vec![Change::Set(json(&store.progress_key(), &self.progress))];
+        if let Some(guard) = store.guard(first, self.map).await? {
+            store.commit((first, &guard), changes, store.deadline()).await.map_err(unwritten)?;
+        }
+        self.reported = store.world.mono();
+        Ok(())
+    }
+}

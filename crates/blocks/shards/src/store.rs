@@ -1,0 +1,318 @@
+//! Reads and writes: each goes to the shard of its keys, and starts again if that has a newer map.
+
+use crate::{
+    Sharded,
+    key::BESIDE,
+    map::{Map, Place},
+};
+use futures_util::future::{join_all, try_join_all};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
+use outrigger_keyspace::StoreFault;
+use outrigger_state::{
+    ANSWER_BYTES_MAX, ApplyError, Change, ExternalStore, GetError, Item, KEYS_PER_READ_MAX,
+    Listing, OPERATIONS_MAX, Refusal,
+};
+use outrigger_work::planted::Bug;
+use std::{collections::BTreeMap, time::Duration};
+
+/// How long the inbox ids of a store that has become the first shard are looked up under their keys of that time.
+const OLD_IDS_KEPT: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+/// An item with the etag that apps see.
+pub(crate) fn with_epoch(mut item: Item, place: &Place) -> Item {
+    if place.since > 0 && !item.etag.is_empty() {
+        item.etag = format!("{}.{}", place.since, item.etag);
+    }
+    item
+}
+
+/// The shard's own etag; `None` if `etag` is from before the key came there.
+fn without_epoch<'a>(etag: &'a str, place: &Place) -> Option<&'a str> {
+    let (since, own) = etag.split_once('.').unwrap_or(("0", etag));
+    (since.parse() == Ok(place.since) && !own.is_empty()).then_some(own)
+}
+
+impl Sharded {
+    /// The shard key of a stored key that has been [checked](Sharded::checked).
+    pub(crate) fn shard_key<'a>(&self, stored: &'a str) -> &'a str {
+        self.prefix.shard_key(stored).unwrap_or_default()
+    }
+
+    /// The stored form of a key of the app.
+    fn checked(&self, key: &str) -> Result<String, GetError> {
+        let stored = self.prefix.stored(key);
+        let foreign = || {
+            Refusal::unsupported(format!(
+                "the key {key:?} is not one of the app that the shards belong to"
+            ))
+        };
+        self.recent.note(
+            self.prefix.shard_key(&stored).ok_or_else(foreign).map_err(GetError::Refused)?,
+            &*self.world,
+        );
+        Ok(stored)
+    }
+
+    /// The values of stored keys.
+    pub(crate) async fn read(&self, keys: &[String]) -> Result<Vec<Option<Item>>, GetError> {
+        'attempt: loop {
+            let map = &self.map().await?;
+            if let [key] = keys {
+                let place = map.layout.place(self.shard_key(key));
+                let Some(mut found) = self.read_at(map, &place.shard, keys).await? else {
+                    continue;
+                };
+                return Ok(vec![found.pop().flatten().map(|item| with_epoch(item, place))]);
+            }
+            let places: Vec<_> =
+                keys.iter().map(|key| map.layout.place(self.shard_key(key))).collect();
+            let mut groups = BTreeMap::<&str, Vec<String>>::new();
+            places
+                .iter()
+                .zip(keys)
+                .for_each(|(place, key)| groups.entry(&place.shard).or_default().push(key.clone()));
+            let all =
+                try_join_all(groups.iter().map(|(shard, keys)| self.read_at(map, shard, keys)))
+                    .await?;
+            let mut found = BTreeMap::new();
+            for (shard, items) in groups.keys().zip(all) {
+                let Some(items) = items else { continue 'attempt };
+                found.insert(*shard, items.into_iter());
+            }
+            let item =
+                |place: &&Place| Some(with_epoch(found.get_mut(&*place.shard)?.next()??, place));
+            return Ok(places.iter().map(item).collect());
+        }
+    }
+
+    /// `None` if the guard has changed.
+    async fn read_at(
+        &self,
+        map: &Map,
+        shard: &str,
+        keys: &[String],
+    ) -> Result<Option<Vec<Option<Item>>>, GetError> {
+        let Some(etag) = self.ready(map, shard, keys.iter().map(String::as_str)).await? else {
+            return Ok(None);
+        };
+        let (items, now) = self.guarded(shard)?.get_with_guard(&self.guard_key, keys).await?;
+        if now.as_deref() != Some(&*etag) {
+            self.forget(shard, &etag);
+            return Ok(None);
+        }
+        Ok(Some(items))
+    }
+
+    /// The etag of a shard's guard, once those of `keys` that are moving there have arrived. `None` if the guard has changed.
+    async fn ready<'a>(
+        &self,
+        map: &Map,
+        shard: &str,
+        keys: impl Iterator<Item = &'a str>,
+    ) -> Result<Option<std::sync::Arc<str>>, GetError> {
+        let moving: Vec<_> = keys
+            .filter(|key| map.source(self.shard_key(key)).is_some())
+            .map(str::to_owned)
+            .collect();
+        if !moving.is_empty() && Box::pin(self.copy(map, shard, moving)).await?.is_none() {
+            return Ok(None);
+        }
+        self.guard(shard, map).await
+    }
+
+    /// Applies the changes of each shard atomically.
+    async fn write(&self, mut changes: Vec<Change>, deadline: Deadline) -> Result<(), ApplyError> {
+        let mut is_split = false;
+        while !changes.is_empty() {
+            let map = &self.map().await.map_err(GetError::before_write);
+            let map = map
+                .as_ref()
+                .map_err(|error| if is_split { error.clone().in_part() } else { error.clone() })?;
+            let mut groups = BTreeMap::<&str, Vec<Change>>::new();
+            for change in changes.drain(..) {
+                groups
+                    .entry(&map.layout.place(self.shard_key(change.key())).shard)
+                    .or_default()
+                    .push(change);
+            }
+            is_split |= groups.len() > 1;
+            let all = join_all(
+                groups.iter().map(|(shard, changes)| self.write_at(map, shard, changes, deadline)),
+            )
+            .await;
+            for (group, is_written) in groups.into_values().zip(all) {
+                if !is_written.map_err(|error| if is_split { error.in_part() } else { error })? {
+                    changes.extend(group);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `false` if the guard has changed.
+    async fn write_at(
+        &self,
+        map: &Map,
+        shard: &str,
+        changes: &[Change],
+        deadline: Deadline,
+    ) -> Result<bool, ApplyError> {
+        let keys: Vec<_> = changes.iter().map(Change::key).collect();
+        let ready = within(&*self.world, deadline, self.ready(map, shard, keys.into_iter())).await;
+        let Some(guard) =
+            ready.map_err(|_| ApplyError::TooLate)?.map_err(GetError::before_write)?
+        else {
+            return Ok(false);
+        };
+        let mut changes = changes.to_vec();
+        for (key, etag) in changes.iter_mut().map(Change::key_and_etag) {
+            let Some(given) = etag.as_deref().filter(|it| !it.is_empty()) else { continue };
+            let Some(own) = without_epoch(given, map.layout.place(self.shard_key(key))) else {
+                // The etag may be of a map that this runtime has not seen yet.
+                let is_current =
+                    self.confirmed(shard, map).await.map_err(GetError::before_write)?.is_some();
+                return if is_current {
+                    Err(ApplyError::EtagMismatch { key: key.clone() })
+                } else {
+                    Ok(false)
+                };
+            };
+            *etag = Some(own.to_owned());
+        }
+        self.commit((shard, &guard), changes, deadline).await
+    }
+
+    /// Applies changes if the shard's guard has this etag, and returns whether it had.
+    pub(crate) async fn commit(
+        &self,
+        (shard, etag): (&str, &str),
+        changes: Vec<Change>,
+        deadline: Deadline,
+    ) -> Result<bool, ApplyError> {
+        let (guard, store) =
+            (&*self.guard_key, self.guarded(shard).map_err(GetError::before_write)?);
+        let applied = match self.store(shard) {
+            Ok(plain)
+                if Bug::GuardWithoutLock.is_planted()
+                    && matches!(store.get_with_guard(guard, &[]).await, Ok((_, Some(now))) if now == etag) =>
+            {
+                Box::pin(plain.apply(changes, Vec::new(), deadline)).await
+            }
+            _ => store.apply_with_guard((guard, etag), changes, deadline).await,
+        };
+        match applied {
+            Err(ApplyError::EtagMismatch { key }) if key == guard => {
+                self.forget(shard, etag);
+                Ok(false)
+            }
+            applied => applied.map(|()| true),
+        }
+    }
+
+    /// The marker of an inbox id from before the store was sharded, if `key` is that of an id.
+    async fn old_id(&self, key: &str) -> Result<Option<Item>, GetError> {
+        let Some((old, _)) =
+            key.split_once(BESIDE).filter(|(old, _)| self.prefix.shard_key(old).is_some())
+        else {
+            return Ok(None);
+        };
+        if self.world.wall().since(Wall(self.map().await?.adopted_at_ms)) > OLD_IDS_KEPT
+            || !old[self.prefix.0.len()..].starts_with("inbox:")
+        {
+            return Ok(None);
+        }
+        Ok(Box::pin(self.read(&[old.to_owned()])).await?.pop().flatten())
+    }
+
+    async fn apply_checked(
+        &self,
+        mut changes: Vec<Change>,
+        is_atomic: bool,
+        deadline: Deadline,
+    ) -> Result<(), ApplyError> {
+        if changes.len() > OPERATIONS_MAX {
+            return Err(ApplyError::TooManyOperations { count: changes.len() });
+        }
+        for (key, _) in changes.iter_mut().map(Change::key_and_etag) {
+            *key = self.checked(key).map_err(GetError::before_write)?;
+        }
+        if let (true, Some((last, others))) = (is_atomic, changes.split_last()) {
+            let one = self.shard_key(last.key());
+            if let Some(other) =
+                others.iter().map(|it| self.shard_key(it.key())).find(|it| *it != one)
+            {
+                return Err(ApplyError::Refused(Refusal::unsupported(format!(
+                    "a transaction has one shard key, and this has {other:.100?} and {one:.100?}: give its keys the same part in braces"
+                ))));
+            } else if let Some(id) = changes.iter().map(Change::key).find(|it| it.contains(BESIDE))
+                && self.old_id(id).await.map_err(GetError::before_write)?.is_some()
+            {
+                return Err(ApplyError::EtagMismatch { key: id.to_owned() });
+            }
+        }
+        let written = within(&*self.world, deadline, Box::pin(self.write(changes, deadline))).await;
+        written.unwrap_or(Err(StoreFault::Elapsed.into()))
+    }
+}
+
+impl ExternalStore for Sharded {
+    fn get_many<'a>(
+        &'a self,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<Option<Item>>, GetError>> {
+        Box::pin(async move {
+            if keys.len() > KEYS_PER_READ_MAX {
+                return Err(GetError::TooManyKeys { count: keys.len() });
+            }
+            let keys = keys.iter().map(|key| self.checked(key)).collect::<Result<Vec<_>, _>>()?;
+            let items = self.read(&keys).await?;
+            match (&keys[..], &items[..]) {
+                ([key], [None]) => Ok(vec![self.old_id(key).await?]),
+                ([_, _, ..], _)
+                    if items.iter().flatten().map(|it| it.data.len()).sum::<usize>()
+                        > ANSWER_BYTES_MAX =>
+                {
+                    Err(GetError::AnswerTooLarge)
+                }
+                _ => Ok(items),
+            }
+        })
+    }
+
+    fn apply(
+        &self,
+        changes: Vec<Change>,
+        deadline: Deadline,
+    ) -> BoxFuture<'_, Result<(), ApplyError>> {
+        Box::pin(self.apply_checked(changes, true, deadline))
+    }
+
+    fn apply_bulk(
+        &self,
+        changes: Vec<Change>,
+        deadline: Deadline,
+    ) -> BoxFuture<'_, Result<(), ApplyError>> {
+        Box::pin(self.apply_checked(changes, false, deadline))
+    }
+
+    fn list<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Listing, GetError>> {
+        Box::pin(self.list_page(prefix, after, limit))
+    }
+
+    fn beside(&self, key: String, sibling: &str) -> String {
+        [&key, BESIDE, self.shard_key(sibling)].concat()
+    }
+
+    fn key_prefix(&self) -> &str {
+        &self.prefix.0
+    }
+
+    fn capabilities(&self) -> &'static [&'static str] {
+        &["ETAG", "TRANSACTIONAL", "TTL"]
+    }
+}

@@ -1,0 +1,90 @@
+//! How sizes and requests are spread over the shard keys.
+
+use crate::{Sharded, map::Map};
+use outrigger_kernel::{Mono, World};
+use outrigger_state::GetError;
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+/// The most keys that a survey keeps. Beyond, it keeps a sample.
+const SAMPLES_MAX: usize = 65_536;
+/// One request in so many is noted; so many are kept; and from so many on they count.
+const REQUESTS: (u64, usize, usize) = (16, 4_096, 256);
+/// How long a request counts.
+const RECENT: Duration = Duration::from_secs(600);
+
+/// The shard keys of some of this runtime's requests.
+#[derive(Default)]
+pub(crate) struct Recent(Mutex<VecDeque<(Mono, String)>>);
+
+impl Recent {
+    pub(crate) fn note(&self, shard_key: &str, world: &dyn World) {
+        if world.random().is_multiple_of(REQUESTS.0)
+            && let Ok(mut all) = self.0.try_lock()
+        {
+            all.truncate(REQUESTS.1 - 1);
+            all.push_front((world.mono(), shard_key.chars().take(256).collect()));
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Survey {
+    /// What the positions cost that are not pinned: their share of the bytes, and that of the requests.
+    pub(crate) costs: BTreeMap<String, f64>,
+    /// The keys and bytes of each shard.
+    pub(crate) sizes: BTreeMap<String, (u64, u64)>,
+}
+
+impl Sharded {
+    /// Reads all keys.
+    pub(crate) async fn survey(&self, map: &Map) -> Result<Survey, GetError> {
+        let (mut survey, mut samples, mut halvings) = (Survey::default(), Vec::new(), 0);
+        for shard in map.shards.iter().map(|it| &it.name) {
+            let (size, mut after) = (survey.sizes.entry(shard.clone()).or_default(), None);
+            loop {
+                let page = self.page(shard, &self.prefix.0, after.as_deref()).await?;
+                for entry in &page.entries {
+                    let Some(shard_key) = self.prefix.shard_key(&entry.key) else { continue };
+                    let (bytes, rank) = (
+                        entry.key.len() + entry.item.data.len(),
+                        self.world.random().trailing_zeros(),
+                    );
+                    *size = (size.0 + 1, size.1 + bytes as u64);
+                    samples.extend(
+                        (rank >= halvings).then(|| (rank, shard_key.to_owned(), bytes as f64)),
+                    );
+                }
+                if samples.len() > SAMPLES_MAX {
+                    halvings += 1;
+                    samples.retain(|(rank, ..)| *rank >= halvings);
+                }
+                after = page.next;
+                if after.is_none() {
+                    break;
+                }
+                self.world.sleep(Duration::ZERO).await;
+            }
+        }
+        let bytes: f64 = samples.iter().map(|(.., bytes)| bytes).sum();
+        let mut requests = self.recent.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        requests.retain(|(at, _)| self.world.mono().since(*at) < RECENT);
+        let count = requests.len();
+        let requests = requests
+            .into_iter()
+            .filter(|_| count >= REQUESTS.2)
+            .map(|(_, key)| (key, 1.0 / count as f64));
+        for (shard_key, cost) in
+            samples.into_iter().map(|(_, key, size)| (key, size / bytes)).chain(requests)
+        {
+            if map.layout.pin(&shard_key).is_none() {
+                *survey.costs.entry(map.layout.position(&shard_key).into_owned()).or_default() +=
+                    cost;
+            }
+        }
+        Ok(survey)
+    }
+}

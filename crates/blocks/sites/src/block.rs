@@ -1,0 +1,235 @@
+//! The description of the block, and the component `state.replicated`.
+
+use crate::{
+    Network, Site,
+    api::{self, messages::SiteStatus},
+    command::Command,
+    metrics,
+};
+use futures_util::future::join_all;
+use outrigger_command::CommandSet;
+use outrigger_kernel::{BoxFuture, Deadline, Mono, within};
+use outrigger_server::{
+    Block, Component, Description, Host,
+    clock::instant,
+    problems::{ListedProblem, Severity, command_line},
+};
+use outrigger_work::{Slot, Slots};
+use std::{
+    convert::Infallible,
+    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
+    time::Duration,
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// How often the status is read for metrics and problems.
+const WATCHED_EVERY: Duration = Duration::from_secs(2);
+/// How long after its start a runtime reports peers that are not connected, and the lag from which it reports those that are.
+const PATIENCE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(60));
+
+/// The block of replicated state stores.
+#[derive(Debug)]
+pub struct SitesBlock;
+
+/// The site behind the state store of the same name.
+#[derive(Debug)]
+pub struct ReplicatedComponent {
+    pub(crate) shared: Arc<Shared>,
+    /// All its settings. A reload that changes none leaves the links as they are.
+    whole: String,
+    /// Its work starts once the component is in use, and ends with it.
+    running: Arc<OnceLock<DropGuard>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) site: Arc<Site>,
+    network: Network,
+    /// What the app's keys begin with.
+    pub(crate) prefix: String,
+    conflict_topic: Option<(String, String)>,
+    status: Mutex<Option<SiteStatus>>,
+    started: Mono,
+    stop: CancellationToken,
+    stopped: CancellationToken,
+}
+
+impl Component for ReplicatedComponent {
+    fn keep(&mut self, old: &Self) {
+        if self.whole == old.whole {
+            (self.shared, self.running) = (Arc::clone(&old.shared), Arc::clone(&old.running));
+        }
+    }
+}
+
+impl ReplicatedComponent {
+    /// The component of `site` for the app whose keys have this `prefix`. Conflicts go to a broker and a topic.
+    #[must_use]
+    pub fn new(
+        site: Arc<Site>,
+        network: Network,
+        (prefix, conflict_topic): (String, Option<(String, String)>),
+        whole: String,
+    ) -> Self {
+        let (started, stop, stopped) =
+            (site.world().mono(), CancellationToken::new(), CancellationToken::new());
+        let shared = Shared {
+            site,
+            network,
+            prefix,
+            conflict_topic,
+            status: Mutex::default(),
+            started,
+            stop,
+            stopped,
+        };
+        Self { shared: Arc::new(shared), whole, running: Arc::default() }
+    }
+}
+
+impl Shared {
+    async fn work(self: Arc<Self>, host: Weak<Host>) {
+        let (site, store) = (&*self.site, &self.site.settings.store);
+        let links = |slot: Slot| {
+            let own = Arc::clone(&self);
+            async move {
+                let working = async {
+                    futures_util::join!(own.network.connect(&own.site), own.site.keep_up())
+                };
+                slot.draining.run_until_cancelled(Box::pin(working)).await;
+            }
+        };
+        let announcements = |slot: Slot| {
+            let (own, host) = (Arc::clone(&self), Weak::clone(&host));
+            async move {
+                let Some(topic) = &own.conflict_topic else { return };
+                slot.draining
+                    .run_until_cancelled(Box::pin(own.site.announce(&host, &own.prefix, topic)))
+                    .await;
+            }
+        };
+        let announcing = async {
+            if self.conflict_topic.is_some() {
+                let group = format!("{store}/{}", self.prefix);
+                Slots::new(&site.space, "site conflicts", &group, 1)
+                    .run(self.stop.cancelled(), announcements)
+                    .await;
+            }
+        };
+        let (slots, own) = (Slots::new(&site.space, "site links", store, 1), async {
+            futures_util::join!(self.network.listen(site), self.watch(&host))
+        });
+        futures_util::join!(
+            Box::pin(slots.run(self.stop.cancelled(), links)),
+            Box::pin(announcing),
+            self.stop.run_until_cancelled(Box::pin(own))
+        );
+        self.stopped.cancel();
+    }
+
+    async fn watch(&self, host: &Weak<Host>) -> Infallible {
+        loop {
+            let status = self.site.status().await.ok();
+            if let Some((status, host)) = status.as_ref().zip(host.upgrade()) {
+                metrics::record(&host.metrics, &self.site.settings.store, status);
+            }
+            *self.status.lock().unwrap_or_else(PoisonError::into_inner) = status;
+            self.site.world().sleep(WATCHED_EVERY).await;
+        }
+    }
+
+    fn problems(&self, host: &Host) -> Vec<ListedProblem> {
+        let (store, app, status) = (
+            &*self.site.settings.store,
+            host.storage_name(),
+            self.status.lock().unwrap_or_else(PoisonError::into_inner),
+        );
+        let peers = status
+            .iter()
+            .flat_map(|it| &it.peers)
+            .filter(|_| host.world.mono().since(self.started) >= PATIENCE.0);
+        let problems = peers.filter_map(|peer| {
+            let problem = match (&peer.cause, Duration::from_millis(peer.lag_ms)) {
+                (Some(cause), _) => {
+                    let what = format!("{store} is cut off from the site {}", peer.site);
+                    let problem = ListedProblem::new(Severity::Error, "site-cut-off", &app, what)
+                        .cause(cause);
+                    peer.last_contact
+                        .as_deref()
+                        .and_then(instant)
+                        .into_iter()
+                        .fold(problem, ListedProblem::since)
+                }
+                (None, lag) if lag >= PATIENCE.1 => {
+                    let what = format!(
+                        "the site {} lacks writes of {store} that are {} s old",
+                        peer.site,
+                        lag.as_secs()
+                    );
+                    ListedProblem::new(Severity::Warning, "site-lags", &app, what)
+                }
+                _ => return None,
+            };
+            Some(
+                problem
+                    .next(command_line("site status", &[store], Some(&app)))
+                    .about("target", store),
+            )
+        });
+        problems.collect()
+    }
+}
+
+impl Block for SitesBlock {
+    fn describe(&self) -> Description {
+        Description {
+            name: "sites",
+            routes: api::ROUTES,
+            errors: api::codes::ALL,
+            metrics: metrics::DECLARED,
+            commands: Some(CommandSet::of::<Command>()),
+            tables: Some(0x0f00..=0x0fff),
+            ..Description::default()
+        }
+    }
+
+    fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
+        for ReplicatedComponent { shared, running, .. } in
+            host.components.load().of().values().map(|it| &**it)
+        {
+            running.get_or_init(|| {
+                drop(
+                    host.world
+                        .spawn("site", Box::pin(Arc::clone(shared).work(Arc::downgrade(host)))),
+                );
+                shared.stop.clone().drop_guard()
+            });
+        }
+        Box::pin(async {})
+    }
+
+    fn closed<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
+        let all: Vec<_> = host
+            .components
+            .load()
+            .of::<ReplicatedComponent>()
+            .values()
+            .filter(|it| it.running.get().is_some())
+            .map(|it| Arc::clone(&it.shared))
+            .collect();
+        all.iter().for_each(|it| it.stop.cancel());
+        let stopped = join_all(all.iter().map(|it| it.stopped.clone().cancelled_owned()));
+        Box::pin(async {
+            drop(within(&*host.world, Deadline::after(&*host.world, WATCHED_EVERY), stopped).await)
+        })
+    }
+
+    fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
+        host.components
+            .load()
+            .of::<ReplicatedComponent>()
+            .values()
+            .flat_map(|it| it.shared.problems(host))
+            .collect()
+    }
+}

@@ -1,0 +1,189 @@
+//! The end of a link that applies the other's log.
+
+use crate::{
+    Link, Message, Site, SiteError, Vector,
+    link::{Body, Entries, Hello, rolled_back, unexpected},
+    serve::{BATCH, NOTED_EVERY},
+    site::{Step, View, abort},
+    tables::{Floor, HEARD, Heard, STATE, VERSIONS},
+};
+use outrigger_kernel::{
+    Deadline, Mono,
+    logical::{self, HybridStamp},
+    within,
+};
+use outrigger_keyspace::{KeyRange, Tx};
+use prost::Message as _;
+use std::{convert::Infallible, time::Duration};
+
+/// The shortest pause between two acknowledgements.
+const ACKNOWLEDGED_EVERY: Duration = Duration::from_millis(250);
+/// How long a follower at a jump waits for other links to bring the next of its writes, before it asks for a copy.
+const JUMP_PATIENCE: Duration = Duration::from_secs(3);
+
+/// How far a batch was applied.
+enum Applied {
+    Whole(Vector),
+    /// Up to a jump, of which the site lacks writes.
+    Jump(Vector),
+    /// Not at all, since a copy is being merged.
+    Later,
+}
+
+impl Site {
+    pub(crate) async fn follow(
+        &self,
+        link: &mut Link,
+        peer: &Hello,
+        id: u64,
+    ) -> Result<Infallible, SiteError> {
+        let (world, view) = (self.world(), self.look().await?);
+        let position = view
+            .state
+            .positions
+            .get(&peer.site)
+            .copied()
+            .filter(|it| it.site == peer.id)
+            .unwrap_or_default();
+        link.send(Body::Has(Floor { position, vector: view.vector })).await?;
+        let (mut acknowledged, mut heard) = (world.mono(), None::<Mono>);
+        loop {
+            let Body::Entries(mut batch) = link.receive().await? else { return Err(unexpected()) };
+            while batch.entries.len() < BATCH.0
+                && batch.encoded_len() < BATCH.1
+                && let Some(body) = link.arrived()?
+            {
+                let Body::Entries(Entries { entries, position }) = body else {
+                    return Err(unexpected());
+                };
+                batch.entries.extend(entries);
+                batch.position = position;
+            }
+            let vector = loop {
+                let batch = &batch;
+                match self.run(|tx, view| self.apply(tx, view, (&peer.site, id), batch)).await? {
+                    Applied::Whole(vector) => break vector,
+                    Applied::Later => Box::pin(self.merge()).await?,
+                    Applied::Jump(jump) if self.arrives(&jump).await? => {}
+                    Applied::Jump(_) => {
+                        return Box::pin(self.receive_copy(link, &peer.site, id)).await;
+                    }
+                }
+            };
+            if heard.is_none_or(|at| world.mono().since(at) >= NOTED_EVERY.1) {
+                self.note_heard(&peer.site).await?;
+                heard = Some(world.mono());
+            }
+            if world.mono().since(acknowledged) >= ACKNOWLEDGED_EVERY {
+                // The other end may be busy sending, and a later acknowledgement says the same.
+                drop(link.outgoing.try_send(Message {
+                    body: Some(Body::Has(Floor { position: batch.position, vector })),
+                }));
+                acknowledged = world.mono();
+            }
+        }
+    }
+
+    async fn apply(
+        &self,
+        tx: Tx,
+        view: View,
+        (peer, id): (&str, u64),
+        batch: &Entries,
+    ) -> Step<Applied> {
+        view.expect(id)?;
+        if view.is_merging() {
+            return Ok(Applied::Later);
+        }
+        let (mut vector, mut new, mut jump) = (view.vector.clone(), Vec::new(), None);
+        for entry in &batch.entries {
+            if entry.is_within(&vector) {
+                continue;
+            } else if entry
+                .jump
+                .as_ref()
+                .map_or(entry.origin.id == id, |it| it.get(id) > vector.get(id))
+            {
+                return abort(rolled_back(&self.settings.site));
+            } else if entry.jump.is_some() {
+                jump.clone_from(&entry.jump);
+                break;
+            }
+            vector.add(entry.origin.id, entry.origin.revision);
+            new.push(entry);
+        }
+        let mut state = view.state.clone();
+        if !new.is_empty() {
+            let rows = new.iter().flat_map(|it| &it.changes).map(|it| it.row.clone()).collect();
+            let mut rows = self.rows(&tx, &VERSIONS, rows, &view.origins()).await?;
+            for entry in new {
+                logical::observe(self.world(), HybridStamp::from_bits(entry.origin.stamp));
+                state.applied.add(entry.origin.id, entry.origin.revision);
+                rows.apply(entry);
+                self.append(&tx, entry.clone());
+            }
+            rows.write(&tx, Some(id)).await?;
+            state.conflicts += rows.report(&tx);
+        }
+        if jump.is_none() {
+            state.positions.insert(peer.to_owned(), batch.position);
+        }
+        if state != view.state {
+            tx.get_raw(&STATE.key(&self.name)).await?;
+            tx.put(&STATE, &self.name, &state, None);
+        }
+        Ok(jump.map_or(Applied::Whole(vector), Applied::Jump))
+    }
+
+    /// Waits while other links bring writes of `wanted`, and returns whether they have brought all.
+    async fn arrives(&self, wanted: &Vector) -> Result<bool, SiteError> {
+        let (world, mut changes) =
+            (self.world(), self.space.watch(KeyRange::prefix(STATE.key(&self.name))));
+        let (mut lacking, mut until) = (u128::MAX, Deadline::after(world, JUMP_PATIENCE));
+        loop {
+            let view = self.look().await?;
+            let now = wanted
+                .revisions
+                .iter()
+                .map(|(id, it)| u128::from(it.saturating_sub(view.vector.get(*id))))
+                .sum();
+            if now == 0 || view.is_merging() {
+                return Ok(true);
+            } else if now < lacking {
+                (lacking, until) = (now, Deadline::after(world, JUMP_PATIENCE));
+            }
+            if until.expired(world.mono()) || within(world, until, changes.changed()).await.is_err()
+            {
+                return Ok(false);
+            }
+        }
+    }
+
+    pub(crate) async fn note_heard(&self, peer: &str) -> Result<(), SiteError> {
+        self.note_link(peer, |heard| {
+            *heard = Heard { at_ms: self.space.now().0, cause: String::new() }
+        })
+        .await
+    }
+
+    /// Stores why a peer is not followed, for the status.
+    pub(crate) async fn note_failure(&self, peer: &str, cause: &str) {
+        drop(self.note_link(peer, |heard| cause.clone_into(&mut heard.cause)).await);
+    }
+
+    async fn note_link(&self, peer: &str, change: impl Fn(&mut Heard)) -> Result<(), SiteError> {
+        let (key, change) = (&self.and(peer.to_owned()), &change);
+        self.run(|tx, _| async move {
+            let old = tx.peek(&HEARD, key).await?.unwrap_or_default();
+            let mut new = old.clone();
+            change(&mut new);
+            if new != old {
+                tx.put(&HEARD, key, &new, None);
+                tx.relaxed();
+                tx.making_room();
+            }
+            Ok(())
+        })
+        .await
+    }
+}

@@ -1,0 +1,23 @@
+//! The metrics of replicated stores.
+
+use crate::api::messages::SiteStatus;
+use outrigger_server::metrics::{AppMetrics, LabelNames, LabelValue, of_component};
+
+const STORE: LabelNames<1> = of_component(["component"]);
+const PEER: LabelNames<2> = of_component(["component", "peer"]);
+
+outrigger_server::families! {
+    connected: Gauges<2> = "outrigger_site_connected", PEER, "1 while this site and a peer follow each other";
+    lag: Gauges<2> = "outrigger_site_lag_milliseconds", PEER, "The age of the oldest write that a peer has not acknowledged";
+    conflicts: Gauges<1> = "outrigger_site_conflicts", STORE, "How many conflicts this site has seen";
+}
+
+pub(crate) fn record(metrics: &AppMetrics, store: &str, status: &SiteStatus) {
+    let (families, app): (&Families, _) = (metrics.families(), metrics.labels());
+    families.conflicts.of(app, [LabelValue::shared(store)]).set(status.conflicts);
+    for peer in &status.peers {
+        let labels = || [store, &peer.site].map(LabelValue::shared);
+        families.connected.of(app, labels()).set(peer.connected.into());
+        families.lag.of(app, labels()).set(peer.lag_ms);
+    }
+}

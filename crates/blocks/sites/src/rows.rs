@@ -1,0 +1,322 @@
+//! Rows and their versions: how they are read, and how the writes of other sites change them.
+
+use crate::{
+    Site, Vector,
+    site::{Step, View},
+    tables::{CONFLICTS, Conflict, Content, Entry, Origin, Stored, VERSIONS, Versions},
+};
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use outrigger_kernel::{Wall, logical::HybridStamp};
+use outrigger_keyspace::{Direction, KeyRange, Record, Tx, Write};
+use outrigger_server::idempotency::digest;
+use outrigger_state::{Item, counter_of};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The largest value that the report of a conflict has.
+const REPORTED_BYTES_MAX: usize = 64 << 10;
+/// More versions than a row has in practice.
+const VERSIONS_PER_ROW: usize = 16;
+
+/// What has versions: a state key, or a member of a set or map.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct Row {
+    #[prost(uint32, tag = "1")]
+    pub(crate) kind: u32,
+    #[prost(string, tag = "2")]
+    pub(crate) key: String,
+    #[prost(string, tag = "3")]
+    pub(crate) member: String,
+}
+
+impl Row {
+    pub(crate) const STATE: u8 = 0;
+    pub(crate) const SET: u8 = 1;
+    pub(crate) const MAP: u8 = 2;
+    /// The rows with which sites agree on their writer.
+    pub(crate) const ROLE: u8 = 3;
+
+    pub(crate) fn new(kind: u8, key: &str, member: &str) -> Self {
+        Self { kind: kind.into(), key: key.to_owned(), member: member.to_owned() }
+    }
+
+    /// The row of a state key.
+    #[must_use]
+    pub fn state(key: &str) -> Self {
+        Self::new(Self::STATE, key, "")
+    }
+
+    pub(crate) fn kind(&self) -> u8 {
+        u8::try_from(self.kind).unwrap_or(u8::MAX)
+    }
+
+    /// Whether it is a stripe of a counter, whose versions are the subtotals of their sites.
+    pub(crate) fn is_counter(&self) -> bool {
+        self.kind() == Self::STATE && counter_of(&self.key).is_some()
+    }
+}
+
+/// One value of a row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Version {
+    /// The id of the site that wrote it, and the revision of that write.
+    pub dot: (u64, u64),
+    /// The name of that site.
+    pub site: String,
+    /// The value as it is stored. Its etag is that of all versions of the row.
+    pub item: Item,
+}
+
+pub(crate) fn item(Stored { origin, content }: &Stored, etag: String) -> Item {
+    Item {
+        data: content.data.clone(),
+        content_type: content.content_type.clone(),
+        etag,
+        expires_at: content.expires_at_ms.map(Wall),
+        stamp: HybridStamp::from_bits(origin.stamp),
+    }
+}
+
+/// It is the same at all sites that have these versions.
+pub(crate) fn etag(versions: &[Stored]) -> String {
+    let dots: Vec<_> = versions
+        .iter()
+        .flat_map(|it| [it.origin.id, it.origin.revision])
+        .flat_map(u64::to_le_bytes)
+        .collect();
+    digest([&*dots])[..8].iter().fold(0, |number, byte| number << 8 | u64::from(*byte)).to_string()
+}
+
+/// The subtotal in a version of a counter.
+pub(crate) fn subtotal(version: &Stored) -> i64 {
+    serde_json::from_slice(&version.content.data).unwrap_or(0)
+}
+
+/// The versions of some rows at the snapshot of a transaction, by site id, with the changes that the transaction has made.
+pub(crate) struct Rows<'a> {
+    site: &'a Site,
+    table: &'static Versions,
+    all: BTreeMap<Row, BTreeMap<u64, Stored>>,
+    changed: BTreeSet<(Row, u64)>,
+    conflicts: Vec<Conflict>,
+}
+
+impl Site {
+    pub(crate) fn key(&self, table: &Versions, row: &Row, origin: u64) -> Bytes {
+        table.key(&(self.name.0.clone(), row.kind(), row.key.clone(), row.member.clone(), origin))
+    }
+
+    /// Reads the versions of `rows` that have one of these site ids. The commit does not depend on them.
+    pub(crate) async fn rows<'a>(
+        &'a self,
+        tx: &Tx,
+        table: &'static Versions,
+        rows: BTreeSet<Row>,
+        origins: &BTreeSet<u64>,
+    ) -> Step<Rows<'a>> {
+        let keys: Vec<_> = rows
+            .iter()
+            .flat_map(|row| origins.iter().map(move |id| self.key(table, row, *id)))
+            .collect();
+        let mut found = try_join_all(keys.iter().map(|key| tx.peek_raw(key))).await?.into_iter();
+        let mut all = BTreeMap::new();
+        for row in rows {
+            let mut versions = BTreeMap::new();
+            for value in found.by_ref().take(origins.len()).flatten() {
+                let Stored { origin, content } = table.decode(value.bytes)?;
+                versions.insert(
+                    origin.id,
+                    Stored { origin: origin.stored_at(value.revision), content },
+                );
+            }
+            all.insert(row, versions);
+        }
+        Ok(Rows { site: self, table, all, changed: BTreeSet::new(), conflicts: Vec::new() })
+    }
+
+    /// The rows of `table` in `range`, up to about `limit`, and whether there may be more.
+    pub(crate) async fn scan(
+        &self,
+        tx: &Tx,
+        table: &Versions,
+        range: &KeyRange,
+        limit: usize,
+    ) -> Step<(Vec<Row>, bool)> {
+        let page = tx.scan(range, limit.max(VERSIONS_PER_ROW), Direction::Forward).await?;
+        let mut rows = Vec::new();
+        for entry in page.entries {
+            let (_, kind, key, member, _) = table.decode_key(&entry.key)?;
+            rows.push(Row { kind: kind.into(), key, member });
+        }
+        rows.dedup();
+        let has_more = page.more || rows.len() > limit;
+        rows.truncate(limit);
+        Ok((rows, has_more))
+    }
+
+    /// The part of `range` after all versions of `row`.
+    pub(crate) fn after(
+        &self,
+        table: &Versions,
+        mut range: KeyRange,
+        row: Option<&Row>,
+    ) -> KeyRange {
+        if let Some(row) = row {
+            range.start = range.after(&self.key(table, row, u64::MAX)).start.max(range.start);
+        }
+        range
+    }
+
+    /// The value of a version as the app has written it, if this site has its key.
+    pub(crate) fn plain(&self, version: &Stored) -> Bytes {
+        self.settings
+            .encryption
+            .decrypt(item(version, String::new()))
+            .map_or_else(|_| version.content.data.clone(), |it| it.data)
+    }
+
+    /// `versions` without those whose value an earlier one has.
+    pub(crate) fn distinct(&self, mut versions: Vec<Stored>) -> Vec<Stored> {
+        if versions.len() > 1 {
+            let mut seen = BTreeSet::new();
+            versions.retain(|it| seen.insert(self.plain(it)));
+        }
+        versions
+    }
+
+    /// The versions of each row, the latest first, and the context of that read.
+    pub(crate) async fn read(
+        &self,
+        rows: &[Row],
+    ) -> Result<(Vec<Vec<Stored>>, Vector), crate::SiteError> {
+        self.run(|tx, view: View| async move {
+            let found =
+                self.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), &view.origins()).await?;
+            Ok((rows.iter().map(|row| found.live(row)).collect(), view.context()))
+        })
+        .await
+    }
+
+    /// The versions of a row, the latest first.
+    ///
+    /// # Errors
+    /// When the key space fails.
+    pub async fn versions(&self, row: &Row) -> Result<Vec<Version>, crate::SiteError> {
+        let versions = self.read(std::slice::from_ref(row)).await?.0.pop().unwrap_or_default();
+        let version = |it: &Stored| Version {
+            dot: (it.origin.id, it.origin.revision),
+            site: it.origin.site.clone(),
+            item: item(it, etag(&versions)),
+        };
+        Ok(versions.iter().map(version).collect())
+    }
+}
+
+impl Rows<'_> {
+    /// All versions of a row, also those that have just expired.
+    pub(crate) fn of(&self, row: &Row) -> impl Iterator<Item = &Stored> {
+        self.all.get(row).into_iter().flat_map(BTreeMap::values)
+    }
+
+    /// The versions that have not expired, the latest first.
+    pub(crate) fn live(&self, row: &Row) -> Vec<Stored> {
+        let is_live =
+            |it: &&Stored| it.content.expires_at_ms.is_none_or(|at| at > self.site.space.now().0);
+        let mut versions: Vec<_> = self.of(row).filter(is_live).cloned().collect();
+        versions.sort_by_key(|it| std::cmp::Reverse((it.origin.stamp, it.origin.id)));
+        versions
+    }
+
+    pub(crate) fn remove(&mut self, row: &Row, id: u64) {
+        if self.all.get_mut(row).and_then(|versions| versions.remove(&id)).is_some() {
+            self.changed.insert((row.clone(), id));
+        }
+    }
+
+    pub(crate) fn insert(&mut self, row: &Row, origin: Origin, content: Content) {
+        self.changed.insert((row.clone(), origin.id));
+        self.all.entry(row.clone()).or_default().insert(origin.id, Stored { origin, content });
+    }
+
+    /// Reports a conflict if the row has different values now.
+    pub(crate) fn check(&mut self, row: &Row) {
+        if self.of(row).nth(1).is_none()
+            || row.is_counter()
+            || ![Row::STATE, Row::MAP].contains(&row.kind())
+        {
+            return;
+        }
+        let mut versions = self.site.distinct(self.live(row));
+        if versions.len() > 1 {
+            versions
+                .iter_mut()
+                .filter(|it| it.content.data.len() > REPORTED_BYTES_MAX)
+                .for_each(|it| it.content = Content::default());
+            self.conflicts.push(Conflict {
+                row: row.clone(),
+                versions,
+                at_ms: self.site.space.now().0,
+            });
+        }
+    }
+
+    /// Applies a write of another site. Its rows have been read.
+    pub(crate) fn apply(&mut self, Entry { origin, changes, .. }: &Entry) {
+        for change in changes {
+            let replaced = self
+                .of(&change.row)
+                .filter(|it| change.replaced.covers(&it.origin))
+                .map(|it| it.origin.id);
+            replaced
+                .chain([origin.id])
+                .collect::<Vec<_>>()
+                .into_iter()
+                .for_each(|id| self.remove(&change.row, id));
+            if let Some(content) = &change.content {
+                self.insert(&change.row, origin.clone(), content.clone());
+                self.check(&change.row);
+            }
+        }
+    }
+
+    /// Adds the changes to the transaction. A version of the site id `own` is deleted only if no write has replaced it meanwhile.
+    pub(crate) async fn write(&self, tx: &Tx, own: Option<u64>) -> Step<()> {
+        for (row, id) in &self.changed {
+            let key = self.site.key(self.table, row, *id);
+            if Some(*id) == own {
+                tx.get_raw(&key).await?;
+            }
+            tx.write(match self.all.get(row).and_then(|versions| versions.get(id)) {
+                Some(it) => Write::Put {
+                    key,
+                    value: it.encode_record(),
+                    expires_at: it.content.expires_at_ms.map(Wall),
+                },
+                None => Write::Delete { key },
+            });
+        }
+        Ok(())
+    }
+
+    /// Adds the conflicts to the transaction, and returns their number.
+    pub(crate) fn report(&self, tx: &Tx) -> u64 {
+        let (prefix, expires_at) = (
+            CONFLICTS.start_with(&self.site.name),
+            Some(
+                self.site
+                    .space
+                    .now()
+                    .plus(self.site.settings.keep_log.max(crate::upkeep::CONFLICTS_KEPT)),
+            ),
+        );
+        for conflict in &self.conflicts {
+            tx.write(Write::PutStamped {
+                prefix: prefix.clone(),
+                suffix: Bytes::new(),
+                value: conflict.encode_record(),
+                expires_at,
+            });
+        }
+        self.conflicts.len() as u64
+    }
+}

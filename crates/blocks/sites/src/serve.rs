@@ -1,0 +1,163 @@
+//! The end of a link that sends its log.
+
+use crate::{
+    Link, Site, SiteError,
+    link::{Body, Entries, Hello, rolled_back, unexpected},
+    site::{Step, abort},
+    tables::{ACKNOWLEDGED, Acknowledged, Entry, FLOOR, Floor, LOG, Position},
+};
+use outrigger_kernel::{Deadline, Mono, within};
+use outrigger_keyspace::{Direction, Stamp, Tx};
+use prost::Message;
+use std::{convert::Infallible, time::Duration};
+
+/// The most entries of one message, and the size after which it ends.
+pub(crate) const BATCH: (usize, usize) = (256, 1 << 20);
+/// The longest pause between two messages.
+const HEARTBEAT: Duration = Duration::from_secs(1);
+/// The shortest pause between two stored acknowledgements, and the longest.
+pub(crate) const NOTED_EVERY: (Duration, Duration) =
+    (Duration::from_millis(500), Duration::from_secs(2));
+
+impl Site {
+    /// The entries after `position`, up to `end`, and whether there are more. What is trimmed comes as a jump.
+    pub(crate) async fn read_log(
+        &self,
+        tx: &Tx,
+        id: u64,
+        (mut position, end): (Position, Option<Stamp>),
+    ) -> Step<(Entries, bool)> {
+        let (floor, mut entries, mut bytes) =
+            (tx.peek(&FLOOR, &self.name).await?.unwrap_or_default(), Vec::new(), 0);
+        if position.stamp() < floor.position.stamp() {
+            entries.push(Entry { jump: Some(floor.vector), ..Entry::default() });
+            position = floor.position;
+        }
+        position.site = id;
+        let page = tx
+            .scan(&LOG.range_after(&self.name, position.stamp()), BATCH.0, Direction::Forward)
+            .await?;
+        for row in page.entries {
+            let ((_, at), entry) = (LOG.decode_key(&row.key)?, LOG.decode(row.value.bytes)?);
+            let is_past_end = end.is_some_and(|end| at > end);
+            if is_past_end || bytes > BATCH.1 {
+                return Ok((Entries { entries, position }, !is_past_end));
+            }
+            (position, bytes) =
+                (Position::of(id, at, entry.origin.stamp), bytes + entry.encoded_len());
+            entries.push(Entry { origin: entry.origin.stored_at(at.revision), ..entry });
+        }
+        Ok((Entries { entries, position }, page.more))
+    }
+
+    /// The end of the log.
+    pub(crate) async fn log_end(&self, tx: &Tx, id: u64) -> Step<Position> {
+        Ok(match tx.scan(&LOG.range(&self.name), 1, Direction::Backward).await?.entries.pop() {
+            Some(last) => Position::of(
+                id,
+                LOG.decode_key(&last.key)?.1,
+                LOG.decode(last.value.bytes)?.origin.stamp,
+            ),
+            None => Position {
+                site: id,
+                ..tx.peek(&FLOOR, &self.name).await?.unwrap_or_default().position
+            },
+        })
+    }
+
+    /// Where the log begins for a follower that has read it up to `given`.
+    async fn start(&self, id: u64, given: Position) -> Result<Position, SiteError> {
+        if given.site != id {
+            return Ok(Position::default());
+        }
+        self.run(|tx, _| async move {
+            let floor = tx.peek(&FLOOR, &self.name).await?.unwrap_or_default().position;
+            let found = tx.peek(&LOG, &self.and(given.stamp())).await?;
+            let is_same = given.stamp() <= floor.stamp()
+                || found.is_some_and(|it| it.origin.stamp == given.check);
+            if is_same { Ok(given) } else { abort(rolled_back(&self.settings.site)) }
+        })
+        .await
+    }
+
+    /// Stores what a peer has, so that the log is kept for the rest.
+    pub(crate) async fn note_acknowledged(
+        &self,
+        peer: &str,
+        id: u64,
+        has: &Floor,
+    ) -> Result<(), SiteError> {
+        self.run(|tx, view| async move {
+            view.expect(id)?;
+            tx.put(
+                &ACKNOWLEDGED,
+                &self.and(peer.to_owned()),
+                &Acknowledged { has: has.clone(), at_ms: self.space.now().0 },
+                None,
+            );
+            tx.relaxed();
+            tx.making_room();
+            Ok(())
+        })
+        .await
+    }
+
+    pub(crate) async fn serve(
+        &self,
+        link: &mut Link,
+        peer: &Hello,
+        id: u64,
+    ) -> Result<Infallible, SiteError> {
+        let (world, mut changes) = (self.world(), self.space.watch(LOG.range(&self.name)));
+        let Body::Has(mut has) = link.receive().await? else { return Err(unexpected()) };
+        let mut position = self.start(id, has.position).await?;
+        let (mut noted, mut sent) = (None::<(Mono, Floor)>, None::<Mono>);
+        let (mut received, mut is_fresh) = (None, true);
+        loop {
+            while let Some(body) =
+                if received.is_some() { received.take() } else { link.arrived()? }
+            {
+                match body {
+                    Body::Has(newer) => (has, is_fresh) = (newer, true),
+                    Body::Copy(_) => return Box::pin(self.send_copy(link, &peer.site, id)).await,
+                    _ => return Err(unexpected()),
+                }
+            }
+            let is_due = |(at, old): &(Mono, Floor)| {
+                world.mono().since(*at) >= if *old == has { NOTED_EVERY.1 } else { NOTED_EVERY.0 }
+            };
+            if is_fresh && noted.as_ref().is_none_or(is_due) {
+                self.note_acknowledged(&peer.site, id, &has).await?;
+                (noted, is_fresh) = (Some((world.mono(), has.clone())), false);
+            }
+            let reading = self.run(|tx, view| async move {
+                view.expect(id)?;
+                self.read_log(&tx, id, (position, None)).await
+            });
+            let (mut batch, has_more) = reading.await?;
+            position = batch.position;
+            batch.entries.retain(|it| {
+                (it.jump.is_some() || it.origin.id != peer.id) && !it.is_within(&has.vector)
+            });
+            if !batch.entries.is_empty()
+                || sent.is_none_or(|at| world.mono().since(at) >= HEARTBEAT)
+            {
+                link.send(Body::Entries(batch)).await?;
+                sent = Some(world.mono());
+            }
+            let next = async {
+                tokio::select! {
+                    biased;
+                    body = link.receive() => body.map(Some),
+                    _ = changes.changed() => Ok(None),
+                }
+            };
+            let until = Deadline(sent.unwrap_or(Mono(0)).plus(if has_more {
+                Duration::ZERO
+            } else {
+                HEARTBEAT
+            }));
+            received = within(world, until, next).await.unwrap_or(Ok(None))?;
+        }
+    }
+}

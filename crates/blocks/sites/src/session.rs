@@ -1,0 +1,255 @@
+//! [`Session`]: a site as the state store of one request, which waits for the request's context and gives it a new one.
+
+use crate::{
+    Row, Site, SiteError, Vector,
+    api::codes,
+    rows::{etag, item, subtotal},
+    tables::{Content, STATE, Stored, VERSIONS},
+    write::{Condition, Edit},
+};
+use outrigger_kernel::{BoxFuture, Deadline, logical, within};
+use outrigger_keyspace::{KeyRange, limits};
+use outrigger_state::{
+    ANSWER_BYTES_MAX, ApplyError, CONTEXT, Change, Concurrency, ExternalStore, GetError,
+    IllegalKey, Item, KEYS_PER_READ_MAX, Listed, Listing, OPERATIONS_MAX, Refusal, expiry,
+};
+use prost::Message;
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+/// The header with the number of a key's siblings.
+const SIBLINGS: &str = "outrigger-siblings";
+/// How long a request waits for its context.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The largest write. It is sent to the other sites in one piece.
+const WRITE_BYTES_MAX: usize = 16 << 20;
+
+/// A site, for one request.
+#[derive(Debug)]
+pub struct Session {
+    pub(crate) site: Arc<Site>,
+    /// What the client has seen; `None` if its context is malformed.
+    wanted: Option<Vector>,
+    /// The context for the response, and the siblings of the one key that was read.
+    seen: Mutex<Option<(Vector, usize)>>,
+}
+
+impl Session {
+    /// For a request with this context, which may be empty.
+    #[must_use]
+    pub fn new(site: Arc<Site>, context: &str) -> Self {
+        Self { site, wanted: Vector::parse(context), seen: Mutex::default() }
+    }
+
+    fn seen(&self) -> MutexGuard<'_, Option<(Vector, usize)>> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note(&self, context: Vector, siblings: usize) {
+        *self.seen() = Some((context, siblings));
+    }
+
+    /// Waits until the site has all that the client has seen.
+    async fn catch_up(&self) -> Result<(), SiteError> {
+        let malformed = || {
+            SiteError::Refused(Refusal(
+                &codes::CONTEXT,
+                format!("{CONTEXT} is not that of a response"),
+            ))
+        };
+        let (site, wanted) = (&self.site, self.wanted.as_ref().ok_or_else(malformed)?);
+        if wanted.revisions.is_empty() || wanted.is_within(&site.look().await?.vector) {
+            return Ok(());
+        }
+        let mut changes = site.space.watch(KeyRange::prefix(STATE.key(&site.name)));
+        let waiting = async {
+            while !wanted.is_within(&site.look().await?.vector) {
+                changes.changed().await;
+            }
+            Ok(())
+        };
+        let behind = |_| {
+            let why = format!(
+                "the site {} does not have all writes of the request's context yet",
+                site.settings.site
+            );
+            Err(SiteError::Refused(Refusal(&codes::BEHIND, why)))
+        };
+        within(site.world(), Deadline::after(site.world(), WAIT_MAX), Box::pin(waiting))
+            .await
+            .unwrap_or_else(behind)
+    }
+
+    pub(crate) fn check(&self, row: &Row) -> Result<(), IllegalKey> {
+        let (bytes, stored) =
+            (row.key.len() + row.member.len(), self.site.key(&VERSIONS, row, 0).len());
+        match stored.saturating_sub(limits::KEY_BYTES_MAX) {
+            _ if row.key.is_empty() => Err(IllegalKey::Empty),
+            0 => Ok(()),
+            excess => Err(IllegalKey::TooLong { bytes, max: bytes.saturating_sub(excess) }),
+        }
+    }
+
+    /// The versions of each row, the latest first.
+    pub(crate) async fn read(&self, rows: &[Row]) -> Result<Vec<Vec<Stored>>, GetError> {
+        rows.iter().try_for_each(|row| self.check(row)).map_err(GetError::Key)?;
+        self.catch_up().await.map_err(SiteError::of_read)?;
+        let (found, context) = self.site.read(rows).await.map_err(SiteError::of_read)?;
+        let siblings = match (rows, &found[..]) {
+            ([row], [versions]) if self.site.has_siblings(row) => {
+                self.site.distinct(versions.clone()).len()
+            }
+            _ => 0,
+        };
+        self.note(context, siblings);
+        Ok(found)
+    }
+
+    /// The rows of `range` after `after` that exist, each with its value, and the last one that was looked at if there are more.
+    pub(crate) async fn page(
+        &self,
+        range: KeyRange,
+        after: Option<Row>,
+        limit: usize,
+    ) -> Result<(Vec<(Row, Item)>, Option<Row>), GetError> {
+        self.catch_up().await.map_err(SiteError::of_read)?;
+        let (site, range) = (&*self.site, &self.site.after(&VERSIONS, range, after.as_ref()));
+        let reading = site.run(|tx, view| async move {
+            let (rows, has_more) = if range.is_empty() {
+                Default::default()
+            } else {
+                site.scan(&tx, &VERSIONS, range, limit.max(1)).await?
+            };
+            let found =
+                site.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), &view.origins()).await?;
+            let next = rows.last().filter(|_| has_more).cloned();
+            let values = rows
+                .into_iter()
+                .filter_map(|row| self.value(&row, &found.live(&row)).map(|item| (row, item)));
+            Ok((values.collect(), next, view.context()))
+        });
+        let (found, next, context) = reading.await.map_err(SiteError::of_read)?;
+        self.note(context, 0);
+        Ok((found, next))
+    }
+
+    /// What a read of a row with these versions returns.
+    fn value(&self, row: &Row, versions: &[Stored]) -> Option<Item> {
+        let mut latest = item(versions.first()?, etag(versions));
+        logical::observe(self.site.world(), latest.stamp);
+        if row.is_counter() {
+            latest.data =
+                versions.iter().map(subtotal).fold(0, i64::wrapping_add).to_string().into();
+        }
+        Some(latest)
+    }
+
+    pub(crate) async fn write(&self, edits: &[Edit], deadline: Deadline) -> Result<(), ApplyError> {
+        edits.iter().try_for_each(|it| self.check(&it.row)).map_err(ApplyError::Key)?;
+        if edits.len() > OPERATIONS_MAX {
+            return Err(ApplyError::TooManyOperations { count: edits.len() });
+        } else if edits
+            .iter()
+            .map(|it| it.row.encoded_len() + it.content.as_ref().map_or(0, Message::encoded_len))
+            .sum::<usize>()
+            > WRITE_BYTES_MAX
+        {
+            return Err(ApplyError::Refused(Refusal(
+                &codes::TOO_LARGE,
+                "a write to a replicated store has at most 16 MiB".to_owned(),
+            )));
+        }
+        self.catch_up().await.map_err(SiteError::of_write)?;
+        if !edits.is_empty() {
+            self.note(self.site.write(edits, deadline).await.map_err(SiteError::of_write)?, 0);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn edit(&self, row: Row, change: Change) -> Edit {
+        let condition = match (change.etag(), change.concurrency()) {
+            (Some(etag), _) => Condition::Etag(etag.to_owned()),
+            (None, Concurrency::LastWrite) => Condition::Nothing,
+            (None, _) => Condition::Absent,
+        };
+        let content = match change {
+            Change::Set(set) => {
+                let expires_at_ms = expiry(set.ttl, self.site.space.now()).map(|at| at.0);
+                Some(Content { data: set.data, content_type: set.content_type, expires_at_ms })
+            }
+            Change::Delete(_) => None,
+        };
+        Edit { row, content, condition }
+    }
+}
+
+impl ExternalStore for Session {
+    fn get_many<'a>(
+        &'a self,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<Option<Item>>, GetError>> {
+        Box::pin(async move {
+            if keys.len() > KEYS_PER_READ_MAX {
+                return Err(GetError::TooManyKeys { count: keys.len() });
+            }
+            let rows: Vec<_> = keys.iter().map(|key| Row::state(key)).collect();
+            let items: Vec<_> = rows
+                .iter()
+                .zip(self.read(&rows).await?)
+                .map(|(row, versions)| self.value(row, &versions))
+                .collect();
+            let fits =
+                items.iter().flatten().map(|it| it.data.len()).sum::<usize>() <= ANSWER_BYTES_MAX;
+            if fits { Ok(items) } else { Err(GetError::AnswerTooLarge) }
+        })
+    }
+
+    fn apply(
+        &self,
+        changes: Vec<Change>,
+        deadline: Deadline,
+    ) -> BoxFuture<'_, Result<(), ApplyError>> {
+        let edits: Vec<_> =
+            changes.into_iter().map(|change| self.edit(Row::state(change.key()), change)).collect();
+        Box::pin(async move { self.write(&edits, deadline).await })
+    }
+
+    fn list<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Listing, GetError>> {
+        Box::pin(async move {
+            // The stored form of the prefix, without what ends a key.
+            let start = |key: &str| {
+                VERSIONS.start_with(&(self.site.name.0.clone(), Row::STATE, key.to_owned()))
+            };
+            let (whole, longer) = (start(prefix), start(&format!("{prefix}a")));
+            let shared = whole.iter().zip(&longer).take_while(|(one, other)| one == other).count();
+            let (found, next) = self
+                .page(KeyRange::prefix(whole.slice(..shared)), after.map(Row::state), limit)
+                .await?;
+            let entries = found.into_iter().map(|(row, item)| Listed { key: row.key, item });
+            Ok(Listing { entries: entries.collect(), next: next.map(|row| row.key) })
+        })
+    }
+
+    fn for_session(&self, context: &str) -> Option<Arc<dyn ExternalStore>> {
+        Some(Arc::new(Self::new(Arc::clone(&self.site), context)))
+    }
+
+    fn response_headers(&self) -> Vec<(&'static str, String)> {
+        let Some((context, siblings)) = &*self.seen() else { return Vec::new() };
+        [(CONTEXT, context.token())]
+            .into_iter()
+            .chain((*siblings > 1).then(|| (SIBLINGS, siblings.to_string())))
+            .collect()
+    }
+
+    fn capabilities(&self) -> &'static [&'static str] {
+        &["ETAG", "TRANSACTIONAL", "TTL"]
+    }
+}

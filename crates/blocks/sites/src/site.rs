@@ -1,0 +1,250 @@
+//! [`Site`], its identity, and the [`View`] with which each of its transactions begins.
+
+use crate::{
+    Vector,
+    tables::{
+        ACKNOWLEDGED, ANNOUNCED, CONFLICTS, FLOOR, HEARD, IDENTITY, Identity, LAST_WRITE, LOG,
+        STAGED, STATE, State, VERSIONS,
+    },
+};
+use outrigger_kernel::{Deadline, World};
+use outrigger_keyspace::{Space, StoreFault, TransactError, Tx, Write};
+use outrigger_state::{ApplyError, Encryption, GetError, Refusal};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+/// The timeout of a transaction that no app has set one for.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The settings of a site.
+#[derive(Clone, Debug)]
+pub struct SiteSettings {
+    /// The name of the store, which is the same at all sites.
+    pub store: String,
+    /// The name of this site.
+    pub site: String,
+    /// The names of the sites with which it exchanges logs.
+    pub peers: Vec<String>,
+    /// Whether the app resolves conflicts. Otherwise the last write wins.
+    pub keeps_siblings: bool,
+    /// The only site that takes writes, until another is promoted.
+    pub writer: Option<String>,
+    /// How long the log is kept for a peer that does not have it.
+    pub keep_log: Duration,
+    /// How values are encrypted.
+    pub encryption: Encryption,
+}
+
+/// One site of a replicated store.
+#[derive(Debug)]
+pub struct Site {
+    pub(crate) space: Space,
+    pub(crate) settings: SiteSettings,
+    /// The key of its single rows, and the start of all others.
+    pub(crate) name: (String,),
+}
+
+/// Why an operation of a site has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SiteError {
+    /// The key space has failed.
+    #[error(transparent)]
+    Store(StoreFault),
+    /// A request is refused.
+    #[error(transparent)]
+    Refused(Refusal),
+    /// The condition of a change to this key does not hold.
+    #[error("the etag given for {0:?} does not match")]
+    Mismatch(String),
+    /// A link has to end, for this reason.
+    #[error("{0}")]
+    Link(String),
+}
+
+impl<T: Into<StoreFault>> From<T> for SiteError {
+    fn from(fault: T) -> Self {
+        Self::Store(fault.into())
+    }
+}
+
+impl SiteError {
+    pub(crate) fn link(why: &str) -> Self {
+        Self::Link(why.to_owned())
+    }
+
+    pub(crate) fn of_read(self) -> GetError {
+        match self {
+            Self::Store(fault) => GetError::Store(fault),
+            Self::Refused(refusal) => GetError::Refused(refusal),
+            other => StoreFault::Unavailable(other.to_string()).into(),
+        }
+    }
+
+    pub(crate) fn of_write(self) -> ApplyError {
+        match self {
+            Self::Store(fault) => fault.into(),
+            Self::Mismatch(key) => ApplyError::EtagMismatch { key },
+            other => other.of_read().before_write(),
+        }
+    }
+}
+
+/// The result of the body of a transaction.
+pub(crate) type Step<T> = Result<T, TransactError<SiteError>>;
+
+pub(crate) fn abort<T>(error: SiteError) -> Step<T> {
+    Err(TransactError::Refused(error))
+}
+
+/// What a site has seen, at the snapshot of a transaction. Only its identity is checked at the commit.
+#[derive(Clone, Debug)]
+pub(crate) struct View {
+    pub(crate) id: u64,
+    /// The writes that it has, with its own.
+    pub(crate) vector: Vector,
+    pub(crate) state: State,
+}
+
+impl View {
+    /// The writes that its rows may show: also those of a copy that is being merged.
+    pub(crate) fn context(&self) -> Vector {
+        let mut context = self.vector.clone();
+        self.state.copy.iter().flat_map(|it| &it.merging).for_each(|it| context.join(&it.vector));
+        context
+    }
+
+    /// The site ids that versions may have.
+    pub(crate) fn origins(&self) -> BTreeSet<u64> {
+        self.context().revisions.into_keys().chain([self.id]).collect()
+    }
+
+    pub(crate) fn is_merging(&self) -> bool {
+        self.state.copy.as_ref().is_some_and(|it| it.merging.is_some())
+    }
+
+    /// Ends a link that began with another identity, since what it has told its peer may no longer hold.
+    pub(crate) fn expect(&self, id: u64) -> Step<()> {
+        if self.id == id {
+            Ok(())
+        } else {
+            abort(SiteError::link("this site was restored or reset"))
+        }
+    }
+}
+
+impl Site {
+    /// The site whose rows are in `space`. It exchanges nothing by itself.
+    #[must_use]
+    pub fn new(space: Space, settings: SiteSettings) -> Arc<Self> {
+        Arc::new(Self { space, name: (settings.store.clone(),), settings })
+    }
+
+    pub(crate) fn world(&self) -> &dyn World {
+        &**self.space.world()
+    }
+
+    pub(crate) fn deadline(&self) -> Deadline {
+        Deadline::after(self.world(), TIMEOUT)
+    }
+
+    /// The name of the store, and then `rest`.
+    pub(crate) fn and<T>(&self, rest: T) -> (String, T) {
+        (self.name.0.clone(), rest)
+    }
+
+    /// `None` if the site needs a new identity.
+    async fn view(&self, tx: &Tx) -> Step<Option<View>> {
+        let last_write = LAST_WRITE.key(&self.name);
+        let (identity, last, state) = futures_util::join!(
+            tx.get(&IDENTITY, &self.name),
+            tx.peek_raw(&last_write),
+            tx.peek(&STATE, &self.name)
+        );
+        let Some((Identity { id }, stored)) = identity? else { return Ok(None) };
+        let state = state?.unwrap_or_default();
+        let mut vector = state.applied.clone();
+        vector.add(id, last?.map_or(0, |it| it.revision));
+        Ok((tx.gaps_since(stored.revision) == 0).then_some(View { id, vector, state }))
+    }
+
+    /// Takes a new identity. The writes of the old one then count like those of another site.
+    async fn rename(&self, tx: &Tx) -> Step<()> {
+        let mut state =
+            tx.get(&STATE, &self.name).await?.map(|(state, _)| state).unwrap_or_default();
+        if let Some(((old, _), (_, last))) =
+            tx.get(&IDENTITY, &self.name).await?.zip(tx.get(&LAST_WRITE, &self.name).await?)
+        {
+            state.applied.add(old.id, last.revision);
+        }
+        tx.put(&STATE, &self.name, &state, None);
+        tx.put(&IDENTITY, &self.name, &Identity { id: self.world().random() }, None);
+        tx.delete(&LAST_WRITE, &self.name);
+        tx.making_room();
+        Ok(())
+    }
+
+    /// Runs a transaction, and returns its result and its revision.
+    pub(crate) async fn transact<T, F: Future<Output = Step<T>>>(
+        &self,
+        deadline: Deadline,
+        body: impl Fn(Tx, View) -> F,
+    ) -> Result<(T, u64), SiteError> {
+        let body = &body;
+        let attempt = |tx: Tx| async move {
+            match self.view(&tx).await? {
+                Some(view) => body(tx, view).await.map(Some),
+                None => Box::pin(self.rename(&tx)).await.map(|()| None),
+            }
+        };
+        loop {
+            let (done, committed) = Box::pin(self.space.transact(deadline, attempt))
+                .await
+                .map_err(TransactError::into_error)?;
+            if let Some(done) = done {
+                return Ok((done, committed.revision));
+            }
+        }
+    }
+
+    /// The same with the default timeout, and without the revision.
+    pub(crate) async fn run<T, F: Future<Output = Step<T>>>(
+        &self,
+        body: impl Fn(Tx, View) -> F,
+    ) -> Result<T, SiteError> {
+        Ok(self.transact(self.deadline(), body).await?.0)
+    }
+
+    pub(crate) async fn look(&self) -> Result<View, SiteError> {
+        self.run(|_, view| std::future::ready(Ok(view))).await
+    }
+
+    /// Its id, and the writes that it has; `None` while it merges a copy.
+    ///
+    /// # Errors
+    /// When the key space fails.
+    pub async fn seen(&self) -> Result<Option<(u64, Vector)>, SiteError> {
+        Ok(Some(self.look().await?).filter(|it| !it.is_merging()).map(|it| (it.id, it.vector)))
+    }
+
+    /// Deletes all that this site has. It is a new site then, and gets everything from its peers.
+    ///
+    /// # Errors
+    /// When the key space fails.
+    pub async fn reset(&self) -> Result<(), SiteError> {
+        let name = &self.name;
+        let ranges = [
+            VERSIONS.range(name),
+            STAGED.range(name),
+            LOG.range(name),
+            ACKNOWLEDGED.range(name),
+            HEARD.range(name),
+            CONFLICTS.range(name),
+            ANNOUNCED.range(name),
+        ];
+        let keys = [IDENTITY.key(name), LAST_WRITE.key(name), STATE.key(name), FLOOR.key(name)];
+        let writes = ranges
+            .map(|range| Write::DeleteRange { range })
+            .into_iter()
+            .chain(keys.map(|key| Write::Delete { key }));
+        Ok(self.space.write(writes.collect()).await.map(drop)?)
+    }
+}

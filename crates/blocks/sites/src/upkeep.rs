@@ -1,0 +1,201 @@
+//! What one runtime of a site does besides its links: trimming the log, finishing a merge, and handing writes over.
+//!
+//! The writer of a store is a replicated row. A site that wants to be promoted writes a request, and the writer answers it with its
+//! last write. So when the answer arrives, everything before it has.
+
+use crate::{
+    Row, Site, SiteError,
+    api::codes,
+    copy::ABANDONED_AFTER,
+    site::{Step, View, abort},
+    tables::{ACKNOWLEDGED, Content, FLOOR, Floor, LOG, Position, STAGED, VERSIONS},
+    write::{Condition, Edit},
+};
+use futures_util::future::try_join_all;
+use outrigger_kernel::{Deadline, Wall};
+use outrigger_keyspace::{Direction, KeyRange, Tx, Write};
+use outrigger_state::Refusal;
+use outrigger_work::until_done;
+use std::{convert::Infallible, time::Duration};
+
+/// How long a conflict is listed at least.
+pub(crate) const CONFLICTS_KEPT: Duration = Duration::from_secs(24 * 3_600);
+/// The pause between two rounds.
+const PAUSE: Duration = Duration::from_millis(500);
+/// How long the log keeps what all peers have, for the links that are still reading it.
+const KEPT_AT_LEAST: Duration = Duration::from_secs(5);
+/// How long a request for promotion stands.
+const REQUEST_LIFETIME: Duration = Duration::from_secs(20);
+
+fn role(name: &str) -> Row {
+    Row::new(Row::ROLE, name, "")
+}
+
+fn naming(row: &str, site: Option<&str>, expires_at: Option<Wall>) -> Edit {
+    let content = site.map(|site| Content {
+        data: site.to_owned().into(),
+        content_type: None,
+        expires_at_ms: expires_at.map(|at| at.0),
+    });
+    Edit { row: role(row), content, condition: Condition::Nothing }
+}
+
+impl Site {
+    /// Does the upkeep for ever. One runtime of a site is enough, and more do no harm.
+    pub async fn keep_up(&self) -> Infallible {
+        loop {
+            let round = || async {
+                self.merge().await?;
+                self.hand_over().await?;
+                self.drop_abandoned_copy().await?;
+                self.trim().await
+            };
+            if !Box::pin(until_done(self.world(), "replicated state", round)).await {
+                self.world().sleep(PAUSE).await;
+            }
+        }
+    }
+
+    /// Returns whether there may be more to trim.
+    async fn trim(&self) -> Result<bool, SiteError> {
+        let finding = self.run(|tx, view| async move {
+            let (now, mut has) = (self.space.now(), Vec::new());
+            for peer in &self.settings.peers {
+                has.push(
+                    tx.peek(&ACKNOWLEDGED, &self.and(peer.clone()))
+                        .await?
+                        .unwrap_or_default()
+                        .has
+                        .vector,
+                );
+            }
+            let (page, mut floor) =
+                (tx.scan(&LOG.range(&self.name), 1_000, Direction::Forward).await?, None::<Floor>);
+            for row in page.entries {
+                let ((_, at), mut entry) =
+                    (LOG.decode_key(&row.key)?, LOG.decode(row.value.bytes)?);
+                entry.origin = entry.origin.stored_at(at.revision);
+                let age = now.since(Wall(entry.at_ms));
+                if age < self.settings.keep_log
+                    && (age < KEPT_AT_LEAST || !has.iter().all(|it| entry.is_within(it)))
+                {
+                    return Ok((view.id, floor, false));
+                }
+                let floor = floor.get_or_insert_default();
+                floor.position = Position::of(view.id, at, entry.origin.stamp);
+                match &entry.jump {
+                    Some(jump) => floor.vector.join(jump),
+                    None => floor.vector.add(entry.origin.id, entry.origin.revision),
+                }
+            }
+            Ok((view.id, floor, page.more))
+        });
+        let (id, Some(trimmed), has_more) = &finding.await? else { return Ok(false) };
+        self.run(|tx, view| async move {
+            let mut floor =
+                tx.get(&FLOOR, &self.name).await?.map(|(floor, _)| floor).unwrap_or_default();
+            if view.id == *id && floor.position.stamp() < trimmed.position.stamp() {
+                floor.position = trimmed.position;
+                floor.vector.join(&trimmed.vector);
+                let end = LOG.range_after(&self.name, floor.position.stamp()).start;
+                tx.write(Write::DeleteRange {
+                    range: KeyRange::new(LOG.range(&self.name).start, end),
+                });
+                tx.put(&FLOOR, &self.name, &floor, None);
+                tx.making_room();
+            }
+            Ok(*has_more)
+        })
+        .await
+    }
+
+    async fn drop_abandoned_copy(&self) -> Result<(), SiteError> {
+        self.run(|tx, View { mut state, .. }| async move {
+            if state
+                .copy
+                .take_if(|it| {
+                    it.merging.is_none()
+                        && self.space.now().since(Wall(it.at_ms)) > 8 * ABANDONED_AFTER
+                })
+                .is_some()
+            {
+                tx.write(Write::DeleteRange { range: STAGED.range(&self.name) });
+                tx.making_room();
+                self.store(&tx, &state).await?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// The site that one of the rows about the writer names. The commit depends on it.
+    async fn named(&self, tx: &Tx, view: &View, row: &Row) -> Step<Option<String>> {
+        let origins = view.origins();
+        let keys: Vec<_> = origins.iter().map(|id| self.key(&VERSIONS, row, *id)).collect();
+        try_join_all(keys.iter().map(|key| tx.get_raw(key))).await?;
+        let versions = self.rows(tx, &VERSIONS, [row.clone()].into(), &origins).await?.live(row);
+        Ok(versions.first().map(|it| String::from_utf8_lossy(&it.content.data).into_owned()))
+    }
+
+    /// The only site that takes writes, if there is one.
+    pub(crate) async fn writer(&self, tx: &Tx, view: &View) -> Step<Option<String>> {
+        let Some(first) = &self.settings.writer else { return Ok(None) };
+        let named = Box::pin(self.named(tx, view, &role("writer"))).await?;
+        Ok(named.or_else(|| Some(first.clone())))
+    }
+
+    async fn hand_over(&self) -> Result<(), SiteError> {
+        self.run(|tx, view| async move {
+            if self.writer(&tx, &view).await?.as_ref() == Some(&self.settings.site)
+                && let Some(next) = self.named(&tx, &view, &role("request")).await?
+            {
+                self.edit(
+                    &tx,
+                    &view,
+                    &[naming("writer", Some(&next), None), naming("request", None, None)],
+                )
+                .await?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Makes this site the writer: once the old one has handed over, or with `is_forced` at once. Returns the old one.
+    ///
+    /// # Errors
+    /// If all sites take writes, or the old writer does not answer in time.
+    pub async fn promote(&self, is_forced: bool) -> Result<String, SiteError> {
+        let (own, world) = (&self.settings.site, self.world());
+        let asking = self.run(|tx, view| async move {
+            let Some(old) = self.writer(&tx, &view).await? else {
+                return abort(SiteError::Refused(Refusal::unsupported(
+                    "every site takes writes: the setting writer names none",
+                )));
+            };
+            let until = (!is_forced).then(|| self.space.now().plus(REQUEST_LIFETIME));
+            if old != *own {
+                self.edit(
+                    &tx,
+                    &view,
+                    &[naming(if is_forced { "writer" } else { "request" }, Some(own), until)],
+                )
+                .await?;
+            }
+            Ok(old)
+        });
+        let (old, until) = (asking.await?, Deadline::after(world, REQUEST_LIFETIME + 4 * PAUSE));
+        while self.run(|tx, view| async move { self.writer(&tx, &view).await }).await?.as_ref()
+            != Some(own)
+        {
+            if until.expired(world.mono()) {
+                return Err(SiteError::Refused(Refusal(
+                    &codes::NO_HAND_OVER,
+                    format!("the hand-over of {old} has not arrived"),
+                )));
+            }
+            world.sleep(PAUSE / 10).await;
+        }
+        Ok(old)
+    }
+}

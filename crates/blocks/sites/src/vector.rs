@@ -1,0 +1,66 @@
+//! [`Vector`]: a version vector in the form in which it is stored and sent.
+
+use crate::tables::Origin;
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use prost::Message;
+use std::collections::BTreeMap;
+
+/// The longest token.
+const TOKEN_BYTES_MAX: usize = 8 << 10;
+
+/// For each site id, the revision up to which its writes are included.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Vector {
+    /// The revisions, by site id.
+    #[prost(btree_map = "fixed64, uint64", tag = "1")]
+    pub revisions: BTreeMap<u64, u64>,
+}
+
+impl Vector {
+    /// The revision of a site id; 0 if none of its writes is included.
+    #[must_use]
+    pub fn get(&self, id: u64) -> u64 {
+        self.revisions.get(&id).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn covers(&self, origin: &Origin) -> bool {
+        origin.revision <= self.get(origin.id)
+    }
+
+    /// Whether `other` includes all that this does.
+    #[must_use]
+    pub fn is_within(&self, other: &Self) -> bool {
+        self.revisions.iter().all(|(id, revision)| *revision <= other.get(*id))
+    }
+
+    pub(crate) fn add(&mut self, id: u64, revision: u64) {
+        if revision > self.get(id) {
+            self.revisions.insert(id, revision);
+        }
+    }
+
+    pub(crate) fn join(&mut self, other: &Self) {
+        other.revisions.iter().for_each(|(id, revision)| self.add(*id, *revision));
+    }
+
+    /// Its form in a header.
+    #[must_use]
+    pub fn token(&self) -> String {
+        format!("1{}", URL_SAFE_NO_PAD.encode(self.encode_to_vec()))
+    }
+
+    /// The inverse of [`Vector::token`]. Several tokens with commas between them are joined, and none is the empty vector.
+    #[must_use]
+    pub fn parse(tokens: &str) -> Option<Self> {
+        let mut all = Self::default();
+        for token in Some(tokens)
+            .filter(|it| it.len() <= TOKEN_BYTES_MAX)?
+            .split(',')
+            .map(str::trim)
+            .filter(|it| !it.is_empty())
+        {
+            all.join(&Self::decode(&*URL_SAFE_NO_PAD.decode(token.strip_prefix('1')?).ok()?).ok()?);
+        }
+        Some(all)
+    }
+}

@@ -1,0 +1,173 @@
+//! The writes of this site: each replaces the versions that it sees, and is appended to the log by the same commit.
+
+use crate::{
+    Row, Site, SiteError, Vector,
+    api::codes,
+    rows::{etag, subtotal},
+    site::{Step, View, abort},
+    tables::{Content, Entry, LAST_WRITE, LOG, Nothing, Origin, Replacement, Stored, VERSIONS},
+};
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use outrigger_kernel::{Deadline, logical};
+use outrigger_keyspace::{Record, Tx, Write};
+use outrigger_state::Refusal;
+use std::collections::BTreeMap;
+
+/// A change of one row.
+#[derive(Clone, Debug)]
+pub(crate) struct Edit {
+    pub(crate) row: Row,
+    /// `None` deletes.
+    pub(crate) content: Option<Content>,
+    pub(crate) condition: Condition,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Condition {
+    Nothing,
+    Absent,
+    Etag(String),
+}
+
+impl Site {
+    /// Commits the edits of an app atomically, and returns the context that has them.
+    pub(crate) async fn write(
+        &self,
+        edits: &[Edit],
+        deadline: Deadline,
+    ) -> Result<Vector, SiteError> {
+        let body = |tx: Tx, view: View| async move {
+            if let Some(writer) =
+                self.writer(&tx, &view).await?.filter(|it| *it != self.settings.site)
+            {
+                let why = format!(
+                    "the site {} is passive, and {writer} takes the writes",
+                    self.settings.site
+                );
+                return abort(SiteError::Refused(Refusal(&codes::PASSIVE, why)));
+            }
+            self.edit(&tx, &view, edits).await.map(|()| view)
+        };
+        let (view, revision) = self.transact(deadline, body).await?;
+        let mut context = view.context();
+        context.add(view.id, revision);
+        Ok(context)
+    }
+
+    /// Adds edits to a transaction, as one entry of the log.
+    pub(crate) async fn edit(&self, tx: &Tx, view: &View, edits: &[Edit]) -> Step<()> {
+        let origins = view.origins();
+        let rows = self
+            .rows(tx, &VERSIONS, edits.iter().map(|it| it.row.clone()).collect(), &origins)
+            .await?;
+        let (mut changes, mut read) = (BTreeMap::new(), Vec::new());
+        for Edit { row, content, condition } in edits {
+            let live = rows.live(row);
+            self.check(row, condition, &live)?;
+            let mut change = Replacement {
+                row: row.clone(),
+                replaced: Vector::default(),
+                content: content.clone(),
+            };
+            if let (true, Some(content)) = (row.is_counter(), &mut change.content) {
+                self.own_subtotal(content, live.iter().filter(|it| it.origin.id != view.id))?;
+            } else {
+                rows.of(row)
+                    .filter(|it| it.origin.id != view.id)
+                    .for_each(|it| change.replaced.add(it.origin.id, it.origin.revision));
+            }
+            // Without a condition, writes of one key at one site do not conflict.
+            let checked = origins
+                .iter()
+                .filter(|id| *condition != Condition::Nothing || change.replaced.get(**id) > 0);
+            read.extend(checked.map(|id| self.key(&VERSIONS, row, *id)));
+            changes.insert(row, change);
+        }
+        try_join_all(read.iter().map(|key| tx.get_raw(key))).await?;
+        let now = self.space.now();
+        let origin = Origin {
+            id: view.id,
+            revision: 0,
+            site: self.settings.site.clone(),
+            stamp: logical::stamp(self.world(), now).to_bits(),
+        };
+        for Replacement { row, replaced, content } in changes.values() {
+            replaced
+                .revisions
+                .keys()
+                .for_each(|id| tx.write(Write::Delete { key: self.key(&VERSIONS, row, *id) }));
+            let key = self.key(&VERSIONS, row, view.id);
+            tx.write(match content.clone() {
+                Some(content) => {
+                    let expires_at = content.expires_at_ms.map(outrigger_kernel::Wall);
+                    Write::Put {
+                        key,
+                        value: Stored { origin: origin.clone(), content }.encode_record(),
+                        expires_at,
+                    }
+                }
+                None => Write::Delete { key },
+            });
+        }
+        if changes.values().all(|it| it.content.is_none()) {
+            tx.making_room();
+        }
+        self.append(
+            tx,
+            Entry { origin, changes: changes.into_values().collect(), jump: None, at_ms: 0 },
+        );
+        tx.put(&LAST_WRITE, &self.name, &Nothing {}, None);
+        Ok(())
+    }
+
+    fn check(&self, row: &Row, condition: &Condition, live: &[Stored]) -> Step<()> {
+        match condition {
+            Condition::Absent if live.is_empty() => Ok(()),
+            Condition::Etag(given) if !live.is_empty() && *given == etag(live) => Ok(()),
+            Condition::Absent | Condition::Etag(_) => abort(SiteError::Mismatch(row.key.clone())),
+            Condition::Nothing
+                if self.has_siblings(row) && self.distinct(live.to_vec()).len() > 1 =>
+            {
+                let why = format!(
+                    "the key {:?} has siblings",
+                    row.key.rsplit("||").next().unwrap_or_default()
+                );
+                abort(SiteError::Refused(Refusal(&codes::SIBLINGS, why)))
+            }
+            Condition::Nothing => Ok(()),
+        }
+    }
+
+    /// Whether the app has to resolve the conflicts of a row.
+    pub(crate) fn has_siblings(&self, row: &Row) -> bool {
+        self.settings.keeps_siblings && row.kind() == Row::STATE && !row.is_counter()
+    }
+
+    /// Turns the new sum of a counter's stripe into this site's part of it.
+    fn own_subtotal<'a>(
+        &self,
+        content: &mut Content,
+        others: impl Iterator<Item = &'a Stored>,
+    ) -> Step<()> {
+        let sum = self.plain(&Stored { origin: Origin::default(), content: content.clone() });
+        let Ok(sum) = serde_json::from_slice::<i64>(&sum) else {
+            return abort(SiteError::Refused(Refusal::unsupported("a counter is a whole number")));
+        };
+        *content = Content {
+            data: others.map(subtotal).fold(sum, i64::wrapping_sub).to_string().into(),
+            ..Content::default()
+        };
+        Ok(())
+    }
+
+    pub(crate) fn append(&self, tx: &Tx, entry: Entry) {
+        let value = Entry { at_ms: self.space.now().0, ..entry }.encode_record();
+        tx.write(Write::PutStamped {
+            prefix: LOG.start_with(&self.name),
+            suffix: Bytes::new(),
+            value,
+            expires_at: None,
+        });
+    }
+}

@@ -1,0 +1,73 @@
+//! What a store needs to be a shard: reads and writes that depend on one more key, the *guard*, which they do not change.
+
+use crate::{AnyStore, ApplyError, Change, GetError, Item, Store, apply::Guard, etag};
+use outrigger_kernel::{BoxFuture, Deadline};
+
+/// Values, and the etag of the guard if that exists.
+pub type GuardedItems = (Vec<Option<Item>>, Option<String>);
+
+/// A store with transactions that can depend on a guard.
+pub trait Guarded: Send + Sync {
+    /// The values at `keys`, and the etag that the key `guard` has at that moment or later.
+    ///
+    /// # Errors
+    /// See [`GetError`].
+    fn get_with_guard<'a>(
+        &'a self,
+        guard: &'a str,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<GuardedItems, GetError>>;
+
+    /// Applies the changes atomically, if the guard has this etag until they are committed. The guard itself is changed this way too.
+    ///
+    /// # Errors
+    /// [`ApplyError::EtagMismatch`] with the key of the guard if it has another etag; see [`ApplyError`].
+    fn apply_with_guard<'a>(
+        &'a self,
+        guard: (&'a str, &'a str),
+        changes: Vec<Change>,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<(), ApplyError>>;
+}
+
+impl AnyStore {
+    /// Its operations with a guard, if it has them.
+    #[must_use]
+    pub fn guarded(&self) -> Option<&dyn Guarded> {
+        match self {
+            Self::Embedded(store) => Some(store),
+            Self::External(store) => store.guarded(),
+        }
+    }
+}
+
+impl Guarded for Store {
+    fn get_with_guard<'a>(
+        &'a self,
+        guard: &'a str,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<GuardedItems, GetError>> {
+        Box::pin(async {
+            Ok((self.get_many(keys).await?, self.get(guard).await?.map(|it| it.etag)))
+        })
+    }
+
+    fn apply_with_guard<'a>(
+        &'a self,
+        (key, etag): (&'a str, &'a str),
+        changes: Vec<Change>,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<(), ApplyError>> {
+        Box::pin(async move {
+            let unchanged =
+                Some((self.stored_key(key).map_err(ApplyError::Key)?, etag::parse(etag)));
+            let conditions = (Vec::new(), Guard { unchanged, ..Guard::default() });
+            match self.apply_guarded(changes, conditions, Vec::new(), deadline).await {
+                Err(ApplyError::SomeEtagMismatch) => {
+                    Err(ApplyError::EtagMismatch { key: key.to_owned() })
+                }
+                result => result.map(drop),
+            }
+        })
+    }
+}

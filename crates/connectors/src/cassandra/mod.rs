@@ -1,0 +1,247 @@
+//! State in Cassandra or ScyllaDB, in the table of Dapr, with a consistency level for each request.
+//!
+//! It has no etags, first-write or transactions: Dapr's writers would pass them by, and the server's conditional writes are only
+//! safe if all writes are conditional.
+
+mod cluster;
+
+use crate::ConnectorContext;
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use cluster::{Cluster, LEVELS, level};
+use futures_util::{StreamExt, stream};
+use outrigger_kernel::{BoxFuture, Deadline, logical::HybridStamp, within};
+use outrigger_keyspace::StoreFault;
+use outrigger_resources::{Issue, Settings};
+use outrigger_state::{
+    ANSWER_BYTES_MAX, ApplyError, Change, Concurrency, Consistency, Delete, ExternalStore,
+    GetError, IllegalKey, Item, KEYS_PER_READ_MAX, Listed, Listing, OPERATIONS_MAX, Refusal, Set,
+    Ttl,
+};
+use scylla::{
+    response::{PagingState, PagingStateResponse, query_result::QueryResult},
+    statement::{Consistency as Level, prepared::PreparedStatement},
+};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+/// The metadata with which a request names a consistency level.
+const LEVEL: &str = "consistencyLevel";
+/// How many keys of one request are read or written at once.
+const AT_ONCE: usize = 32;
+/// The longest key of the server.
+const KEY_BYTES_MAX: usize = 65_535;
+/// The longest lifetime of the server, twenty years, in seconds.
+const TTL_MAX: i32 = 630_720_000;
+
+/// A state store.
+pub struct CassandraStore {
+    cluster: Arc<Cluster>,
+    /// The level of reads.
+    level: Result<Level, Refusal>,
+}
+
+impl CassandraStore {
+    /// Reads the settings without connecting.
+    ///
+    /// # Errors
+    /// If a setting is missing or invalid.
+    pub fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
+        let cluster = Arc::new(Cluster::read(settings, context)?);
+        context.offer_ping(&cluster, |cluster| async move { cluster.ping().await });
+        Ok(Self { level: Ok(cluster.level), cluster })
+    }
+
+    fn level_of(
+        &self,
+        metadata: &BTreeMap<String, String>,
+        consistency: Consistency,
+    ) -> Result<Level, Refusal> {
+        match (metadata.iter().find(|(name, _)| name.eq_ignore_ascii_case(LEVEL)), consistency) {
+            (Some((_, name)), _) => level(name).ok_or_else(|| {
+                Refusal::unsupported(format!("{LEVEL} is {LEVELS}, not {name:.40?}"))
+            }),
+            (None, Consistency::Strong) => Ok(Level::Quorum),
+            (None, Consistency::Eventual) => Ok(Level::One),
+            (None, Consistency::Unspecified) => Ok(self.cluster.level),
+        }
+    }
+
+    fn reading(&self, statement: &PreparedStatement) -> Result<PreparedStatement, GetError> {
+        let (mut statement, level) =
+            (statement.clone(), self.level.clone().map_err(GetError::Refused)?);
+        statement.set_consistency(if level == Level::Any { Level::One } else { level });
+        Ok(statement)
+    }
+
+    async fn get(&self, key: &str) -> Result<Option<Item>, GetError> {
+        check_key(key).map_err(GetError::Key)?;
+        let open = self.cluster.open().await?;
+        let found = open.session.execute_unpaged(&self.reading(&open.get)?, (key,)).await;
+        Ok(self
+            .entries(found.map_err(|error| self.cluster.unread(&error))?)?
+            .pop()
+            .map(|it| it.item))
+    }
+
+    fn entries(&self, found: QueryResult) -> Result<Vec<Listed>, StoreFault> {
+        let unread = |error: &dyn std::fmt::Display| self.cluster.unread(error);
+        let (rows, mut entries) = (found.into_rows_result().map_err(|it| unread(&it))?, Vec::new());
+        for row in
+            rows.rows::<(String, Option<Vec<u8>>, Option<i32>)>().map_err(|it| unread(&it))?
+        {
+            let (key, Some(data), ttl) = row.map_err(|it| unread(&it))? else { continue };
+            let left = ttl.map(|seconds| Duration::from_secs(seconds.unsigned_abs().into()));
+            let item = Item {
+                data: data.into(),
+                content_type: None,
+                etag: String::new(),
+                expires_at: left.map(|left| self.cluster.world.wall().plus(left)),
+                stamp: HybridStamp::default(),
+            };
+            entries.push(Listed { key, item });
+        }
+        Ok(entries)
+    }
+
+    /// The level of a change, unless it is refused.
+    fn check(&self, change: &Change) -> Result<Level, ApplyError> {
+        check_key(change.key()).map_err(ApplyError::Key)?;
+        if change.etag().is_some() || change.concurrency() != Concurrency::LastWrite {
+            let why = "Cassandra has no etags and no first-write: the last write wins";
+            return Err(ApplyError::Refused(Refusal::unsupported(why)));
+        }
+        let (Change::Set(Set { metadata, consistency, .. })
+        | Change::Delete(Delete { metadata, consistency, .. })) = change;
+        self.level_of(metadata, *consistency).map_err(ApplyError::Refused)
+    }
+
+    async fn write(&self, change: &Change, level: Level) -> Result<(), ApplyError> {
+        let open = self.cluster.open().await?;
+        let writing = |statement: &PreparedStatement| {
+            let mut statement = statement.clone();
+            statement.set_consistency(level);
+            // With its own timestamp a write can be sent twice.
+            statement.set_timestamp(Some(self.cluster.timestamp()));
+            statement
+        };
+        let written = match change {
+            Change::Delete(Delete { key, .. }) => {
+                open.session.execute_unpaged(&writing(&open.delete), (key,)).await
+            }
+            Change::Set(Set { key, data, ttl: Ttl::After(ttl), .. }) => {
+                let seconds =
+                    i32::try_from(ttl.as_millis().div_ceil(1_000)).ok().filter(|it| *it <= TTL_MAX);
+                let values = (key, &data[..], seconds.unwrap_or(0));
+                open.session.execute_unpaged(&writing(&open.set_expiring), values).await
+            }
+            Change::Set(Set { key, data, .. }) => {
+                open.session.execute_unpaged(&writing(&open.set), (key, &data[..])).await
+            }
+        };
+        written.map(drop).map_err(|error| self.cluster.unwritten(&error))
+    }
+
+    async fn write_all(&self, changes: &[Change]) -> Result<(), ApplyError> {
+        if changes.len() > OPERATIONS_MAX {
+            return Err(ApplyError::TooManyOperations { count: changes.len() });
+        } else if let [change] = changes {
+            return self.write(change, self.check(change)?).await;
+        }
+        let checked = changes.iter().map(|it| Ok((it.key(), (it, self.check(it)?))));
+        let last: Vec<_> =
+            checked.collect::<Result<BTreeMap<_, _>, ApplyError>>()?.into_values().collect();
+        self.cluster.open().await?;
+        let mut writes = stream::iter(0..last.len())
+            .map(|at| self.write(last[at].0, last[at].1))
+            .buffer_unordered(AT_ONCE);
+        while let Some(written) = writes.next().await {
+            written.map_err(ApplyError::in_part)?;
+        }
+        Ok(())
+    }
+}
+
+fn check_key(key: &str) -> Result<(), IllegalKey> {
+    match key.len() {
+        0 => Err(IllegalKey::Empty),
+        bytes if bytes > KEY_BYTES_MAX => Err(IllegalKey::TooLong { bytes, max: KEY_BYTES_MAX }),
+        _ => Ok(()),
+    }
+}
+
+impl ExternalStore for CassandraStore {
+    fn get_many<'a>(
+        &'a self,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<Option<Item>>, GetError>> {
+        Box::pin(async move {
+            if let [key] = keys {
+                return Ok(vec![self.get(key).await?]);
+            } else if keys.len() > KEYS_PER_READ_MAX {
+                return Err(GetError::TooManyKeys { count: keys.len() });
+            }
+            let mut reads =
+                stream::iter(0..keys.len()).map(|at| self.get(&keys[at])).buffered(AT_ONCE);
+            let (mut items, mut bytes) = (Vec::new(), 0);
+            while let Some(item) = reads.next().await.transpose()? {
+                bytes += item.as_ref().map_or(0, |it| it.data.len());
+                if bytes > ANSWER_BYTES_MAX {
+                    return Err(GetError::AnswerTooLarge);
+                }
+                items.push(item);
+            }
+            Ok(items)
+        })
+    }
+
+    fn apply(&self, changes: Vec<Change>, due: Deadline) -> BoxFuture<'_, Result<(), ApplyError>> {
+        Box::pin(async move {
+            let written = within(&*self.cluster.world, due, self.write_all(&changes)).await;
+            written.unwrap_or(Err(StoreFault::Elapsed.into()))
+        })
+    }
+
+    fn list<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Listing, GetError>> {
+        Box::pin(async move {
+            let open = self.cluster.open().await?;
+            let mut statement = self.reading(&open.list)?;
+            statement.set_page_size(i32::try_from(limit.clamp(1, 1_000)).unwrap_or(1));
+            let after = after.and_then(|it| URL_SAFE_NO_PAD.decode(it).ok());
+            let after = after.map_or_else(PagingState::start, PagingState::new_from_raw_bytes);
+            let found = open.session.execute_single_page(&statement, (), after).await;
+            let (found, next) = found.map_err(|error| self.cluster.unread(&error))?;
+            let next = match next {
+                PagingStateResponse::HasMorePages { state } => {
+                    state.as_bytes_slice().map(|it| URL_SAFE_NO_PAD.encode(it))
+                }
+                PagingStateResponse::NoMorePages => None,
+            };
+            let mut entries = self.entries(found)?;
+            entries.retain(|entry| entry.key.starts_with(prefix));
+            Ok(Listing { entries, next })
+        })
+    }
+
+    fn for_request(
+        &self,
+        metadata: &BTreeMap<String, String>,
+        consistency: Consistency,
+    ) -> Option<Arc<dyn ExternalStore>> {
+        Some(Arc::new(Self {
+            cluster: Arc::clone(&self.cluster),
+            level: self.level_of(metadata, consistency),
+        }))
+    }
+
+    fn location(&self) -> Option<&str> {
+        Some(&self.cluster.location)
+    }
+
+    fn capabilities(&self) -> &'static [&'static str] {
+        &["TTL"]
+    }
+}

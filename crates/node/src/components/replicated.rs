@@ -1,0 +1,141 @@
+//! Builds the store of a component of the type `state.replicated`.
+
+use super::{Builder, backend::Backend, sharded::items};
+use outrigger_command::failure::Failure;
+use outrigger_engine_raft::tls::{Credentials, SERVER_NAME};
+use outrigger_resources::{Component, Issue, Settings, spellings};
+use outrigger_sites::{Network, ReplicatedComponent, Session, Site, SiteSettings};
+use outrigger_state::{Encryption, ExternalStore};
+use std::{sync::Arc, time::Duration};
+
+const PEERS_MAX: usize = 7;
+const SECRET_BYTES_MIN: usize = 16;
+const KEEP_LOG: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+pub(super) fn is_replicated(component: &Component) -> bool {
+    component.type_name.eq_ignore_ascii_case("state.replicated")
+}
+
+fn is_name(text: &str) -> bool {
+    (1..=63).contains(&text.len())
+        && text != "any"
+        && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
+}
+
+impl Builder<'_> {
+    pub(super) fn replicated(
+        &mut self,
+        name: &str,
+        settings: &Settings<'_>,
+        (prefix, encryption): (String, Encryption),
+    ) -> Result<Arc<dyn ExternalStore>, Failure> {
+        let site = Some(settings.required("site")?.trim()).filter(|it| is_name(it));
+        let site = site
+            .ok_or_else(|| settings.malformed("site", "a name of letters, digits and hyphens"))?;
+        let (peers, network) = peers(settings, site)?;
+        let keeps_siblings =
+            match settings.text("conflicts").map(|it| it.trim().to_ascii_lowercase()).as_deref() {
+                None | Some("last-write-wins") => false,
+                Some("siblings") => true,
+                Some(_) => {
+                    return Err(settings
+                        .malformed("conflicts", "last-write-wins or siblings")
+                        .into());
+                }
+            };
+        let writer =
+            settings.text("writer").map(str::trim).filter(|it| !it.eq_ignore_ascii_case("any"));
+        if writer.is_some_and(|it| !is_name(it)) {
+            return Err(settings.malformed("writer", "any, or the name of a site").into());
+        }
+        let keep_log = settings
+            .text("keepLog")
+            .map_or(Ok(KEEP_LOG), spellings::duration)
+            .ok()
+            .filter(|it| (1..=366 * 86_400).contains(&it.as_secs()));
+        let topic = settings.text("conflictTopic").map(|text| {
+            let parts = text
+                .trim()
+                .split_once('/')
+                .filter(|(broker, topic)| !broker.is_empty() && !topic.is_empty());
+            parts
+                .map(|(broker, topic)| (broker.to_owned(), topic.to_owned()))
+                .ok_or_else(|| settings.malformed("conflictTopic", "BROKER/TOPIC"))
+        });
+        let own = SiteSettings {
+            store: name.to_owned(),
+            site: site.to_owned(),
+            peers,
+            keeps_siblings,
+            writer: writer.map(str::to_owned),
+            keep_log: keep_log.ok_or_else(|| {
+                settings.malformed("keepLog", "a duration such as 7d, from a second to a year")
+            })?,
+            encryption,
+        };
+        let site = Site::new(self.node.engines.space(Backend::Engine)?, own);
+        let component = ReplicatedComponent::new(
+            Arc::clone(&site),
+            network,
+            (prefix, topic.transpose()?),
+            settings.whole(),
+        );
+        self.built.insert(name.to_owned(), Arc::new(component));
+        Ok(Arc::new(Session::new(site, "")))
+    }
+}
+
+/// The names of the other sites, and how to reach them.
+fn peers(settings: &Settings<'_>, site: &str) -> Result<(Vec<String>, Network), Issue> {
+    // All sites may have one list, with themselves in it.
+    let peers = items(settings.text("peers").unwrap_or_default()).map(|item| {
+        item.split_once('=').map_or((item, None), |(name, at)| (name.trim(), Some(at.trim())))
+    });
+    let peers: std::collections::BTreeMap<_, _> = peers.filter(|(name, _)| *name != site).collect();
+    let is_address = |at: &str| {
+        at.rsplit_once(':').is_some_and(|(host, port)| {
+            !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok()
+        })
+    };
+    if peers.len() > PEERS_MAX
+        || !peers.iter().all(|(name, at)| is_name(name) && at.is_none_or(is_address))
+    {
+        return Err(settings.malformed("peers", "up to seven of NAME=HOST:PORT or NAME"));
+    }
+    let addresses =
+        peers.iter().filter_map(|(name, at)| Some(((*name).to_owned(), (*at)?.to_owned())));
+    let network = network(settings, addresses.collect())?;
+    if let Some((name, _)) = peers.iter().find(|(_, at)| at.is_none() && network.listen.is_none()) {
+        return Err(settings.unusable(
+            "peers",
+            &format!("{name} has no address, and this site has no setting listen"),
+        ));
+    }
+    Ok((peers.into_keys().map(str::to_owned).collect(), network))
+}
+
+fn network(settings: &Settings<'_>, addresses: Vec<(String, String)>) -> Result<Network, Issue> {
+    // With this before it, the secret of a store is never that of a cluster.
+    let secret = |name, text: &str| match text.trim() {
+        text if text.len() >= SECRET_BYTES_MIN => Ok(format!("sites\n{text}")),
+        _ => Err(settings
+            .unusable(name, "it has fewer than 16 characters; make one with openssl rand -hex 32")),
+    };
+    let previous =
+        settings.text("previousSecret").map(|text| secret("previousSecret", text)).transpose()?;
+    let credentials =
+        Credentials::Secret { current: secret("secret", settings.required("secret")?)?, previous };
+    let (client, server) =
+        credentials.for_nodes().map_err(|error| settings.unusable("secret", &error.to_string()))?;
+    let name = SERVER_NAME
+        .try_into()
+        .map_err(|_| settings.unusable("secret", "the name in its certificates is invalid"))?;
+    let listen = settings
+        .text("listen")
+        .map(|text| text.trim().replace("localhost", "127.0.0.1").parse())
+        .transpose();
+    let listen = listen.map_err(|_| {
+        settings.malformed("listen", "an address and a port, such as 0.0.0.0:50003")
+    })?;
+    Ok(Network { listen, addresses, client: (Arc::new(client), name), server: Arc::new(server) })
+}

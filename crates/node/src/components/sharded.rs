@@ -1,0 +1,133 @@
+//! Builds the store of a component of the type `state.sharded`, and hides its shards from the app.
+
+use super::{Builder, backend::Backend};
+use outrigger_command::failure::Failure;
+use outrigger_resources::{Component, Settings, ValueSource};
+use outrigger_shards::{ShardSettings, Sharded, ShardedComponent, Strategy};
+use outrigger_state::{AnyStore, ExternalStore, KeyPrefix, Store, api::StateComponent};
+use std::sync::Arc;
+
+const SHARDS_MAX: usize = 64;
+/// What stands before the name under which the embedded store has the keys of a component.
+const EMBEDDED: &str = "embedded:";
+
+pub(crate) fn is_sharded(component: &Component) -> bool {
+    component.type_name.eq_ignore_ascii_case("state.sharded")
+}
+
+/// The items of a setting with commas between them.
+pub(super) fn items(text: &str) -> impl Iterator<Item = &str> {
+    text.split([',', '\n']).map(str::trim).filter(|item| !item.is_empty())
+}
+
+fn name_and_weight(item: &str) -> (&str, u32) {
+    let weighted = item
+        .rsplit_once(':')
+        .filter(|(name, _)| *name != "embedded")
+        .and_then(|(name, weight)| Some((name.trim(), weight.trim().parse().ok()?)));
+    weighted.unwrap_or((item, 1))
+}
+
+/// The shards that a component names in its file.
+pub(crate) fn shards_of(component: &Component) -> Vec<String> {
+    match component.entry("shards").filter(|_| is_sharded(component)).map(|entry| &entry.value) {
+        Some(ValueSource::Literal(text)) => {
+            items(text).map(|item| name_and_weight(item).0.to_owned()).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+impl Builder<'_> {
+    /// Its shards have been built.
+    pub(super) fn sharded(
+        &mut self,
+        name: &str,
+        settings: &Settings<'_>,
+        prefix: String,
+    ) -> Result<Arc<dyn ExternalStore>, Failure> {
+        let mut stores = Vec::<(String, u32, AnyStore)>::new();
+        for (shard, weight) in items(settings.required("shards")?).map(name_and_weight) {
+            let store = self
+                .shard(shard)
+                .map_err(|why| settings.unusable("shards", &format!("{shard} {why}")))?;
+            if weight > 1_000
+                || shard.contains([' ', '='])
+                || stores.len() == SHARDS_MAX
+                || stores.iter().any(|(known, ..)| known == shard)
+            {
+                return Err(settings.malformed("shards", "up to 64 different names, each perhaps with a weight of up to 1000, as in a, b:2").into());
+            }
+            stores.push((shard.to_owned(), weight, store));
+        }
+        if stores.iter().all(|(_, weight, _)| *weight == 0) {
+            return Err(settings
+                .malformed("shards", "a list in which one shard has a weight above 0")
+                .into());
+        }
+        let strategy =
+            match settings.text("strategy").map(|it| it.trim().to_ascii_lowercase()).as_deref() {
+                None | Some("hash") => Strategy::Hash,
+                Some("range") => Strategy::Range,
+                Some(_) => return Err(settings.malformed("strategy", "hash or range").into()),
+            };
+        let pin = |item: &str| {
+            let (pattern, shard) =
+                item.rsplit_once('=').map(|(pattern, shard)| (pattern.trim(), shard.trim()))?;
+            (Sharded::is_pattern(pattern) && stores.iter().any(|(known, ..)| known == shard))
+                .then(|| (pattern.to_owned(), shard.to_owned()))
+        };
+        let pins = items(settings.text("pins").unwrap_or_default()).map(pin).collect::<Option<_>>();
+        let pins = pins.ok_or_else(|| {
+            settings.malformed(
+                "pins",
+                "a list of KEY=SHARD and PREFIX*=SHARD, with shards of the setting shards",
+            )
+        })?;
+        for (shard, ..) in &stores {
+            self.built.remove(shard);
+            self.built
+                .registered
+                .iter_mut()
+                .filter(|it| it.name == *shard)
+                .for_each(|it| it.capabilities = vec!["SHARD".to_owned()]);
+        }
+        let store = Sharded::new(
+            ShardSettings { prefix, stores, strategy, pins },
+            Arc::clone(&self.node.world) as _,
+        );
+        self.built.insert(name.to_owned(), Arc::new(ShardedComponent::new(Arc::clone(&store))));
+        Ok(store)
+    }
+
+    /// The error is the end of a sentence about the shard.
+    fn shard(&self, name: &str) -> Result<AnyStore, String> {
+        if let Some(region) = name.strip_prefix(EMBEDDED) {
+            let space = self
+                .node
+                .engines
+                .space(Backend::Engine)
+                .map_err(|failure| format!("cannot be opened: {}", failure.what()))?;
+            return Ok(Store::new(space, region).into());
+        }
+        let Some(found) = self.built.of::<StateComponent>().get(name) else {
+            return Err(format!(
+                "is no state store of the app, or is a shard of another{}",
+                self.built.why_left_out(name)
+            ));
+        };
+        let StateComponent { store, encryption, prefix, ttl_default_seconds, outbox, .. } =
+            &**found;
+        let has_keys = encryption.primary.is_some() || encryption.secondary.is_some();
+        if has_keys
+            || *prefix != KeyPrefix::default()
+            || ttl_default_seconds.is_some()
+            || outbox.is_some()
+        {
+            return Err("has a keyPrefix, a lifetime, encryption keys or an outbox: move these settings to the sharded store".to_owned());
+        }
+        store.guarded().map(|_| store.clone()).ok_or_else(|| {
+            "is not of PostgreSQL, one Redis server or the embedded store".to_owned()
+        })
+    }
+}

@@ -1,0 +1,206 @@
+//! `state.sharded` on real servers and processes. What faults do to a move is tested in the simulation.
+
+use anyhow::Result;
+use outrigger_tests::{
+    App, Node, Start,
+    components::component,
+    eventually,
+    http::Response,
+    servers::{Postgres, Redis},
+    wait,
+};
+use serde_json::{Value, json};
+use std::{
+    sync::atomic::{AtomicBool, Ordering::SeqCst},
+    thread,
+};
+
+const SHARDS: &str = "/v1.0-alpha1/shards/orders";
+
+fn shop(stores: &[String], settings: &[(&str, &str)]) -> Start {
+    let all = [stores, &[component("orders", "state.sharded", "v1", settings)]].concat();
+    Start::sidecar("shop").resource("stores.yaml", &all.join("\n---\n"))
+}
+
+fn fill(node: &Node, store: &str, count: usize) -> Result<()> {
+    let items: Vec<_> =
+        (0..count).map(|at| json!({"key": format!("order-{at:05}"), "value": {"n": at}})).collect();
+    items.chunks(1_000).try_for_each(|some| {
+        node.post(&format!("/v1.0/state/{store}"), &json!(some))
+            .map(|it| assert_eq!(it.status, 204, "{}", it.text()))
+    })
+}
+
+fn count(node: &Node) -> Result<usize> {
+    let query = json!({"filter": {"GTE": {"n": 0}}});
+    Ok(node.post("/v1.0-alpha1/state/orders/query", &query)?.json()["results"]
+        .as_array()
+        .map_or(0, Vec::len))
+}
+
+fn settled(node: &Node) -> Value {
+    wait::within(wait::SOON * 12, "the end of the move", || {
+        Some(node.get(SHARDS).ok()?.json())
+            .filter(|it| it["epoch"].is_u64() && it["moving"].is_null())
+    })
+}
+
+fn change(node: &Node, change: Value) -> Result<Value> {
+    let plan = node.post(SHARDS, &change)?;
+    assert_eq!(plan.status, 200, "{}", plan.text());
+    Ok(settled(node))
+}
+
+fn transact(node: &Node, keys: &[&str], inbox_id: &str) -> Result<Response> {
+    let steps: Vec<_> = keys
+        .iter()
+        .map(|key| json!({"operation": "upsert", "request": {"key": key, "value": 1}}))
+        .collect();
+    node.post(
+        "/v1.0/state/orders/transaction",
+        &json!({"operations": steps, "metadata": {"inboxId": inbox_id}}),
+    )
+}
+
+#[test]
+fn two_postgres_shards_become_three_under_load_while_the_mover_is_killed() -> Result<()> {
+    let server = Postgres::shared()?;
+    let databases = [server.database()?, server.database()?, server.database()?];
+    let store = |at: usize| {
+        component(
+            &format!("pg-{at}"),
+            "state.postgresql",
+            ["v2", "v1", "v2"][at],
+            &[("connectionString", &databases[at].1)],
+        )
+    };
+    fill(&shop(&[0, 1].map(store), &[("shards", "pg-0, pg-1")]).ready()?, "orders", 6_000)?;
+    let start = || shop(&[0, 1, 2].map(store), &[("shards", "pg-0, pg-1, pg-2")]).ready();
+    let (mut mover, is_done) = (start()?, AtomicBool::new(false));
+    let plan = mover
+        .post(&format!("{SHARDS}?dryRun=true"), &json!({"action": "add", "shard": "pg-2"}))?
+        .json();
+    assert_eq!(plan["shards"][2]["percentAfter"].as_f64().map(f64::round), Some(33.0), "{plan}");
+    let other = start()?;
+    // While the other runtime is paused, the first one takes the move.
+    other.signal(nix::sys::signal::Signal::SIGSTOP)?;
+    assert_eq!(mover.post(SHARDS, &json!({"action": "add", "shard": "pg-2"}))?.status, 200);
+    eventually("the move", || {
+        mover.get(SHARDS).ok()?.json()["moving"]["shard"]
+            .as_str()
+            .filter(|it| !it.is_empty())
+            .map(drop)
+    });
+    other.signal(nix::sys::signal::Signal::SIGCONT)?;
+    let client = |number: usize| {
+        for round in (0..).take_while(|_| !is_done.load(SeqCst)) {
+            let (key, at) = (format!("own-{number}-{}", round % 20), (round * 37 + number) % 6_000);
+            assert_eq!(
+                other.get(&format!("/v1.0/state/orders/{key}"))?.json().as_u64(),
+                (round as u64).checked_sub(20)
+            );
+            let saved = other.post("/v1.0/state/orders", &json!([{"key": key, "value": round}]))?;
+            assert_eq!(saved.status, 204, "{}", saved.text());
+            assert_eq!(other.get(&format!("/v1.0/state/orders/order-{at:05}"))?.json()["n"], at);
+        }
+        Ok::<_, anyhow::Error>(())
+    };
+    thread::scope(|scope| {
+        let clients = [0, 1, 2].map(|number| scope.spawn(move || client(number)));
+        mover.kill()?;
+        let is_moving = !other.get(SHARDS)?.json()["moving"].is_null();
+        let ended = scope.spawn(|| settled(&other)).join();
+        is_done.store(true, SeqCst);
+        assert!(is_moving && ended.is_ok());
+        clients.into_iter().try_for_each(|it| it.join().unwrap())
+    })?;
+    assert_eq!(count(&other)?, 6_000);
+    for (database, _) in &databases {
+        let rows = server.sql(
+            database,
+            "select count(*) from state where key like 'shop||order-%' or key like '||moved%'",
+        )?;
+        assert!((1_800..2_200).contains(&rows.trim().parse::<u32>()?), "{rows}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_store_becomes_the_first_shard_and_is_split_pinned_and_removed() -> Result<()> {
+    let (redis, app) =
+        ([Redis::start(&[])?, Redis::start(&[])?], App::subscriber("pubsub", &["placed"])?);
+    let store = |name, at: usize| {
+        component(name, "state.redis", "v1", &[("redisHost", &redis[at].address())])
+    };
+    let plain = Start::sidecar("shop").resource("a.yaml", &store("orders", 0)).ready()?;
+    fill(&plain, "orders", 400)?;
+    transact(&plain, &["{eu/7}a"], "old")?;
+    let etag = plain.get("/v1.0/state/orders/order-00399")?.header("etag").map(str::to_owned);
+    redis[0].cli(&["hset", "other||order-00399", "data", "1", "version", "1"])?;
+    let stores = [
+        store("a", 0),
+        store("b", 1),
+        component("c", "state.outrigger", "v1", &[]),
+        component("pubsub", "pubsub.outrigger", "v1", &[]),
+    ];
+    let settings = [
+        ("shards", "a, b, c:0"),
+        ("strategy", "range"),
+        ("outboxPublishPubsub", "pubsub"),
+        ("outboxPublishTopic", "placed"),
+    ];
+    let node = shop(&stores, &settings).app_port(app.port).ready()?;
+    assert_eq!(node.get("/v1.0/state/a/order-00001")?.code(), "ERR_STATE_STORE_NOT_FOUND");
+    assert_eq!(node.get("/v1.0/state/orders/order-00399")?.header("etag"), etag.as_deref());
+    assert_eq!(transact(&node, &["order-a", "order-b"], "")?.code(), "ERR_STATE_NOT_SUPPORTED");
+    assert_eq!(transact(&node, &["{eu/7}a", "{eu/7}b"], "new")?.status, 204);
+    node.post("/v1.0-alpha1/counters/orders/visits", &json!({"add": 5, "inboxId": "1"}))?;
+
+    let ranges = &change(&node, json!({"action": "split", "from": "a", "to": "b"}))?["ranges"];
+    assert!(
+        ("order-00180".."order-00220").contains(&ranges[1]["keys"].as_str().unwrap()),
+        "{ranges}"
+    );
+    assert_eq!(
+        node.post(
+            "/v1.0/state/orders",
+            &json!([{"key": "order-00399", "value": 0, "etag": etag}])
+        )?
+        .status,
+        409
+    );
+    change(&node, json!({"action": "pin", "pattern": "eu/*", "shard": "c"}))?;
+    assert_eq!(
+        node.get(&format!("{SHARDS}?key=%7Beu/7%7Db"))?.json()["place"],
+        json!({"keys": "eu/7", "shard": "c"})
+    );
+    assert_eq!(
+        node.post(SHARDS, &json!({"action": "remove", "shard": "c"}))?.code(),
+        "ERR_SHARD_CHANGE"
+    );
+    assert_eq!(
+        change(&node, json!({"action": "remove", "shard": "a"}))?["shards"][2]["state"],
+        "not added"
+    );
+    assert_eq!(
+        (count(&node)?, redis[0].cli(&["keys", "*order*"])?.trim()),
+        (400, "other||order-00399")
+    );
+    for id in ["old", "new"] {
+        assert_eq!(
+            transact(&node, &["{eu/7}a"], id)?.header("outrigger-already-done"),
+            Some("true"),
+            "{id}"
+        );
+    }
+    node.post("/v1.0-alpha1/counters/orders/visits", &json!({"add": 5, "inboxId": "1"}))?;
+    assert_eq!(node.get("/v1.0-alpha1/counters/orders/visits")?.json()["value"], 5);
+    assert_eq!(app.wait_for("/on/placed", 2).len(), 2);
+
+    redis[1].cli(&["flushall"])?;
+    assert_eq!(node.get("/v1.0/state/orders/order-00001")?.code(), "ERR_SHARD_UNUSABLE");
+    assert_eq!(node.get("/v1.0/state/orders/%7Beu%2F7%7Db")?.status, 200);
+    change(&node, json!({"action": "accept", "shard": "b"}))?;
+    assert_eq!(node.get("/v1.0/state/orders/order-00001")?.status, 204);
+    Ok(())
+}

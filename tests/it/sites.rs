@@ -1,0 +1,242 @@
+//! `state.replicated` on real processes. What faults do to its logs is tested in the simulation.
+
+use crate::commands::{run, stdout_of};
+use anyhow::Result;
+use outrigger_tests::{
+    App, Folder, Node, Start, components::component, eventually, http::Response, network::Network,
+    ports, proxy, wait,
+};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const CONTEXT: &str = "outrigger-context";
+
+fn site(name: &str, (listen, peers): (u16, &str), more: &[(&str, &str)]) -> Start {
+    let listen = format!("0.0.0.0:{listen}");
+    let entries = [
+        &[("site", name), ("peers", peers), ("listen", &listen), ("secret", "sixteen characters")],
+        more,
+    ]
+    .concat();
+    let files = [
+        component("carts", "state.replicated", "v1", &entries),
+        component("pubsub", "pubsub.outrigger", "v1", &[]),
+    ];
+    Start::sidecar("shop").resource("carts.yaml", &files.join("\n---\n"))
+}
+
+/// Two sites that can be stopped and started. Only `us` connects.
+struct Pair(u16, [Folder; 2]);
+
+impl Pair {
+    fn new() -> Result<Self> {
+        Ok(Self(ports::free(), [Folder::new("eu")?, Folder::new("us")?]))
+    }
+
+    fn eu(&self, more: &[(&str, &str)]) -> Start {
+        site("eu", (self.0, "us"), more).data(self.1[0].path())
+    }
+
+    fn us(&self, more: &[(&str, &str)]) -> Start {
+        site("us", (ports::free(), &format!("eu=127.0.0.1:{}", self.0)), more)
+            .data(self.1[1].path())
+    }
+}
+
+fn save(node: &Node, key: &str, value: Value) -> Result<Response> {
+    node.post("/v1.0/state/carts", &json!([{"key": key, "value": value}]))
+}
+
+/// Reads `path` once the site has what the response `after` has seen.
+fn read(node: &Node, path: &str, after: &Response) -> Response {
+    let context = [(CONTEXT, after.header(CONTEXT).unwrap_or("missing"))];
+    wait::within(wait::SOON * 4, "the context", || {
+        node.send("GET", path, &context, b"").ok().filter(|it| it.code() != "ERR_SITE_BEHIND")
+    })
+}
+
+/// A site from which the round trip to each peer takes 80 ms.
+fn distant_site(name: &str, peers: &[&str]) -> Result<Node> {
+    let distant = |peer: &&str| {
+        let port =
+            proxy::start(&format!("{peer}:7000"), Duration::from_millis(40), Duration::ZERO)?;
+        Ok(format!("{peer}=127.0.0.1:{port}"))
+    };
+    site(name, (7_000, &peers.iter().map(distant).collect::<Result<Vec<_>>>()?.join(",")), &[])
+        .ready()
+}
+
+#[test]
+fn three_distant_sites_write_while_one_is_cut_off_and_converge() -> Result<()> {
+    Network::run(|network| {
+        let names = ["eu", "us", "ap"];
+        let machines = [network.add("eu", 1)?, network.add("us", 2)?, network.add("ap", 3)?];
+        let start = |at: usize| machines[at].run(|| distant_site(names[at], &names));
+        let nodes = [start(0)?, start(1)?, start(2)?];
+        let send = |at: usize, method, path: &str, body: &str| {
+            machines[at].run(|| nodes[at].send(method, path, &[], body.as_bytes()))
+        };
+        let read = |at: usize, path: &str, after: &Response| {
+            machines[at].run(|| Ok(read(&nodes[at], path, after)))
+        };
+        let (set, counter, cart) = (
+            "/v1.0-alpha1/sets/carts/tags",
+            "/v1.0-alpha1/counters/carts/visits",
+            "/v1.0/state/carts/cart",
+        );
+        send(0, "PUT", &format!("{set}/kept"), "")?;
+        let before = send(0, "PUT", &format!("{set}/gone"), "")?;
+        assert_eq!(read(2, set, &before)?.json()["members"], json!(["gone", "kept"]));
+
+        machines[2].set_connected(false)?;
+        send(0, "DELETE", &format!("{set}/kept"), "")?;
+        send(2, "PUT", &format!("{set}/kept"), "")?;
+        send(2, "DELETE", &format!("{set}/gone"), "")?;
+        let mut last = Vec::new();
+        for (at, name) in names.iter().enumerate() {
+            send(at, "POST", counter, r#"{"add": 2}"#)?;
+            send(at, "PUT", &format!("/v1.0-alpha1/maps/carts/stock/{name}"), "9007199254740993")?;
+            last.push(send(
+                at,
+                "POST",
+                "/v1.0/state/carts",
+                &json!([{"key": "cart", "value": name}]).to_string(),
+            )?);
+        }
+        let early = machines[0].run(|| {
+            nodes[0].send("GET", cart, &[(CONTEXT, last[2].header(CONTEXT).unwrap())], b"")
+        })?;
+        assert_eq!((early.status, &*early.code()), (503, "ERR_SITE_BEHIND"));
+        let is_cut_off = || {
+            Some(send(0, "GET", "/v1.0-alpha1/sites/carts", "").ok()?.json()["peers"][0].take())
+                .filter(|it| it["connected"] == false)
+        };
+        assert_eq!(wait::within(wait::SOON * 3, "the status", is_cut_off)["upToDate"], false);
+
+        machines[2].set_connected(true)?;
+        for at in 0..3 {
+            last.iter().try_for_each(|it| read(at, cart, it).map(drop))?;
+            assert_eq!(send(at, "GET", cart, "")?.json(), "ap");
+            assert_eq!(send(at, "GET", set, "")?.json()["members"], json!(["kept"]));
+            assert_eq!(send(at, "GET", counter, "")?.json()["value"], 6);
+            assert_eq!(
+                send(at, "GET", "/v1.0-alpha1/maps/carts/stock", "")?
+                    .text()
+                    .matches("9007199254740993")
+                    .count(),
+                3
+            );
+            let conflict =
+                &send(at, "GET", "/v1.0-alpha1/sites/carts/conflicts", "")?.json()["conflicts"][0];
+            assert_eq!([&conflict["key"], &conflict["versions"][0]["value"]], ["cart", "ap"]);
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn siblings_are_announced_and_resolved_by_their_etag() -> Result<()> {
+    let (pair, app) = (Pair::new()?, App::subscriber("pubsub", &["conflicts"])?);
+    let settings = [("conflicts", "siblings"), ("conflictTopic", "pubsub/conflicts")];
+    let here = save(&pair.us(&settings).ready()?, "cart", json!(["milk"]))?;
+    let eu = pair.eu(&settings).app_port(app.port).ready()?;
+    save(&eu, "cart", json!(["eggs"]))?;
+    let us = pair.us(&settings).ready()?;
+    assert_eq!(read(&eu, "/v1.0/state/carts/cart", &here).header("outrigger-siblings"), Some("2"));
+    assert_eq!(
+        app.wait_for("/on/conflicts", 1)[0]["data"]["versions"][1]["value"],
+        json!(["milk"])
+    );
+    assert!(stdout_of(&eu, &["site", "conflicts", "carts"])?.contains("milk"));
+    assert_eq!(save(&eu, "cart", json!([]))?.code(), "ERR_SITE_SIBLINGS");
+    let etag = &eu.get("/v1.0-alpha1/siblings/carts/cart")?.json()["etag"];
+    let resolved = eu.post(
+        "/v1.0/state/carts",
+        &json!([{"key": "cart", "value": ["eggs", "milk"], "etag": etag}]),
+    )?;
+    let found = read(&us, "/v1.0/state/carts/cart", &resolved);
+    assert_eq!((found.json(), found.header("outrigger-siblings")), (json!(["eggs", "milk"]), None));
+    assert_eq!(
+        us.send("GET", "/v1.0/state/carts/cart", &[(CONTEXT, "what")], b"")?.code(),
+        "ERR_SITE_CONTEXT"
+    );
+    Ok(())
+}
+
+#[test]
+fn a_promotion_waits_for_the_old_writer_unless_it_is_forced() -> Result<()> {
+    let (pair, settings) = (Pair::new()?, [("writer", "eu")]);
+    let (eu, mut us) = (pair.eu(&settings).ready()?, pair.us(&settings).ready()?);
+    assert_eq!(save(&us, "k", json!(0))?.code(), "ERR_SITE_PASSIVE");
+    save(&eu, "k", json!(1))?;
+    stdout_of(&us, &["site", "promote", "carts"])?;
+    assert_eq!(
+        (us.get("/v1.0/state/carts/k")?.json(), save(&eu, "k", json!(2))?.status),
+        (json!(1), 421)
+    );
+    us.kill()?;
+    stdout_of(&eu, &["site", "promote", "carts", "--force"])?;
+    let (written, us) = (save(&eu, "k", json!(3))?, pair.us(&settings).ready()?);
+    assert_eq!(read(&us, "/v1.0/state/carts/k", &written).json(), 3);
+    assert_eq!(save(&us, "k", json!(4))?.code(), "ERR_SITE_PASSIVE");
+    Ok(())
+}
+
+#[test]
+fn a_site_that_the_log_has_left_behind_copies_and_brings_nothing_back() -> Result<()> {
+    let (pair, settings) = (Pair::new()?, [("keepLog", "1s")]);
+    let (mut eu, mut us) = (pair.eu(&settings).ready()?, pair.us(&settings).ready()?);
+    let items = |from: usize| {
+        json!(
+            (from..from + 700)
+                .map(|at| json!({"key": format!("k{at:04}"), "value": at}))
+                .collect::<Vec<_>>()
+        )
+    };
+    read(&us, "/v1.0/state/carts/k0000", &eu.post("/v1.0/state/carts", &items(0))?);
+    us.stop()?;
+    eu.send("DELETE", "/v1.0/state/carts/k0001", &[], b"")?;
+    let theirs = eu.post("/v1.0/state/carts", &items(300))?;
+    wait::within(wait::SOON, "an old log", || {
+        (eu.get("/v1.0-alpha1/sites/carts").ok()?.json()["peers"][0]["lagMs"].as_u64()
+            > Some(3_000))
+        .then_some(())
+    });
+    eu.stop()?;
+    let us = pair.us(&settings).ready()?;
+    let own = save(&us, "k0002", json!("new"))?;
+    let eu = pair.eu(&settings).ready()?;
+    let all = |node, after| {
+        read(node, "/v1.0-alpha1/state/carts?prefix=k0&limit=1000&values=true", after).json()["items"].take()
+    };
+    let items = all(&us, &theirs);
+    assert_eq!(
+        (items.as_array().map(Vec::len), &items[1]["data"], &items),
+        (Some(999), &json!("new"), &all(&eu, &own))
+    );
+    assert!(us.log().contains("copying its data"), "{}", us.log());
+    assert!(!run(&us, &["site", "reset", "carts", "eu"])?.status.success());
+    stdout_of(&us, &["site", "reset", "carts", "us"])?;
+    assert_eq!(all(&us, &own), items);
+    Ok(())
+}
+
+#[test]
+fn a_site_with_another_secret_is_told_so() -> Result<()> {
+    let pair = Pair::new()?;
+    let entries = [
+        ("site", "us"),
+        ("peers", &format!("eu=127.0.0.1:{}", pair.0)),
+        ("secret", "another long secret"),
+    ];
+    let (_eu, us) = (
+        pair.eu(&[]).ready()?,
+        Start::sidecar("shop")
+            .resource("a.yaml", &component("carts", "state.replicated", "v1", &entries))
+            .ready()?,
+    );
+    eventually("the cause", || {
+        stdout_of(&us, &["site", "status", "carts"]).ok().filter(|it| it.contains("another secret"))
+    });
+    Ok(())
+}
