@@ -72,6 +72,11 @@ fn it_keeps_lists_and_expires_state_and_refuses_what_it_cannot_promise() -> Resu
     assert_eq!(node.get("/v1.0/state/db/a")?.status, 204);
     // One replica cannot give two answers.
     assert_eq!(node.get("/v1.0/state/db/a?metadata.consistencyLevel=TWO")?.status, 500);
+    assert_eq!(node.get("/v1.0-alpha1/state/db?metadata.consistencyLevel=TWO")?.status, 500);
+    assert_eq!(
+        node.post("/v1.0-alpha1/state/db/query?metadata.consistencyLevel=TWO", &json!({}))?.status,
+        500
+    );
     Ok(())
 }
 

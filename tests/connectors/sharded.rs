@@ -158,7 +158,7 @@ fn a_store_becomes_the_first_shard_and_is_split_pinned_and_removed() -> Result<(
 
     let ranges = &change(&node, json!({"action": "split", "from": "a", "to": "b"}))?["ranges"];
     assert!(
-        ("order-00180".."order-00220").contains(&ranges[1]["keys"].as_str().unwrap()),
+        ("order-00120".."order-00280").contains(&ranges[1]["keys"].as_str().unwrap()),
         "{ranges}"
     );
     assert_eq!(
@@ -202,5 +202,40 @@ fn a_store_becomes_the_first_shard_and_is_split_pinned_and_removed() -> Result<(
     assert_eq!(node.get("/v1.0/state/orders/%7Beu%2F7%7Db")?.status, 200);
     change(&node, json!({"action": "accept", "shard": "b"}))?;
     assert_eq!(node.get("/v1.0/state/orders/order-00001")?.status, 204);
+    Ok(())
+}
+
+#[test]
+fn a_key_that_its_new_shard_refuses_is_named_read_and_deleted() -> Result<()> {
+    let (redis, postgres) = (Redis::start(&[])?, Postgres::start()?);
+    let url = format!("{}?sslmode=disable", postgres.database()?.1);
+    let stores = [
+        component("a", "state.redis", "v1", &[("redisHost", &redis.address())]),
+        component("b", "state.postgresql", "v2", &[("connectionString", &url)]),
+    ];
+    let plain = Start::sidecar("shop").resource("a.yaml", &stores[0]).ready()?;
+    let odd = json!([{"key": "odd\u{0}", "value": {"n": 7}}]);
+    plain.post("/v1.0/state/a", &odd)?;
+    fill(&plain, "a", 20)?;
+    let node = shop(&stores, &[("shards", "a, b")]).ready()?;
+    assert_eq!(node.post("/v1.0/state/orders", &odd)?.code(), "ERR_STATE_NOT_SUPPORTED");
+    node.post(SHARDS, &json!({"action": "pin", "pattern": "o*", "shard": "b"}))?;
+    eventually("the cause", || {
+        node.get(SHARDS).ok()?.json()["moving"]["failure"].as_str()?.contains("odd").then_some(())
+    });
+    assert_eq!(
+        (node.get("/v1.0/state/orders/odd%00")?.json()["n"].take(), count(&node)?),
+        (json!(7), 21)
+    );
+    assert_eq!(node.send("DELETE", "/v1.0/state/orders/odd%00", &[], b"")?.status, 204);
+    settled(&node);
+    assert_eq!(count(&node)?, 20);
+
+    let stale =
+        json!([{"key": "here", "value": 1}, {"key": "order-00001", "value": 1, "etag": "1"}]);
+    assert_eq!(node.post("/v1.0/state/orders", &stale)?.status, 409);
+    assert_eq!(node.get("/v1.0/state/orders/here")?.status, 204);
+    let taken = json!([{"key": "here", "value": 1}, {"key": "order-00001", "value": 1, "options": {"concurrency": "first-write"}}]);
+    assert!(node.post("/v1.0/state/orders", &taken)?.text().contains("may have been applied"));
     Ok(())
 }

@@ -473,6 +473,7 @@ fn a_tenant_reaches_its_own_cell_and_never_another() -> Result<()> {
     };
     assert_eq!([cell("acme")?, cell("other")?], ["b", "a"]);
     assert!(call(&front, "/v1.0/invoke/shop/method/x")?.text().contains("it has cells"));
+    assert_eq!(cell("acme, acme")?, Value::Null);
     second.kill()?;
     assert_eq!([cell("acme")?, cell("other")?], [Value::Null, json!("a")]);
     assert_eq!(requested_paths(&apps[0]).len(), 2);

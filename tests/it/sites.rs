@@ -1,6 +1,6 @@
 //! `state.replicated` on real processes. What faults do to its logs is tested in the simulation.
 
-use crate::commands::{run, stdout_of};
+use crate::commands::{command, run, stdout_of};
 use anyhow::Result;
 use outrigger_tests::{
     App, Folder, Node, Start, components::component, eventually, http::Response, network::Network,
@@ -149,6 +149,9 @@ fn siblings_are_announced_and_resolved_by_their_etag() -> Result<()> {
     );
     assert!(stdout_of(&eu, &["site", "conflicts", "carts"])?.contains("milk"));
     assert_eq!(save(&eu, "cart", json!([]))?.code(), "ERR_SITE_SIBLINGS");
+    let of_one = eu.get("/v1.0/state/carts/cart")?;
+    let blind = json!([{"key": "cart", "value": [], "etag": of_one.header("etag")}]);
+    assert_eq!(eu.post("/v1.0/state/carts", &blind)?.code(), "ERR_SITE_SIBLINGS");
     let etag = &eu.get("/v1.0-alpha1/siblings/carts/cart")?.json()["etag"];
     let resolved = eu.post(
         "/v1.0/state/carts",
@@ -238,5 +241,45 @@ fn a_site_with_another_secret_is_told_so() -> Result<()> {
     eventually("the cause", || {
         stdout_of(&us, &["site", "status", "carts"]).ok().filter(|it| it.contains("another secret"))
     });
+    Ok(())
+}
+
+#[test]
+fn a_new_encryption_key_is_no_write() -> Result<()> {
+    let (pair, keys) = (Pair::new()?, [("OLD", "1".repeat(32)), ("NEW", "2".repeat(32))]);
+    let start = |start: Start, name: &str, peers: &str, (primary, secondary): (&str, &str)| {
+        let file = format!(
+            "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: carts}}\nspec: {{type: state.replicated, version: v1, metadata: [\
+             {{name: site, value: {name}}}, {peers}, {{name: secret, value: sixteen characters}}, \
+             {{name: primaryEncryptionKey, envRef: {primary}}}, {{name: secondaryEncryptionKey, envRef: {secondary}}}]}}"
+        );
+        keys.iter()
+            .fold(start, |it, (name, key)| it.environment(name, key))
+            .resource("carts.yaml", &file)
+            .ready()
+    };
+    let listening =
+        format!("{{name: peers, value: us}}, {{name: listen, value: '127.0.0.1:{}'}}", pair.0);
+    let eu = |keys| start(Start::sidecar("shop").data(pair.1[0].path()), "eu", &listening, keys);
+    let connecting = format!("{{name: peers, value: 'eu=127.0.0.1:{}'}}", pair.0);
+    let us = |keys| start(Start::sidecar("shop").data(pair.1[1].path()), "us", &connecting, keys);
+    {
+        let (eu, us) = (eu(("OLD", "NEW"))?, us(("OLD", "NEW"))?);
+        read(&us, "/v1.0/state/carts/gone", &save(&eu, "gone", json!(1))?);
+    }
+    let deleted = us(("NEW", "OLD"))?.send("DELETE", "/v1.0/state/carts/gone", &[], b"")?;
+    let field = eu(("OLD", "NEW"))?.send("PUT", "/v1.0-alpha1/maps/carts/m/f", &[], b"7")?;
+    let changing = eu(("NEW", "OLD"))?;
+    let mut reencrypt = command(
+        &changing,
+        &["state", "reencrypt", "carts", "--app-id=shop", "--resources-path=resources"],
+    )?;
+    let output = reencrypt.arg("--data-dir").arg(&changing.data).envs(keys.clone()).output()?;
+    assert!(output.status.success(), "{output:?}");
+    drop(changing);
+    for node in [&eu(("NEW", "NEW"))?, &us(("NEW", "NEW"))?] {
+        assert_eq!(read(node, "/v1.0-alpha1/maps/carts/m", &field).json()["fields"]["f"], 7);
+        assert_eq!(read(node, "/v1.0/state/carts/gone", &deleted).status, 204);
+    }
     Ok(())
 }

@@ -111,13 +111,14 @@ pub struct Alternate<'a> {
 
 /// Resolves the alternate targets of fallbacks by name.
 pub trait Alternates: fmt::Debug + Send + Sync {
-    /// Resolves the target `name`; a lookup may take until `deadline`.
+    /// Resolves the target `name` for a call with these headers; a lookup may take until `deadline`.
     ///
     /// # Errors
     /// When there is no such target that can be called.
     fn find<'f>(
         &'f self,
         name: &'f str,
+        headers: &HeaderMap,
         deadline: Deadline,
     ) -> BoxFuture<'f, Result<Alternate<'f>, CallError>>;
 }
@@ -408,7 +409,7 @@ impl Invoker {
         deadline: Deadline,
         kind: CallKind,
     ) -> Option<Response<Body>> {
-        let alternate = call.alternates?.find(name, deadline).await.ok()?;
+        let alternate = call.alternates?.find(name, &call.headers, deadline).await.ok()?;
         rewrite_timeout_headers(&mut call.headers, deadline, self.world().mono());
         let call = Invocation {
             target: &alternate.target,

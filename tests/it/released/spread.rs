@@ -24,7 +24,7 @@ fn shards_and_a_site_are_whole() -> Result<()> {
     let us = Start::sidecar("shop")
         .resource("all.yaml", &component("carts", "state.replicated", "v1", &entries))
         .ready()?;
-    for node in [eu, us] {
+    for node in [&eu, &us] {
         let read = |path: &str| Some(node.get(&format!("/v1.0-alpha1/{path}")).ok()?.json());
         eventually("the last write", || {
             read("maps/carts/stock").filter(|it| it["fields"]["tea"] == 3)

@@ -235,6 +235,7 @@ fn progress(status: &ShardStatus) -> String {
     let Some(moving) = &status.moving else { return String::new() };
     match status.shards.iter().find(|it| !["ready", "leaving", "not added"].contains(&&*it.state)) {
         Some(it) => format!("the move waits for {}: {}", it.shard, it.state),
+        None if let Some(why) = &moving.failure => format!("the move is held up: {why}"),
         None if moving.shard.is_empty() => format!("{} ...", moving.step),
         None => format!(
             "{} keys of {}: {} so far, of {} examined",

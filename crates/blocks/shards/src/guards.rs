@@ -10,7 +10,9 @@ use crate::{
 use futures_util::future::{join_all, try_join_all};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::StoreFault;
-use outrigger_state::{AnyStore, ApplyError, Change, Concurrency, GetError, Guarded, Refusal, Set};
+use outrigger_state::{
+    AnyStore, ApplyError, Change, Concurrency, GetError, Guarded, Refusal, Set, Store,
+};
 use outrigger_work::Streak;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -39,6 +41,8 @@ pub struct ShardSettings {
     pub strategy: Strategy,
     /// Patterns, and their shards.
     pub pins: Vec<(String, String)>,
+    /// Where the component's keys are if it was of the embedded store before, unless that is the first shard.
+    pub former: Option<(String, Store)>,
 }
 
 /// A state store on top of several.
@@ -192,6 +196,13 @@ impl Sharded {
             )));
         }
         let is_adopted = !self.is_empty(first).await?;
+        if let Some((name, store)) = self.settings.former.as_ref().filter(|_| !is_adopted)
+            && !store.list(&self.prefix.0, None, 1).await?.entries.is_empty()
+        {
+            return Err(unusable(format!(
+                "the embedded store has keys under the name of this component: make {name} the first shard, or give the component another name"
+            )));
+        }
         for (name, ..) in stores.iter().skip(1).filter(|_| !is_adopted) {
             // Another runtime may have made the map meanwhile.
             if !self.is_empty(name).await? && self.read_guard(first).await?.is_none() {

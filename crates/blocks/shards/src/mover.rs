@@ -8,7 +8,8 @@ use crate::{
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use futures_util::future::{join_all, try_join_all};
-use outrigger_kernel::Mono;
+use outrigger_kernel::{Deadline, Mono};
+use outrigger_keyspace::StoreFault;
 use outrigger_server::idempotency::digest;
 use outrigger_state::{ApplyError, Change, Concurrency, Delete, GetError, Item, Listed, Set, Ttl};
 use outrigger_work::planted::Bug;
@@ -38,6 +39,8 @@ pub(crate) struct Progress {
     pub(crate) examined: u64,
     /// The keys that were copied, or deleted.
     pub(crate) handled: u64,
+    /// Why the last attempt has failed, until another handles a key.
+    pub(crate) failure: Option<String>,
 }
 
 /// One mover's work for one map. A step returns `None` when that has passed to another mover, or to another map.
@@ -52,7 +55,60 @@ fn markers(map: &Map) -> String {
     format!("||moved||{}||", map.id)
 }
 
+/// The key in its new shard that says that `key` has arrived.
+fn marker(map: &Map, key: &str) -> String {
+    format!("{}{}||{}", markers(map), map.epoch, URL_SAFE_NO_PAD.encode(digest([key.as_bytes()])))
+}
+
 impl Sharded {
+    /// Those of `keys` that are moving to `target` and have not arrived, with their old shards frozen. `None` if there is a newer map.
+    pub(crate) async fn unmoved(
+        &self,
+        map: &Map,
+        target: &str,
+        keys: &[String],
+    ) -> Result<Option<Vec<String>>, GetError> {
+        let source = |key: &String| map.source(self.shard_key(key));
+        let moving: Vec<_> = keys.iter().filter(|key| source(key).is_some()).collect();
+        let marked = self
+            .store(target)?
+            .get_many(&moving.iter().map(|key| marker(map, key)).collect::<Vec<_>>())
+            .await?;
+        let missing: Vec<_> = moving
+            .into_iter()
+            .zip(marked)
+            .filter(|(_, marker)| marker.is_none())
+            .map(|(key, _)| key.clone())
+            .collect();
+        // A shard that has the map no longer changes the keys that leave it.
+        for source in missing.iter().filter_map(source).collect::<BTreeSet<_>>() {
+            let Some(_) = self.guard(source, map).await? else { return Ok(None) };
+        }
+        Ok(Some(missing))
+    }
+
+    /// Deletes a key that its new shard cannot take, by a marker without a copy. Returns `false` if the guard has changed, and
+    /// `None` if a shard does not answer.
+    pub(crate) async fn leave_behind(
+        &self,
+        map: &Map,
+        target: &str,
+        key: &str,
+        deadline: Deadline,
+    ) -> Option<Result<bool, ApplyError>> {
+        let (Some(_), Some(guard)) = (
+            self.guard(map.source(self.shard_key(key))?, map).await.ok()?,
+            self.guard(target, map).await.ok()?,
+        ) else {
+            return Some(Ok(false));
+        };
+        let set = Set { concurrency: Concurrency::IfAbsent, ..Set::new(marker(map, key), "1") };
+        match self.commit((target, &guard), vec![Change::Set(set)], deadline).await {
+            Err(ApplyError::EtagMismatch { .. }) => Some(Ok(false)),
+            written => Some(written),
+        }
+    }
+
     /// Copies those of these moving keys to their new shard that are not there yet, and returns how many those were. `None` if
     /// the guard has changed.
     pub(crate) async fn copy(
@@ -61,36 +117,13 @@ impl Sharded {
         target: &str,
         mut keys: Vec<String>,
     ) -> Result<Option<u64>, GetError> {
-        let marker = |key: &String| {
-            format!(
-                "{}{}||{}",
-                markers(map),
-                map.epoch,
-                URL_SAFE_NO_PAD.encode(digest([key.as_bytes()]))
-            )
-        };
         keys.sort_unstable();
         keys.dedup();
         let (mut rest, mut at_once, mut copied) = (&keys[..], COPIED_AT_ONCE, 0);
         while !rest.is_empty() {
             let (some, later) = rest.split_at(at_once.min(rest.len()));
             let Some(guard) = self.guard(target, map).await? else { return Ok(None) };
-            let marked =
-                self.store(target)?.get_many(&some.iter().map(marker).collect::<Vec<_>>()).await?;
-            let missing: Vec<_> = some
-                .iter()
-                .zip(marked)
-                .filter(|(_, marker)| marker.is_none())
-                .map(|(key, _)| key.clone())
-                .collect();
-            // A shard that has the map no longer changes the keys that leave it.
-            for source in missing
-                .iter()
-                .filter_map(|key| map.source(self.shard_key(key)))
-                .collect::<BTreeSet<_>>()
-            {
-                let Some(_) = self.guard(source, map).await? else { return Ok(None) };
-            }
+            let Some(missing) = self.unmoved(map, target, some).await? else { return Ok(None) };
             let items = match self.at_sources(map, &missing).await {
                 Err(GetError::AnswerTooLarge) if at_once > 1 => {
                     at_once /= 2;
@@ -105,7 +138,7 @@ impl Sharded {
             };
             let mut changes: Vec<_> = missing
                 .iter()
-                .map(|key| Change::Set(Set { concurrency, ..Set::new(marker(key), "1") }))
+                .map(|key| Change::Set(Set { concurrency, ..Set::new(marker(map, key), "1") }))
                 .collect();
             changes.extend(items.into_iter().filter_map(|(key, item)| self.copy_of(key, item)));
             let is_written = if changes.is_empty() {
@@ -120,8 +153,15 @@ impl Sharded {
                 Err(ApplyError::EtagMismatch { key }) if key.starts_with(&markers(map)) => {
                     at_once = (at_once / 2).max(1)
                 }
-                Err(ApplyError::TooLarge { .. }) if at_once > 1 => at_once /= 2,
-                Err(error) => return Err(unwritten(error)),
+                // It may be the fault of one key.
+                Err(_) if some.len() > 1 => at_once = some.len() / 2,
+                Err(error) => {
+                    let key = some[0].strip_prefix(&self.prefix.0).unwrap_or_default();
+                    return Err(StoreFault::Unavailable(format!(
+                        "{target} does not take the key {key:.200?}: {error}"
+                    ))
+                    .into());
+                }
             }
         }
         Ok(Some(copied))
@@ -230,7 +270,14 @@ impl Sharded {
         }
         let progress = Progress { epoch: map.epoch, mover, ..stored.unwrap_or_default() };
         let mut run = Run { store: self, map, progress, reported: self.world.mono() };
-        let is_done = run.all(&shards).await?.is_some() && self.advance(map, next).await?;
+        let result = run.all(&shards).await;
+        if let Some(why) = result.as_ref().err().map(GetError::to_string) {
+            if run.progress.failure.replace(why.clone()).is_none() {
+                tracing::warn!(why, "keys cannot move between shards; trying again");
+            }
+            drop(run.save().await);
+        }
+        let is_done = result?.is_some() && self.advance(map, next).await?;
         if is_done && matches!(map.phase, Phase::Sweeping(_)) {
             tracing::info!(epoch = map.epoch + 1, "the keys of a sharded store have moved");
         }
@@ -282,6 +329,7 @@ impl Run<'_> {
                 return Ok(None);
             };
             (handled, after) = (handled + count, page.next);
+            self.progress.failure.take_if(|_| count > 0);
             self.progress.handled += if is_of_markers { 0 } else { count };
             self.progress.after = after.clone().filter(|_| !is_of_markers);
             if store.world.mono().since(self.reported) >= REPORTS.0 {

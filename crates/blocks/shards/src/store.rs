@@ -3,7 +3,7 @@
 use crate::{
     Sharded,
     key::BESIDE,
-    map::{Map, Place},
+    map::{Map, Phase, Place},
 };
 use futures_util::future::{join_all, try_join_all};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
@@ -17,6 +17,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 /// How long the inbox ids of a store that has become the first shard are looked up under their keys of that time.
 const OLD_IDS_KEPT: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+/// PostgreSQL cannot index much longer keys.
+const KEY_BYTES_MAX: usize = 2_600;
 
 /// An item with the etag that apps see.
 pub(crate) fn with_epoch(mut item: Item, place: &Place) -> Item {
@@ -58,11 +61,10 @@ impl Sharded {
         'attempt: loop {
             let map = &self.map().await?;
             if let [key] = keys {
-                let place = map.layout.place(self.shard_key(key));
-                let Some(mut found) = self.read_at(map, &place.shard, keys).await? else {
-                    continue;
-                };
-                return Ok(vec![found.pop().flatten().map(|item| with_epoch(item, place))]);
+                match self.read_at(map, &map.layout.place(self.shard_key(key)).shard, keys).await? {
+                    Some(found) => return Ok(found),
+                    None => continue,
+                }
             }
             let places: Vec<_> =
                 keys.iter().map(|key| map.layout.place(self.shard_key(key))).collect();
@@ -79,8 +81,7 @@ impl Sharded {
                 let Some(items) = items else { continue 'attempt };
                 found.insert(*shard, items.into_iter());
             }
-            let item =
-                |place: &&Place| Some(with_epoch(found.get_mut(&*place.shard)?.next()??, place));
+            let item = |place: &&Place| found.get_mut(&*place.shard)?.next()?;
             return Ok(places.iter().map(item).collect());
         }
     }
@@ -92,15 +93,47 @@ impl Sharded {
         shard: &str,
         keys: &[String],
     ) -> Result<Option<Vec<Option<Item>>>, GetError> {
-        let Some(etag) = self.ready(map, shard, keys.iter().map(String::as_str)).await? else {
-            return Ok(None);
+        let etag = match self.ready(map, shard, keys.iter().map(String::as_str)).await {
+            Ok(Some(etag)) => etag,
+            Ok(None) => return Ok(None),
+            Err(_) if keys.iter().any(|key| map.source(self.shard_key(key)).is_some()) => {
+                return Box::pin(self.read_unmoved(map, shard, keys)).await;
+            }
+            Err(error) => return Err(error),
         };
         let (items, now) = self.guarded(shard)?.get_with_guard(&self.guard_key, keys).await?;
         if now.as_deref() != Some(&*etag) {
             self.forget(shard, &etag);
             return Ok(None);
         }
-        Ok(Some(items))
+        let placed = |(key, item): (&String, Option<Item>)| {
+            Some(with_epoch(item?, map.layout.place(self.shard_key(key))))
+        };
+        Ok(Some(keys.iter().zip(items).map(placed).collect()))
+    }
+
+    /// Reads keys that `shard` cannot take, as when it is full. One that has no marker there is as its frozen old shard has it.
+    async fn read_unmoved(
+        &self,
+        map: &Map,
+        shard: &str,
+        keys: &[String],
+    ) -> Result<Option<Vec<Option<Item>>>, GetError> {
+        let (Phase::Moving(before), Some(guard)) = (&map.phase, self.guard(shard, map).await?)
+        else {
+            return Ok(None);
+        };
+        let Some(unmoved) = self.unmoved(map, shard, keys).await? else { return Ok(None) };
+        let (old, mut all) = (self.at_sources(map, &unmoved).await?, Vec::new());
+        for key in keys {
+            let (item, layout) = if unmoved.contains(key) {
+                (old.get(key).cloned(), before)
+            } else {
+                (self.store(shard)?.get(key).await?, &map.layout)
+            };
+            all.push(item.map(|item| with_epoch(item, layout.place(self.shard_key(key)))));
+        }
+        Ok((self.confirmed(shard, map).await? == Some(guard)).then_some(all))
     }
 
     /// The etag of a shard's guard, once those of `keys` that are moving there have arrived. `None` if the guard has changed.
@@ -122,12 +155,12 @@ impl Sharded {
 
     /// Applies the changes of each shard atomically.
     async fn write(&self, mut changes: Vec<Change>, deadline: Deadline) -> Result<(), ApplyError> {
-        let mut is_split = false;
+        let mut has_effect = false;
+        let failed =
+            |error: ApplyError, has_effect| if has_effect { error.in_part() } else { error };
         while !changes.is_empty() {
-            let map = &self.map().await.map_err(GetError::before_write);
-            let map = map
-                .as_ref()
-                .map_err(|error| if is_split { error.clone().in_part() } else { error.clone() })?;
+            let map =
+                &self.map().await.map_err(|error| failed(error.before_write(), has_effect))?;
             let mut groups = BTreeMap::<&str, Vec<Change>>::new();
             for change in changes.drain(..) {
                 groups
@@ -135,14 +168,35 @@ impl Sharded {
                     .or_default()
                     .push(change);
             }
-            is_split |= groups.len() > 1;
+            if groups.len() > 1 && !has_effect {
+                Box::pin(self.check_etags(groups.values().flatten().collect())).await?;
+            }
             let all = join_all(
                 groups.iter().map(|(shard, changes)| self.write_at(map, shard, changes, deadline)),
             )
             .await;
+            has_effect |= all.iter().any(|it| {
+                it.as_ref().map_or_else(ApplyError::may_have_effect, |is_written| *is_written)
+            });
             for (group, is_written) in groups.into_values().zip(all) {
-                if !is_written.map_err(|error| if is_split { error.in_part() } else { error })? {
+                if !is_written.map_err(|error| failed(error, has_effect))? {
                     changes.extend(group);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a bulk save with an outdated etag before any shard has taken its part.
+    async fn check_etags(&self, mut changes: Vec<&Change>) -> Result<(), ApplyError> {
+        changes.retain(|it| it.etag().is_some());
+        for some in changes.chunks(16) {
+            let keys: Vec<_> = some.iter().map(|it| it.key().to_owned()).collect();
+            for (change, found) in
+                some.iter().zip(self.read(&keys).await.map_err(GetError::before_write)?)
+            {
+                if found.is_some_and(|it| Some(&*it.etag) != change.etag()) {
+                    return Err(ApplyError::EtagMismatch { key: change.key().to_owned() });
                 }
             }
         }
@@ -159,10 +213,18 @@ impl Sharded {
     ) -> Result<bool, ApplyError> {
         let keys: Vec<_> = changes.iter().map(Change::key).collect();
         let ready = within(&*self.world, deadline, self.ready(map, shard, keys.into_iter())).await;
-        let Some(guard) =
-            ready.map_err(|_| ApplyError::TooLate)?.map_err(GetError::before_write)?
-        else {
-            return Ok(false);
+        let guard = match (ready.map_err(|_| ApplyError::TooLate)?, changes) {
+            (Ok(Some(guard)), _) => guard,
+            (Ok(None), _) => return Ok(false),
+            (Err(error), [change @ Change::Delete(_)])
+                if change.etag().is_none()
+                    && map.source(self.shard_key(change.key())).is_some() =>
+            {
+                return Box::pin(self.leave_behind(map, shard, change.key(), deadline))
+                    .await
+                    .unwrap_or(Err(error.before_write()));
+            }
+            (Err(error), _) => return Err(error.before_write()),
         };
         let mut changes = changes.to_vec();
         for (key, etag) in changes.iter_mut().map(Change::key_and_etag) {
@@ -236,6 +298,13 @@ impl Sharded {
         for (key, _) in changes.iter_mut().map(Change::key_and_etag) {
             *key = self.checked(key).map_err(GetError::before_write)?;
         }
+        let is_immovable = |key: &str| key.len() > KEY_BYTES_MAX || key.contains('\0');
+        if changes.iter().any(|it| matches!(it, Change::Set(set) if is_immovable(&set.key))) {
+            let why = format!(
+                "a key must fit every kind of shard: it has at most {KEY_BYTES_MAX} bytes with its prefix, and no null character"
+            );
+            return Err(ApplyError::Refused(Refusal::unsupported(why)));
+        }
         if let (true, Some((last, others))) = (is_atomic, changes.split_last()) {
             let one = self.shard_key(last.key());
             if let Some(other) =
@@ -305,7 +374,10 @@ impl ExternalStore for Sharded {
     }
 
     fn beside(&self, key: String, sibling: &str) -> String {
-        [&key, BESIDE, self.shard_key(sibling)].concat()
+        match self.shard_key(sibling) {
+            same if same == self.shard_key(&key) => key,
+            other => [&key, BESIDE, other].concat(),
+        }
     }
 
     fn key_prefix(&self) -> &str {

@@ -14,6 +14,7 @@ use outrigger_server::{
     clock::instant,
     problems::{ListedProblem, Severity, command_line},
 };
+use outrigger_state::Store;
 use outrigger_work::{Slot, Slots};
 use std::{
     convert::Infallible,
@@ -90,6 +91,7 @@ impl ReplicatedComponent {
 impl Shared {
     async fn work(self: Arc<Self>, host: Weak<Host>) {
         let (site, store) = (&*self.site, &self.site.settings.store);
+        self.warn_of_former_keys().await;
         let links = |slot: Slot| {
             let own = Arc::clone(&self);
             async move {
@@ -125,6 +127,22 @@ impl Shared {
             self.stop.run_until_cancelled(Box::pin(own))
         );
         self.stopped.cancel();
+    }
+
+    /// A component whose type was changed does not see the keys that it had.
+    async fn warn_of_former_keys(&self) {
+        let (site, store) = (&self.site, &self.site.settings.store);
+        let former = Store::new(site.space.clone(), store).list(&self.prefix, None, 1).await;
+        if former.is_ok_and(|it| !it.entries.is_empty())
+            && site
+                .look()
+                .await
+                .is_ok_and(|it| it.vector.revisions.values().all(|revision| *revision == 0))
+        {
+            tracing::warn!(
+                "{store} is empty, and the embedded store has keys under its name: outrigger state copy embedded:{store} {store} takes them over"
+            );
+        }
     }
 
     async fn watch(&self, host: &Weak<Host>) -> Infallible {

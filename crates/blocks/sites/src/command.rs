@@ -6,6 +6,7 @@ use crate::api::{
 };
 use outrigger_command::{
     Commands, Context, Outcome,
+    failure::Exit,
     output::{self, Column, OutputFormat},
     target::ClientArgs,
 };
@@ -80,7 +81,10 @@ impl Commands for Command {
                 let done = PromoteSite::call(client, [store])
                     .json(&Promotion { force: *force })
                     .send("the promotion")
-                    .await?;
+                    .await
+                    .inspect_err(|failure| if failure.exit() == Exit::Timeout {
+                        output::note("The request stands for 20 seconds from its start. See with outrigger site status who takes the writes.");
+                    })?;
                 output::done(
                     format,
                     &format!("{} takes the writes of {store}", done.writer),

@@ -195,6 +195,8 @@ impl Site {
                     rows.extend(some);
                 }
                 rows.retain(|row| last.as_ref().is_none_or(|last| row <= last));
+                rows.sort();
+                rows.dedup();
                 Ok(Some((copy, rows, last)))
             });
             let Some((copy, rows, last)) = &found.await? else { return Ok(()) };

@@ -14,6 +14,7 @@
 //! | `write.rs`, `session.rs` | the requests of apps |
 //! | `serve.rs`, `follow.rs`, `link.rs` | the two ends of a link, and their messages |
 //! | `copy.rs` | catching up when the log no longer reaches back |
+//! | `reencrypt.rs` | changing the encryption key |
 //! | `upkeep.rs`, `network.rs`, `announce.rs` | trimming and promotion; connections; conflicts as events |
 #![forbid(unsafe_code)]
 
@@ -26,6 +27,7 @@ mod follow;
 mod link;
 mod metrics;
 mod network;
+mod reencrypt;
 mod rows;
 mod serve;
 mod session;

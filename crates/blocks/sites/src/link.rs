@@ -63,6 +63,9 @@ pub(crate) struct Hello {
     /// Whether the sender follows.
     #[prost(bool, tag = "6")]
     pub(crate) follows: bool,
+    /// The settings that should be the same at all sites.
+    #[prost(string, tag = "7")]
+    rules: String,
 }
 
 /// The next entries of the log that the follower lacks, perhaps none, and how far the log was read for them.
@@ -136,7 +139,16 @@ impl Site {
             id: view.id,
             vector: view.context(),
             follows,
+            rules: self.rules(),
         })
+    }
+
+    fn rules(&self) -> String {
+        let conflicts = if self.settings.keeps_siblings { "siblings" } else { "last-write-wins" };
+        format!(
+            "conflicts: {conflicts}, writer: {}",
+            self.settings.writer.as_deref().unwrap_or("any")
+        )
     }
 
     /// Receives and checks the first message of the other end.
@@ -166,6 +178,9 @@ impl Site {
         } else if peer.vector.get(view.id) > view.vector.get(view.id) {
             return Err(rolled_back(&own.site));
         } else {
+            if peer.rules != self.rules() {
+                tracing::warn!(store = own.store, peer = name, here = self.rules(), there = %format!("{:.200}", peer.rules), "two sites have different settings");
+            }
             return Ok((peer, view));
         }))
     }

@@ -67,14 +67,21 @@ pub struct Version {
     pub item: Item,
 }
 
-pub(crate) fn item(Stored { origin, content }: &Stored, etag: String) -> Item {
-    Item {
-        data: content.data.clone(),
-        content_type: content.content_type.clone(),
-        etag,
-        expires_at: content.expires_at_ms.map(Wall),
-        stamp: HybridStamp::from_bits(origin.stamp),
+impl Content {
+    /// Without an etag and a stamp.
+    pub(crate) fn item(&self) -> Item {
+        Item {
+            data: self.data.clone(),
+            content_type: self.content_type.clone(),
+            etag: String::new(),
+            expires_at: self.expires_at_ms.map(Wall),
+            stamp: HybridStamp::default(),
+        }
     }
+}
+
+pub(crate) fn item(Stored { origin, content }: &Stored, etag: String) -> Item {
+    Item { etag, stamp: HybridStamp::from_bits(origin.stamp), ..content.item() }
 }
 
 /// It is the same at all sites that have these versions.

@@ -137,7 +137,9 @@ impl Session {
 
     /// What a read of a row with these versions returns.
     fn value(&self, row: &Row, versions: &[Stored]) -> Option<Item> {
-        let mut latest = item(versions.first()?, etag(versions));
+        // Who has read one sibling must not replace them all.
+        let seen = if self.site.is_unresolved(row, versions) { &versions[..1] } else { versions };
+        let mut latest = item(versions.first()?, etag(seen));
         logical::observe(self.site.world(), latest.stamp);
         if row.is_counter() {
             latest.data =
@@ -235,6 +237,16 @@ impl ExternalStore for Session {
             let entries = found.into_iter().map(|(row, item)| Listed { key: row.key, item });
             Ok(Listing { entries: entries.collect(), next: next.map(|row| row.key) })
         })
+    }
+
+    fn reencrypt<'a>(
+        &'a self,
+        prefix: &'a str,
+        is_dry_run: bool,
+    ) -> Option<BoxFuture<'a, Result<(usize, usize), GetError>>> {
+        Some(Box::pin(async move {
+            self.site.reencrypt(prefix, is_dry_run).await.map_err(SiteError::of_read)
+        }))
     }
 
     fn for_session(&self, context: &str) -> Option<Arc<dyn ExternalStore>> {

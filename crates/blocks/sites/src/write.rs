@@ -125,18 +125,21 @@ impl Site {
         match condition {
             Condition::Absent if live.is_empty() => Ok(()),
             Condition::Etag(given) if !live.is_empty() && *given == etag(live) => Ok(()),
-            Condition::Absent | Condition::Etag(_) => abort(SiteError::Mismatch(row.key.clone())),
-            Condition::Nothing
-                if self.has_siblings(row) && self.distinct(live.to_vec()).len() > 1 =>
-            {
-                let why = format!(
-                    "the key {:?} has siblings",
-                    row.key.rsplit("||").next().unwrap_or_default()
-                );
-                abort(SiteError::Refused(Refusal(&codes::SIBLINGS, why)))
+            Condition::Nothing | Condition::Etag(_) if self.is_unresolved(row, live) => {
+                let key = row.key.rsplit("||").next().unwrap_or_default();
+                abort(SiteError::Refused(Refusal(
+                    &codes::SIBLINGS,
+                    format!("the key {key:?} has siblings"),
+                )))
             }
+            Condition::Absent | Condition::Etag(_) => abort(SiteError::Mismatch(row.key.clone())),
             Condition::Nothing => Ok(()),
         }
+    }
+
+    /// Whether these versions of a row are siblings.
+    pub(crate) fn is_unresolved(&self, row: &Row, live: &[Stored]) -> bool {
+        live.len() > 1 && self.has_siblings(row) && self.distinct(live.to_vec()).len() > 1
     }
 
     /// Whether the app has to resolve the conflicts of a row.

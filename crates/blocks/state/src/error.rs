@@ -124,6 +124,14 @@ pub enum ApplyError {
     /// As [`Self::EtagMismatch`], from an external store that does not name the key.
     #[error("possible etag mismatch for one of the keys; the store does not say which")]
     SomeEtagMismatch,
+    /// A condition does not hold in one part of a bulk write whose parts are applied separately.
+    #[error(
+        "the etag given for {key:?} does not match, and other changes of the request may have been applied"
+    )]
+    MismatchInPart {
+        /// The physical key.
+        key: String,
+    },
     /// As [`Self::EtagMalformed`], from an external store that does not name the key.
     #[error("invalid etag value for one of the keys; the store does not say which")]
     SomeEtagMalformed,
@@ -169,11 +177,10 @@ impl ApplyError {
     #[must_use]
     pub fn in_part(self) -> Self {
         match self {
-            Self::Store(fault) if !fault.is_uncertain() => {
-                StoreFault::Unknown(fault.to_string()).into()
-            }
+            Self::EtagMismatch { key } => Self::MismatchInPart { key },
             Self::TooLate => StoreFault::Elapsed.into(),
-            other => other,
+            other if other.may_have_effect() => other,
+            other => StoreFault::Unknown(other.to_string()).into(),
         }
     }
 
@@ -183,6 +190,7 @@ impl ApplyError {
         match self {
             Self::Store(failure) => failure.is_uncertain(),
             Self::Status(status) => !status.may_retry && status.http >= 500,
+            Self::MismatchInPart { .. } => true,
             _ => false,
         }
     }

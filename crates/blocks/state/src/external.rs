@@ -105,6 +105,16 @@ pub trait ExternalStore: Send + Sync + 'static {
         key
     }
 
+    /// Encrypts the values under `prefix` with the primary key in place, if a write would mean more to this store than a new
+    /// form of the same value. The result is how many values there are, and how many needed it.
+    fn reencrypt<'a>(
+        &'a self,
+        _prefix: &'a str,
+        _is_dry_run: bool,
+    ) -> Option<BoxFuture<'a, Result<(usize, usize), GetError>>> {
+        None
+    }
+
     /// What the keys that it takes begin with.
     fn key_prefix(&self) -> &str {
         ""

@@ -43,13 +43,22 @@ impl Directory {
         let refused = |reason| CallError::BadTarget { target: address.to_owned(), reason };
         let mut values = headers.get_all(&cells.header).iter();
         let tenant = values.next().and_then(|it| std::str::from_utf8(it.as_bytes()).ok());
-        let tenant = tenant.map(str::trim).filter(|it| !it.is_empty() && values.next().is_none());
+        let tenant = tenant
+            .map(str::trim)
+            .filter(|it| !it.is_empty() && !it.contains(',') && values.next().is_none());
         let tenant = tenant.ok_or_else(|| {
             refused("it has cells: name one tenant in the header that nameResolution has for it")
         })?;
         let cell =
             cells.of(tenant).ok_or_else(|| refused("the tenant is pinned to none of its cells"))?;
         Ok(Some(format!("{app}.{cell}")))
+    }
+
+    /// Whether `address` is one cell of an app, and these headers name a tenant of another.
+    #[must_use]
+    pub fn is_other_cell(&self, address: &str, headers: &HeaderMap) -> bool {
+        let own = address.split_once('.').and_then(|(app, _)| self.in_cell(app, headers).ok()?);
+        own.is_some_and(|own| own != address)
     }
 }
 

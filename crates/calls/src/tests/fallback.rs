@@ -130,6 +130,7 @@ impl Alternates for Other {
     fn find<'f>(
         &'f self,
         name: &'f str,
+        _: &http::HeaderMap,
         _deadline: Deadline,
     ) -> BoxFuture<'f, Result<Alternate<'f>, CallError>> {
         assert_eq!(name, "spare");

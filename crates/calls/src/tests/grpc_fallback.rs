@@ -62,6 +62,7 @@ impl Alternates for Spare {
     fn find<'f>(
         &'f self,
         _name: &'f str,
+        _: &http::HeaderMap,
         _deadline: Deadline,
     ) -> BoxFuture<'f, Result<Alternate<'f>, CallError>> {
         let target = self.0.clone();

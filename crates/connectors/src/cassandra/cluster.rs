@@ -210,7 +210,10 @@ impl Cluster {
             ExecutionError::LastAttemptError(RequestAttemptError::DbError(DbError::Invalid, _)) => {
                 ApplyError::Status(StoreStatus { grpc: 3, http: 400, message, may_retry: false })
             }
-            _ => StoreFault::Unknown(message).into(),
+            _ => StoreFault::Unknown(format!(
+                "too few replicas have taken the write; the last node tried: {message}"
+            ))
+            .into(),
         }
     }
 }

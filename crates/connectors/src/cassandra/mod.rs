@@ -29,8 +29,6 @@ const LEVEL: &str = "consistencyLevel";
 const AT_ONCE: usize = 32;
 /// The longest key of the server.
 const KEY_BYTES_MAX: usize = 65_535;
-/// The longest lifetime of the server, twenty years, in seconds.
-const TTL_MAX: i32 = 630_720_000;
 
 /// A state store.
 pub struct CassandraStore {
@@ -128,9 +126,11 @@ impl CassandraStore {
                 open.session.execute_unpaged(&writing(&open.delete), (key,)).await
             }
             Change::Set(Set { key, data, ttl: Ttl::After(ttl), .. }) => {
-                let seconds =
-                    i32::try_from(ttl.as_millis().div_ceil(1_000)).ok().filter(|it| *it <= TTL_MAX);
-                let values = (key, &data[..], seconds.unwrap_or(0));
+                let values = (
+                    key,
+                    &data[..],
+                    i32::try_from(ttl.as_millis().div_ceil(1_000)).unwrap_or(i32::MAX),
+                );
                 open.session.execute_unpaged(&writing(&open.set_expiring), values).await
             }
             Change::Set(Set { key, data, .. }) => {

@@ -62,6 +62,13 @@ impl Builder<'_> {
                 .integer("maxPending", 1..=100_000_000)?
                 .map_or(1_000_000, i64::cast_unsigned),
         };
+        if let Some((other, _)) = self.built.of::<CachedComponent>().iter().find(|(_, it)| {
+            it.settings().store == store && (writes_back || it.settings().writes_back)
+        }) {
+            self.notices.push(format!(
+                "{other} and {name} both cache {store}, and one writes back. Write each key through one of them: a flush replaces what the other has written."
+            ));
+        }
         self.built.insert(
             name.clone(),
             Arc::new(CachedComponent::new(self.node.engines.space(Backend::Engine)?, cache)),

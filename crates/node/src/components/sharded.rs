@@ -92,8 +92,13 @@ impl Builder<'_> {
                 .filter(|it| it.name == *shard)
                 .for_each(|it| it.capabilities = vec!["SHARD".to_owned()]);
         }
+        let former = format!("{EMBEDDED}{name}");
+        let former = match self.shard(&former) {
+            Ok(AnyStore::Embedded(store)) if stores[0].0 != former => Some((former, store)),
+            _ => None,
+        };
         let store = Sharded::new(
-            ShardSettings { prefix, stores, strategy, pins },
+            ShardSettings { prefix, stores, strategy, pins, former },
             Arc::clone(&self.node.world) as _,
         );
         self.built.insert(name.to_owned(), Arc::new(ShardedComponent::new(Arc::clone(&store))));

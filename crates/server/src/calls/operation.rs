@@ -293,12 +293,16 @@ impl Alternates for FallbackTargets<'_> {
     fn find<'f>(
         &'f self,
         name: &'f str,
+        headers: &HeaderMap,
         deadline: Deadline,
     ) -> BoxFuture<'f, Result<Alternate<'f>, CallError>> {
+        let headers = headers.clone();
         Box::pin(async move {
-            let callee =
-                resolve(self.host, (name, &http::HeaderMap::new()), Some(deadline)).await?;
+            let callee = resolve(self.host, (name, &headers), Some(deadline)).await?;
             let reason = match self.is_grpc {
+                _ if self.host.directory.is_other_cell(name, &headers) => {
+                    Some("it is not the cell of the tenant")
+                }
                 true if callee.speaks_http1() => Some("it speaks HTTP, and the call uses gRPC"),
                 false if callee.is_grpc_app() => Some("it speaks gRPC, and the call uses HTTP"),
                 _ => None,

@@ -152,6 +152,7 @@ impl Sharded {
             shard: progress.shard,
             examined: progress.examined,
             handled: progress.handled,
+            failure: progress.failure,
         })
     }
 }

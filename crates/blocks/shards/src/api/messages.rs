@@ -75,6 +75,8 @@ pub struct ShardMove {
     pub examined: u64,
     /// How many it has copied, or deleted.
     pub handled: u64,
+    /// Why it does not get on. It is tried again every second.
+    pub failure: Option<String>,
 }
 
 /// What a change does.

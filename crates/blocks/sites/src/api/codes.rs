@@ -4,12 +4,12 @@ outrigger_server::catalogue! {
     NOT_REPLICATED = "ERR_SITE_STORE_NOT_FOUND", "", 404, NotFound,
         "Name a component of the type state.replicated.";
     BEHIND = "ERR_SITE_BEHIND", "", 503, Unavailable,
-        "Ask again, or at the site that gave the context. Without the context, the answer may be older than an earlier one.";
+        "Ask again, or at the site that gave the context. If its writes were lost, go on without it; the answer may then be older than an earlier one.";
     CONTEXT = "ERR_SITE_CONTEXT", "", 400, InvalidArgument,
         "Send the header as a response of this store had it.";
     PASSIVE = "ERR_SITE_PASSIVE", "", 421, FailedPrecondition,
         "Write at the site that the message names, or run outrigger site promote here.";
-    SIBLINGS = "ERR_SITE_SIBLINGS", "", 409, Aborted,
+    SIBLINGS = "ERR_SITE_SIBLINGS", "", 409, FailedPrecondition,
         "Read the siblings, and save their merged value with their etag.";
     NO_HAND_OVER = "ERR_SITE_NO_HAND_OVER", "", 504, DeadlineExceeded,
         "See outrigger site status. If the old writer is lost, --force promotes without its last writes.";

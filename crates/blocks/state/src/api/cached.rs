@@ -47,6 +47,12 @@ impl CachedComponent {
         Self { space, settings, running: OnceLock::new() }
     }
 
+    /// Its settings.
+    #[must_use]
+    pub fn settings(&self) -> &CacheSettings {
+        &self.settings
+    }
+
     /// The name of its store.
     pub(super) fn store(&self) -> &str {
         &self.settings.store

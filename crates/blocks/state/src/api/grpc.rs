@@ -161,8 +161,10 @@ async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>)
 
 async fn query(x: Call, request: Request<pb::QueryStateRequest>) -> Answer<pb::QueryStateResponse> {
     let (headers, _, request) = request.into_parts();
-    let store =
-        find(&x.host, &x.trace, &request.store_name)?.in_session(headers.as_ref()).without_cache();
+    let store = find(&x.host, &x.trace, &request.store_name)?
+        .in_session(headers.as_ref())
+        .without_cache()
+        .with_metadata(&request.metadata);
     let (found, token) =
         Search::query(&store, request.query.as_bytes(), &request.metadata, x.deadline).await?;
     let result = |(key, item): Found| {

@@ -76,6 +76,7 @@ routes! {
     /// With `metadata.prefix` only keys with that prefix are examined. With `metadata.partial` a page may end early.
     QueryStateAlpha1: Read WRITE ALPHA1 "state/{store}/query" {
         console: Read,
+        query: ReadQuery,
         content: "application/json",
         answer: AtRevision<QueryResults>,
         handler: query,
@@ -241,12 +242,21 @@ async fn get_many(
     Ok(AtRevision::of(&store, BulkValues { keys, items }))
 }
 
+/// The store of a listing or a query.
+fn searched<'a>(
+    x: &'a Exchange<'_>,
+    name: &str,
+    consistency: Option<&str>,
+) -> Result<StateStore<'a>, Fault> {
+    let store = find(x.host, x.trace, name)?.without_cache();
+    Ok(store.with_consistency(consistency, &x.parts.headers)?.with_metadata(&x.metadata()))
+}
+
 async fn query(
     x: &Exchange<'_>,
     request: Request<'_, QueryStateAlpha1>,
 ) -> Result<AtRevision<QueryResults>, Fault> {
-    let store =
-        find(x.host, x.trace, &request.path()?[0])?.without_cache().in_session(&x.parts.headers);
+    let store = searched(x, &request.path()?[0], request.query().consistency.get())?;
     let (found, token) =
         Search::query(&store, request.bytes().await?, &x.metadata(), x.deadline).await?;
     Ok(AtRevision::of(&store, QueryResults { found, token }))
@@ -256,10 +266,8 @@ async fn list(
     x: &Exchange<'_>,
     request: Request<'_, ListState>,
 ) -> Result<AtRevision<KeyPage>, Fault> {
-    let (store, query) = (
-        find(x.host, x.trace, &request.path()?[0])?.without_cache().in_session(&x.parts.headers),
-        request.query(),
-    );
+    let query = request.query();
+    let store = searched(x, &request.path()?[0], query.consistency.get())?;
     let limit = query
         .limit
         .get()

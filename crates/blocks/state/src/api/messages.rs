@@ -84,6 +84,8 @@ parameters! {
         limit: Parameter<u32> = "limit",
         /// Whether the values are returned too.
         values: Parameter<bool> = "values",
+        /// `strong` or `eventual`.
+        consistency: Parameter = "consistency",
     }
 }
 

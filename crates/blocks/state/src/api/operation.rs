@@ -703,6 +703,7 @@ impl StateStore<'_> {
             ApplyError::SomeEtagMismatch => {
                 fault(&error).status(StatusCode::CONFLICT, Code::Aborted)
             }
+            ApplyError::MismatchInPart { .. } => fault(&error).with_effect(Effect::Unknown),
             ApplyError::SomeEtagMalformed | ApplyError::FenceElsewhere { .. } => {
                 fault(&error).status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
             }

@@ -138,7 +138,13 @@ async fn list(
     let (client, mut rows) = (args.runtime.client(context)?, Vec::new());
     while let left @ 1.. = (limit as usize).saturating_sub(rows.len()) {
         let (limit, values) = (u32::try_from(left.min(1_000)).ok().into(), Some(values).into());
-        let query = ListQuery { prefix: prefix.clone().into(), after: after.into(), limit, values };
+        let query = ListQuery {
+            prefix: prefix.clone().into(),
+            after: after.into(),
+            limit,
+            values,
+            ..ListQuery::default()
+        };
         let page = ListState::call(&client, [store])
             .query(&query)
             .send(&format!("listing {store}"))

@@ -98,7 +98,11 @@ pub(super) async fn write(
     };
     match applied {
         Ok(()) => Ok(true),
-        Err(ApplyError::EtagMismatch { .. } | ApplyError::SomeEtagMismatch) => Ok(false),
+        Err(
+            ApplyError::EtagMismatch { .. }
+            | ApplyError::SomeEtagMismatch
+            | ApplyError::MismatchInPart { .. },
+        ) => Ok(false),
         Err(error) => Err(failed(name, "written", &error)),
     }
 }

@@ -11,7 +11,9 @@ use outrigger_command::{
 };
 use outrigger_kernel::World;
 use outrigger_node::{settings::flags::Flags, state_stores::OpenStateStore};
-use outrigger_state::{Encryption, Item, Listed, api::OutboxPublisher, has_pending_write};
+use outrigger_state::{
+    AnyStore, Encryption, Item, Listed, api::OutboxPublisher, has_pending_write,
+};
 use serde_json::json;
 use std::{process::ExitCode, sync::Arc};
 
@@ -52,6 +54,16 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
                 return Err(failed(name, "encrypted anew", &why)
                     .help("keep that key, and run this again once they are flushed"));
             }
+        }
+        if let AnyStore::External(own) = &store.store
+            && let Some(in_place) = own.reencrypt(&store.prefix, args.dry_run)
+        {
+            let (read, written) =
+                in_place.await.map_err(|error| failed(name, "encrypted anew", &error))?;
+            output::note(
+                "Sites pass values on. Keep the old key until this has written nothing at every site.",
+            );
+            return Ok((Counts { read, written }, store.prefix.clone()));
         }
         let (mut after, mut all, mut last_report) = (None, Counts::default(), world.mono());
         loop {

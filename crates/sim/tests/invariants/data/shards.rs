@@ -98,6 +98,7 @@ impl Play {
                 stores,
                 strategy: self.strategy,
                 pins: Vec::new(),
+                former: None,
             },
             Arc::clone(process) as _,
         )

@@ -5,7 +5,7 @@ import { counted, NONE, percent } from "../words";
 
 type Shard = { shard: string; percent: number | null; state: string };
 type Place = { keys: string; shard: string };
-type Move = { step: string; shard: string; examined: number; handled: number };
+type Move = { step: string; shard: string; examined: number; handled: number; failure: string | null };
 type Status = { shards: Shard[]; pins: Place[]; ranges: Place[]; moving: Move | null };
 
 const keysOf = (places: Place[], { shard }: Shard) =>
@@ -33,7 +33,7 @@ export function Shards({ app, store }: { app: string; store: string }) {
             {moving && (
               <Notice tone="warn">
                 A change is {moving.step} keys of {moving.shard}: {counted(moving.handled, "key")} so far, of{" "}
-                {counted(moving.examined, "key")} examined.
+                {counted(moving.examined, "key")} examined. {moving.failure && `It is held up: ${moving.failure}`}
               </Notice>
             )}
             <Table
