@@ -157,3 +157,23 @@ fn a_write_through_replaces_a_pending_write_that_the_store_refuses() -> Result<(
     );
     Ok(())
 }
+
+#[test]
+fn a_delete_clears_a_pending_key_that_the_store_cannot_have() -> Result<()> {
+    let url = Postgres::shared()?.database()?.1;
+    let store = component("db", "state.postgresql", "v2", &[("connectionString", &url)]);
+    let cache = component(
+        "cache",
+        "state.cached",
+        "v1",
+        &[("store", "db"), ("writes", "back"), ("maxPending", "1")],
+    );
+    let node =
+        Start::sidecar("shop").resource("a.yaml", &cache).resource("b.yaml", &store).ready()?;
+    let save = |key| set(&node, "cache", json!({"key": key, "value": 1})).ok();
+    assert_eq!(save("bad\0"), Some(204));
+    eventually("a full cache", || save("other").filter(|it| *it == 507));
+    assert_eq!(node.send("DELETE", "/v1.0/state/cache/bad%00", &[], b"")?.status, 204);
+    eventually("room", || save("last").filter(|it| *it == 204));
+    Ok(())
+}

@@ -156,6 +156,11 @@ fn a_store_becomes_the_first_shard_and_is_split_pinned_and_removed() -> Result<(
     assert_eq!(transact(&node, &["{eu/7}a", "{eu/7}b"], "new")?.status, 204);
     node.post("/v1.0-alpha1/counters/orders/visits", &json!({"add": 5, "inboxId": "1"}))?;
 
+    redis[1].cli(&["config", "set", "maxmemory", "1gb", "maxmemory-policy", "volatile-lru"])?;
+    assert!(
+        node.post(SHARDS, &json!({"action": "add", "shard": "b"}))?.text().contains("noeviction")
+    );
+    redis[1].cli(&["config", "set", "maxmemory", "0"])?;
     let ranges = &change(&node, json!({"action": "split", "from": "a", "to": "b"}))?["ranges"];
     assert!(
         ("order-00120".."order-00280").contains(&ranges[1]["keys"].as_str().unwrap()),

@@ -258,6 +258,8 @@ impl Sharded {
         let guard = self.read_guard(shard).await?;
         if guard.as_ref().is_some_and(|(epoch, _)| *epoch > map.epoch) {
             return Err(busy());
+        } else if let Some(why) = self.guarded(shard)?.evicts().await {
+            return Err(refused(format!("{shard} would lose keys that move there: {why}")));
         } else if !self.is_empty(shard).await? {
             return Err(refused(format!(
                 "{shard} has keys of the app, and a new shard must have none"

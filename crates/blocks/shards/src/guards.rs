@@ -347,7 +347,7 @@ impl Sharded {
                 None if epoch_min == 0 => None,
                 Some(_) => {
                     return Err(unusable(format!(
-                        "{shard} has been restored to a time before keys moved"
+                        "{shard} has gone back to a time before keys moved, by a restore or a failover"
                     )));
                 }
                 None => {

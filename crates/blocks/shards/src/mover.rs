@@ -57,7 +57,12 @@ fn markers(map: &Map) -> String {
 
 /// The key in its new shard that says that `key` has arrived.
 fn marker(map: &Map, key: &str) -> String {
-    format!("{}{}||{}", markers(map), map.epoch, URL_SAFE_NO_PAD.encode(digest([key.as_bytes()])))
+    format!(
+        "{}{}||{}",
+        markers(map),
+        map.layout.version,
+        URL_SAFE_NO_PAD.encode(digest([key.as_bytes()]))
+    )
 }
 
 impl Sharded {
@@ -249,9 +254,14 @@ impl Sharded {
         }
         let (shards, next) = match &map.phase {
             Phase::Joining | Phase::Settled => return Ok(false),
+            // A failover may take copies back. Two maps later, a shard is refused unless it has the one that it got after them. So
+            // what a second pass then finds is there for good.
             Phase::Moving(before) => {
-                let shards = before.differing(&map.layout);
-                (shards.clone(), map.followed_by(Phase::Sweeping(shards)))
+                match (map.epoch - map.layout.version, before.differing(&map.layout)) {
+                    (0, shards) => (shards, map.followed_by(map.phase.clone())),
+                    (1, _) => (BTreeSet::new(), map.followed_by(map.phase.clone())),
+                    (_, shards) => (shards.clone(), map.followed_by(Phase::Sweeping(shards))),
+                }
             }
             Phase::Sweeping(shards) => {
                 let mut next = map.followed_by(Phase::Settled);
@@ -298,6 +308,7 @@ impl Run<'_> {
                 let is_whole = self.progress.after.is_none();
                 match self.pass(shard, &self.store.prefix.0).await? {
                     Some(0) if is_whole => break,
+                    Some(_) if self.map.epoch == self.map.layout.version => break,
                     Some(_) => {}
                     None => return Ok(None),
                 }
@@ -382,7 +393,10 @@ impl Run<'_> {
             .filter(|it| are_markers || has_left(it))
             .map(|it| Change::Delete(Delete::new(it.key)))
             .collect();
-        let (count, Some(guard)) = (changes.len() as u64, store.guard(shard, map).await?) else {
+        // While a shard is away, the old keys may be the only ones that are left.
+        let (count, true, Some(guard)) =
+            (changes.len() as u64, store.spread(map).await?, store.guard(shard, map).await?)
+        else {
             return Ok(None);
         };
         Ok((count == 0

@@ -61,7 +61,7 @@ impl Site {
             }
             let vector = loop {
                 let batch = &batch;
-                match self.run(|tx, view| self.apply(tx, view, (&peer.site, id), batch)).await? {
+                match self.run(|tx, view| self.apply(tx, view, (peer, id), batch)).await? {
                     Applied::Whole(vector) => break vector,
                     Applied::Later => Box::pin(self.merge()).await?,
                     Applied::Jump(jump) if self.arrives(&jump).await? => {}
@@ -88,7 +88,7 @@ impl Site {
         &self,
         tx: Tx,
         view: View,
-        (peer, id): (&str, u64),
+        (peer, id): (&Hello, u64),
         batch: &Entries,
     ) -> Step<Applied> {
         view.expect(id)?;
@@ -126,8 +126,9 @@ impl Site {
             state.conflicts += rows.report(&tx);
         }
         if jump.is_none() {
-            state.positions.insert(peer.to_owned(), batch.position);
+            state.positions.insert(peer.site.clone(), batch.position);
         }
+        state.is_restored &= !peer.vector.is_within(&vector);
         if state != view.state {
             tx.get_raw(&STATE.key(&self.name)).await?;
             tx.put(&STATE, &self.name, &state, None);

@@ -59,7 +59,7 @@ pub(crate) struct Hello {
     #[prost(fixed64, tag = "4")]
     pub(crate) id: u64,
     #[prost(message, required, tag = "5")]
-    vector: Vector,
+    pub(crate) vector: Vector,
     /// Whether the sender follows.
     #[prost(bool, tag = "6")]
     pub(crate) follows: bool,

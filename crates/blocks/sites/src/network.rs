@@ -9,7 +9,7 @@ use rustls::{ClientConfig, ServerConfig, pki_types::ServerName};
 use std::{convert::Infallible, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
     sync::mpsc,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -47,18 +47,24 @@ fn explained(error: &io::Error) -> String {
     }
 }
 
+fn share(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.set_reuseport(true)?;
+    socket.bind(address)?;
+    socket.listen(128)
+}
+
 impl Network {
-    /// Answers peers. Of several runtimes on one host, the one that has the port does.
+    /// Answers peers. The runtimes of one host share the port, so a peer that connects again gets past one that is frozen.
     pub(crate) async fn listen(&self, site: &Site) -> Infallible {
         let (Some(address), world, mut is_logged) = (self.listen, site.world(), false) else {
             return std::future::pending().await;
         };
         let listener = loop {
-            match TcpListener::bind(address).await {
+            match share(address) {
                 Ok(listener) => break listener,
-                Err(error)
-                    if error.kind() == io::ErrorKind::AddrInUse
-                        || std::mem::replace(&mut is_logged, true) => {}
+                Err(_) if std::mem::replace(&mut is_logged, true) => {}
                 Err(error) => {
                     tracing::warn!(store = site.settings.store, %address, %error, "other sites cannot connect to this one")
                 }

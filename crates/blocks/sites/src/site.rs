@@ -170,9 +170,9 @@ impl Site {
     async fn rename(&self, tx: &Tx) -> Step<()> {
         let mut state =
             tx.get(&STATE, &self.name).await?.map(|(state, _)| state).unwrap_or_default();
-        if let Some(((old, _), (_, last))) =
-            tx.get(&IDENTITY, &self.name).await?.zip(tx.get(&LAST_WRITE, &self.name).await?)
-        {
+        let identity = tx.get(&IDENTITY, &self.name).await?;
+        state.is_restored = identity.is_some();
+        if let Some(((old, _), (_, last))) = identity.zip(tx.get(&LAST_WRITE, &self.name).await?) {
             state.applied.add(old.id, last.revision);
         }
         tx.put(&STATE, &self.name, &state, None);

@@ -56,6 +56,9 @@ pub(crate) struct State {
     /// How many conflicts it has seen.
     #[prost(uint64, tag = "4")]
     pub(crate) conflicts: u64,
+    /// Whether it may have lost commits, and has not caught up with a peer since. It may have lost its own demotion.
+    #[prost(bool, tag = "5")]
+    pub(crate) is_restored: bool,
 }
 
 /// A copy of another site that is under way.

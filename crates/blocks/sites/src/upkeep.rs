@@ -8,7 +8,7 @@ use crate::{
     api::codes,
     copy::ABANDONED_AFTER,
     site::{Step, View, abort},
-    tables::{ACKNOWLEDGED, Content, FLOOR, Floor, LOG, Position, STAGED, VERSIONS},
+    tables::{ACKNOWLEDGED, Content, FLOOR, Floor, LOG, Position, STAGED, State, VERSIONS},
     write::{Condition, Edit},
 };
 use futures_util::future::try_join_all;
@@ -173,6 +173,9 @@ impl Site {
                     "every site takes writes: the setting writer names none",
                 )));
             };
+            if is_forced && view.state.is_restored {
+                self.store(&tx, &State { is_restored: false, ..view.state.clone() }).await?;
+            }
             let until = (!is_forced).then(|| self.space.now().plus(REQUEST_LIFETIME));
             if old != *own {
                 self.edit(

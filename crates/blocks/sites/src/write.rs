@@ -47,6 +47,13 @@ impl Site {
                 );
                 return abort(SiteError::Refused(Refusal(&codes::PASSIVE, why)));
             }
+            if view.state.is_restored
+                && self.settings.writer.is_some()
+                && !self.settings.peers.is_empty()
+            {
+                let why = "this site was restored, and must catch up with a peer to know whether it still takes the writes";
+                return abort(SiteError::Refused(Refusal(&codes::PASSIVE, why.to_owned())));
+            }
             self.edit(&tx, &view, edits).await.map(|()| view)
         };
         let (view, revision) = self.transact(deadline, body).await?;

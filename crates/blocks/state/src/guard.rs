@@ -28,6 +28,11 @@ pub trait Guarded: Send + Sync {
         changes: Vec<Change>,
         deadline: Deadline,
     ) -> BoxFuture<'a, Result<(), ApplyError>>;
+
+    /// The setting by which it deletes keys when it is full, if it is known to.
+    fn evicts(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async { None })
+    }
 }
 
 impl AnyStore {

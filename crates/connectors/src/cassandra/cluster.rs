@@ -210,8 +210,11 @@ impl Cluster {
             ExecutionError::LastAttemptError(RequestAttemptError::DbError(DbError::Invalid, _)) => {
                 ApplyError::Status(StoreStatus { grpc: 3, http: 400, message, may_retry: false })
             }
+            ExecutionError::EmptyPlan => {
+                self.unread(&"no node is known; is localDatacenter right?").into()
+            }
             _ => StoreFault::Unknown(format!(
-                "too few replicas have taken the write; the last node tried: {message}"
+                "{message} (the error of the last node that was asked)"
             ))
             .into(),
         }

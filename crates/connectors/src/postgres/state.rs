@@ -466,11 +466,13 @@ impl ExternalStore for StateStore {
             if keys.len() > KEYS_PER_READ_MAX {
                 return Err(GetError::TooManyKeys { count: keys.len() });
             }
-            if let [key] = keys {
+            // No row has a null character in its key, and the server refuses to look for one.
+            let possible: Vec<_> = keys.iter().filter(|key| !key.contains('\0')).collect();
+            if let ([_], [key]) = (keys, &possible[..]) {
                 let rows = self.inner.read(&self.inner.statements.get, &[key]).await?;
                 return Ok(vec![rows.first().map(|row| item(row).item)]);
             }
-            let rows = self.inner.read(&self.inner.statements.get_many, &[&keys]).await?;
+            let rows = self.inner.read(&self.inner.statements.get_many, &[&possible]).await?;
             let rows = rows.iter().map(item).map(|found| (found.key, found.item));
             let found: BTreeMap<String, Item> = rows.collect();
             Ok(keys.iter().map(|key| found.get(key).cloned()).collect())

@@ -390,6 +390,15 @@ impl Guarded for RedisState {
     ) -> BoxFuture<'a, Result<(), ApplyError>> {
         Box::pin(self.apply_in_time(changes, (true, Some(guard)), due))
     }
+
+    fn evicts(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async {
+            let info: redis::InfoDict = self.client.read(cmd("INFO").arg("memory")).await.ok()?;
+            let policy = info.get::<String>("maxmemory_policy")?;
+            (info.get::<u64>("maxmemory")? > 0 && policy != "noeviction")
+                .then(|| format!("its maxmemory-policy is {policy}, and must be noeviction"))
+        })
+    }
 }
 
 /// Applies all changes atomically. The inner error is a condition that does not hold.

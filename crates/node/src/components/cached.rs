@@ -4,6 +4,7 @@ use super::{Builder, backend::Backend};
 use outrigger_command::failure::Failure;
 use outrigger_resources::{Component, Issue, Settings, spellings};
 use outrigger_server::storage_name;
+use outrigger_sites::ReplicatedComponent;
 use outrigger_state::{
     CacheSettings,
     api::{CachedComponent, StateComponent},
@@ -28,6 +29,10 @@ impl Builder<'_> {
                 self.built.why_left_out(store)
             );
             return Err(settings.unusable("store", &why).into());
+        }
+        if self.built.of::<ReplicatedComponent>().contains_key(store) {
+            let why = "a cache would hide the writes, the siblings and the context of other sites, and a replicated store answers from its own site anyway";
+            return Err(settings.unusable("store", why).into());
         }
         let writes_back = match settings.text("writes").map(str::to_ascii_lowercase).as_deref() {
             None | Some("through") => false,

@@ -4,7 +4,7 @@ outrigger_server::catalogue! {
     NOT_SHARDED = "ERR_SHARD_STORE_NOT_FOUND", "", 404, NotFound,
         "Name a component of the type state.sharded.";
     UNUSABLE = "ERR_SHARD_UNUSABLE", "", 503, Unavailable,
-        "Correct the components. If the shard has really lost data, outrigger shard accept goes on without that.";
+        "Check the components, and for an embedded shard the data folder. Only if the shard has lost data, outrigger shard accept goes on without that.";
     MOVED = "ERR_SHARD_MOVED", "", 409, Aborted,
         "Begin the listing or the query again.";
     CHANGE = "ERR_SHARD_CHANGE", "", 400, InvalidArgument,

@@ -155,7 +155,11 @@ impl Filter {
             "AND" | "OR" => {
                 let parts = match operand {
                     Json::Array(parts) if !parts.is_empty() => parts.into_iter(),
-                    _ => return Err(format!("{operator} takes a list of filters")),
+                    _ => {
+                        return Err(format!(
+                            "{operator} takes a list of filters, with at least one"
+                        ));
+                    }
                 };
                 let parts = parts.map(|part| Self::parse(part, count)).collect::<Result<_, _>>()?;
                 return Ok(if operator == "AND" { Self::All(parts) } else { Self::Any(parts) });

@@ -6,7 +6,9 @@
 //!
 //! A counter is one entry, whatever its stripes are in either store.
 
-use super::bulk::{ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, list, rewrite, with_node, write};
+use super::bulk::{
+    ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, has_etags, list, rewrite, with_node, write,
+};
 use futures_util::future::try_join_all;
 use outrigger_command::{
     Context, Outcome,
@@ -61,6 +63,11 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             None => node.state_store(app, name).await,
         };
         let (source, target) = (find(from).await?, find(to).await?);
+        if args.keep_existing && !has_etags(&target) {
+            output::note(&format!(
+                "{to} has no etags, so what an app writes there during the copy may be replaced. Stop the apps first."
+            ));
+        }
         source.notices.iter().chain(&target.notices).for_each(|notice| output::note(notice));
         if source.encryption.primary.is_some() && target.encryption.primary.is_none() {
             output::note(&format!("{from} is encrypted, and its copy in {to} is not."));
@@ -252,9 +259,8 @@ impl Copy<'_> {
                     Some(_) if self.args.keep_existing => counts.kept += 1,
                     _ => {
                         if let Some(mut change) = rewrite(entry, found.as_ref(), &*self.world) {
-                            if let (Change::Set(set), AnyStore::External(store)) =
-                                (&mut change, &self.target.store)
-                                && !store.capabilities().contains(&"ETAG")
+                            if let Change::Set(set) = &mut change
+                                && !has_etags(&self.target)
                             {
                                 set.concurrency = Concurrency::LastWrite;
                             }

@@ -2,7 +2,9 @@
 //!
 //! Each write is conditional on the etag that was read with the value, so no change or deletion of an app is undone.
 
-use super::bulk::{ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, list, rewrite, with_node, write};
+use super::bulk::{
+    ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, has_etags, list, rewrite, with_node, write,
+};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_command::{
     Context, Outcome,
@@ -45,6 +47,11 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
             let what = format!("{name} has no encryption key");
             return Err(Failure::new("OUTR-0001", Exit::Usage, what)
                 .help("give its component a primaryEncryptionKey"));
+        }
+        if !has_etags(&store) && !args.dry_run {
+            let what = format!("{name} has no etags, so this could undo writes of the app");
+            return Err(Failure::new("OUTR-0001", Exit::Usage, what)
+                .help("keep the old key; or stop the app, and move to another table with outrigger state copy"));
         }
         // First, since such a write may reach the store behind the pages that are read.
         if let Some(space) = node.space_of_caches(app)? {

@@ -34,6 +34,19 @@ fn each_key_is_linearizable() {
 }
 
 #[test]
+fn a_failover_of_the_new_shard_loses_no_key_silently() {
+    let run =
+        |seed, findings: &Findings, with_lines| super::run(seed, findings, with_lines, fail_over);
+    Series {
+        name: "data::shards::a_failover",
+        seeds: 60,
+        sometimes: &["a refusal", "a whole move"],
+        run,
+    }
+    .hold();
+}
+
+#[test]
 fn finds_planted_bugs() {
     finds(run, Bug::GuardWithoutLock, "is not linearizable");
     finds(run, Bug::CopyWithoutMarkers, "is not linearizable");
@@ -261,5 +274,50 @@ async fn play(stage: Arc<Stage>, nodes: Vec<Node>) {
     stored.sort();
     if stored != play.list(&own).await.unwrap() {
         stage.findings.report(format!("the shards are left with {stored:?}"));
+    }
+}
+
+/// All keys move to one shard, which goes back to an earlier state at some point of the move.
+async fn fail_over(stage: Arc<Stage>, _: Vec<Node>) {
+    let engines = (0..2).map(|_| Memory::new(Arc::clone(&stage.judge) as _)).collect();
+    let play = Play {
+        stage: Arc::clone(&stage),
+        engines,
+        strategy: Strategy::Hash,
+        histories: Mutex::default(),
+    };
+    let (judge, keys) = (&stage.judge, (0..KEYS.1).map(key).collect::<Vec<_>>());
+    let (own, target, soon) =
+        (play.open(judge), play.store(1, judge), || Deadline::after(&**judge, 30 * SECOND));
+    let values = || keys.iter().map(|key| Change::Set(Set::new(key, "0"))).collect();
+    while play.store(0, judge).apply(values(), soon()).await.is_err() {}
+    let pin = MapChange::Pin { pattern: "k*".to_owned(), shard: "1".to_owned() };
+    while !own.change(&pin, false).await.is_ok_and(|plan| plan.changes)
+        && own.status(None).await.unwrap().pins.is_empty()
+    {}
+    let (mover, mut states, count) = (Arc::clone(&own), Vec::new(), 2 + stage.below(6));
+    stage.spawn(async move { match mover.keep_moving().await {} });
+    for _ in 0..3_000 {
+        let state = target.list("", None, 100).await.unwrap().entries;
+        states.push(state.into_iter().map(|it| (it.key, it.item.data)).collect::<Vec<_>>());
+        states.dedup();
+        if states.len() == count {
+            break;
+        }
+        judge.sleep(MILLI).await;
+    }
+    let earlier = &states[stage.below(states.len())];
+    let all: BTreeSet<_> = states.iter().flatten().map(|(key, _)| key).chain(&keys).collect();
+    let back = |key: &&String| match earlier.iter().find(|it| it.0 == **key) {
+        Some((key, data)) => Change::Set(Set::new(key, data.clone())),
+        None => Change::Delete(Delete::new(*key)),
+    };
+    stage.calm.cancel();
+    while target.apply(all.iter().map(back).collect(), soon()).await.is_err() {}
+    judge.sleep(60 * SECOND).await;
+    match own.get_many(&keys).await {
+        Ok(found) if found.iter().all(Option::is_some) => stage.findings.count("a whole move"),
+        Err(GetError::Refused(_)) => stage.findings.count("a refusal"),
+        other => stage.findings.report(format!("a read gives {other:?}")),
     }
 }
