@@ -258,3 +258,19 @@ async fn the_keys_of_a_cluster_are_not_listed_without_one_of_its_primaries() {
     servers[2].kill();
     assert_eq!(count().await, None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listing_does_not_go_on_in_another_process() {
+    let mut server = Redis::start(&[]).unwrap();
+    let store = open("state.redis", &[("redisHost", &server.address())]);
+    for key in 0..200 {
+        set(&store, Set::new(key.to_string(), "1")).await.unwrap();
+    }
+    let after = store.list("", None, 10).await.unwrap().next;
+    assert!(store.list("", after.as_deref(), 10).await.is_ok());
+    server.kill();
+    server.restart().unwrap();
+    while store.list("", None, 10).await.is_err() {}
+    let refusal = store.list("", after.as_deref(), 10).await.unwrap_err();
+    assert!(refusal.to_string().contains("has restarted"), "{refusal}");
+}

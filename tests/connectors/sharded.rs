@@ -244,3 +244,15 @@ fn a_key_that_its_new_shard_refuses_is_named_read_and_deleted() -> Result<()> {
     assert!(node.post("/v1.0/state/orders", &taken)?.text().contains("may have been applied"));
     Ok(())
 }
+
+#[test]
+fn a_full_shard_can_be_removed() -> Result<()> {
+    let redis = Redis::start(&[])?;
+    let store = component("a", "state.redis", "v1", &[("redisHost", &redis.address())]);
+    let node = shop(&[store], &[("shards", "a, embedded:b")]).ready()?;
+    fill(&node, "orders", 50)?;
+    redis.cli(&["config", "set", "maxmemory", "1"])?;
+    change(&node, json!({"action": "remove", "shard": "a"}))?;
+    assert_eq!((count(&node)?, redis.cli(&["keys", "*order*"])?.trim()), (50, ""));
+    Ok(())
+}

@@ -283,3 +283,40 @@ fn a_new_encryption_key_is_no_write() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn writes_at_one_moment_are_a_conflict_at_both_sites_or_at_none() -> Result<()> {
+    let pair = Pair::new()?;
+    let nodes = [pair.eu(&[]).ready()?, pair.us(&[]).ready()?];
+    let meet = || {
+        for [from, to] in [[0, 1], [1, 0]] {
+            read(
+                &nodes[to],
+                "/v1.0/state/carts/none",
+                &save(&nodes[from], &format!("mark-{from}"), json!(0))?,
+            );
+        }
+        anyhow::Ok(())
+    };
+    meet()?;
+    for key in 0..60 {
+        std::thread::scope(|scope| {
+            let first = scope.spawn(|| save(&nodes[0], &key.to_string(), json!("eu")));
+            let until = wait::Stopwatch::start();
+            while until.elapsed() < Duration::from_micros(key * 150) {}
+            save(&nodes[1], &key.to_string(), json!("us")).and(first.join().unwrap())
+        })?;
+    }
+    meet()?;
+    let siblings = |key: &u64| {
+        nodes[0].get(&format!("/v1.0-alpha1/siblings/carts/{key}")).unwrap().json()["siblings"][1]
+            .is_object()
+    };
+    let count = (0..60).filter(siblings).count();
+    for node in &nodes {
+        eventually("all reports", || {
+            (node.get("/v1.0-alpha1/sites/carts").ok()?.json()["conflicts"] == count).then_some(())
+        });
+    }
+    Ok(())
+}

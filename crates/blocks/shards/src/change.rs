@@ -146,11 +146,31 @@ impl Sharded {
         for shard in next.shards.iter().filter(|it| map.shard(&it.name).is_none()) {
             self.join(&shard.name, map, is_dry_run).await?;
         }
+        let pinned =
+            if let MapChange::Pin { shard, .. } = change { Some(shard.clone()) } else { None };
+        for taker in units.moves().into_keys().map(|(_, to)| to).chain(pinned) {
+            self.check_keeps_keys(&taker).await?;
+        }
+        for shard in map.shards.iter().filter(|_| changes && !is_dry_run) {
+            self.check_writable(&shard.name, map).await?;
+        }
         let plan = plan(&next, &units, survey.as_ref(), changes);
         if changes && !is_dry_run && !self.advance(map, next).await? {
             return Err(busy());
         }
         Ok(plan)
+    }
+
+    pub(crate) async fn check_keeps_keys(&self, shard: &str) -> Result<(), GetError> {
+        let why = self.guarded(shard)?.evicts().await;
+        why.map_or(Ok(()), |why| Err(refused(format!("{shard} would lose keys: {why}"))))
+    }
+
+    /// A shard that cannot take the next map would make the keys that move unreadable.
+    async fn check_writable(&self, shard: &str, map: &Map) -> Result<(), GetError> {
+        let etag = self.confirmed(shard, map).await?.ok_or_else(busy)?;
+        let written = self.put(shard, Some(&etag), map).await;
+        written.map(drop).map_err(|why| refused(format!("{shard} must take writes: {why}")))
     }
 
     /// Changes the shards and the pins.
@@ -258,8 +278,6 @@ impl Sharded {
         let guard = self.read_guard(shard).await?;
         if guard.as_ref().is_some_and(|(epoch, _)| *epoch > map.epoch) {
             return Err(busy());
-        } else if let Some(why) = self.guarded(shard)?.evicts().await {
-            return Err(refused(format!("{shard} would lose keys that move there: {why}")));
         } else if !self.is_empty(shard).await? {
             return Err(refused(format!(
                 "{shard} has keys of the app, and a new shard must have none"

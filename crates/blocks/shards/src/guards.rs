@@ -211,6 +211,14 @@ impl Sharded {
                 )));
             }
         }
+        for (name, ..) in stores.iter().filter(|_| !is_adopted) {
+            self.check_keeps_keys(name).await.map_err(|why| unusable(why.to_string()))?;
+        }
+        if is_adopted && !pins.is_empty() {
+            tracing::warn!(
+                "{first} keeps all its keys, so the setting pins has no effect: make each pin with outrigger shard pin"
+            );
+        }
         let shard = |(name, weight, _): &(String, u32, _)| Shard {
             name: name.clone(),
             weight: (*weight).max(is_adopted.into()),

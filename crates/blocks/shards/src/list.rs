@@ -4,7 +4,6 @@
 
 use crate::{
     Sharded,
-    api::codes,
     guards::TIMEOUT,
     map::{Map, Phase},
     store::with_epoch,
@@ -48,7 +47,7 @@ impl Sharded {
                 continue;
             } else if after.is_some() && given != layout {
                 let why = "keys have moved between shards since the page before".to_owned();
-                return Err(GetError::Refused(Refusal(&codes::MOVED, why)));
+                return Err(GetError::Refused(Refusal::interrupted(why)));
             } else if following.is_none() {
                 return Ok(Listing::default());
             }

@@ -328,7 +328,11 @@ impl Run<'_> {
         let is_of_markers = prefix != store.prefix.0;
         let mut after = self.progress.after.take();
         loop {
-            let page = store.page(shard, prefix, after.as_deref()).await?;
+            // After a failure the token is dropped, since the store may have restarted.
+            let page = store
+                .page(shard, prefix, after.as_deref())
+                .await
+                .inspect_err(|_| self.progress.after = None)?;
             self.progress.examined += page.entries.len() as u64;
             let work = async {
                 match self.map.phase {

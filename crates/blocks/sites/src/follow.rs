@@ -1,11 +1,11 @@
 //! The end of a link that applies the other's log.
 
 use crate::{
-    Link, Message, Site, SiteError, Vector,
+    Link, Message, Row, Site, SiteError, Vector,
     link::{Body, Entries, Hello, rolled_back, unexpected},
     serve::{BATCH, NOTED_EVERY},
     site::{Step, View, abort},
-    tables::{Floor, HEARD, Heard, STATE, VERSIONS},
+    tables::{Floor, HEARD, Heard, STATE, State, VERSIONS},
 };
 use outrigger_kernel::{
     Deadline, Mono,
@@ -14,7 +14,7 @@ use outrigger_kernel::{
 };
 use outrigger_keyspace::{KeyRange, Tx};
 use prost::Message as _;
-use std::{convert::Infallible, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
 /// The shortest pause between two acknowledgements.
 const ACKNOWLEDGED_EVERY: Duration = Duration::from_millis(250);
@@ -23,7 +23,8 @@ const JUMP_PATIENCE: Duration = Duration::from_secs(3);
 
 /// How far a batch was applied.
 enum Applied {
-    Whole(Vector),
+    /// With the rows that it has changed.
+    Whole(Vector, BTreeSet<Row>),
     /// Up to a jump, of which the site lacks writes.
     Jump(Vector),
     /// Not at all, since a copy is being merged.
@@ -62,7 +63,10 @@ impl Site {
             let vector = loop {
                 let batch = &batch;
                 match self.run(|tx, view| self.apply(tx, view, (peer, id), batch)).await? {
-                    Applied::Whole(vector) => break vector,
+                    Applied::Whole(vector, rows) => {
+                        Box::pin(self.report_unseen(&rows, vector.get(id))).await?;
+                        break vector;
+                    }
                     Applied::Later => Box::pin(self.merge()).await?,
                     Applied::Jump(jump) if self.arrives(&jump).await? => {}
                     Applied::Jump(_) => {
@@ -113,9 +117,10 @@ impl Site {
             new.push(entry);
         }
         let mut state = view.state.clone();
+        let changed: BTreeSet<_> =
+            new.iter().flat_map(|it| &it.changes).map(|it| it.row.clone()).collect();
         if !new.is_empty() {
-            let rows = new.iter().flat_map(|it| &it.changes).map(|it| it.row.clone()).collect();
-            let mut rows = self.rows(&tx, &VERSIONS, rows, &view.origins()).await?;
+            let mut rows = self.rows(&tx, &VERSIONS, changed.clone(), &view.origins()).await?;
             for entry in new {
                 logical::observe(self.world(), HybridStamp::from_bits(entry.origin.stamp));
                 state.applied.add(entry.origin.id, entry.origin.revision);
@@ -133,7 +138,34 @@ impl Site {
             tx.get_raw(&STATE.key(&self.name)).await?;
             tx.put(&STATE, &self.name, &state, None);
         }
-        Ok(jump.map_or(Applied::Whole(vector), Applied::Jump))
+        Ok(jump.map_or(Applied::Whole(vector, changed), Applied::Jump))
+    }
+
+    /// Reports the conflicts of `rows` with this site's writes after the revision `seen`. Applying a batch does not depend on
+    /// those, or a busy key could hold it up for ever.
+    async fn report_unseen(&self, rows: &BTreeSet<Row>, seen: u64) -> Result<(), SiteError> {
+        self.run(|tx, view| async move {
+            if view.vector.get(view.id) == seen {
+                return Ok(());
+            }
+            let mut found = self.rows(&tx, &VERSIONS, rows.clone(), &view.origins()).await?;
+            for row in rows {
+                if found.of(row).any(|it| it.origin.id == view.id && it.origin.revision > seen) {
+                    found.check(row);
+                }
+            }
+            match found.report(&tx) {
+                0 => Ok(()),
+                count => {
+                    self.store(
+                        &tx,
+                        &State { conflicts: view.state.conflicts + count, ..view.state },
+                    )
+                    .await
+                }
+            }
+        })
+        .await
     }
 
     /// Waits while other links bring writes of `wanted`, and returns whether they have brought all.

@@ -85,9 +85,9 @@ impl Site {
                     .for_each(|it| change.replaced.add(it.origin.id, it.origin.revision));
             }
             // Without a condition, writes of one key at one site do not conflict.
-            let checked = origins
-                .iter()
-                .filter(|id| *condition != Condition::Nothing || change.replaced.get(**id) > 0);
+            let checked = origins.iter().filter(|id| {
+                *condition != Condition::Nothing || **id != view.id && !row.is_counter()
+            });
             read.extend(checked.map(|id| self.key(&VERSIONS, row, *id)));
             changes.insert(row, change);
         }

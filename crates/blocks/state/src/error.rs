@@ -25,6 +25,12 @@ pub struct StoreStatus {
 pub struct Refusal(pub &'static Entry, pub String);
 
 impl Refusal {
+    /// The token of a listing is no longer valid.
+    #[must_use]
+    pub fn interrupted(why: String) -> Self {
+        Self(&crate::api::codes::STATE_INTERRUPTED, why)
+    }
+
     /// The refusal of what the store cannot promise.
     #[must_use]
     pub fn unsupported(why: impl Into<String>) -> Self {

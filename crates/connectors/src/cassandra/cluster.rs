@@ -207,6 +207,12 @@ impl Cluster {
     pub(super) fn unwritten(&self, error: &ExecutionError) -> ApplyError {
         let message = format!("{}: {error}", self.name);
         match error {
+            ExecutionError::LastAttemptError(RequestAttemptError::DbError(
+                DbError::Invalid,
+                why,
+            )) if why.contains("does not exist") || why.contains("unconfigured") => {
+                self.unread(error).into()
+            }
             ExecutionError::LastAttemptError(RequestAttemptError::DbError(DbError::Invalid, _)) => {
                 ApplyError::Status(StoreStatus { grpc: 3, http: 400, message, may_retry: false })
             }

@@ -27,6 +27,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 const LEVEL: &str = "consistencyLevel";
 /// How many keys of one request are read or written at once.
 const AT_ONCE: usize = 32;
+/// The rows of the first page of a listing, the most of any, and the size that a page aims at.
+const PAGE_ROWS: (usize, usize) = (8, 256);
+const PAGE_BYTES: usize = 4 << 20;
 /// The longest key of the server.
 const KEY_BYTES_MAX: usize = 65_535;
 
@@ -133,6 +136,14 @@ impl CassandraStore {
                 );
                 open.session.execute_unpaged(&writing(&open.set_expiring), values).await
             }
+            // Only who asks for no expiry overrides the default of the table.
+            Change::Set(Set { key, data, metadata, .. })
+                if metadata.keys().any(|it| it.eq_ignore_ascii_case("ttlInSeconds")) =>
+            {
+                open.session
+                    .execute_unpaged(&writing(&open.set_expiring), (key, &data[..], 0))
+                    .await
+            }
             Change::Set(Set { key, data, .. }) => {
                 open.session.execute_unpaged(&writing(&open.set), (key, &data[..])).await
             }
@@ -209,18 +220,27 @@ impl ExternalStore for CassandraStore {
         Box::pin(async move {
             let open = self.cluster.open().await?;
             let mut statement = self.reading(&open.list)?;
-            statement.set_page_size(i32::try_from(limit.clamp(1, 1_000)).unwrap_or(1));
-            let after = after.and_then(|it| URL_SAFE_NO_PAD.decode(it).ok());
+            // The server builds a page in memory, so the size of each follows the values of the one before.
+            let (rows, after) = after
+                .and_then(|it| it.split_once(' '))
+                .map_or((PAGE_ROWS.0, None), |(rows, after)| {
+                    (rows.parse().unwrap_or(1), URL_SAFE_NO_PAD.decode(after).ok())
+                });
+            statement
+                .set_page_size(i32::try_from(limit.min(rows).clamp(1, PAGE_ROWS.1)).unwrap_or(1));
             let after = after.map_or_else(PagingState::start, PagingState::new_from_raw_bytes);
             let found = open.session.execute_single_page(&statement, (), after).await;
             let (found, next) = found.map_err(|error| self.cluster.unread(&error))?;
+            let mut entries = self.entries(found)?;
+            let largest = entries.iter().map(|it| it.item.data.len()).max().unwrap_or(0);
+            let rows =
+                (PAGE_BYTES / largest.max(1)).min(rows.saturating_mul(2)).clamp(1, PAGE_ROWS.1);
             let next = match next {
-                PagingStateResponse::HasMorePages { state } => {
-                    state.as_bytes_slice().map(|it| URL_SAFE_NO_PAD.encode(it))
-                }
+                PagingStateResponse::HasMorePages { state } => state
+                    .as_bytes_slice()
+                    .map(|it| format!("{rows} {}", URL_SAFE_NO_PAD.encode(it))),
                 PagingStateResponse::NoMorePages => None,
             };
-            let mut entries = self.entries(found)?;
             entries.retain(|entry| entry.key.starts_with(prefix));
             Ok(Listing { entries, next })
         })

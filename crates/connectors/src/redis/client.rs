@@ -71,6 +71,16 @@ struct Shared {
 /// A new connection, and the primary that the sentinels named for it.
 type Connected = (Connection, Option<Address>);
 
+/// One page of a `SCAN`.
+pub(super) struct Scanned {
+    pub(super) cursor: String,
+    pub(super) keys: Vec<String>,
+    /// The id of the server's process, for which alone the cursor is valid; empty if it is not known.
+    pub(super) run: String,
+    /// Its `CLUSTER NODES`, in a cluster.
+    pub(super) nodes: String,
+}
+
 impl RedisClient {
     /// Reads the settings that all Redis components have in common, without connecting.
     ///
@@ -195,28 +205,43 @@ impl RedisClient {
         }
     }
 
-    /// Runs a command on the primary of a cluster whose first slot is `slot`, and returns that server's `CLUSTER NODES` too. Fails if another
-    /// server has answered: the library turns to any other when that one is away.
-    pub(super) async fn at_primary<T: FromRedisValue>(
-        &self,
-        slot: u16,
-        command: &Cmd,
-    ) -> Result<(T, String), RedisFault> {
-        let shared = self.shared().await?;
-        let Connection::Cluster(cluster) = &shared.connection else {
-            return Ok((self.read(command).await?, String::new()));
+    /// Runs a `SCAN`, in a cluster on the primary whose first slot is `slot`. Fails if another server has answered: the library turns
+    /// to any other when that one is away.
+    pub(super) async fn scan(&self, slot: u16, command: &Cmd) -> Result<Scanned, RedisFault> {
+        let (shared, mut all) = (self.shared().await?, Pipeline::new());
+        all.add_command(command.clone()).cmd("INFO").arg("server");
+        let scanned = |(cursor, keys), info: Option<redis::InfoDict>, nodes| Scanned {
+            cursor,
+            keys,
+            run: info.and_then(|it| it.get("run_id")).unwrap_or_default(),
+            nodes,
         };
-        let mut both = Pipeline::new();
-        both.add_command(command.clone()).cmd("CLUSTER").arg("NODES");
+        let Connection::Cluster(cluster) = &shared.connection else {
+            return match self.read_all(&all).await {
+                Ok((page, info)) => Ok(scanned(page, Some(info), String::new())),
+                // The user may not be allowed to run `INFO`.
+                Err(fault) if fault.code().is_some() => {
+                    Ok(scanned(self.read(command).await?, None, String::new()))
+                }
+                Err(fault) => Err(fault),
+            };
+        };
+        all.cmd("CLUSTER").arg("NODES");
         let route = SingleNodeRoutingInfo::SpecificNode(Route::new(slot, SlotAddr::Master));
-        let replies = cluster.clone().route_pipeline(both, 0, 2, route).await;
-        let replies = replies.and_then(|all| {
-            Ok(redis::from_redis_value(redis::Value::Array(all).extract_error()?)?)
+        let replies = cluster.clone().route_pipeline(all, 0, 3, route).await;
+        let replies = replies.and_then(|mut all| {
+            all.iter_mut()
+                .skip(1)
+                .take(1)
+                .filter(|info| matches!(info, Value::ServerError(_)))
+                .for_each(|info| *info = Value::Nil);
+            Ok(redis::from_redis_value(Value::Array(all).extract_error()?)?)
         });
-        let (reply, nodes): (T, String) = replies.map_err(|error| self.failed(&shared, &error))?;
+        let (page, info, nodes): (_, _, String) =
+            replies.map_err(|error| self.failed(&shared, &error))?;
         let is_primary =
             super::topology::primaries(&nodes).any(|it| it.is_myself && it.first_slot == slot);
-        if is_primary { Ok((reply, nodes)) } else { Err(self.lost()) }
+        if is_primary { Ok(scanned(page, info, nodes)) } else { Err(self.lost()) }
     }
 
     /// Runs a command, without a retry; in a cluster, on the server of `route`.

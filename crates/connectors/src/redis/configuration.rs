@@ -56,11 +56,16 @@ impl RedisConfiguration {
             let why = "name the keys: those of a Redis Cluster cannot be listed".to_owned();
             return Err(outrigger_keyspace::StoreFault::Unavailable(why).into());
         }
-        let (mut cursor, mut keys) = ("0".to_owned(), Vec::new());
+        let (mut cursor, mut keys, mut run) = ("0".to_owned(), Vec::new(), None);
         loop {
             let mut scan = cmd("SCAN");
             scan.arg(&cursor).arg("COUNT").arg(1_000).arg("TYPE").arg("string");
-            let (next, mut found): (String, Vec<String>) = self.client.read(&scan).await?;
+            let super::client::Scanned { cursor: next, keys: mut found, run: now, .. } =
+                self.client.scan(0, &scan).await?;
+            if run.replace(now.clone()).is_some_and(|earlier| earlier != now) {
+                (cursor, keys, run) = ("0".to_owned(), Vec::new(), None);
+                continue;
+            }
             keys.append(&mut found);
             if keys.len() > KEYS_MAX {
                 return Err(GetError::AnswerTooLarge);

@@ -9,14 +9,14 @@
 //! The lifetime is that of the key. A plain string is read too, and replaced by a hash when it is written. A document that
 //! Dapr wrote with the JSON module has the same fields, and stays a document as long as its values are JSON.
 
-use super::{RedisClient, RedisFault, replication::ReplicatedWrites, topology};
+use super::{RedisClient, RedisFault, client::Scanned, replication::ReplicatedWrites, topology};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, logical::HybridStamp, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
     ANSWER_BYTES_MAX, ApplyError, Change, Concurrency, ExternalStore, GetError, Guarded,
-    GuardedItems, Item, KEYS_PER_READ_MAX, Listed, Listing, OPERATIONS_MAX, Ttl,
+    GuardedItems, Item, KEYS_PER_READ_MAX, Listed, Listing, OPERATIONS_MAX, Refusal, Ttl,
 };
 use redis::{Script, ScriptInvocation, cmd, pipe};
 use std::{
@@ -85,6 +85,9 @@ for i, key in ipairs(KEYS) do
   local at = (i - 1) * 5
   if ARGV[at + 1] == "del" then
     redis.call("DEL", key)
+  elseif ARGV[at + 1] == "force" then
+    -- A server that is full lets a script go on once it has begun to write.
+    redis.pcall("HDEL", key, "")
   elseif ARGV[at + 1] == "set" then
     local version, first = string.format("%.0f", (known[i] or 0) + 1), ARGV[at + 5] == "1"
     local stored = document[i] and redis.pcall("JSON.SET", key, ".data", ARGV[at + 3])
@@ -256,23 +259,27 @@ impl RedisState {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Listing, GetError> {
-        // Each server of a cluster lists its own keys. `after` holds its first slot, its scan cursor, and the topology so far.
+        // Each server of a cluster lists its own keys. `after` holds its first slot, its scan cursor, the topology so far, and the id of its process.
         let mut after = after.unwrap_or_default().split(' ');
         let slot = after.next().and_then(|slot| slot.parse().ok()).unwrap_or_default();
         let cursor = after.next().unwrap_or("0");
         let mut scan = cmd("SCAN");
         scan.arg(cursor).arg("MATCH").arg(format!("{}*", escape_glob(prefix)));
         scan.arg("COUNT").arg(limit.clamp(1, SCAN_MAX));
-        let scanned = self.client.at_primary::<(String, Vec<String>)>(slot, &scan).await;
-        let ((cursor, keys), nodes) = scanned.map_err(RedisFault::for_read)?;
+        let is_start = cursor == "0";
+        let Scanned { cursor, keys, run, nodes } =
+            self.client.scan(slot, &scan).await.map_err(RedisFault::for_read)?;
         let topology = topology::fingerprint(&nodes);
         if after.next().is_some_and(|earlier| earlier != topology) {
             let why = "slots of the Redis Cluster have moved while its keys were listed";
             return Err(StoreFault::Unavailable(why.to_owned()).into());
+        } else if after.next().is_some_and(|earlier| !is_start && earlier != run) {
+            let why = "Redis has restarted or failed over since the page before".to_owned();
+            return Err(GetError::Refused(Refusal::interrupted(why)));
         }
         let later = topology::primaries(&nodes).map(|it| it.first_slot).filter(|it| *it > slot);
         let slot = if cursor == "0" { later.min() } else { Some(slot) };
-        let next = slot.map(|slot| format!("{slot} {cursor} {topology}"));
+        let next = slot.map(|slot| format!("{slot} {cursor} {topology} {run}"));
         let items = all_of(keys.len(), |at| self.get_listed(&keys[at])).await?;
         let entries = keys.into_iter().zip(items);
         let entries = entries.filter_map(|(key, item)| Some(Listed { key, item: item? }));
@@ -438,7 +445,11 @@ async fn apply_separately(client: &RedisClient, changes: &[Change]) -> Result<()
 fn script(changes: &[Change], guard: Guard<'_>) -> ScriptInvocation<'static> {
     let mut run = APPLY.prepare_invoke();
     if let Some((key, etag)) = guard {
-        run.key(key).arg("check").arg(etag).arg("").arg(0).arg(0);
+        // A full shard must take the small keys of the sharded store itself, or it could not be relieved.
+        let is_own = changes
+            .iter()
+            .all(|it| it.key().starts_with("||") && !it.key().starts_with("||outbox"));
+        run.key(key).arg(if is_own { "force" } else { "check" }).arg(etag).arg("").arg(0).arg(0);
     }
     for change in changes {
         let wanted = match (change.etag(), change.concurrency()) {

@@ -67,13 +67,7 @@ impl Builder<'_> {
                 .integer("maxPending", 1..=100_000_000)?
                 .map_or(1_000_000, i64::cast_unsigned),
         };
-        if let Some((other, _)) = self.built.of::<CachedComponent>().iter().find(|(_, it)| {
-            it.settings().store == store && (writes_back || it.settings().writes_back)
-        }) {
-            self.notices.push(format!(
-                "{other} and {name} both cache {store}, and one writes back. Write each key through one of them: a flush replaces what the other has written."
-            ));
-        }
+        self.warn_of_cache(name, store, writes_back);
         self.built.insert(
             name.clone(),
             Arc::new(CachedComponent::new(self.node.engines.space(Backend::Engine)?, cache)),
@@ -87,6 +81,27 @@ impl Builder<'_> {
         Ok(of_store
             .filter(|it| !writes_back || !["ETAG", "TRANSACTIONAL"].contains(&&**it))
             .collect())
+    }
+
+    fn warn_of_cache(&mut self, name: &str, store: &str, writes_back: bool) {
+        if writes_back
+            && self
+                .built
+                .registered
+                .iter()
+                .any(|it| it.name == store && it.type_name.eq_ignore_ascii_case("state.in-memory"))
+        {
+            self.notices.push(format!(
+                "{name} writes back to {store}, which each runtime has for itself. Only the one that flushes keeps the writes."
+            ));
+        }
+        if let Some((other, _)) = self.built.of::<CachedComponent>().iter().find(|(_, it)| {
+            it.settings().store == store && (writes_back || it.settings().writes_back)
+        }) {
+            self.notices.push(format!(
+                "{other} and {name} both cache {store}, and one writes back. Write each key through one of them: a flush replaces what the other has written."
+            ));
+        }
     }
 }
 

@@ -5,8 +5,6 @@ outrigger_server::catalogue! {
         "Name a component of the type state.sharded.";
     UNUSABLE = "ERR_SHARD_UNUSABLE", "", 503, Unavailable,
         "Check the components, and for an embedded shard the data folder. Only if the shard has lost data, outrigger shard accept goes on without that.";
-    MOVED = "ERR_SHARD_MOVED", "", 409, Aborted,
-        "Begin the listing or the query again.";
     CHANGE = "ERR_SHARD_CHANGE", "", 400, InvalidArgument,
         "See the shards and pins with outrigger shard status.";
     BUSY = "ERR_SHARD_BUSY", "", 409, Aborted,

@@ -14,6 +14,8 @@ outrigger_server::catalogue! {
     STATE_QUERY = "ERR_STATE_QUERY", "", 500, Internal, "";
     STATE_QUERY_TOO_LARGE = "ERR_STATE_QUERY_TOO_LARGE", "", 400, ResourceExhausted,
         "Narrow it with the metadata prefix, page through it unsorted with the metadata partial=true, or keep a projection.";
+    STATE_INTERRUPTED = "ERR_STATE_LISTING_INTERRUPTED", "", 409, Aborted,
+        "Begin the listing or the query again.";
     STATE_NO_TRANSACTIONS = "ERR_STATE_STORE_NOT_SUPPORTED", "DAPR_STATE_TRANSACTIONS_NOT_SUPPORTED", 500, Unimplemented,
         "Save the keys one by one, or use a store that has transactions.";
     STATE_TOO_MANY_OPERATIONS = "ERR_STATE_STORE_TOO_MANY_TRANSACTIONS", "DAPR_STATE_TOO_MANY_TRANSACTIONS", 400, InvalidArgument,

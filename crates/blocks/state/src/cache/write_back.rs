@@ -305,14 +305,14 @@ impl Cache {
         let (mut failed, mut in_a_row, count) = (Vec::new(), 0, keys.len());
         // From another key each time, so that keys which always fail hold none up.
         keys.rotate_left(usize::try_from(self.world().random() % count as u64).unwrap_or(0));
-        let mut cause = format!("{}: {error}", keys[0]);
+        let mut cause = format!("{:.100}: {error}", keys[0]);
         for key in std::mem::take(keys) {
             if in_a_row < FAILURES_MAX && count > 1 {
                 let Err(own) = self.flush(std::slice::from_ref(&key), fence).await? else {
                     in_a_row = 0;
                     continue;
                 };
-                (cause, error) = (format!("{key}: {own}"), own);
+                (cause, error) = (format!("{key:.100}: {own}"), own);
                 in_a_row +=
                     usize::from(matches!(error, ApplyError::Store(_) | ApplyError::TooLate));
             }
