@@ -256,3 +256,28 @@ fn a_full_shard_can_be_removed() -> Result<()> {
     assert_eq!((count(&node)?, redis.cli(&["keys", "*order*"])?.trim()), (50, ""));
     Ok(())
 }
+
+#[test]
+fn plain_strings_move_and_a_second_map_is_refused() -> Result<()> {
+    let redis = [Redis::start(&[])?, Redis::start(&[])?];
+    let stores = [("a", 0), ("b", 1)].map(|(name, at)| {
+        component(name, "state.redis", "v1", &[("redisHost", &redis[at].address())])
+    });
+    let status = |shards| shop(&stores, &[("shards", shards)]).ready()?.get(SHARDS);
+    redis[0].cli(&["set", "shop||plain", "1"])?;
+    status("b")?;
+    assert!(status("a, b")?.text().contains("a map without it"));
+    status("a")?;
+    assert!(status("b, a")?.text().contains("different maps"));
+    redis[1].cli(&["flushall"])?;
+    let node = shop(&stores, &[("shards", "a, b")]).ready()?;
+    change(&node, json!({"action": "pin", "pattern": "plain", "shard": "b"}))?;
+    assert_eq!(
+        (
+            node.get("/v1.0/state/orders/plain")?.json(),
+            redis[0].cli(&["exists", "shop||plain"])?.trim()
+        ),
+        (json!(1), "0")
+    );
+    Ok(())
+}

@@ -55,7 +55,11 @@ impl Resolution {
     pub fn read(configuration: &Configuration, world: &Arc<dyn World>) -> Result<Self, Failure> {
         let NameResolution { component, version, configuration: given } =
             &configuration.name_resolution;
-        let Some(component) = component.as_deref().filter(|name| !name.is_empty()) else {
+        let has_cells =
+            ComponentFields::new(given.as_ref()).is_ok_and(|mut it| it.take("cells").is_some());
+        let Some(component) =
+            component.as_deref().filter(|name| !name.is_empty()).or(has_cells.then_some("default"))
+        else {
             return Ok(Self::default());
         };
         let fail = |reason: String| {
@@ -76,6 +80,10 @@ impl Resolution {
             "structuredformat" => structured(&mut fields, world),
             "dns" | "nameformat" => by_name(&mut fields, world),
             "kubernetes" => cluster(&mut fields, world),
+            "default" | "mdns" | "sqlite" | "hashicorp.sqlite" if has_cells => {
+                Err("it has no cells; for apps of this machine, use static with apps: {}"
+                    .to_owned())
+            }
             "mdns" | "sqlite" | "hashicorp.sqlite" => {
                 let message = format!(
                     "name resolution by {component}: apps of this machine are found without it; apps of other hosts are \

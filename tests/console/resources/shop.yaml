@@ -49,5 +49,5 @@ scopes: [shipping]
 apiVersion: dapr.io/v1alpha1
 kind: Component
 metadata: {name: visits}
-spec: {type: state.replicated, version: v1, metadata: [{name: site, value: eu}]}
+spec: {type: state.replicated, version: v1, metadata: [{name: site, value: eu}, {name: secret, value: sixteen characters}]}
 scopes: [shipping]

@@ -152,7 +152,7 @@ impl Sharded {
             self.check_keeps_keys(&taker).await?;
         }
         for shard in map.shards.iter().filter(|_| changes && !is_dry_run) {
-            self.check_writable(&shard.name, map).await?;
+            self.check_movable(&shard.name, map).await?;
         }
         let plan = plan(&next, &units, survey.as_ref(), changes);
         if changes && !is_dry_run && !self.advance(map, next).await? {
@@ -166,8 +166,16 @@ impl Sharded {
         why.map_or(Ok(()), |why| Err(refused(format!("{shard} would lose keys: {why}"))))
     }
 
-    /// A shard that cannot take the next map would make the keys that move unreadable.
-    async fn check_writable(&self, shard: &str, map: &Map) -> Result<(), GetError> {
+    /// A key that is copied and not deleted would come back with a later move. A shard that cannot take the next map would make
+    /// the keys that move unreadable.
+    async fn check_movable(&self, shard: &str, map: &Map) -> Result<(), GetError> {
+        if self.prefix.0.is_empty()
+            && let Some(key) = self.find(shard, |it| self.may_be_foreign(it)).await?
+        {
+            return Err(refused(format!(
+                "{key:.200?} in {shard} is a plain string, which may not be state: save it as state, or take it elsewhere"
+            )));
+        }
         let etag = self.confirmed(shard, map).await?.ok_or_else(busy)?;
         let written = self.put(shard, Some(&etag), map).await;
         written.map(drop).map_err(|why| refused(format!("{shard} must take writes: {why}")))

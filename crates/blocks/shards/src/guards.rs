@@ -172,7 +172,7 @@ impl Sharded {
         let all =
             join_all(names.clone().map(|name| self.in_time(patience, name, self.fetch(name))))
                 .await;
-        // In the order of the settings, since a store that is yet to be added may have another map.
+        self.check_one_map(&all).await?;
         let all: Vec<_> = names
             .zip(all)
             .map(|(name, found)| found?.map(|it| self.learn(name, it)).transpose())
@@ -182,6 +182,33 @@ impl Sharded {
         } else {
             all.into_iter().collect::<Result<Vec<_>, _>>().map(|_| false)
         }
+    }
+
+    /// A start with a wrong file may have made a second map, or one without the store that has the keys. `found` has what each
+    /// store of the settings has answered.
+    async fn check_one_map(
+        &self,
+        found: &[Result<Option<(Map, String)>, GetError>],
+    ) -> Result<(), GetError> {
+        let (stores, key) = (&self.settings.stores, &self.guard_key);
+        let mut maps = stores
+            .iter()
+            .zip(found)
+            .filter_map(|((name, ..), it)| Some((name, &it.as_ref().ok()?.as_ref()?.0)));
+        let (Some((name, map)), first) = (maps.next(), &stores[0].0) else { return Ok(()) };
+        let why = match maps.find(|(_, other)| other.id != map.id) {
+            Some((other, _)) => format!("{name} and {other} have different maps"),
+            None if matches!(found[0], Ok(None))
+                && map.shard(first).is_none()
+                && !self.is_empty(first).await? =>
+            {
+                format!("{first} has keys of the app, and {name} has a map without it")
+            }
+            None => return Ok(()),
+        };
+        Err(unusable(format!(
+            "{why}. A map that was made by mistake is the key {key:?} of its shards: empty those, or name other stores"
+        )))
     }
 
     /// Offers the first map. A first shard that has keys keeps them all, and is the only one.

@@ -112,15 +112,32 @@ impl Sharded {
         }
     }
 
+    /// In Redis, a plain string without a prefix may be a configuration item, or belong to another program.
+    pub(crate) fn may_be_foreign(&self, entry: &Listed) -> bool {
+        self.prefix.0.is_empty() && entry.item.etag.is_empty()
+    }
+
     /// Whether a store has no key of the app.
     pub(crate) async fn is_empty(&self, shard: &str) -> Result<bool, GetError> {
+        Ok(self.find(shard, |_| true).await?.is_none())
+    }
+
+    /// The first key of the app in a store that is `wanted`.
+    pub(crate) async fn find(
+        &self,
+        shard: &str,
+        wanted: impl Fn(&Listed) -> bool,
+    ) -> Result<Option<String>, GetError> {
         let mut after = None;
         loop {
             let page = self.page(shard, &self.prefix.0, after.as_deref()).await?;
-            let has_key = page.entries.iter().any(|it| self.prefix.shard_key(&it.key).is_some());
+            let found = page
+                .entries
+                .into_iter()
+                .find(|it| self.prefix.shard_key(&it.key).is_some() && wanted(it));
             after = page.next;
-            if has_key || after.is_none() {
-                return Ok(!has_key);
+            if found.is_some() || after.is_none() {
+                return Ok(found.map(|it| it.key));
             }
         }
     }

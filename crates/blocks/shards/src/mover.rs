@@ -384,9 +384,8 @@ impl Run<'_> {
         are_markers: bool,
     ) -> Result<Option<u64>, GetError> {
         let Self { store, map, .. } = self;
-        // In Redis, a key without an etag may be a lock or a configuration item.
         let has_left = |it: &Listed| {
-            !it.item.etag.is_empty()
+            !store.may_be_foreign(it)
                 && store
                     .prefix
                     .shard_key(&it.key)

@@ -6,6 +6,7 @@ use crate::{
     site::Step,
     tables::{ACKNOWLEDGED, CONFLICTS, Conflict, HEARD, Position, Stored},
 };
+use base64::{Engine, engine::general_purpose::STANDARD};
 use outrigger_kernel::{Wall, logical::HybridStamp};
 use outrigger_keyspace::{Direction, KeyRange, Stamp, Tx};
 use outrigger_resources::json::Json;
@@ -76,12 +77,16 @@ impl Site {
     }
 
     pub(crate) fn shown(&self, version: &Stored) -> SiteVersion {
+        let data = self.plain(version);
         let value =
-            Some(self.plain(version)).filter(|it| !it.is_empty()).map(|it| Json::or_text(&it));
+            (!data.is_empty() && std::str::from_utf8(&data).is_ok()).then(|| Json::or_text(&data));
+        let is_json =
+            value.is_some() && serde_json::from_slice::<serde::de::IgnoredAny>(&data).is_ok();
         SiteVersion {
             site: version.origin.site.clone(),
             written_at: rfc3339(HybridStamp::from_bits(version.origin.stamp).wall()),
             value,
+            base64: (!data.is_empty() && !is_json).then(|| STANDARD.encode(&data)),
         }
     }
 

@@ -116,13 +116,14 @@ return 0
 });
 
 /// [`APPLY`] for the most common request, at less cost to the server: one value without a condition or a lifetime.
-/// Returns -1, and changes nothing, for a key that is not a hash.
+/// A second key is a guard, with its etag. Returns -1, and changes nothing, for a key that is not a hash.
 static SET: LazyLock<Script> = LazyLock::new(|| {
     Script::new(
         r#"
 local key, call = KEYS[1], redis.call
+if KEYS[2] and call("HGET", KEYS[2], "version") ~= ARGV[2] then return 1 end
 local protected = redis.pcall("HEXISTS", key, "first-write")
-if protected == 1 then return 1 end
+if protected == 1 then return #KEYS end
 if protected ~= 0 then
   if not string.find(protected.err, "WRONGTYPE") then return protected end
   return -1
@@ -418,9 +419,11 @@ async fn apply_together(
     if let [change @ Change::Set(set)] = changes
         && (change.etag(), change.concurrency()) == (None, Concurrency::LastWrite)
         && milliseconds(set.ttl) == 0
-        && guard.is_none()
+        && !set.key.starts_with("||")
     {
-        failed = client.run(&SET, SET.key(change.key()).arg(&set.data[..])).await?;
+        let mut run = SET.key(change.key());
+        run.arg(&set.data[..]).key(guard.map(|(key, _)| key)).arg(guard.map(|(_, etag)| etag));
+        failed = client.run(&SET, &run).await?;
     }
     if failed < 0 {
         failed = client.run(&APPLY, &script(changes, guard)).await?;

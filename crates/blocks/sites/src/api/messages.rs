@@ -57,8 +57,10 @@ pub struct SiteVersion {
     pub site: String,
     /// The time, by its clock.
     pub written_at: String,
-    /// The value: JSON, or else text. A conflict has none above 64 KiB.
+    /// The value: JSON, or else text; null if it is neither. A conflict has none above 64 KiB.
     pub value: Option<Json>,
+    /// Its bytes in Base64, if it is not JSON.
+    pub base64: Option<String>,
 }
 
 /// Writes of one key that did not see each other.

@@ -7,7 +7,7 @@ import { count, duration, NONE } from "../words";
 type Of = { app: string; store: string };
 type Peer = { site: string; connected: boolean; upToDate: boolean; lagMs: number; cause: string | null };
 type Status = { site: string; writer: string | null; catchingUpWith: string | null; conflicts: number; peers: Peer[] };
-type Version = { site: string; value: unknown };
+type Version = { site: string; value: unknown; base64: string | null };
 type Conflict = { key: string; field: string | null; seenAt: string; versions: Version[] };
 const SHOWN_CHARACTERS = 200;
 const exactly = (text: string) => parseExactly(text) as { conflicts: Conflict[] };
@@ -15,7 +15,7 @@ const exactly = (text: string) => parseExactly(text) as { conflicts: Conflict[] 
 const values = (versions: Version[]) =>
   versions.map((it) => (
     <div key={it.site}>
-      {it.site}: <code>{JSON.stringify(it.value)?.slice(0, SHOWN_CHARACTERS)}</code>
+      {it.site}: <code>{JSON.stringify(it.value ?? it.base64)?.slice(0, SHOWN_CHARACTERS)}</code>
     </div>
   ));
 
