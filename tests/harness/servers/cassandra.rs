@@ -53,6 +53,8 @@ impl Cassandra {
             java.args([
                 "-Dcassandra.skip_wait_for_gossip_to_settle=0",
                 "-Dcassandra.ring_delay_ms=1000",
+                // Otherwise a node gives up if the seed takes longer to start than it does.
+                "-Dcassandra.allow_unsafe_join=true",
             ]);
             java.args(
                 OPENED

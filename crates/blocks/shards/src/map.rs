@@ -12,7 +12,7 @@ pub(crate) const SLOTS: u32 = 1_024;
 #[serde(rename_all = "camelCase")]
 #[schemars(rename = "ShardStrategy")]
 pub enum Strategy {
-    /// By their CRC-32, into 1,024 slots.
+    /// By their hash, into 1,024 slots.
     Hash,
     /// As they are.
     Range,
@@ -76,10 +76,18 @@ pub(crate) fn slot(number: u32) -> String {
     format!("{number:04}")
 }
 
+/// Keys are stored by it, so it never changes. CRC-32 alone is linear, and would put numbered keys close together.
+fn slot_of(shard_key: &str) -> u32 {
+    let mix = |hash: u32, factor: u32| (hash ^ hash >> 16).wrapping_mul(factor);
+    let hash =
+        [0x85eb_ca6b, 0xc2b2_ae35].into_iter().fold(crc32fast::hash(shard_key.as_bytes()), mix);
+    hash / (u32::MAX / SLOTS + 1)
+}
+
 impl Layout {
     pub(crate) fn position<'a>(&self, shard_key: &'a str) -> Cow<'a, str> {
         match self.strategy {
-            Strategy::Hash => slot(crc32fast::hash(shard_key.as_bytes()) % SLOTS).into(),
+            Strategy::Hash => slot(slot_of(shard_key)).into(),
             Strategy::Range => shard_key.into(),
         }
     }
@@ -146,5 +154,16 @@ impl Map {
         let mut next = Self { epoch: self.epoch + 1, phase, ..self.clone() };
         next.shards.iter_mut().for_each(|it| it.epoch_min = self.epoch);
         next
+    }
+}
+
+#[test]
+fn a_few_numbered_keys_reach_every_quarter_of_the_slots() {
+    for name in ["shop", "tenant-", "user:", "k-"] {
+        let mut counts = [0; 4];
+        (0..120).for_each(|number| {
+            counts[(slot_of(&format!("{name}{number}")) * 4 / SLOTS) as usize] += 1
+        });
+        assert!(counts.iter().all(|count| (18..=42).contains(count)), "{name}: {counts:?}");
     }
 }

@@ -176,13 +176,20 @@ impl Site {
                 own.site
             )
         } else if peer.vector.get(view.id) > view.vector.get(view.id) {
-            return Err(rolled_back(&own.site));
+            return Err(self.note_rolled_back(name).await);
         } else {
             if peer.rules != self.rules() {
                 tracing::warn!(store = own.store, peer = name, here = self.rules(), there = %format!("{:.200}", peer.rules), "two sites have different settings");
             }
             return Ok((peer, view));
         }))
+    }
+
+    /// This site is the one to reset, so its own status must say so, whichever end of the link it is.
+    pub(crate) async fn note_rolled_back(&self, peer: &str) -> SiteError {
+        let error = rolled_back(&self.settings.site);
+        self.note_failure(peer, &error.to_string()).await;
+        error
     }
 
     /// Uses a connection that this site has made to `peer`, to follow it or else to serve it. Returns why that has ended.

@@ -2,8 +2,8 @@
 
 use crate::{
     Link, Site, SiteError,
-    link::{Body, Entries, Hello, rolled_back, unexpected},
-    site::{Step, abort},
+    link::{Body, Entries, Hello, unexpected},
+    site::Step,
     tables::{ACKNOWLEDGED, Acknowledged, Entry, FLOOR, Floor, LOG, Position},
 };
 use outrigger_kernel::{Deadline, Mono, within};
@@ -65,17 +65,17 @@ impl Site {
         })
     }
 
-    /// Where the log begins for a follower that has read it up to `given`.
-    async fn start(&self, id: u64, given: Position) -> Result<Position, SiteError> {
+    /// Where the log begins for a follower that has read it up to `given`; `None` if that was another log.
+    async fn start(&self, id: u64, given: Position) -> Result<Option<Position>, SiteError> {
         if given.site != id {
-            return Ok(Position::default());
+            return Ok(Some(Position::default()));
         }
         self.run(|tx, _| async move {
             let floor = tx.peek(&FLOOR, &self.name).await?.unwrap_or_default().position;
             let found = tx.peek(&LOG, &self.and(given.stamp())).await?;
             let is_same = given.stamp() <= floor.stamp()
                 || found.is_some_and(|it| it.origin.stamp == given.check);
-            if is_same { Ok(given) } else { abort(rolled_back(&self.settings.site)) }
+            Ok(is_same.then_some(given))
         })
         .await
     }
@@ -110,7 +110,9 @@ impl Site {
     ) -> Result<Infallible, SiteError> {
         let (world, mut changes) = (self.world(), self.space.watch(LOG.range(&self.name)));
         let Body::Has(mut has) = link.receive().await? else { return Err(unexpected()) };
-        let mut position = self.start(id, has.position).await?;
+        let Some(mut position) = self.start(id, has.position).await? else {
+            return Err(self.note_rolled_back(&peer.site).await);
+        };
         let (mut noted, mut sent) = (None::<(Mono, Floor)>, None::<Mono>);
         let (mut received, mut is_fresh) = (None, true);
         loop {
