@@ -293,7 +293,7 @@ async fn fail_over(stage: Arc<Stage>, _: Vec<Node>) {
     while play.store(0, judge).apply(values(), soon()).await.is_err() {}
     let pin = MapChange::Pin { pattern: "k*".to_owned(), shard: "1".to_owned() };
     while !own.change(&pin, false).await.is_ok_and(|plan| plan.changes)
-        && own.status(None).await.unwrap().pins.is_empty()
+        && !own.status(None).await.is_ok_and(|it| !it.pins.is_empty())
     {}
     let (mover, mut states, count) = (Arc::clone(&own), Vec::new(), 2 + stage.below(6));
     stage.spawn(async move { match mover.keep_moving().await {} });
