@@ -70,6 +70,18 @@ fn it_keeps_lists_and_expires_state_and_refuses_what_it_cannot_promise() -> Resu
         "ERR_STATE_STORE_NOT_SUPPORTED"
     );
     assert_eq!(node.get("/v1.0/state/db/a")?.status, 204);
+    // Pages of the server shrink to one row where values are this large.
+    for at in 0..12 {
+        assert_eq!(
+            save(&node, json!([{"key": format!("large-{at}"), "value": "x".repeat(3 << 20)}]))?.0,
+            204
+        );
+    }
+    let query = json!({"filter": {"EQ": {"n": 3}}});
+    assert_eq!(
+        node.post("/v1.0-alpha1/state/db/query", &query)?.json()["results"][0]["key"],
+        "k-3"
+    );
     // One replica cannot give two answers.
     assert_eq!(node.get("/v1.0/state/db/a?metadata.consistencyLevel=TWO")?.status, 500);
     assert_eq!(node.get("/v1.0-alpha1/state/db?metadata.consistencyLevel=TWO")?.status, 500);

@@ -274,3 +274,20 @@ async fn a_listing_does_not_go_on_in_another_process() {
     let refusal = store.list("", after.as_deref(), 10).await.unwrap_err();
     assert!(refusal.to_string().contains("has restarted"), "{refusal}");
 }
+
+#[tokio::test]
+async fn a_listing_follows_moved_slots_and_never_takes_one_primary_for_all() {
+    let servers = Redis::cluster().unwrap();
+    let host = servers[0].address();
+    let store = open("state.redis", &[("redisHost", &*host), ("redisType", "cluster")]);
+    store.list("", None, 10).await.unwrap();
+    let id = servers[1].cli(&["CLUSTER", "MYID"]).unwrap();
+    for at in [1, 0, 2] {
+        assert_eq!(servers[at].cli(&["CLUSTER", "SETSLOT", "0", "NODE", &id]).unwrap(), "OK");
+    }
+    store.list("", None, 10).await.unwrap();
+
+    let refusal =
+        open("state.redis", &[("redisHost", &*host)]).list("", None, 10).await.unwrap_err();
+    assert!(refusal.to_string().contains("redisType: cluster"), "{refusal}");
+}

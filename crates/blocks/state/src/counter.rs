@@ -46,8 +46,13 @@ fn subtotal(item: Option<Item>, encryption: &Encryption) -> Result<i64, GetError
             may_retry: false,
         })
     })?;
-    serde_json::from_slice(&item.data)
-        .map_err(|_| StoreFault::Damaged("a stripe of the counter is no number".to_owned()).into())
+    serde_json::from_slice(&item.data).map_err(|_| {
+        StoreFault::Damaged(
+            "a stripe of the counter is no number; if it is encrypted, the component lacks the key"
+                .to_owned(),
+        )
+        .into()
+    })
 }
 
 /// The change that adds `delta` to the stripe `key`, if that still has this number and etag.

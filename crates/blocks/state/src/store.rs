@@ -2,7 +2,7 @@
 //! [`Item`], the result of a read.
 
 use crate::{
-    ApplyError, Change, ExternalStore, GetError, IllegalKey, Listing, etag,
+    ApplyError, Change, ExternalStore, GetError, IllegalKey, KEYS_PER_READ_MAX, Listing, etag,
     tables::{ENTRIES, Region},
 };
 use bytes::Bytes;
@@ -138,6 +138,9 @@ impl AnyStore {
     pub async fn get_many(&self, keys: &[String]) -> Result<Vec<Option<Item>>, GetError> {
         match self {
             Self::Embedded(store) => store.get_many(keys).await,
+            Self::External(_) if keys.len() > KEYS_PER_READ_MAX => {
+                Err(GetError::TooManyKeys { count: keys.len() })
+            }
             Self::External(store) => store.get_many(keys).await,
         }
     }
@@ -153,7 +156,7 @@ impl AnyStore {
     ) -> Result<(Vec<Option<Item>>, u64), GetError> {
         match self {
             Self::Embedded(store) => store.read(keys, oldest).await,
-            Self::External(store) => Ok((store.get_many(keys).await?, 0)),
+            Self::External(_) => Ok((self.get_many(keys).await?, 0)),
         }
     }
 
@@ -203,6 +206,27 @@ impl AnyStore {
             Self::Embedded(_) => true,
             Self::External(store) => store.capabilities().contains(&"TRANSACTIONAL"),
         }
+    }
+
+    /// Whether it is known to keep its keys where `other` does.
+    #[must_use]
+    pub fn is_same_place(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Embedded(one), Self::Embedded(other)) => {
+                Arc::ptr_eq(one.space.engine(), other.space.engine())
+                    && one.region.key("") == other.region.key("")
+            }
+            (Self::External(one), Self::External(other)) => {
+                one.location().is_some_and(|it| Some(it) == other.location())
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether its values have etags.
+    #[must_use]
+    pub fn has_etags(&self) -> bool {
+        !matches!(self, Self::External(store) if !store.capabilities().contains(&"ETAG"))
     }
 
     /// Whether it can list its keys.

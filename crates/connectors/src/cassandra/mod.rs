@@ -14,8 +14,7 @@ use outrigger_keyspace::StoreFault;
 use outrigger_resources::{Issue, Settings};
 use outrigger_state::{
     ANSWER_BYTES_MAX, ApplyError, Change, Concurrency, Consistency, Delete, ExternalStore,
-    GetError, IllegalKey, Item, KEYS_PER_READ_MAX, Listed, Listing, OPERATIONS_MAX, Refusal, Set,
-    Ttl,
+    GetError, IllegalKey, Item, Listed, Listing, OPERATIONS_MAX, Refusal, Set, Ttl,
 };
 use scylla::{
     response::{PagingState, PagingStateResponse, query_result::QueryResult},
@@ -187,8 +186,6 @@ impl ExternalStore for CassandraStore {
         Box::pin(async move {
             if let [key] = keys {
                 return Ok(vec![self.get(key).await?]);
-            } else if keys.len() > KEYS_PER_READ_MAX {
-                return Err(GetError::TooManyKeys { count: keys.len() });
             }
             let mut reads =
                 stream::iter(0..keys.len()).map(|at| self.get(&keys[at])).buffered(AT_ONCE);

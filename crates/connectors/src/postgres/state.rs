@@ -18,7 +18,7 @@ use outrigger_keyspace::limits;
 use outrigger_resources::{Issue, Settings};
 use outrigger_state::{
     ApplyError, Change, Concurrency, ExternalStore, GetError, Guarded, GuardedItems, IllegalKey,
-    Item, KEYS_PER_READ_MAX, Listed, Listing, OPERATIONS_MAX, StoreStatus, Ttl,
+    Item, Listed, Listing, OPERATIONS_MAX, StoreStatus, Ttl,
 };
 use serde::de::IgnoredAny;
 use std::{
@@ -463,9 +463,6 @@ impl ExternalStore for StateStore {
         keys: &'a [String],
     ) -> BoxFuture<'a, Result<Vec<Option<Item>>, GetError>> {
         Box::pin(async move {
-            if keys.len() > KEYS_PER_READ_MAX {
-                return Err(GetError::TooManyKeys { count: keys.len() });
-            }
             // No row has a null character in its key, and the server refuses to look for one.
             let possible: Vec<_> = keys.iter().filter(|key| !key.contains('\0')).collect();
             if let ([_], [key]) = (keys, &possible[..]) {

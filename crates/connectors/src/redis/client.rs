@@ -79,6 +79,8 @@ pub(super) struct Scanned {
     pub(super) run: String,
     /// Its `CLUSTER NODES`, in a cluster.
     pub(super) nodes: String,
+    /// Whether another server has answered. The library turns to any when one is away, and its map of slots may be old.
+    pub(super) is_of_another: bool,
 }
 
 impl RedisClient {
@@ -205,8 +207,7 @@ impl RedisClient {
         }
     }
 
-    /// Runs a `SCAN`, in a cluster on the primary whose first slot is `slot`. Fails if another server has answered: the library turns
-    /// to any other when that one is away.
+    /// Runs a `SCAN`, in a cluster on the primary whose first slot is `slot`.
     pub(super) async fn scan(&self, slot: u16, command: &Cmd) -> Result<Scanned, RedisFault> {
         let (shared, mut all) = (self.shared().await?, Pipeline::new());
         all.add_command(command.clone()).cmd("INFO").arg("server");
@@ -215,10 +216,14 @@ impl RedisClient {
             keys,
             run: info.and_then(|it| it.get("run_id")).unwrap_or_default(),
             nodes,
+            is_of_another: false,
         };
         let Connection::Cluster(cluster) = &shared.connection else {
             return match self.read_all(&all).await {
-                Ok((page, info)) => Ok(scanned(page, Some(info), String::new())),
+                Ok((page, info)) => {
+                    self.check_has_all_keys(&info).await?;
+                    Ok(scanned(page, Some(info), String::new()))
+                }
                 // The user may not be allowed to run `INFO`.
                 Err(fault) if fault.code().is_some() => {
                     Ok(scanned(self.read(command).await?, None, String::new()))
@@ -241,7 +246,23 @@ impl RedisClient {
             replies.map_err(|error| self.failed(&shared, &error))?;
         let is_primary =
             super::topology::primaries(&nodes).any(|it| it.is_myself && it.first_slot == slot);
-        if is_primary { Ok(scanned(page, info, nodes)) } else { Err(self.lost()) }
+        if !is_primary {
+            // A new connection reads the map again.
+            self.0.shared.store(None);
+        }
+        Ok(Scanned { is_of_another: !is_primary, ..scanned(page, info, nodes) })
+    }
+
+    /// Fails if a server with this `INFO` is one of several primaries, since it lists only its own keys.
+    async fn check_has_all_keys(&self, info: &redis::InfoDict) -> Result<(), RedisFault> {
+        let mode = info.get::<String>("redis_mode").or_else(|| info.get("server_mode"));
+        if mode.as_deref() == Some("cluster")
+            && let Ok(nodes) = self.read::<String>(redis::cmd("CLUSTER").arg("NODES")).await
+            && super::topology::primaries(&nodes).any(|it| !it.is_myself)
+        {
+            return Err(self.explain(&redis::make_extension_error("MOVED".to_owned(), None)));
+        }
+        Ok(())
     }
 
     /// Runs a command, without a retry; in a cluster, on the server of `route`.

@@ -16,7 +16,7 @@ use outrigger_kernel::{BoxFuture, Deadline, Wall, World, logical::HybridStamp, w
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
     ANSWER_BYTES_MAX, ApplyError, Change, Concurrency, ExternalStore, GetError, Guarded,
-    GuardedItems, Item, KEYS_PER_READ_MAX, Listed, Listing, OPERATIONS_MAX, Refusal, Ttl,
+    GuardedItems, Item, Listed, Listing, OPERATIONS_MAX, Refusal, Ttl,
 };
 use redis::{Script, ScriptInvocation, cmd, pipe};
 use std::{
@@ -268,12 +268,17 @@ impl RedisState {
         scan.arg(cursor).arg("MATCH").arg(format!("{}*", escape_glob(prefix)));
         scan.arg("COUNT").arg(limit.clamp(1, SCAN_MAX));
         let is_start = cursor == "0";
-        let Scanned { cursor, keys, run, nodes } =
-            self.client.scan(slot, &scan).await.map_err(RedisFault::for_read)?;
+        let mut scanned = self.client.scan(slot, &scan).await.map_err(RedisFault::for_read)?;
+        if scanned.is_of_another {
+            scanned = self.client.scan(slot, &scan).await.map_err(RedisFault::for_read)?;
+        }
+        let Scanned { cursor, keys, run, nodes, is_of_another } = scanned;
         let topology = topology::fingerprint(&nodes);
         if after.next().is_some_and(|earlier| earlier != topology) {
             let why = "slots of the Redis Cluster have moved while its keys were listed";
-            return Err(StoreFault::Unavailable(why.to_owned()).into());
+            return Err(GetError::Refused(Refusal::interrupted(why.to_owned())));
+        } else if is_of_another {
+            return Err(self.client.lost().into());
         } else if after.next().is_some_and(|earlier| !is_start && earlier != run) {
             let why = "Redis has restarted or failed over since the page before".to_owned();
             return Err(GetError::Refused(Refusal::interrupted(why)));
@@ -322,9 +327,7 @@ impl ExternalStore for RedisState {
             if let [key] = keys {
                 return Ok(vec![self.get(key).await?]);
             }
-            if keys.len() > KEYS_PER_READ_MAX {
-                return Err(GetError::TooManyKeys { count: keys.len() });
-            }
+
             all_of(keys.len(), |at| self.get(&keys[at])).await
         })
     }

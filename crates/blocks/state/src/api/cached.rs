@@ -53,11 +53,6 @@ impl CachedComponent {
         &self.settings
     }
 
-    /// The name of its store.
-    pub(super) fn store(&self) -> &str {
-        &self.settings.store
-    }
-
     fn running(&self, host: &Host, store: &StateComponent) -> &(Arc<Cache>, CacheMetrics) {
         self.running.get_or_init(|| {
             let metrics = CacheMetrics::of(&host.metrics, &self.settings.owner.1);
@@ -85,7 +80,7 @@ impl Drop for CachedComponent {
 
 pub(crate) fn start_all(host: &Host, components: &Components) {
     for cached in components.of::<CachedComponent>().values() {
-        if let Some(store) = components.of::<StateComponent>().get(cached.store()) {
+        if let Some(store) = components.of::<StateComponent>().get(&*cached.settings.store) {
             cached.running(host, store);
         }
     }

@@ -145,7 +145,12 @@ pub(super) fn components_of(
     );
     let cached = all.of::<CachedComponent>().get(name).cloned();
     Ok((
-        components::find(&all, "state", cached.as_ref().map_or(name, |it| it.store()), entries)?,
+        components::find(
+            &all,
+            "state",
+            cached.as_ref().map_or(name, |it| &it.settings().store),
+            entries,
+        )?,
         cached,
     ))
 }

@@ -5,7 +5,7 @@
 
 use super::{
     codes,
-    inbox::is_marker,
+    inbox::{PREFIX, is_marker},
     operation::{StateStore, flag, read_class},
 };
 use crate::{ANSWER_BYTES_MAX, Item, KEY_SEPARATOR, Listed, query::Query};
@@ -254,9 +254,9 @@ impl<'a> Search<'a> {
                 .strip_prefix(&start)
                 .filter(|key| !key.is_empty() && !key.contains(KEY_SEPARATOR))?;
             let item = store.decrypt(key, Some(item)).transpose()?;
-            let is_hidden = item.as_ref().is_ok_and(|item| {
-                is_marker(key, &item.data) && !is_marker(self.prefix, &item.data)
-            });
+            let is_id =
+                item.as_ref().map_or(key.starts_with(PREFIX), |it| is_marker(key, &it.data));
+            let is_hidden = is_id && !self.prefix.starts_with(PREFIX);
             (!is_hidden).then(|| (key.to_owned(), item))
         };
         let found = page.entries.into_iter().filter_map(own).collect();

@@ -393,8 +393,7 @@ impl Cache {
         stored: Option<Item>,
         now: Wall,
     ) -> Option<Change> {
-        let has_etags =
-            !matches!(&self.store, AnyStore::External(it) if !it.capabilities().contains(&"ETAG"));
+        let has_etags = self.store.has_etags();
         let concurrency = if has_etags && stored.is_none() {
             Concurrency::IfAbsent
         } else {

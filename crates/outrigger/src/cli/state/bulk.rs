@@ -46,10 +46,6 @@ pub(super) async fn with_node<T>(
     done
 }
 
-pub(super) fn has_etags(store: &OpenStateStore) -> bool {
-    !matches!(&store.store, AnyStore::External(it) if !it.capabilities().contains(&"ETAG"))
-}
-
 /// The page of the store called `name` that follows `after`. It is smaller where values are large.
 pub(super) async fn list(
     store: &OpenStateStore,

@@ -6,9 +6,7 @@
 //!
 //! A counter is one entry, whatever its stripes are in either store.
 
-use super::bulk::{
-    ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, has_etags, list, rewrite, with_node, write,
-};
+use super::bulk::{ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, list, rewrite, with_node, write};
 use futures_util::future::try_join_all;
 use outrigger_command::{
     Context, Outcome,
@@ -63,7 +61,7 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             None => node.state_store(app, name).await,
         };
         let (source, target) = (find(from).await?, find(to).await?);
-        if args.keep_existing && !has_etags(&target) {
+        if args.keep_existing && !target.store.has_etags() {
             output::note(&format!(
                 "{to} has no etags, so what an app writes there during the copy may be replaced. Stop the apps first."
             ));
@@ -260,7 +258,7 @@ impl Copy<'_> {
                     _ => {
                         if let Some(mut change) = rewrite(entry, found.as_ref(), &*self.world) {
                             if let Change::Set(set) = &mut change
-                                && !has_etags(&self.target)
+                                && !self.target.store.has_etags()
                             {
                                 set.concurrency = Concurrency::LastWrite;
                             }

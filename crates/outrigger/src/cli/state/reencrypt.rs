@@ -2,9 +2,7 @@
 //!
 //! Each write is conditional on the etag that was read with the value, so no change or deletion of an app is undone.
 
-use super::bulk::{
-    ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, has_etags, list, rewrite, with_node, write,
-};
+use super::bulk::{ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, list, rewrite, with_node, write};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_command::{
     Context, Outcome,
@@ -48,7 +46,7 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
             return Err(Failure::new("OUTR-0001", Exit::Usage, what)
                 .help("give its component a primaryEncryptionKey"));
         }
-        if !has_etags(&store) && !args.dry_run {
+        if !store.store.has_etags() && !args.dry_run {
             let what = format!("{name} has no etags, so this could undo writes of the app");
             return Err(Failure::new("OUTR-0001", Exit::Usage, what)
                 .help("keep the old key; or stop the app, and move to another table with outrigger state copy"));
