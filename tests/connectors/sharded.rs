@@ -281,3 +281,41 @@ fn plain_strings_move_and_a_second_map_is_refused() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn keys_and_shards_have_limits_and_a_read_only_shard_stops_a_change() -> Result<()> {
+    let many: Vec<_> = (0..65).map(|at| format!("embedded:s{at}")).collect();
+    assert!(shop(&[], &[("shards", &many.join(","))]).ready().is_err());
+
+    let redis = Redis::start(&[])?;
+    let store = component("a", "state.redis", "v1", &[("redisHost", &redis.address())]);
+    let node = shop(&[store], &[("shards", "embedded:b, a")]).ready()?;
+    let long = json!([{"key": "k".repeat(2_600), "value": 1}]);
+    assert_eq!(node.post("/v1.0/state/orders", &long)?.code(), "ERR_STATE_NOT_SUPPORTED");
+    fill(&node, "orders", 20)?;
+    redis.cli(&["config", "set", "min-replicas-to-write", "1"])?;
+    let refusal = node.post(SHARDS, &json!({"action": "remove", "shard": "a"}))?;
+    assert!(refusal.text().contains("a must take writes"), "{}", refusal.text());
+    assert_eq!((count(&node)?, node.get(SHARDS)?.json()["moving"].take()), (20, Value::Null));
+    Ok(())
+}
+
+#[test]
+fn a_shard_is_apart_from_other_stores_and_one_that_evicts_is_reported() -> Result<()> {
+    let redis = Redis::start(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"])?;
+    let [a, sessions] = ["a", "sessions"]
+        .map(|name| component(name, "state.redis", "v1", &[("redisHost", &redis.address())]));
+    let twin = component("carts", "state.sharded", "v1", &[("shards", "embedded:b")]);
+    for other in [sessions, twin, component("b", "state.outrigger", "v1", &[])] {
+        let refusal = shop(&[a.clone(), other], &[("shards", "a, embedded:b")]).ready().err();
+        assert!(format!("{refusal:?}").contains("where a move would delete them"), "{refusal:?}");
+    }
+    fill(&Start::sidecar("shop").resource("a.yaml", &a).ready()?, "a", 1)?;
+    let node = shop(&[a], &[("shards", "a, embedded:b")]).ready()?;
+    eventually("the warning", || {
+        node.get(SHARDS).ok()?.json()["shards"][0]["warning"].as_str().map(drop)
+    });
+    let pin = json!({"action": "pin", "pattern": "cart:{ada}", "shard": "embedded:b"});
+    assert_eq!(node.post(SHARDS, &pin)?.code(), "ERR_SHARD_CHANGE");
+    Ok(())
+}

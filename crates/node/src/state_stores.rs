@@ -84,6 +84,9 @@ impl Node {
             let failure = Failure::new("OUTR-0001", Exit::Usage, format!("{name} is a cache"));
             return Err(failure.help("name the store behind it"));
         }
+        let is_shard = loaded.resources.iter().any(|it| {
+            matches!(&it.body, Body::Component(it) if components::sharded::shards_of(it).iter().any(|it| it == name))
+        });
         let shards = |it: &outrigger_resources::Resource| match &it.body {
             Body::Component(it) if it.head.name == name => components::sharded::shards_of(it),
             _ => Vec::new(),
@@ -103,7 +106,11 @@ impl Node {
                 || component.head.name == name
                 || shards.contains(&component.head.name)
         });
-        let built = Box::pin(components::build(self, app, &configuration, &loaded, None)).await?;
+        let mut built =
+            Box::pin(components::build(self, app, &configuration, &loaded, None)).await?;
+        built.notices.extend(is_shard.then(|| {
+            format!("{name} is a shard: it has only a part of the keys, and its sharded store may not find keys that are copied into it")
+        }));
         let Some(found) = built.components.of::<StateComponent>().get(name) else {
             let what = format!("there is no state store called {name:?}");
             return Err(Failure::new("OUTR-0022", Exit::NotFound, what).help(format!(

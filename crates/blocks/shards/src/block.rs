@@ -1,6 +1,6 @@
 //! The description of the block, and the component `state.sharded`.
 
-use crate::{Sharded, api, command::Command, metrics};
+use crate::{ShardSettings, Sharded, api, command::Command, metrics};
 use outrigger_command::CommandSet;
 use outrigger_kernel::BoxFuture;
 use outrigger_server::{
@@ -34,6 +34,12 @@ impl ShardedComponent {
         Self { store, running: OnceLock::new() }
     }
 
+    /// Its settings.
+    #[must_use]
+    pub fn settings(&self) -> &ShardSettings {
+        &self.store.settings
+    }
+
     fn start(&self, name: &str, host: &Arc<Host>) -> DropGuard {
         let (store, name, stop) =
             (Arc::clone(&self.store), name.to_owned(), CancellationToken::new());
@@ -43,6 +49,7 @@ impl ShardedComponent {
                 biased;
                 () = stop.cancelled() => {}
                 never = store.keep_moving() => match never {},
+                never = store.watch_eviction() => match never {},
                 () = measure(&store, &name, own) => {}
             }
         };
@@ -62,6 +69,10 @@ impl ShardedComponent {
         {
             let what = format!("a shard of {name} cannot be used, and no keys can move");
             all.push(problem(Severity::Error, "shard-unusable", what).since(since).cause(cause));
+        }
+        for (shard, why) in store.evicting() {
+            let what = format!("the shard {shard} of {name} may lose keys");
+            all.push(problem(Severity::Error, "shard-evicts", what).cause(why));
         }
         let Some(map) = store.known_map() else { return all };
         let is_mapped = |keys: &str, shard: &str| {

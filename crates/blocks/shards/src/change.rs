@@ -6,6 +6,7 @@ use crate::{
         codes,
         messages::{PlannedMove, PlannedShard, ShardPlan},
     },
+    key::Prefix,
     map::{Map, Phase, Place, Shard, Strategy},
     plan::Units,
     survey::Survey,
@@ -74,7 +75,7 @@ fn known(map: &Map, name: &str) -> Result<usize, GetError> {
         .ok_or_else(|| refused(format!("{name} is none of the shards")))
 }
 
-fn refused(why: impl Into<String>) -> GetError {
+pub(crate) fn refused(why: impl Into<String>) -> GetError {
     GetError::Refused(Refusal(&codes::CHANGE, why.into()))
 }
 
@@ -161,11 +162,6 @@ impl Sharded {
         Ok(plan)
     }
 
-    pub(crate) async fn check_keeps_keys(&self, shard: &str) -> Result<(), GetError> {
-        let why = self.guarded(shard)?.evicts().await;
-        why.map_or(Ok(()), |why| Err(refused(format!("{shard} would lose keys: {why}"))))
-    }
-
     /// A key that is copied and not deleted would come back with a later move. A shard that cannot take the next map would make
     /// the keys that move unreadable.
     async fn check_movable(&self, shard: &str, map: &Map) -> Result<(), GetError> {
@@ -221,7 +217,7 @@ impl Sharded {
             }
             MapChange::Pin { pattern, .. } if !Self::is_pattern(pattern) => {
                 return Err(refused(
-                    "a pattern is a shard key of up to 256 bytes, or a prefix and *",
+                    "a pattern is a shard key of up to 256 bytes, or a prefix and *; the shard key of cart:{ada} is ada",
                 ));
             }
             MapChange::Pin { pattern, shard } => {
@@ -255,6 +251,7 @@ impl Sharded {
     pub fn is_pattern(text: &str) -> bool {
         (1..=PATTERN_BYTES_MAX).contains(&text.len())
             && !text.strip_suffix('*').unwrap_or(text).contains('*')
+            && Prefix(String::new()).shard_key(text) == Some(text)
     }
 
     /// A shard, and its weight in the settings. A new one is added with `weight`, or else with that.

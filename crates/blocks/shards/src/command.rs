@@ -137,6 +137,9 @@ impl Commands for Command {
                 let status =
                     status(&at.args.runtime.client(&context)?, &at, &context, wait).await?;
                 print(at.args.output.format(), &status);
+                if wait {
+                    output::note("No keys are moving.");
+                }
                 return Ok(ExitCode::SUCCESS);
             }
             ShardCommand::Where { at, key } => {
@@ -264,6 +267,9 @@ fn print(format: OutputFormat, status: &ShardStatus) {
     {
         output::line("");
         output::rows(format, &[Column(title, "keys"), Column("SHARD", "shard")], places);
+    }
+    for it in status.shards.iter().filter_map(|it| Some((&it.shard, it.warning.as_ref()?))) {
+        output::note(&format!("{} may lose keys: {}", it.0, it.1));
     }
     if status.moving.is_some() {
         output::note(&progress(status));

@@ -15,16 +15,19 @@
 //! | file | what |
 //! |---|---|
 //! | `key.rs`, `map.rs` | the shard key of a key, and its shard |
-//! | `guards.rs` | reading, deciding and spreading maps |
+//! | `guards.rs`, `first_map.rs` | reading, deciding and spreading maps |
 //! | `store.rs`, `list.rs` | the requests of apps |
 //! | `plan.rs`, `survey.rs`, `change.rs` | what an operator changes, and which keys move for that |
-//! | `mover.rs` | copying keys, and deleting the old ones |
+//! | `copy.rs`, `mover.rs` | copying a key; passing over all, and deleting the old ones |
 #![forbid(unsafe_code)]
 
 pub mod api;
 mod block;
 mod change;
 mod command;
+mod copy;
+mod eviction;
+mod first_map;
 mod guards;
 mod key;
 mod list;

@@ -9,8 +9,8 @@ use futures_util::future::{join_all, try_join_all};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
-    ANSWER_BYTES_MAX, ApplyError, Change, ExternalStore, GetError, Item, KEYS_PER_READ_MAX,
-    Listing, OPERATIONS_MAX, Refusal,
+    ANSWER_BYTES_MAX, ApplyError, Change, ExternalStore, GetError, Item, Listing, OPERATIONS_MAX,
+    Refusal,
 };
 use outrigger_work::planted::Bug;
 use std::{collections::BTreeMap, time::Duration};
@@ -330,9 +330,6 @@ impl ExternalStore for Sharded {
         keys: &'a [String],
     ) -> BoxFuture<'a, Result<Vec<Option<Item>>, GetError>> {
         Box::pin(async move {
-            if keys.len() > KEYS_PER_READ_MAX {
-                return Err(GetError::TooManyKeys { count: keys.len() });
-            }
             let keys = keys.iter().map(|key| self.checked(key)).collect::<Result<Vec<_>, _>>()?;
             let items = self.read(&keys).await?;
             match (&keys[..], &items[..]) {

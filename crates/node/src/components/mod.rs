@@ -130,6 +130,7 @@ pub(super) async fn build(
     let components = loaded.components(&app.id, &app.namespace);
     let order: Vec<String> = components.iter().map(|found| found.head.name.clone()).collect();
     builder.add_all(&components, &bodies).await?;
+    builder.check_shards_apart()?;
     if builder.built.of::<ConfigurationComponent>().is_empty() {
         builder.notices.extend(policies.flagged().map(|(fallback, flag)| format!(
             "the fallback {fallback} ignores its flag {flag}: flags are kept in a configuration store, and there is none"

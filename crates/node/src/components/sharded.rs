@@ -1,7 +1,7 @@
 //! Builds the store of a component of the type `state.sharded`, and hides its shards from the app.
 
 use super::{Builder, backend::Backend};
-use outrigger_command::failure::Failure;
+use outrigger_command::failure::{Exit, Failure};
 use outrigger_resources::{Component, Settings, ValueSource};
 use outrigger_shards::{ShardSettings, Sharded, ShardedComponent, Strategy};
 use outrigger_state::{AnyStore, ExternalStore, KeyPrefix, Store, api::StateComponent};
@@ -81,7 +81,7 @@ impl Builder<'_> {
         let pins = pins.ok_or_else(|| {
             settings.malformed(
                 "pins",
-                "a list of KEY=SHARD and PREFIX*=SHARD, with shards of the setting shards",
+                "a list of SHARD_KEY=SHARD and PREFIX*=SHARD, with shards of the setting shards; the shard key of cart:{ada} is ada",
             )
         })?;
         for (shard, ..) in &stores {
@@ -103,6 +103,33 @@ impl Builder<'_> {
         );
         self.built.insert(name.to_owned(), Arc::new(ShardedComponent::new(Arc::clone(&store))));
         Ok(store)
+    }
+
+    /// Refuses a store that has the keys of another's shard, since a move would take them away.
+    pub(super) fn check_shards_apart(&self) -> Result<(), Failure> {
+        let sharded = self.built.of::<ShardedComponent>();
+        for (name, own) in sharded.iter().map(|(name, it)| (name, it.settings())) {
+            for (other, found) in self.built.of::<StateComponent>() {
+                let prefix = found.prefix.start(&self.app.id, &self.app.namespace, other);
+                let shards = sharded.get(other).into_iter().flat_map(|it| &it.settings().stores);
+                let places: Vec<_> =
+                    shards.map(|(.., store)| store).chain([&found.store]).collect();
+                let shared = own
+                    .stores
+                    .iter()
+                    .find(|(.., it)| places.iter().any(|place| place.is_same_place(it)));
+                if let Some((shard, ..)) = shared.filter(|_| other != name && prefix == own.prefix)
+                {
+                    let what = format!(
+                        "{other} has its keys in the shard {shard} of {name}, where a move would delete them"
+                    );
+                    let help =
+                        "give one of them another keyPrefix, database, table or embedded name";
+                    return Err(Failure::new("OUTR-0015", Exit::Usage, what).help(help));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The error is the end of a sentence about the shard.

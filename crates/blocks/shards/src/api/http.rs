@@ -109,7 +109,14 @@ impl Sharded {
                 |error| error.to_string(),
                 |_| if it.is_leaving { "leaving" } else { "ready" }.to_owned(),
             );
-            shards.push(ShardInfo { shard: it.name.clone(), weight: it.weight, percent, state });
+            let warning = self.evicting().remove(&it.name);
+            shards.push(ShardInfo {
+                shard: it.name.clone(),
+                weight: it.weight,
+                percent,
+                state,
+                warning,
+            });
         }
         for (name, weight, _) in
             self.settings.stores.iter().filter(|(name, ..)| map.shard(name).is_none())
@@ -119,6 +126,7 @@ impl Sharded {
                 weight: *weight,
                 percent: None,
                 state: "not added".to_owned(),
+                warning: None,
             });
         }
         let moving = self.moving(&map).await;

@@ -53,6 +53,8 @@ pub struct ShardInfo {
     pub percent: Option<f64>,
     /// `ready`, `leaving`, `not added`, or why it cannot be used.
     pub state: String,
+    /// Why it may lose keys, if it evicts them.
+    pub warning: Option<String>,
 }
 
 /// Shard keys, and their shard.

@@ -1,0 +1,36 @@
+//! Shards that evict keys when their memory is full. Such a store takes no keys from others, and is reported if it has some.
+
+use crate::{Sharded, change::refused};
+use outrigger_state::GetError;
+use std::{collections::BTreeMap, convert::Infallible, sync::PoisonError, time::Duration};
+
+/// How often the shards are asked.
+const ASKED_EVERY: Duration = Duration::from_secs(30);
+
+impl Sharded {
+    pub(crate) async fn check_keeps_keys(&self, shard: &str) -> Result<(), GetError> {
+        let why = self.guarded(shard)?.evicts().await;
+        why.map_or(Ok(()), |why| Err(refused(format!("{shard} would lose keys: {why}"))))
+    }
+
+    pub(crate) fn evicting(&self) -> BTreeMap<String, String> {
+        self.evicting.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// An existing store becomes the first shard whatever its settings, and operators change them.
+    pub(crate) async fn watch_eviction(&self) -> Infallible {
+        loop {
+            let (known, mut found) = (self.evicting(), BTreeMap::new());
+            for (shard, _, store) in &self.settings.stores {
+                let Some(store) = store.guarded() else { continue };
+                let Some(why) = store.evicts().await else { continue };
+                if !known.contains_key(shard) {
+                    tracing::warn!(shard, why, "a shard may lose keys");
+                }
+                found.insert(shard.clone(), why);
+            }
+            *self.evicting.lock().unwrap_or_else(PoisonError::into_inner) = found;
+            self.world.sleep(ASKED_EVERY).await;
+        }
+    }
+}

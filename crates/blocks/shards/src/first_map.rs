@@ -1,0 +1,142 @@
+//! How a runtime that has no map finds the one in its shards, or makes the first.
+
+use crate::{
+    ShardSettings, Sharded,
+    guards::{TIMEOUT, unusable},
+    map::{Layout, Map, Phase, Place, Shard},
+    plan::Units,
+};
+use futures_util::future::join_all;
+use outrigger_state::{AnyStore, GetError};
+use std::{sync::Arc, time::Duration};
+
+/// How long a runtime without a map waits for all shards, before it goes on with those that have answered.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+impl Sharded {
+    pub(crate) async fn first_map(&self) -> Result<Arc<Map>, GetError> {
+        let _turn = self.turns[""].lock().await;
+        loop {
+            match self.known_map() {
+                Some(map) if matches!(map.phase, Phase::Joining) => {
+                    self.advance(&map, map.followed_by(Phase::Settled)).await?;
+                }
+                Some(map) => return Ok(map),
+                None if self.look(PATIENCE).await == Ok(true) || self.look(TIMEOUT).await? => {}
+                None => self.create().await?,
+            }
+        }
+    }
+
+    /// Reads all guards, and returns whether there is a map. It fails only if it finds none.
+    async fn look(&self, patience: Duration) -> Result<bool, GetError> {
+        let names = self.settings.stores.iter().map(|(name, ..)| name);
+        let all =
+            join_all(names.clone().map(|name| self.in_time(patience, name, self.fetch(name))))
+                .await;
+        self.check_one_map(&all).await?;
+        let all: Vec<_> = names
+            .zip(all)
+            .map(|(name, found)| found?.map(|it| self.learn(name, it)).transpose())
+            .collect();
+        if self.known_map().is_some() {
+            Ok(true)
+        } else {
+            all.into_iter().collect::<Result<Vec<_>, _>>().map(|_| false)
+        }
+    }
+
+    /// A start with a wrong file may have made a second map, or one without the store that has the keys. `found` has what each
+    /// store of the settings has answered.
+    async fn check_one_map(
+        &self,
+        found: &[Result<Option<(Map, String)>, GetError>],
+    ) -> Result<(), GetError> {
+        let (stores, key) = (&self.settings.stores, &self.guard_key);
+        let mut maps = stores
+            .iter()
+            .zip(found)
+            .filter_map(|((name, ..), it)| Some((name, &it.as_ref().ok()?.as_ref()?.0)));
+        let (Some((name, map)), first) = (maps.next(), &stores[0].0) else { return Ok(()) };
+        let why = match maps.find(|(_, other)| other.id != map.id) {
+            Some((other, _)) => format!("{name} and {other} have different maps"),
+            None if matches!(found[0], Ok(None))
+                && map.shard(first).is_none()
+                && !self.is_empty(first).await? =>
+            {
+                format!("{first} has keys of the app, and {name} has a map without it")
+            }
+            None => return Ok(()),
+        };
+        Err(unusable(format!(
+            "{why}. A map that was made by mistake is the key {key:?} of its shards: empty those, or name other stores"
+        )))
+    }
+
+    /// Offers the first map. A first shard that has keys keeps them all, and is the only one.
+    async fn create(&self) -> Result<(), GetError> {
+        let ShardSettings { stores, strategy, pins, .. } = &self.settings;
+        let (first, _, store) = &stores[0];
+        if let AnyStore::Embedded(store) = store
+            && store.has_counters(&self.prefix.0).await?
+        {
+            return Err(unusable(format!(
+                "{first} has counters, which a shard cannot keep: copy it into another store with outrigger state copy"
+            )));
+        }
+        let is_adopted = !self.is_empty(first).await?;
+        if let Some((name, store)) = self.settings.former.as_ref().filter(|_| !is_adopted)
+            && !store.list(&self.prefix.0, None, 1).await?.entries.is_empty()
+        {
+            return Err(unusable(format!(
+                "the embedded store has keys under the name of this component: make {name} the first shard, or give the component another name"
+            )));
+        }
+        for (name, ..) in stores.iter().skip(1).filter(|_| !is_adopted) {
+            // Another runtime may have made the map meanwhile.
+            if !self.is_empty(name).await? && self.read_guard(first).await?.is_none() {
+                return Err(unusable(format!(
+                    "{name} has keys of the app, which only the first shard may have"
+                )));
+            }
+        }
+        for (name, ..) in stores.iter().filter(|_| !is_adopted) {
+            self.check_keeps_keys(name).await.map_err(|why| unusable(why.to_string()))?;
+        }
+        if is_adopted && !pins.is_empty() {
+            tracing::warn!(
+                "{first} keeps all its keys, so the setting pins has no effect: make each pin with outrigger shard pin"
+            );
+        }
+        let shard = |(name, weight, _): &(String, u32, _)| Shard {
+            name: name.clone(),
+            weight: (*weight).max(is_adopted.into()),
+            epoch_min: 0,
+            is_leaving: false,
+        };
+        let shards: Vec<_> =
+            stores.iter().take(if is_adopted { 1 } else { usize::MAX }).map(shard).collect();
+        let place = |keys: &str, shard: &str| Place {
+            keys: keys.to_owned(),
+            shard: shard.to_owned(),
+            since: 0,
+        };
+        let pins =
+            pins.iter().filter(|_| !is_adopted).map(|(keys, shard)| place(keys, shard)).collect();
+        let mut layout =
+            Layout { version: 0, strategy: *strategy, ranges: vec![place("", first)], pins };
+        let mut units = Units::of(&layout, None, None);
+        units.balance(&shards, 0.0);
+        layout.ranges = units.ranges(0);
+        let adopted_at_ms = if is_adopted { self.world.wall().0 } else { 0 };
+        let map = Map {
+            id: self.world.random() >> 11,
+            epoch: 1,
+            adopted_at_ms,
+            shards,
+            layout,
+            phase: Phase::Joining,
+        };
+        self.put(first, None, &map).await.map(drop)
+    }
+}
