@@ -14,7 +14,7 @@ fn outrigger(arguments: &[&str]) -> Result<Output> {
 }
 
 /// The command's standard output, as JSON.
-fn json_output(arguments: &[&str]) -> Result<Value> {
+pub(crate) fn json_output(arguments: &[&str]) -> Result<Value> {
     let output = outrigger(&[arguments, &["-o", "json"]].concat())?;
     let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
     ensure!(output.status.success(), "{arguments:?} failed:\n{complaint}");

@@ -1,6 +1,9 @@
 //! `state.replicated` on real processes. What faults do to its logs is tested in the simulation.
 
-use crate::commands::{command, run, stdout_of};
+use crate::{
+    backup::json_output,
+    commands::{command, run, stdout_of},
+};
 use anyhow::Result;
 use outrigger_tests::{
     App, Folder, Node, Start, components::component, eventually, http::Response, network::Network,
@@ -318,5 +321,120 @@ fn writes_at_one_moment_are_a_conflict_at_both_sites_or_at_none() -> Result<()> 
             (node.get("/v1.0-alpha1/sites/carts").ok()?.json()["conflicts"] == count).then_some(())
         });
     }
+    Ok(())
+}
+
+#[test]
+fn a_site_whose_files_are_put_back_says_so_and_a_restored_writer_waits_for_a_peer() -> Result<()> {
+    let (pair, settings, kept) = (Pair::new()?, [("writer", "eu")], Folder::new("kept")?);
+    let [data, copy, backup, restored] = [
+        pair.1[0].path().to_owned(),
+        kept.path().join("copy"),
+        kept.path().join("backup"),
+        kept.path().join("restored"),
+    ]
+    .map(|it| it.to_string_lossy().into_owned());
+    let mut eu = pair.eu(&settings).ready()?;
+    save(&eu, "k", json!(1))?;
+    json_output(&["backup", &backup, "--data-dir", &data])?;
+    eu.stop()?;
+    assert!(std::process::Command::new("cp").args(["-r", &data, &copy]).status()?.success());
+    let (mut eu, mut us) = (pair.eu(&settings).ready()?, pair.us(&settings).ready()?);
+    read(&us, "/v1.0/state/carts/k", &save(&eu, "k", json!(2))?);
+    eu.stop()?;
+
+    let mut eu = pair.eu(&settings).data(copy.as_ref()).ready()?;
+    wait::within(wait::SOON * 3, "the cause", || {
+        eu.get("/v1.0-alpha1/sites/carts").ok()?.text().contains("has lost writes").then_some(())
+    });
+    eu.stop()?;
+    us.stop()?;
+
+    json_output(&["restore", &backup, "--data-dir", &restored])?;
+    let eu = pair.eu(&settings).data(restored.as_ref()).ready()?;
+    assert!(save(&eu, "k", json!(3))?.text().contains("was restored"));
+    let _us = pair.us(&settings).ready()?;
+    wait::within(wait::SOON * 3, "a write", || {
+        save(&eu, "other", json!(3)).ok().filter(|it| it.status == 204)
+    });
+    assert_eq!(eu.get("/v1.0/state/carts/k")?.json(), 2);
+    Ok(())
+}
+
+#[test]
+fn large_writes_sets_and_conflicts_have_limits() -> Result<()> {
+    let (pair, large) = (Pair::new()?, |size| json!("x".repeat(size)));
+    let here = save(&pair.us(&[]).ready()?, "k", large(65 << 10))?;
+    let eu = pair.eu(&[]).flag("--max-body-size", "20Mi").ready()?;
+    save(&eu, "k", json!("small"))?;
+    let _us = pair.us(&[]).ready()?;
+    read(&eu, "/v1.0/state/carts/k", &here);
+    let versions =
+        &eu.get("/v1.0-alpha1/sites/carts/conflicts")?.json()["conflicts"][0]["versions"];
+    assert_eq!(
+        (&versions[0]["value"], &versions[1]["site"], &versions[1]["value"]),
+        (&json!("small"), &json!("us"), &Value::Null)
+    );
+
+    let parts: Vec<_> =
+        (0..17).map(|at| json!({"key": format!("k{at}"), "value": large(1 << 20)})).collect();
+    assert_eq!(eu.post("/v1.0/state/carts", &json!(parts))?.code(), "ERR_SITE_TOO_LARGE");
+    for at in 0..=1_000 {
+        eu.send("PUT", &format!("/v1.0-alpha1/sets/carts/s/{at:04}"), &[], b"")?;
+    }
+    assert_eq!(eu.get("/v1.0-alpha1/sets/carts/s")?.json()["next"], "0999");
+    assert_eq!(
+        eu.get("/v1.0-alpha1/sets/carts/s?after=0999")?.json(),
+        json!({"members": ["1000"], "next": null})
+    );
+    assert!(site("eu", (ports::free(), "a,b,c,d,e,f,g,h"), &[]).ready().is_err());
+    Ok(())
+}
+
+#[test]
+fn a_former_writer_that_is_reset_takes_no_writes() -> Result<()> {
+    let (pair, settings) = (Pair::new()?, [("writer", "eu")]);
+    let (eu, us) = (pair.eu(&settings).ready()?, pair.us(&settings).ready()?);
+    stdout_of(&us, &["site", "promote", "carts"])?;
+    let written = save(&us, "k", json!(1))?;
+    stdout_of(&eu, &["site", "reset", "carts", "eu"])?;
+    assert_eq!(save(&eu, "k", json!(2))?.code(), "ERR_SITE_PASSIVE");
+    assert_eq!(read(&eu, "/v1.0/state/carts/k", &written).json(), 1);
+    Ok(())
+}
+
+#[test]
+fn a_new_site_says_that_it_catches_up_with_a_log() -> Result<()> {
+    let (pair, slow) = (Pair::new()?, Duration::from_micros(10));
+    let eu = pair.eu(&[]).ready()?;
+    let written = save(&eu, "k", json!("x".repeat(400_000)))?;
+    let back = ports::free();
+    let through = proxy::start(&format!("127.0.0.1:{back}"), Duration::ZERO, slow)?;
+    drop(eu);
+    let _eu = site("eu", (pair.0, &format!("us=127.0.0.1:{through}")), &[])
+        .data(pair.1[0].path())
+        .ready()?;
+    let us = site("us", (back, "eu"), &[]).ready()?;
+    let status = || us.get("/v1.0-alpha1/sites/carts").map(|it| it.json()["catchingUpWith"].take());
+    eventually("the peer", || status().ok().filter(|it| it == "eu"));
+    read(&us, "/v1.0/state/carts/k", &written);
+    assert_eq!(status()?, Value::Null);
+    Ok(())
+}
+
+#[test]
+fn one_context_passes_through_two_stores() -> Result<()> {
+    let listen = format!("127.0.0.1:{}", ports::free());
+    let entries =
+        [("site", "eu"), ("peers", "us"), ("listen", &listen), ("secret", "sixteen characters")];
+    let other = component("users", "state.replicated", "v1", &entries);
+    let eu = site("eu", (ports::free(), "us"), &[]).resource("users.yaml", &other).ready()?;
+    let written = save(&eu, "k", json!(1))?;
+    let own = written.header(CONTEXT).unwrap_or("missing");
+    let passed = eu.send("GET", "/v1.0/state/users/k", &[(CONTEXT, own)], b"")?;
+    assert!(
+        passed.status == 204
+            && passed.header(CONTEXT).is_some_and(|it| it.ends_with(&format!(",{own}")))
+    );
     Ok(())
 }

@@ -181,8 +181,23 @@ impl Site {
             if peer.rules != self.rules() {
                 tracing::warn!(store = own.store, peer = name, here = self.rules(), there = %format!("{:.200}", peer.rules), "two sites have different settings");
             }
+            self.note_met(&peer).await?;
             return Ok((peer, view));
         }))
+    }
+
+    /// The vector of a peer replaces an earlier one that is not reached yet, since the peer may have lost those writes.
+    async fn note_met(&self, peer: &Hello) -> Result<(), SiteError> {
+        self.run(|tx, mut view| async move {
+            let is_new = !view.state.positions.contains_key(&peer.site)
+                && !peer.vector.is_within(&view.vector);
+            if is_new || view.behind(std::slice::from_ref(&peer.site)).is_some() {
+                view.state.first_met.insert(peer.site.clone(), peer.vector.clone());
+                self.store(&tx, &view.state).await?;
+            }
+            Ok(())
+        })
+        .await
     }
 
     /// This site is the one to reset, so its own status must say so, whichever end of the link it is.

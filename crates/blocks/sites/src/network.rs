@@ -111,16 +111,19 @@ impl Network {
         (peer, address, follows): (&String, &String, bool),
     ) -> Infallible {
         let (world, mut logged) = (site.world(), None);
-        let is_served = async || {
+        // What this link has brought about itself does not count.
+        let is_served = async |since: Wall| {
             let acknowledged = site
                 .run(|tx, _| async move { tx.peek(&ACKNOWLEDGED, &site.and(peer.clone())).await })
                 .await;
             acknowledged.is_ok_and(|it| {
-                it.is_some_and(|it| site.space.now().since(Wall(it.at_ms)) < SERVED_WITHIN)
+                it.map(|it| Wall(it.at_ms))
+                    .is_some_and(|at| at > since && site.space.now().since(at) < SERVED_WITHIN)
             })
         };
+        let mut ended = site.space.now();
         loop {
-            if !follows && is_served().await {
+            if !follows && is_served(ended).await {
                 world.sleep(SILENCE.0).await;
                 continue;
             }
@@ -138,7 +141,7 @@ impl Network {
                     let using = async |link| {
                         // The peer may be about to connect by itself.
                         world.sleep(if follows { Duration::ZERO } else { 2 * RETRY }).await;
-                        if !follows && is_served().await {
+                        if !follows && is_served(ended).await {
                             return SiteError::link("it has connected by itself");
                         }
                         site.call(link, peer, follows).await
@@ -147,6 +150,7 @@ impl Network {
                 }
                 Err(error) => format!("{address} cannot be reached: {}", explained(&error)),
             };
+            ended = site.space.now();
             if follows {
                 site.note_failure(peer, &why).await;
                 if logged.replace(why.clone()).as_ref() != Some(&why) {

@@ -15,6 +15,8 @@ use std::{convert::Infallible, time::Duration};
 pub(crate) const BATCH: (usize, usize) = (256, 1 << 20);
 /// The longest pause between two messages.
 const HEARTBEAT: Duration = Duration::from_secs(1);
+/// The shortest pause between two reads of the log, so that under load the follower gets few, large batches.
+const LINGER: Duration = Duration::from_millis(10);
 /// The shortest pause between two stored acknowledgements, and the longest.
 pub(crate) const NOTED_EVERY: (Duration, Duration) =
     (Duration::from_millis(500), Duration::from_secs(2));
@@ -146,6 +148,9 @@ impl Site {
             {
                 link.send(Body::Entries(batch)).await?;
                 sent = Some(world.mono());
+            }
+            if !has_more {
+                world.sleep(LINGER).await;
             }
             let next = async {
                 tokio::select! {

@@ -11,7 +11,7 @@ use outrigger_kernel::{BoxFuture, Deadline, logical, within};
 use outrigger_keyspace::{KeyRange, limits};
 use outrigger_state::{
     ANSWER_BYTES_MAX, ApplyError, CONTEXT, Change, Concurrency, ExternalStore, GetError,
-    IllegalKey, Item, KEYS_PER_READ_MAX, Listed, Listing, OPERATIONS_MAX, Refusal, expiry,
+    IllegalKey, Item, Listed, Listing, OPERATIONS_MAX, Refusal, expiry,
 };
 use prost::Message;
 use std::{
@@ -32,6 +32,8 @@ pub struct Session {
     pub(crate) site: Arc<Site>,
     /// What the client has seen; `None` if its context is malformed.
     wanted: Option<Vector>,
+    /// The part of its context that is about other stores, which the response passes on.
+    of_others: String,
     /// The context for the response, and the siblings of the one key that was read.
     seen: Mutex<Option<(Vector, usize)>>,
 }
@@ -40,7 +42,8 @@ impl Session {
     /// For a request with this context, which may be empty.
     #[must_use]
     pub fn new(site: Arc<Site>, context: &str) -> Self {
-        Self { site, wanted: Vector::parse(context), seen: Mutex::default() }
+        let (wanted, of_others) = Vector::parse(context, &site.settings.store).unzip();
+        Self { site, wanted, of_others: of_others.unwrap_or_default(), seen: Mutex::default() }
     }
 
     fn seen(&self) -> MutexGuard<'_, Option<(Vector, usize)>> {
@@ -193,9 +196,6 @@ impl ExternalStore for Session {
         keys: &'a [String],
     ) -> BoxFuture<'a, Result<Vec<Option<Item>>, GetError>> {
         Box::pin(async move {
-            if keys.len() > KEYS_PER_READ_MAX {
-                return Err(GetError::TooManyKeys { count: keys.len() });
-            }
             let rows: Vec<_> = keys.iter().map(|key| Row::state(key)).collect();
             let items: Vec<_> = rows
                 .iter()
@@ -255,7 +255,7 @@ impl ExternalStore for Session {
 
     fn response_headers(&self) -> Vec<(&'static str, String)> {
         let Some((context, siblings)) = &*self.seen() else { return Vec::new() };
-        [(CONTEXT, context.token())]
+        [(CONTEXT, context.token(&self.site.settings.store) + &self.of_others)]
             .into_iter()
             .chain((*siblings > 1).then(|| (SIBLINGS, siblings.to_string())))
             .collect()

@@ -8,7 +8,7 @@ use crate::{
     },
 };
 use outrigger_kernel::{Deadline, World};
-use outrigger_keyspace::{Space, StoreFault, TransactError, Tx, Write};
+use outrigger_keyspace::{Record, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_state::{ApplyError, Encryption, GetError, Refusal};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -117,6 +117,13 @@ impl View {
         self.context().revisions.into_keys().chain([self.id]).collect()
     }
 
+    /// One of `peers` that had writes when this site first met it, which this site still lacks.
+    pub(crate) fn behind<'a>(&self, peers: &'a [String]) -> Option<&'a String> {
+        peers.iter().find(|peer| {
+            self.state.first_met.get(*peer).is_some_and(|had| !had.is_within(&self.vector))
+        })
+    }
+
     pub(crate) fn is_merging(&self) -> bool {
         self.state.copy.as_ref().is_some_and(|it| it.merging.is_some())
     }
@@ -171,7 +178,7 @@ impl Site {
         let mut state =
             tx.get(&STATE, &self.name).await?.map(|(state, _)| state).unwrap_or_default();
         let identity = tx.get(&IDENTITY, &self.name).await?;
-        state.is_restored = identity.is_some();
+        state.is_restored |= identity.is_some();
         if let Some(((old, _), (_, last))) = identity.zip(tx.get(&LAST_WRITE, &self.name).await?) {
             state.applied.add(old.id, last.revision);
         }
@@ -240,11 +247,14 @@ impl Site {
             CONFLICTS.range(name),
             ANNOUNCED.range(name),
         ];
-        let keys = [IDENTITY.key(name), LAST_WRITE.key(name), STATE.key(name), FLOOR.key(name)];
+        let keys = [IDENTITY.key(name), LAST_WRITE.key(name), FLOOR.key(name)];
+        // It may have forgotten its own demotion.
+        let value = State { is_restored: true, ..State::default() }.encode_record();
         let writes = ranges
             .map(|range| Write::DeleteRange { range })
             .into_iter()
-            .chain(keys.map(|key| Write::Delete { key }));
+            .chain(keys.map(|key| Write::Delete { key }))
+            .chain([Write::Put { key: STATE.key(name), value, expires_at: None }]);
         Ok(self.space.write(writes.collect()).await.map(drop)?)
     }
 }

@@ -26,7 +26,13 @@ impl Site {
             Ok(SiteStatus {
                 site: self.settings.site.clone(),
                 writer: self.writer(&tx, &view).await?,
-                catching_up_with: view.state.copy.as_ref().map(|it| it.peer.clone()),
+                catching_up_with: view
+                    .state
+                    .copy
+                    .as_ref()
+                    .map(|it| &it.peer)
+                    .or(view.behind(&self.settings.peers))
+                    .cloned(),
                 conflicts: view.state.conflicts,
                 peers,
             })
@@ -49,8 +55,11 @@ impl Site {
             .map(|it| Some(it.at_ms).filter(|at| *at > 0).unwrap_or(acknowledged.at_ms))
             .filter(|at| *at > 0);
         let is_connected = now.since(Wall(at_ms)) < CONNECTED_WITHIN;
-        let cause =
-            if heard.cause.is_empty() { "it has not connected".to_owned() } else { heard.cause };
+        let cause = if heard.cause.is_empty() {
+            "it has not connected, or a copy is under way".to_owned()
+        } else {
+            heard.cause
+        };
         Ok(PeerStatus {
             site: name.to_owned(),
             connected: is_connected,

@@ -59,6 +59,9 @@ pub(crate) struct State {
     /// Whether it may have lost commits, and has not caught up with a peer since. It may have lost its own demotion.
     #[prost(bool, tag = "5")]
     pub(crate) is_restored: bool,
+    /// What each peer had when this site first met it. Until this site has that too, it is new.
+    #[prost(btree_map = "string, message", tag = "6")]
+    pub(crate) first_met: BTreeMap<String, Vector>,
 }
 
 /// A copy of another site that is under way.

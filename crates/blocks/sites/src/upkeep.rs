@@ -173,8 +173,10 @@ impl Site {
                     "every site takes writes: the setting writer names none",
                 )));
             };
-            if is_forced && view.state.is_restored {
-                self.store(&tx, &State { is_restored: false, ..view.state.clone() }).await?;
+            if is_forced {
+                let first_met = Default::default();
+                self.store(&tx, &State { is_restored: false, first_met, ..view.state.clone() })
+                    .await?;
             }
             let until = (!is_forced).then(|| self.space.now().plus(REQUEST_LIFETIME));
             if old != *own {

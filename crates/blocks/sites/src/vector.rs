@@ -2,6 +2,7 @@
 
 use crate::tables::Origin;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use outrigger_server::idempotency::digest;
 use prost::Message;
 use std::collections::BTreeMap;
 
@@ -14,6 +15,21 @@ pub struct Vector {
     /// The revisions, by site id.
     #[prost(btree_map = "fixed64, uint64", tag = "1")]
     pub revisions: BTreeMap<u64, u64>,
+}
+
+/// The field of a token that says which store it is of. A token without it counts for any.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+struct Owner {
+    #[prost(fixed64, tag = "2")]
+    store: u64,
+}
+
+impl Owner {
+    fn of(store: &str) -> Self {
+        Self {
+            store: digest([store.as_bytes()]).first_chunk().copied().map_or(0, u64::from_be_bytes),
+        }
+    }
 }
 
 impl Vector {
@@ -44,23 +60,26 @@ impl Vector {
     }
 
     /// Its form in a header.
-    #[must_use]
-    pub fn token(&self) -> String {
-        format!("1{}", URL_SAFE_NO_PAD.encode(self.encode_to_vec()))
+    pub(crate) fn token(&self, store: &str) -> String {
+        format!(
+            "1{}",
+            URL_SAFE_NO_PAD
+                .encode([self.encode_to_vec(), Owner::of(store).encode_to_vec()].concat())
+        )
     }
 
-    /// The inverse of [`Vector::token`]. Several tokens with commas between them are joined, and none is the empty vector.
-    #[must_use]
-    pub fn parse(tokens: &str) -> Option<Self> {
-        let mut all = Self::default();
-        for token in Some(tokens)
-            .filter(|it| it.len() <= TOKEN_BYTES_MAX)?
-            .split(',')
-            .map(str::trim)
-            .filter(|it| !it.is_empty())
-        {
-            all.join(&Self::decode(&*URL_SAFE_NO_PAD.decode(token.strip_prefix('1')?).ok()?).ok()?);
+    /// Joins those of the `tokens`, with commas between them, that are of `store`. It also returns the others, each after a comma.
+    pub(crate) fn parse(tokens: &str, store: &str) -> Option<(Self, String)> {
+        let (mut all, mut others) = (Self::default(), String::new());
+        let tokens = Some(tokens).filter(|it| it.len() <= TOKEN_BYTES_MAX)?.split(',');
+        for token in tokens.map(str::trim).filter(|it| !it.is_empty()) {
+            let bytes = &*URL_SAFE_NO_PAD.decode(token.strip_prefix('1')?).ok()?;
+            if [Owner::of(store), Owner::default()].contains(&Owner::decode(bytes).ok()?) {
+                all.join(&Self::decode(bytes).ok()?);
+            } else {
+                others.extend([",", token]);
+            }
         }
-        Some(all)
+        Some((all, others))
     }
 }

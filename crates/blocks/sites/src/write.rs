@@ -47,11 +47,11 @@ impl Site {
                 );
                 return abort(SiteError::Refused(Refusal(&codes::PASSIVE, why)));
             }
-            if view.state.is_restored
-                && self.settings.writer.is_some()
-                && !self.settings.peers.is_empty()
+            let peers = &self.settings.peers;
+            if self.settings.writer.is_some()
+                && (view.state.is_restored && !peers.is_empty() || view.behind(peers).is_some())
             {
-                let why = "this site was restored, and must catch up with a peer to know whether it still takes the writes";
+                let why = "this site is new or was restored, and must catch up with a peer to know whether it still takes the writes";
                 return abort(SiteError::Refused(Refusal(&codes::PASSIVE, why.to_owned())));
             }
             self.edit(&tx, &view, edits).await.map(|()| view)
