@@ -1,0 +1,89 @@
+//! JSON over HTTP to gRPC and back, as grpc-gateway does it, from a `.proto` file that is compiled at load.
+//!
+//! There is no network code here. [`Transcoder::call`] makes the gRPC request, the caller sends it, and hands the response
+//! to the [`Call`].
+
+mod body;
+mod call;
+mod compile;
+mod json;
+mod parameters;
+mod route;
+mod status;
+mod template;
+
+pub use call::Call;
+pub use status::Status;
+
+use http::Method;
+use route::Route;
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+/// The default for the size of a message in either direction, which is also that of gRPC's libraries.
+pub const MESSAGE_MAX: usize = 4 << 20;
+
+/// The methods of the services in one `.proto` file, by HTTP method and path.
+#[derive(Debug)]
+pub struct Transcoder {
+    routes: Vec<Arc<Route>>,
+    files: Vec<PathBuf>,
+    message_max: usize,
+}
+
+impl Transcoder {
+    /// Compiles `proto`, with imports from its folder or the nearest one above that has them. An error names file and line.
+    pub fn load(proto: &Path) -> Result<Self, String> {
+        let (file, files) = compile::compile(proto)?;
+        let mut routes = Vec::new();
+        for service in file.services() {
+            for method in service.methods() {
+                let found = Route::all_of(&method).map_err(|error| {
+                    let (line, name) =
+                        (compile::line_of(&file, method.path()).unwrap_or(1), method.name());
+                    format!("{}:{line}: google.api.http of {name}: {error}", proto.display())
+                })?;
+                routes.extend(found.into_iter().map(Arc::new));
+            }
+        }
+        if routes.is_empty() {
+            return Err(format!("{}: it has no service with a method", proto.display()));
+        }
+        Ok(Self { routes, files, message_max: MESSAGE_MAX })
+    }
+
+    /// Replaces [`MESSAGE_MAX`].
+    #[must_use]
+    pub fn with_message_max(self, bytes: u32) -> Self {
+        Self { message_max: bytes as usize, ..self }
+    }
+
+    /// The files that were read, as absolute paths. Those that are built in are not among them.
+    pub fn files(&self) -> &[PathBuf] {
+        &self.files
+    }
+
+    /// The gRPC call for a request. Path and query are still percent-encoded, and the query has no `?`.
+    pub fn call(
+        &self,
+        method: &Method,
+        raw_path: &str,
+        raw_query: &str,
+        body: &[u8],
+    ) -> Result<Call, Status> {
+        let path = raw_path.strip_prefix('/').ok_or_else(|| Status::invalid("Bad Request"))?;
+        let mut refusal = Status::new(status::NOT_FOUND, "Not Found");
+        // The last declaration wins, as in grpc-gateway, for which existing files are written.
+        for route in self.routes.iter().rev() {
+            let Some(variables) = route.template.capture(path) else { continue };
+            if route.verb.as_ref().is_none_or(|verb| verb == method) {
+                let request = route.request(&variables, raw_query, body, self.message_max)?;
+                return Call::new(Arc::clone(route), &request, self.message_max);
+            }
+            refusal = Status::new(status::UNIMPLEMENTED, "Method Not Allowed");
+        }
+        Err(refusal)
+    }
+}
