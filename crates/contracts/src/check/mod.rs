@@ -1,0 +1,92 @@
+//! Checks requests against a document.
+
+mod body;
+mod parameters;
+mod routes;
+mod values;
+
+pub use body::BodyRule;
+
+use crate::{
+    bounded,
+    document::{self, Operation},
+    schemas::Schemas,
+};
+use http::{HeaderMap, Method, StatusCode};
+use std::{fmt, path::Path};
+
+/// What an OpenAPI document asks of requests.
+pub struct Contract {
+    operations: Vec<Operation>,
+    routes: routes::Routes,
+    values: values::Values,
+}
+
+/// Why a request does not meet a [`Contract`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    /// 400, 404, 405 or 415.
+    pub status: StatusCode,
+    /// Such as `query.limit` or `body.items[2].count`; at most 300 characters.
+    pub place: String,
+    /// At most 300 characters. It can quote names from the request, but no values.
+    pub message: String,
+    /// With 405, the methods for the header `Allow`.
+    pub allowed: Vec<Method>,
+}
+
+impl Contract {
+    /// Reads a document in YAML or JSON. It blocks, for a large document noticeably.
+    ///
+    /// # Errors
+    /// The file, and what is wrong with it.
+    pub fn load(path: &Path) -> Result<Self, String> {
+        let mut schemas = Schemas::default();
+        let operations = document::read(path, &mut schemas, false)?;
+        let values =
+            values::Values::new(schemas).map_err(|it| format!("{}: {it}", path.display()))?;
+        Ok(Self { routes: routes::Routes::new(&operations), operations, values })
+    }
+
+    /// Checks all of a request but its body. `path` and `query`, which is without its `?`, are still percent-encoded.
+    ///
+    /// # Errors
+    /// The first violation.
+    pub fn check(
+        &self,
+        method: &Method,
+        path: &str,
+        query: Option<&str>,
+        headers: &HeaderMap,
+    ) -> Result<BodyRule<'_>, Violation> {
+        let (index, variables) = self.routes.find(method, path)?;
+        let request = &self.operations[index].request;
+        let sent = parameters::Sent::new(variables, query.unwrap_or_default(), headers);
+        request.parameters.iter().try_for_each(|one| sent.check(one, &self.values))?;
+        BodyRule::new(request, headers, &self.values)
+    }
+}
+
+impl fmt::Debug for Contract {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Contract of {} operations", self.operations.len())
+    }
+}
+
+impl Violation {
+    fn new(status: StatusCode, place: &str, message: impl fmt::Display) -> Self {
+        Self { status, place: bounded(place), message: bounded(message), allowed: Vec::new() }
+    }
+
+    fn bad(place: &str, message: impl fmt::Display) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, place, message)
+    }
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.place, self.message)
+    }
+}
+
+impl std::error::Error for Violation {}

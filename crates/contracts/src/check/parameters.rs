@@ -1,0 +1,248 @@
+//! Reads parameters in their styles, and gives their texts the types that their schemas ask for.
+
+use super::{
+    Violation,
+    routes::{Pairs, decoded},
+    values::Values,
+};
+use crate::{
+    document::Parameter,
+    media,
+    schemas::{Id, Schemas, list},
+};
+use http::HeaderMap;
+use serde_json::{Map, Value};
+
+/// The parameters of a request.
+pub(super) struct Sent<'a> {
+    path: Pairs<'a>,
+    query: &'a str,
+    headers: &'a HeaderMap,
+}
+
+/// All schemas that can apply to a value.
+struct Shape<'a>(&'a Schemas, Vec<&'a Value>);
+
+impl<'a> Sent<'a> {
+    pub(super) fn new(path: Pairs<'a>, query: &'a str, headers: &'a HeaderMap) -> Self {
+        Self { path, query, headers }
+    }
+
+    /// What was sent where `parameter` is, and has a name that `is_wanted`.
+    fn pairs(
+        &self,
+        parameter: &Parameter,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Vec<(String, String)> {
+        let lines = |name: &str| -> Vec<_> {
+            self.headers
+                .get_all(name)
+                .iter()
+                .map(|it| String::from_utf8_lossy(it.as_bytes()))
+                .collect()
+        };
+        let pair = |text: &str| {
+            let (name, value) = text.split_once('=').unwrap_or((text, ""));
+            let name = decoded(name);
+            is_wanted(&name).then(|| (name.into_owned(), decoded(value).into_owned()))
+        };
+        match parameter.location.as_str() {
+            "query" => self.query.replace('+', " ").split('&').filter_map(pair).collect(),
+            "cookie" => lines("cookie")
+                .join(";")
+                .replace('"', "")
+                .split(';')
+                .map(str::trim)
+                .filter_map(pair)
+                .collect(),
+            "header" => lines(&parameter.name)
+                .into_iter()
+                .map(|it| (parameter.name.clone(), it.into()))
+                .collect(),
+            _ => self
+                .path
+                .iter()
+                .filter(|it| is_wanted(&it.0))
+                .map(|it| (it.0.to_string(), it.1.to_string()))
+                .collect(),
+        }
+    }
+
+    pub(super) fn check(&self, parameter: &Parameter, values: &Values) -> Result<(), Violation> {
+        let Parameter { location, name, style, .. } = parameter;
+        // OpenAPI describes these headers elsewhere, and says to ignore them here.
+        if location == "header"
+            && ["accept", "content-type", "authorization"].contains(&name.as_str())
+        {
+            return Ok(());
+        }
+        let schemas = &values.schemas;
+        let shape = Shape(
+            schemas,
+            parameter.schema.map(|id| schemas.parts(&schemas.all[id])).unwrap_or_default(),
+        );
+        let is_spread = style == "form" && parameter.explodes && shape.allows("object");
+        let bracketed = |key: &str| {
+            let inner = key.strip_prefix(name)?.strip_prefix('[')?.strip_suffix(']')?;
+            (style == "deepObject" || is_spread).then(|| inner.to_owned())
+        };
+        let is_member = |key: &str| bracketed(key).is_some() || (is_spread && shape.names(key));
+        let pairs = self.pairs(parameter, |key| key == name || is_member(key));
+        if pairs.is_empty() {
+            // The members of a free-form object can have any name, so it is never known to be missing.
+            let is_free = is_spread && shape.1.iter().all(|it| it["properties"].is_null());
+            let is_missing = parameter.is_required && location != "path" && !is_free;
+            return if is_missing {
+                Err(Violation::bad(&parameter.place(), "it is required"))
+            } else {
+                Ok(())
+            };
+        }
+        let (Some(id), place) = (parameter.schema, parameter.place()) else { return Ok(()) };
+        let (own, members): (Vec<_>, Vec<_>) =
+            pairs.iter().partition(|it| it.0 == *name && !is_member(name));
+        let mut texts = own
+            .iter()
+            .map(|it| it.1.as_str())
+            .filter(|it| !(it.is_empty() && parameter.may_be_empty));
+        if style.contains('/') {
+            let is_json = media::is_json(style);
+            return texts.try_for_each(|it| {
+                if is_json {
+                    values.check(id, super::body::parse(it.as_bytes(), &place)?, &place)
+                } else {
+                    Ok(())
+                }
+            });
+        }
+        let members: Vec<_> = members
+            .iter()
+            .map(|(key, text)| (bracketed(key).unwrap_or_else(|| key.clone()), text.as_str()))
+            .collect();
+        // No standard says how deeper levels are written.
+        if !members.is_empty() && !members.iter().any(|it| it.0.contains('[')) {
+            let is_list = shape.allows("array") && !shape.allows("object");
+            let items: Vec<_> = members.iter().map(|it| it.1).collect();
+            any_fits(values, id, &place, |typed| {
+                vec![if is_list {
+                    shape.array(&items, typed)
+                } else {
+                    shape.object(&members, typed)
+                }]
+            })?;
+        }
+        let texts: Vec<_> = texts.collect();
+        // Apps differ in which of several values they take, so each has to fit.
+        let together = if shape.allows("array") { texts.len().max(1) } else { 1 };
+        texts.chunks(together).try_for_each(|texts| {
+            any_fits(values, id, &place, |typed| {
+                shape.readings(parameter, texts, typed).unwrap_or_default()
+            })
+        })
+    }
+}
+
+/// A text such as `7` can be a number, a string or a list of either. It is enough that one reading fits, with types or without.
+fn any_fits(
+    values: &Values,
+    id: Id,
+    place: &str,
+    read: impl Fn(bool) -> Vec<Value>,
+) -> Result<(), Violation> {
+    let mut first = None;
+    for value in [true, false].into_iter().flat_map(read) {
+        let Err(violation) = values.check(id, value, place) else { return Ok(()) };
+        first.get_or_insert(violation);
+    }
+    Err(first.unwrap_or_else(|| Violation::bad(place, "it is not written in its style")))
+}
+
+impl Shape<'_> {
+    fn allows(&self, kind: &str) -> bool {
+        self.1.iter().any(|it| list(&it["type"]).iter().any(|one| one == kind))
+    }
+
+    fn names(&self, member: &str) -> bool {
+        self.1.iter().any(|it| it["properties"].get(member).is_some())
+    }
+
+    fn inner(&self, pick: impl Fn(&Value) -> &Value) -> Self {
+        Self(self.0, self.1.iter().flat_map(|it| self.0.parts(pick(it))).collect())
+    }
+
+    fn scalar(&self, text: &str, typed: bool) -> Value {
+        let is_open = self.1.iter().all(|it| it["type"].is_null());
+        let allows = |kind| typed && (is_open || self.allows(kind));
+        let number = || {
+            let whole = text.parse::<i128>().ok().and_then(serde_json::Number::from_i128);
+            whole.or_else(|| serde_json::Number::from_f64(text.parse().ok()?))
+        };
+        match text {
+            "true" | "false" if allows("boolean") => (text == "true").into(),
+            "" | "null" if typed && self.allows("null") => Value::Null,
+            _ if allows("integer") || allows("number") => {
+                number().map_or_else(|| text.into(), Value::Number)
+            }
+            _ => text.into(),
+        }
+    }
+
+    fn array(&self, texts: &[&str], typed: bool) -> Value {
+        let items = self.inner(|it| it.get("prefixItems").map_or(&it["items"], |_| &Value::Null));
+        texts.iter().map(|text| items.scalar(text, typed)).collect()
+    }
+
+    fn object(&self, members: &[(String, &str)], typed: bool) -> Value {
+        let mut grouped = std::collections::BTreeMap::<_, Vec<_>>::new();
+        members.iter().for_each(|(name, text)| grouped.entry(name).or_default().push(*text));
+        let members = grouped.into_iter().map(|(name, texts)| {
+            let shape =
+                self.inner(|it| it["properties"].get(name).unwrap_or(&it["additionalProperties"]));
+            let is_list = texts.len() > 1 || shape.allows("array");
+            (
+                name.clone(),
+                if is_list { shape.array(&texts, typed) } else { shape.scalar(texts[0], typed) },
+            )
+        });
+        members.collect::<Map<_, _>>().into()
+    }
+
+    /// What `texts` can mean, or nothing if they are not in the parameter's style.
+    fn readings(&self, parameter: &Parameter, texts: &[&str], typed: bool) -> Option<Vec<Value>> {
+        let (own, explodes) = (format!(";{}=", parameter.name), parameter.explodes);
+        let (start, separator) = match parameter.style.as_str() {
+            "label" => (".", if explodes { "." } else { "," }),
+            "matrix" if explodes && self.allows("object") => (";", ";"),
+            "matrix" => (own.as_str(), if explodes { own.as_str() } else { "," }),
+            "spaceDelimited" => ("", " "),
+            "pipeDelimited" => ("", "|"),
+            _ => ("", ","),
+        };
+        let texts: Vec<_> = texts.iter().map(|it| it.strip_prefix(start)).collect::<Option<_>>()?;
+        let mut pieces = texts.clone();
+        if !explodes || matches!(parameter.location.as_str(), "path" | "header") {
+            pieces = texts
+                .iter()
+                .filter(|it| !it.is_empty())
+                .flat_map(|it| it.split(separator))
+                .collect();
+        }
+        if parameter.location == "header" {
+            pieces.iter_mut().for_each(|it| *it = it.trim());
+        }
+        let mut readings = Vec::from_iter(self.allows("array").then(|| self.array(&pieces, typed)));
+        if self.allows("object") {
+            let members: Option<Vec<_>> = if explodes {
+                pieces
+                    .iter()
+                    .map(|it| it.split_once('=').map(|(name, text)| (name.into(), text)))
+                    .collect()
+            } else {
+                pieces.chunks(2).map(|it| Some((it[0].into(), *it.get(1)?))).collect()
+            };
+            readings.extend(members.map(|members| self.object(&members, typed)));
+        }
+        readings.extend((texts.len() == 1).then(|| self.scalar(texts[0], typed)));
+        Some(readings)
+    }
+}

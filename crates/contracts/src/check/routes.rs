@@ -1,0 +1,98 @@
+//! Finds the operation of a request. `matchit` cannot: real documents have several variables in a segment, as in
+//! `{base}...{head}`, and templates that differ only in their names.
+
+use super::Violation;
+use crate::document::{Operation, template};
+use http::{Method, StatusCode};
+use percent_encoding::percent_decode_str;
+use std::{borrow::Cow, cmp::Reverse};
+
+/// In order of precedence.
+pub(super) struct Routes(Vec<Route>);
+
+struct Route {
+    /// For each segment, the texts around its variables.
+    segments: Vec<Vec<String>>,
+    names: Vec<String>,
+    method: Method,
+    operation: usize,
+}
+
+/// Names and their decoded values.
+pub(super) type Pairs<'a> = Vec<(Cow<'a, str>, Cow<'a, str>)>;
+
+pub(super) fn decoded(text: &str) -> Cow<'_, str> {
+    percent_decode_str(text).decode_utf8_lossy()
+}
+
+impl Routes {
+    pub(super) fn new(operations: &[Operation]) -> Self {
+        let mut routes = Vec::new();
+        for (index, operation) in operations.iter().enumerate() {
+            for base in &operation.bases {
+                let path = format!("{base}{}", operation.path);
+                let texts = |it| template(it).0.into_iter().map(|it| decoded(it).into()).collect();
+                routes.push(Route {
+                    segments: path.split('/').map(texts).collect(),
+                    names: path.split('/').flat_map(|it| template(it).1).map(Into::into).collect(),
+                    method: operation.method.parse().unwrap_or_default(),
+                    operation: index,
+                });
+            }
+        }
+        routes.sort_by_cached_key(|route| {
+            let ranks = route.segments.iter().map(|it| (it.len() > 1, Reverse(it.concat().len())));
+            (ranks.collect::<Vec<_>>(), route.method != Method::HEAD)
+        });
+        Self(routes)
+    }
+
+    pub(super) fn find(
+        &self,
+        method: &Method,
+        path: &str,
+    ) -> Result<(usize, Pairs<'_>), Violation> {
+        let segments: Vec<_> = path.split('/').map(decoded).collect();
+        let (mut allowed, mut values) = (Vec::new(), Vec::new());
+        for route in self.0.iter().filter(|it| it.segments.len() == segments.len()) {
+            values.clear();
+            let mut pairs = route.segments.iter().zip(&segments);
+            if !pairs.all(|(texts, segment)| capture(texts, segment, &mut values).is_some()) {
+                continue;
+            }
+            allowed.push(route.method.clone());
+            allowed.extend((route.method == Method::GET).then_some(Method::HEAD));
+            if allowed.contains(method) {
+                let pairs = route
+                    .names
+                    .iter()
+                    .zip(values)
+                    .map(|(name, it)| (name.into(), it.to_owned().into()));
+                return Ok((route.operation, pairs.collect()));
+            }
+        }
+        if allowed.is_empty() {
+            return Err(Violation::new(StatusCode::NOT_FOUND, "path", "the API has no such path"));
+        }
+        allowed.sort_by(|one, other| one.as_str().cmp(other.as_str()));
+        allowed.dedup();
+        let message = "the path does not have this method";
+        Err(Violation {
+            allowed,
+            ..Violation::new(StatusCode::METHOD_NOT_ALLOWED, "method", message)
+        })
+    }
+}
+
+/// Adds what stands between `texts` in `segment` to `values`. No variable is empty.
+fn capture<'a>(texts: &[String], segment: &'a str, values: &mut Vec<&'a str>) -> Option<()> {
+    let [first, between @ .., last] = texts else { return (texts[0] == segment).then_some(()) };
+    let mut rest = segment.strip_prefix(first)?.strip_suffix(last)?;
+    for text in between {
+        let (at, _) = rest.match_indices(text).find(|(at, _)| *at > 0)?;
+        values.push(&rest[..at]);
+        rest = &rest[at + text.len()..];
+    }
+    values.push(rest);
+    (!rest.is_empty()).then_some(())
+}

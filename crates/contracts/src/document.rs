@@ -1,0 +1,270 @@
+//! The operations of a document, with references followed and with what they inherit filled in.
+
+use crate::{
+    files::{At, Files},
+    schemas::{Id, Importer, Schemas, list},
+};
+use serde_json::Value;
+use std::{collections::BTreeSet, path::Path};
+
+const METHODS: [&str; 8] = ["get", "put", "post", "delete", "options", "head", "patch", "trace"];
+/// The most operations, parameters, responses and media types together, however often references repeat them.
+const ENTRIES_MAX: usize = 500_000;
+/// The most base paths of an operation.
+const BASES_MAX: usize = 64;
+
+/// Media types in lower case, and their schemas.
+pub(crate) type Content = Vec<(String, Option<Id>)>;
+
+#[derive(Debug)]
+pub(crate) struct Operation {
+    /// In upper case.
+    pub(crate) method: String,
+    /// A template, or the name of a webhook.
+    pub(crate) path: String,
+    pub(crate) is_webhook: bool,
+    pub(crate) is_deprecated: bool,
+    pub(crate) sunset: Option<String>,
+    /// The paths of its servers, without a slash at the end.
+    pub(crate) bases: BTreeSet<String>,
+    pub(crate) request: Message,
+    pub(crate) responses: Vec<(String, Message)>,
+    /// Each set is a way to get in: the credentials and scopes that are needed together.
+    pub(crate) security: Vec<BTreeSet<String>>,
+}
+
+/// A request, or a response, whose headers are its parameters.
+#[derive(Debug, Default)]
+pub(crate) struct Message {
+    pub(crate) parameters: Vec<Parameter>,
+    pub(crate) content: Content,
+    pub(crate) requires_body: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Parameter {
+    pub(crate) location: String,
+    /// That of a header is in lower case.
+    pub(crate) name: String,
+    pub(crate) is_required: bool,
+    pub(crate) may_be_empty: bool,
+    /// A style, or the media type of a parameter with `content`.
+    pub(crate) style: String,
+    pub(crate) explodes: bool,
+    pub(crate) schema: Option<Id>,
+}
+
+impl Parameter {
+    pub(crate) fn place(&self) -> String {
+        format!("{}.{}", self.location, self.name)
+    }
+}
+
+/// The texts around the variables of a template, and their names. There is one text more than there are names.
+pub(crate) fn template(text: &str) -> (Vec<&str>, Vec<&str>) {
+    let (mut texts, mut names, mut rest) = (Vec::new(), Vec::new(), text);
+    while let Some((text, after)) = rest.split_once('{')
+        && let Some((name, after)) = after.split_once('}')
+    {
+        texts.push(text);
+        names.push(name);
+        rest = after;
+    }
+    texts.push(rest);
+    (texts, names)
+}
+
+/// Reads the document at `path` and adds its schemas to `schemas`. Without `is_whole` it reads only what a request must meet.
+pub(crate) fn read(
+    path: &Path,
+    schemas: &mut Schemas,
+    is_whole: bool,
+) -> Result<Vec<Operation>, String> {
+    let files = Files::default();
+    let root = files.open(path)?;
+    let named = |error: String| format!("{}: {error}", path.display());
+    let version = root.value["openapi"].to_string();
+    let version: Vec<_> = version.trim_matches('"').split('.').take(2).collect();
+    if !root.value["swagger"].is_null() {
+        return Err(named("it is Swagger 2; convert it to OpenAPI 3.0 or 3.1".into()));
+    } else if !matches!(version[..], ["3", "0" | "1"]) {
+        return Err(named("its field `openapi` does not say 3.0 or 3.1".into()));
+    }
+    let importer = Importer::new(schemas, version[1] == "0");
+    let mut reader = Reader { root, importer, is_whole, entries: 0, name: String::new() };
+    let paths = root.get("paths").members().filter(|it| !it.0.starts_with("x-"));
+    let webhooks = root.get("webhooks").members().filter(|_| is_whole);
+    let mut operations = Vec::new();
+    for ((path, item), is_webhook) in
+        paths.map(|it| (it, false)).chain(webhooks.map(|it| (it, true)))
+    {
+        let item = item.resolved().map_err(|error| named(format!("{path}: {error}")))?;
+        for method in METHODS.into_iter().filter(|it| item.value[it].is_object()) {
+            reader.name = format!("{} {path}", method.to_uppercase());
+            let operation = reader.operation(path, item, method, is_webhook);
+            operations.push(operation.map_err(|error| named(format!("{}: {error}", reader.name)))?);
+        }
+    }
+    reader.importer.finish().map_err(named)?;
+    Ok(operations)
+}
+
+struct Reader<'a> {
+    root: At<'a>,
+    importer: Importer<'a>,
+    is_whole: bool,
+    entries: usize,
+    /// The operation that is being read.
+    name: String,
+}
+
+impl<'a> Reader<'a> {
+    fn entry(&mut self, at: At<'a>) -> Result<At<'a>, String> {
+        self.entries += 1;
+        if self.entries > ENTRIES_MAX {
+            return Err(format!("over {ENTRIES_MAX} operations, parameters and bodies in all"));
+        }
+        at.resolved()
+    }
+
+    fn operation(
+        &mut self,
+        path: &str,
+        item: At<'a>,
+        method: &str,
+        is_webhook: bool,
+    ) -> Result<Operation, String> {
+        let at = self.entry(item.get(method))?;
+        let mut request = self.message(at.get("requestBody"))?;
+        for parameter in item.get("parameters").items().chain(at.get("parameters").items()) {
+            let parameter = self.entry(parameter)?;
+            let (Some(location), Some(name)) = (parameter.text("in"), parameter.text("name"))
+            else {
+                return Err("a parameter needs `in` and `name`".into());
+            };
+            if !["path", "query", "header", "cookie"].contains(&location) {
+                return Err(format!("the parameter {name} cannot be in {location}"));
+            }
+            let new = self.parameter(location, name, parameter)?;
+            request
+                .parameters
+                .retain(|old| (&old.location, &old.name) != (&new.location, &new.name));
+            request.parameters.push(new);
+        }
+        let mut responses = Vec::new();
+        for (status, response) in at.get("responses").members() {
+            if self.is_whole && !status.starts_with("x-") {
+                responses.push((status.to_uppercase(), self.message(response)?));
+            }
+        }
+        let mut servers = [at, item, self.root].into_iter().map(|it| it.get("servers"));
+        Ok(Operation {
+            method: method.to_uppercase(),
+            path: path.to_owned(),
+            is_webhook,
+            is_deprecated: at.is("deprecated"),
+            sunset: at.text("x-sunset").map(str::to_owned),
+            bases: servers
+                .find(|it| it.items().count() > 0)
+                .map_or(Ok([String::new()].into()), bases)?,
+            request,
+            responses,
+            security: self.security(at)?,
+        })
+    }
+
+    fn message(&mut self, at: At<'a>) -> Result<Message, String> {
+        let at = self.entry(at)?;
+        let mut parameters = Vec::new();
+        for (name, header) in at.get("headers").members() {
+            let header = self.entry(header)?;
+            parameters.push(self.parameter("header", name, header)?);
+        }
+        Ok(Message { parameters, content: self.content(at)?, requires_body: at.is("required") })
+    }
+
+    fn content(&mut self, at: At<'a>) -> Result<Content, String> {
+        let media = at.get("content").members().map(|(media, at)| {
+            let (media, at) = (media.to_lowercase(), self.entry(at)?);
+            let is_read = self.is_whole || crate::media::is_json(&media) || media.contains('*');
+            Ok((media, is_read.then(|| self.schema(at)).flatten()))
+        });
+        media.collect()
+    }
+
+    fn schema(&mut self, at: At<'a>) -> Option<Id> {
+        (!at.value["schema"].is_null()).then(|| self.importer.add(at.get("schema"), &self.name))
+    }
+
+    fn parameter(&mut self, location: &str, name: &str, at: At<'a>) -> Result<Parameter, String> {
+        let usual = if matches!(location, "query" | "cookie") { "form" } else { "simple" };
+        let styled = (at.text("style").unwrap_or(usual).to_owned(), self.schema(at));
+        let (style, schema) = self.content(at)?.pop().unwrap_or(styled);
+        Ok(Parameter {
+            location: location.to_owned(),
+            name: if location == "header" { name.to_lowercase() } else { name.to_owned() },
+            is_required: at.is("required"),
+            may_be_empty: at.is("allowEmptyValue"),
+            explodes: at.value["explode"].as_bool().unwrap_or(style == "form"),
+            style,
+            schema,
+        })
+    }
+
+    /// The name of a scheme counts beside how it is sent, because two bearer tokens need not be the same token.
+    fn security(&mut self, operation: At<'a>) -> Result<Vec<BTreeSet<String>>, String> {
+        let owner = if operation.value["security"].is_array() { operation } else { self.root };
+        let mut ways = Vec::new();
+        for way in owner.get("security").items() {
+            let mut needs = BTreeSet::new();
+            for (name, scopes) in way.members() {
+                let scheme =
+                    self.entry(self.root.get("components").get("securitySchemes").get(name))?;
+                let words = ["type", "scheme", "in", "name"].map(|it| scheme.text(it));
+                let mut how = words.into_iter().flatten().collect::<Vec<_>>().join(" ");
+                if !matches!(scheme.text("in"), Some("query" | "cookie")) {
+                    how.make_ascii_lowercase();
+                }
+                let sent = format!("{name} ({how})");
+                needs.extend(
+                    scopes.items().map(|scope| format!("{sent} with scope {}", scope.value)),
+                );
+                needs.insert(sent);
+            }
+            ways.push(needs);
+        }
+        Ok(if ways.is_empty() { vec![BTreeSet::new()] } else { ways })
+    }
+}
+
+/// The paths of `servers`, for each listed or default value of their variables.
+fn bases(servers: At<'_>) -> Result<BTreeSet<String>, String> {
+    let path = |url: &str| {
+        let after_host =
+            |(_, rest): (_, &str)| rest.find('/').map_or("", |at| &rest[at..]).to_owned();
+        url.split_once("//").map_or_else(|| url.to_owned(), after_host)
+    };
+    let mut all = BTreeSet::new();
+    for server in servers.items() {
+        let url = path(server.text("url").unwrap_or_default());
+        let (texts, names) = template(&url);
+        let mut urls = vec![texts[0].to_owned()];
+        for (name, text) in names.into_iter().zip(&texts[1..]) {
+            let variable = &server.value["variables"][name];
+            let values = list(&variable["enum"]).iter().chain([&variable["default"]]);
+            let values: BTreeSet<_> = values.filter_map(Value::as_str).collect();
+            let longer =
+                urls.iter().flat_map(|url| values.iter().map(move |it| format!("{url}{it}{text}")));
+            urls = longer.take(BASES_MAX + 1).collect();
+        }
+        for url in urls {
+            let url = path(&url);
+            let segments = url.split('/').filter(|it| !matches!(*it, "" | "."));
+            all.insert(segments.flat_map(|it| ["/", it]).collect());
+        }
+        if all.len() > BASES_MAX {
+            return Err(format!("its servers have more than {BASES_MAX} base paths"));
+        }
+    }
+    Ok(if all.is_empty() { [String::new()].into() } else { all })
+}

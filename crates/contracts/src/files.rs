@@ -1,0 +1,123 @@
+//! The files of a document as JSON trees, and the references between them.
+
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+use std::{
+    cell::Cell,
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// The most bytes in all files of a document. GitHub's has a fifth of it.
+const BYTES_MAX: u64 = 64 << 20;
+const FILES_MAX: usize = 10_000;
+/// The most values in a YAML file, and again the most that its aliases repeat.
+const VALUES_MAX: usize = 5_000_000;
+/// The most references in a row.
+const HOPS_MAX: usize = 32;
+
+/// The files that were read so far.
+#[derive(Default)]
+pub(crate) struct Files {
+    trees: boxcar::Vec<(PathBuf, Value)>,
+    bytes: Cell<u64>,
+}
+
+/// A value, and the file that its references start from.
+#[derive(Clone, Copy)]
+pub(crate) struct At<'a> {
+    files: &'a Files,
+    file: &'a (PathBuf, Value),
+    pub(crate) value: &'a Value,
+}
+
+impl Files {
+    pub(crate) fn open(&self, path: &Path) -> Result<At<'_>, String> {
+        let named = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
+        let path = path.canonicalize().map_err(|error| named(&error))?;
+        let index = match self.trees.iter().find(|(_, file)| file.0.as_os_str() == path) {
+            Some((index, _)) => index,
+            None => self.trees.push((path.clone(), self.read(&path).map_err(|it| named(&it))?)),
+        };
+        Ok(At { files: self, file: &self.trees[index], value: &self.trees[index].1 })
+    }
+
+    fn read(&self, path: &Path) -> Result<Value, Box<dyn std::error::Error>> {
+        let metadata = path.metadata()?;
+        self.bytes.set(self.bytes.get().saturating_add(metadata.len()));
+        if !metadata.is_file() {
+            return Err("it is not a file".into());
+        } else if self.bytes.get() > BYTES_MAX || self.trees.count() == FILES_MAX {
+            let most = BYTES_MAX >> 20;
+            return Err(format!("a document has at most {most} MiB in {FILES_MAX} files").into());
+        }
+        let text = String::from_utf8(fs::read(path)?).or(Err("it is not UTF-8; save it so"))?;
+        let text = text.trim_start_matches('\u{feff}');
+        match serde_json::from_str(text) {
+            Ok(tree) => return Ok(tree),
+            Err(error) if path.extension().is_some_and(|it| it == "json") => Err(error)?,
+            Err(_) => {}
+        }
+        // The reader of resource files does not fit: its limits are for small files, and in YAML 1.1 the country `NO` is false.
+        let mut options = serde_saphyr::options! {
+            strict_booleans: true,
+            with_snippet: false,
+            budget: serde_saphyr::budget! {
+                max_events: 2 * VALUES_MAX,
+                max_nodes: VALUES_MAX,
+                max_depth: 100,
+                enforce_alias_anchor_ratio: false,
+            },
+        };
+        options.alias_limits.max_total_replayed_events = VALUES_MAX;
+        Ok(serde_saphyr::from_str_with_options(text, options)?)
+    }
+}
+
+impl<'a> At<'a> {
+    /// The member `name`, or null.
+    pub(crate) fn get(self, name: &str) -> Self {
+        Self { value: &self.value[name], ..self }
+    }
+
+    pub(crate) fn text(self, name: &str) -> Option<&'a str> {
+        self.value[name].as_str()
+    }
+
+    pub(crate) fn is(self, name: &str) -> bool {
+        self.value[name] == true
+    }
+
+    pub(crate) fn members(self) -> impl Iterator<Item = (&'a str, Self)> {
+        let members = self.value.as_object().into_iter().flatten();
+        members.map(move |(name, value)| (name.as_str(), Self { value, ..self }))
+    }
+
+    pub(crate) fn items(self) -> impl Iterator<Item = Self> {
+        self.value.as_array().into_iter().flatten().map(move |value| Self { value, ..self })
+    }
+
+    /// What `reference` points to.
+    pub(crate) fn target(self, reference: &str) -> Result<Self, String> {
+        let (file, pointer) = reference.split_once('#').unwrap_or((reference, ""));
+        let [file, pointer] = [file, pointer].map(|it| percent_decode_str(it).decode_utf8_lossy());
+        let root = if file.is_empty() {
+            Self { value: &self.file.1, ..self }
+        } else if file.contains(':') || file.starts_with(['/', '\\']) {
+            return Err(format!("$ref {reference} is not a relative path; nothing is fetched"));
+        } else {
+            self.files.open(&self.file.0.with_file_name(&*file))?
+        };
+        let missing = || format!("$ref {reference} is not a JSON pointer to anything");
+        Ok(Self { value: root.value.pointer(&pointer).ok_or_else(missing)?, ..root })
+    }
+
+    /// This value, or what it refers to.
+    pub(crate) fn resolved(mut self) -> Result<Self, String> {
+        for _ in 0..=HOPS_MAX {
+            let Some(reference) = self.text("$ref") else { return Ok(self) };
+            self = self.target(reference)?;
+        }
+        Err(format!("more than {HOPS_MAX} $ref follow each other, or they form a circle"))
+    }
+}
