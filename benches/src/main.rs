@@ -61,6 +61,7 @@ const MEASURES: [(&str, Measure); 40] = [
     ("sites", measure::spread::sites),
     ("cassandra", measure::connectors::cassandra::run),
     ("invoke", measure::invoke::run),
+    ("gateway", measure::gateway::run),
     ("hosts", measure::invoke::between_runtimes),
     ("bodies", measure::bodies::run),
     ("delivery", measure::delivery::run),

@@ -110,6 +110,16 @@ fn the_api_server_accepts_all_of_it_under_the_restricted_policy() -> Result<()> 
         assert_eq!(data["admin-token"].is_string(), has_token, "{values}");
     }
 
+    install(
+        "outrigger",
+        &chart,
+        "apps.orders.image=orders,gateway.enabled=true,gateway.tlsSecrets={shop.example.com}",
+    )?;
+    assert_eq!(
+        cluster.get(&format!("{CORE}/services/outrigger-gateway"))?["spec"]["ports"][0]["targetPort"],
+        8080
+    );
+
     // As a chart, so that Kubernetes' own YAML reader gets the command's output.
     let injected = Folder::new("chart")?;
     injected.write("Chart.yaml", "{apiVersion: v2, name: shop, version: 1.0.0}")?;
@@ -137,6 +147,7 @@ fn the_api_server_accepts_all_of_it_under_the_restricted_policy() -> Result<()> 
             &json!({ "metadata": { "generateName": "pod" }, "spec": spec }),
         )
     };
+    admit(&spec("deployments/outrigger-gateway")?)?;
     for spec in [&node, &shop, job, &spec("deployments/orders")?] {
         admit(spec)?;
     }

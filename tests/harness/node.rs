@@ -66,6 +66,14 @@ impl Start {
         Self { verb: "run", command, ..Self::sidecar(app_id) }
     }
 
+    /// A gateway for the documents `routes`, on `port` unless they name another.
+    #[must_use]
+    pub fn gateway(port: u16, routes: &str) -> Self {
+        Self { verb: "gateway", ..Self::sidecar("gateway") }
+            .flag("--gateway-listen", &port.to_string())
+            .resource("routes.yaml", routes)
+    }
+
     /// Many apps: `run -f file`. Ports are in the file.
     #[must_use]
     pub fn run_file(file: &Path) -> Self {

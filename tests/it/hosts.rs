@@ -472,7 +472,7 @@ fn a_tenant_reaches_its_own_cell_and_never_another() -> Result<()> {
             .map(|it| it.json()["app"].take())
     };
     assert_eq!([cell("acme")?, cell("other")?], ["b", "a"]);
-    assert!(call(&front, "/v1.0/invoke/shop/method/x")?.text().contains("it has cells"));
+    assert!(call(&front, "/v1.0/invoke/shop/method/x")?.text().contains("in the header tenant"));
     assert_eq!(cell("acme, acme")?, Value::Null);
     second.kill()?;
     assert_eq!([cell("acme")?, cell("other")?], [Value::Null, json!("a")]);

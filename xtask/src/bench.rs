@@ -39,6 +39,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let mut said = Vec::new();
     if names.is_empty() || !others.is_empty() {
         let mut command = bench_command(&others)?;
+        if others.is_empty() || others.iter().any(|name| name == "gateway") {
+            tools::traefik()?;
+        }
         if others.is_empty() || others.iter().any(|name| name == WORKFLOWS) {
             tools::temporal()?;
             let (packages, node) = tools::restate()?;

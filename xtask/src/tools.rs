@@ -217,6 +217,11 @@ pub(crate) fn temporal() -> Result<()> {
     go_program("temporal-load", "benches/temporal", "load", &[])
 }
 
+/// Traefik, for the benchmark of the gateway.
+pub(crate) fn traefik() -> Result<()> {
+    conda("traefik", &["traefik=3.7.1"])
+}
+
 /// The npm packages of the lock file in `folder`, under `name`.
 fn javascript(node: &Option<String>, name: &str, folder: &str) -> Result<()> {
     let pins = fs::read_to_string(format!("{folder}/package-lock.json"))?;

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt, Empty, Full, StreamBody, combinators::UnsyncBoxBody};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// A type-erased error.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -41,6 +42,27 @@ where
     B::Error: Into<BoxError>,
 {
     body.map_err(Into::into).boxed_unsync()
+}
+
+/// What `reader` gives, up to its end.
+pub fn from_reader(reader: impl AsyncRead + Send + Unpin + 'static) -> Body {
+    let read = |mut reader| async move {
+        let mut buffer = BytesMut::with_capacity(8 << 10);
+        let count = AsyncReadExt::read_buf(&mut reader, &mut buffer).await?;
+        Ok::<_, std::io::Error>((count > 0).then(|| (Frame::data(buffer.freeze()), reader)))
+    };
+    streamed(StreamBody::new(futures_util::stream::try_unfold(reader, read)))
+}
+
+/// Writes `body` up to its end or an error, and then shuts `writer` down.
+pub async fn write_to(mut body: Body, mut writer: impl AsyncWrite + Unpin) {
+    while let Some(Ok(frame)) = body.frame().await {
+        let data = frame.into_data().unwrap_or_default();
+        if writer.write_all(&data).await.is_err() || writer.flush().await.is_err() {
+            break;
+        }
+    }
+    drop(writer.shutdown().await);
 }
 
 /// Why a body could not be read to its end.

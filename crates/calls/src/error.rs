@@ -65,6 +65,14 @@ pub enum CallError {
         /// What is wrong with it.
         reason: &'static str,
     },
+    /// The app has cells, and the call names no single tenant.
+    #[error("the app {app:?} has cells: name one tenant in the header {header}")]
+    NoTenant {
+        /// The app.
+        app: String,
+        /// The header that names the tenant.
+        header: String,
+    },
     /// The path is invalid, or the access list and the app could read it differently.
     #[error(transparent)]
     BadPath(#[from] BadPath),
@@ -227,7 +235,10 @@ impl CallError {
         match self {
             Self::NotFound { .. } => Kind::NotFound,
             Self::NoEndpoint { .. } | Self::NoRouteToPeer { .. } => Kind::NotConfigured,
-            Self::BadTarget { .. } | Self::BadPath(_) | Self::RequestBody(_) => Kind::Invalid,
+            Self::BadTarget { .. }
+            | Self::NoTenant { .. }
+            | Self::BadPath(_)
+            | Self::RequestBody(_) => Kind::Invalid,
             Self::Forbidden(_) => Kind::Forbidden,
             Self::Timeout { .. } => Kind::Timeout,
             Self::Overloaded { .. } | Self::NotAdmitted { .. } => Kind::Exhausted,

@@ -25,11 +25,12 @@
 //! | `fault_injection.rs` | injected faults |
 //! | `caller_limits.rs` | rate limits and bulkheads for each caller, route or header value |
 //! | `app_health.rs` | health checks |
+//! | `marks.rs` | the headers of calls from a gateway, of sessions, versions and upgrades |
 //!
 //! The invariant: the path that the access list checked is the path that is sent, and a request that may have reached
 //! the callee is never sent a second time unless a policy says so or the method is idempotent.
 //!
-//! This is not a gateway with routes. It knows no header names but those of HTTP and gRPC; callers supply the others as
+//! This is not a gateway with routes. It knows no header names but those of HTTP, gRPC and its own; callers supply the others as
 //! values.
 #![forbid(unsafe_code)]
 
@@ -44,6 +45,7 @@ mod fallback;
 mod fault_injection;
 mod http_client;
 mod invoke;
+pub mod marks;
 mod opaque;
 mod outbound;
 mod peers;
@@ -57,9 +59,9 @@ pub use app_health::{AppHealth, Health, Probe, ProbeSettings, http_probe};
 pub use body::{Body, BoxError};
 pub use caller_limits::{CallerBulkhead, CallerLimits, CallerRateLimit, LimitKey};
 pub use directory::{
-    AppChannel, AppProtocol, AppTarget, Base, Cells, ChannelSettings, Directory, HttpEndpoint,
-    Instances, Lookup, LookupSettings, PeerInstance, Registration, RequestFilter, ResponseHook,
-    Target, UnknownProtocol, split_invocation,
+    AppChannel, AppProtocol, AppTarget, Base, CallbackTest, Cells, ChannelSettings, Directory,
+    HttpEndpoint, Instances, Lookup, LookupSettings, PeerInstance, Registration, RequestFilter,
+    ResponseHook, Target, UnknownProtocol, split_invocation,
 };
 pub use error::{CallError, Phase};
 pub use external::{External, ServiceLocation};
@@ -73,9 +75,9 @@ pub use http_client::{
     Timeouts, resolve, strip_hop_by_hop,
 };
 pub use invoke::{
-    AccessList, AttemptLog, BadPath, CallOptions, CallPolicy, Caller, CanonicalPath, FAILURES,
-    Forwarding, Gate, GatedCall, HeaderEdits, Inbound, Invocation, Invoker, Over, PATH_BYTES_MAX,
-    RETRY, Refusal, StickyBy, access, grpc,
+    AccessList, AttemptLog, BadPath, CallOptions, CallPolicy, CallWatch, Caller, CanonicalPath,
+    FAILURES, Forwarding, Gate, GatedCall, HeaderEdits, Inbound, Invocation, Invoker, Over,
+    PATH_BYTES_MAX, RETRY, Refusal, StickyBy, access, grpc,
 };
 pub use opaque::Opaque;
 pub use outbound::{

@@ -167,7 +167,9 @@ impl CacheState {
             scope.push('\n');
             scope.push_str(&writes.load(Ordering::Acquire).to_string());
         }
-        for name in &self.settings.key_headers {
+        for name in
+            self.settings.key_headers.iter().chain(&[crate::marks::GATEWAY, crate::marks::VERSION])
+        {
             for value in headers.get_all(name) {
                 // Values have no line breaks, so the key is unambiguous.
                 scope.push('\n');

@@ -37,6 +37,7 @@ mod telemetry;
 pub mod topic_tail;
 
 pub use blocks::BLOCKS;
+pub use components::gateway::route_table;
 pub use components::ineffective::warnings as ineffective;
 pub(crate) use engines::Engines;
 pub use engines::{FolderRole, follow, share};

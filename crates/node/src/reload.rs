@@ -267,6 +267,7 @@ fn kind(body: &Body) -> &'static str {
         Body::WorkflowAccessPolicy(_) => "workflow access policy",
         Body::Workflow(it) if it.saga.is_some() => "saga",
         Body::Workflow(_) => "workflow",
+        Body::Gateway(it) => it.kind,
         Body::Other(_) => "resource",
     }
 }

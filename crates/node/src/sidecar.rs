@@ -315,6 +315,7 @@ impl Sidecar {
             let profile = profile.borrow();
             channel.set_ready(profile.ready);
             channel.set_unready(&profile.unready);
+            channel.set_version(&profile.version);
         }
         self.apply_weight(&self.state());
     }

@@ -75,6 +75,49 @@ pub(crate) fn sidecar(layers: &Layers, environment: &Environment) -> Result<Laun
     Ok(Launch { node, apps: vec![app], run_file: None, notices: Vec::new() })
 }
 
+/// The plan of `gateway`.
+///
+/// # Errors
+/// When a setting is out of range.
+pub(crate) fn gateway(layers: &Layers, environment: &Environment) -> Result<Launch, Failure> {
+    let mut settings = AppSettings::of_gateway(layers)?;
+    find_resources(&mut settings, Path::new(""));
+    let mut launch = sidecar(layers, environment)?;
+    launch.apps[0].settings = settings;
+    Ok(launch)
+}
+
+/// The gateway for the routes among the resources of `apps`, if there are any and no app has its id.
+fn gateway_beside(layers: &Layers, apps: &[AppLaunch]) -> Result<Option<AppLaunch>, Failure> {
+    let is_route = |it: &outrigger_resources::Resource| matches!(&it.body, outrigger_resources::Body::Gateway(it) if it.is_route());
+    let mut distinct: Vec<_> = apps.iter().map(|it| &it.settings).collect();
+    distinct.dedup_by_key(|it| &it.resources);
+    let Some(beside) = distinct
+        .into_iter()
+        .find(|it| resources::read(&it.resources).resources.iter().any(is_route))
+    else {
+        return Ok(None);
+    };
+    let (resources, configuration) = (beside.resources.clone(), beside.configuration.clone());
+    let settings = AppSettings { resources, configuration, ..AppSettings::of_gateway(layers)? };
+    let port = settings.gateway.as_ref().map(|it| it.listen.port());
+    if let Some(app) =
+        apps.iter().find(|it| it.settings.channel.as_ref().is_some_and(|it| it.port == port))
+    {
+        let what =
+            format!("the app {} has the port of the gateway that its routes get", app.settings.id);
+        return Err(Failure::new("OUTR-0001", Exit::Usage, what)
+            .help("choose another with --gateway-listen"));
+    }
+    let is_free = apps.iter().all(|it| it.settings.id != settings.id);
+    Ok(is_free.then(|| AppLaunch {
+        settings,
+        command: None,
+        output: LogDestination::Console,
+        logs_dir: PathBuf::new(),
+    }))
+}
+
 /// The plan of `run -- command`: one app, which is started as a child process if there is a command.
 ///
 /// # Errors
@@ -114,8 +157,10 @@ pub(crate) fn from_run_file(
     let path = &file.origin.file;
     let folder = path.parent().unwrap_or(Path::new(""));
     let apps = file.apps.iter().map(|app| app_from_run_file(layers, folder, app));
+    let mut apps: Vec<_> = apps.collect::<Result<_, _>>()?;
+    apps.extend(gateway_beside(layers, &apps)?);
     Ok(Launch {
-        apps: apps.collect::<Result<_, _>>()?,
+        apps,
         node: NodeSettings::read(layers, environment, ComponentsMode::Auto)?,
         run_file: Some(path.canonicalize().unwrap_or_else(|_| path.to_path_buf())),
         notices: issues.iter().map(Notice::from).collect(),

@@ -59,6 +59,8 @@ pub mod header {
     pub const IDEMPOTENT: &str = "outrigger-idempotent";
     /// The callee's instruction about retrying: `no`, `elsewhere` or `after=<ms>`.
     pub const RETRY: &str = "outrigger-retry";
+    /// Who the client is, as a gateway has found.
+    pub const SUBJECT: &str = "outrigger-subject";
     /// The lowest [`crate::Rank::index`] that the callee admits while it sheds load.
     pub const LEVEL: &str = "outrigger-level";
     /// The delay before a retry in HTTP: seconds or a date.

@@ -104,6 +104,7 @@ pub mod reason;
 mod recent;
 mod retry;
 mod rng;
+pub mod rollout;
 mod shard;
 mod shed;
 mod stack;

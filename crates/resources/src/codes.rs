@@ -190,6 +190,9 @@ codes! {
     SAGA_CYCLE "OUTR-0155" "Saga runs itself"
         "A saga runs itself as a step, directly or through other sagas, so it would never end."
         "Remove one of these steps. A loop belongs in a workflow in code."
+    BAD_ROUTE "OUTR-0156" "Route cannot be served"
+        "A document of the gateway has a field that is unknown or not supported, or parts that do not fit together."
+        "Correct the document; docs/concepts/gateway.md lists what is supported."
 }
 
 #[cfg(test)]

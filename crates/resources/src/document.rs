@@ -63,10 +63,13 @@ pub(crate) fn read(report: &mut Report, root: &Node, base: &Configuration) -> Op
         report.warn(codes::NOT_A_RESOURCE, root.position, message);
         return None;
     };
+    if let Some(resource) = crate::gateway::read(report.origin(root.position), root) {
+        return Some(resource);
+    }
     let mut fields = Fields::open(report, root, String::new())?;
     let (kind, version) = identify(report, &mut fields)?;
     report.protect(protections(kind));
-    report.is_strict = OWN_KINDS.contains(&kind);
+    report.strict = OWN_KINDS.contains(&kind).then_some(codes::BAD_SAGA);
     let head = Head::read(report, &mut fields, kind != "Configuration");
     let origin = report.origin(root.position);
     let body = match kind {
@@ -174,8 +177,10 @@ fn own<'n>(
         None => {
             let message = format!("there is no kind {kind} in {api_version}");
             let origin = report.origin(fields.position_of("kind"));
-            Issue::error(codes::UNKNOWN_KIND, origin, message)
-                .did_you_mean(nearest(kind, OWN_KINDS))
+            Issue::error(codes::UNKNOWN_KIND, origin, message).did_you_mean(nearest(
+                kind,
+                OWN_KINDS.into_iter().chain(["RoutePolicy", "Composition"]),
+            ))
         }
     };
     report.push(issue);

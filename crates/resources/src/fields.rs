@@ -377,8 +377,8 @@ impl<'n> Fields<'n> {
             let path = self.path_of(&entry.key);
             let near = nearest(&entry.key, self.asked.iter().copied());
             let origin = report.origin(entry.key_position);
-            let issue = if report.is_strict {
-                Issue::error(codes::BAD_SAGA, origin, format!("{path} is not known at this place"))
+            let issue = if let Some(code) = report.strict {
+                Issue::error(code, origin, format!("{path} is not known at this place"))
             } else if report.weakens_restriction(&path, near) {
                 let message = format!("{path} is not known, and would restrict nothing");
                 Issue::error(codes::PROTECTION_LOST, origin, message)

@@ -43,6 +43,7 @@ mod component;
 mod configuration;
 mod document;
 mod fields;
+pub mod gateway;
 mod http_endpoint;
 mod issue;
 pub mod json;

@@ -56,6 +56,7 @@ impl Body {
             Self::HttpEndpoint(endpoint) => &endpoint.head,
             Self::WorkflowAccessPolicy(policy) => &policy.head,
             Self::Workflow(workflow) => &workflow.head,
+            Self::Gateway(resource) => &resource.head,
             Self::Other(other) => &other.head,
         }
     }
@@ -112,6 +113,8 @@ pub enum Body {
     WorkflowAccessPolicy(Box<WorkflowAccessPolicy>),
     /// Kind `Saga` or `Workflow`.
     Workflow(Box<WorkflowResource>),
+    /// A document of the gateway.
+    Gateway(Box<crate::gateway::GatewayResource>),
     /// A kind that is known to exist but not served.
     Other(Box<Other>),
 }

@@ -18,19 +18,13 @@ pub(crate) struct Report {
     errors: usize,
     /// The parts of the document being read that restrict access: ignoring a key in them would weaken a restriction.
     protections: &'static [&'static str],
-    /// Whether the document being read is a saga, in which an unknown field may be a lost compensation.
-    pub(crate) is_strict: bool,
+    /// The code with which every unknown field is an error, if it is one.
+    pub(crate) strict: Option<&'static Code>,
 }
 
 impl Report {
     pub(crate) fn new(file: &Path) -> Self {
-        Self {
-            file: file.into(),
-            issues: Vec::new(),
-            errors: 0,
-            protections: &[],
-            is_strict: false,
-        }
+        Self { file: file.into(), issues: Vec::new(), errors: 0, protections: &[], strict: None }
     }
 
     /// Sets the parts of the document that is read next that restrict access.

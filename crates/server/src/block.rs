@@ -1,7 +1,7 @@
 //! [`Block`]: what a capability of the runtime tells about itself, and [`Blocks`]: the list of them that a runtime serves.
 
 use crate::{
-    Components, HealthWatch, Host,
+    Components, FoldedPath, HealthWatch, Host,
     errors::Entry,
     grpc::{Methods, Rpc},
     http::route::{Route, Table},
@@ -89,6 +89,11 @@ pub trait Block: Sync {
     /// The requests under way have ended, or their time is up. The store is still open.
     fn closed<'a>(&self, _host: &'a Host) -> BoxFuture<'a, ()> {
         Box::pin(ready(()))
+    }
+
+    /// Whether the block calls the app at `path`; `None` while it does not know yet.
+    fn is_callback(&self, _host: &Host, _path: &FoldedPath) -> Option<bool> {
+        Some(false)
     }
 
     /// Fills the fields that Dapr's metadata API has for the block.

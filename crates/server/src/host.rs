@@ -30,6 +30,7 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
+use tokio::sync::watch;
 
 /// The inputs for building a host.
 pub struct HostParts {
@@ -243,6 +244,8 @@ pub struct HostState {
     pub metadata: AppMetadata,
     /// The registry of apps, once it is open.
     pub registry: OnceLock<RegistryView>,
+    /// Whether another version of the app does its jobs, bindings and workflows, because of a rollout.
+    pub standby: watch::Sender<bool>,
     /// The app's identity towards the apps it calls.
     pub(crate) caller: CallerIdentity,
     pub(crate) started: Wall,
@@ -303,10 +306,12 @@ impl Host {
             health: Health::default(),
             metadata: AppMetadata::default(),
             registry: OnceLock::new(),
+            standby: watch::Sender::new(false),
             parts: TypeMap::default(),
             on_shutdown: parts.on_shutdown,
         })));
         crate::idempotency::guard_app(&host);
+        crate::callbacks::hide(&host);
         host
     }
 

@@ -28,6 +28,7 @@
 mod backlog;
 mod base;
 mod block;
+mod callbacks;
 pub mod calls;
 pub mod clock;
 pub mod components;
@@ -52,6 +53,7 @@ mod unsupported;
 
 pub use self::http::{AdminToken, Surface, handle};
 pub use block::{Block, Blocks, Description, FromStore};
+pub use callbacks::FoldedPath;
 pub use calls::presence::HealthWatch;
 pub use components::{Component, Components, Registered};
 pub use errors::Fault;
@@ -62,9 +64,10 @@ pub use host::{
     AppConnection, AppHealthCheck, Host, HostParts, HostState, Settings, Shutdown, storage_name,
 };
 pub use listener::{
-    BodyMemory, BrowserRequests, DirectCallers, HOST_PING, Listener, REFUSAL_CONNECTION_MAX,
-    REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests, Upgrade, Upgrades, refuse_host,
-    serve_browsers, serve_direct, serve_grpc, serve_hosts, serve_http, serve_metrics, serve_peers,
+    BodyMemory, BrowserRequests, Client, ClientRequests, DirectCallers, HOST_PING, Listener,
+    REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests, Upgrade,
+    Upgrades, Upgrading, refuse_host, serve_browsers, serve_clients, serve_direct, serve_grpc,
+    serve_hosts, serve_http, serve_metrics, serve_peers,
 };
 pub use metadata::AppMetadata;
 pub use policies::{CallPolicies, ComponentPolicy};

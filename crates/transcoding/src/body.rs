@@ -43,6 +43,9 @@ pub(crate) fn read(
         let whole = fields.iter().rev().fold(value.get().to_owned(), around);
         // The library refuses unknown members of an `Empty`, whatever its options say.
         if input.full_name() != "google.protobuf.Empty" || !whole.starts_with('{') {
+            if let Some(quoted) = quote_inexact(&whole) {
+                parse(input.clone(), &quoted).map_err(Status::invalid)?;
+            }
             message = parse(input, &whole).map_err(Status::invalid)?;
         }
     }
@@ -57,6 +60,33 @@ pub(crate) fn parse(message: MessageDescriptor, json: &str) -> serde_json::Resul
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let message = DynamicMessage::deserialize_with_options(message, &mut reader, &options)?;
     reader.end().map(|()| message)
+}
+
+/// `json` with quotes around the numbers that the library would round to make an integer of them, if it has any. In quotes it refuses
+/// them for an integer, and still takes them for a `double`.
+fn quote_inexact(json: &str) -> Option<String> {
+    let (mut quoted, mut copied, mut at, bytes) = (String::new(), 0, 0, json.as_bytes());
+    let mut is_text = false;
+    while let Some(byte) = bytes.get(at) {
+        let mut length = 1;
+        match byte {
+            b'\\' => length = 2,
+            b'"' => is_text = !is_text,
+            b'-' | b'0'..=b'9' if !is_text => {
+                length =
+                    bytes[at..].iter().take_while(|it| b"+-.eE0123456789".contains(it)).count();
+                let number = &json[at..at + length];
+                let is_exact = number.parse::<i64>().is_ok() || number.parse::<u64>().is_ok();
+                if !is_exact && number.parse().is_ok_and(|it: f64| it.abs() >= 2_f64.powi(53)) {
+                    quoted.extend([&json[copied..at], "\"", number, "\""]);
+                    copied = at + length;
+                }
+            }
+            _ => {}
+        }
+        at += length;
+    }
+    (copied > 0).then(|| quoted + &json[copied..])
 }
 
 fn count_values(json: &[u8]) -> usize {

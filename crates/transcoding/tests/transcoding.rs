@@ -138,6 +138,8 @@ fn bad_requests_are_refused_with_their_cause() {
         (ADD, &nested(r#"{"@type":"x/shop.Item","any":"#, 10_000), 400, "recursion"),
         (ADD, &format!(r#"{{"sizes":[{}0]}}"#, "0,".repeat(250_000)), 429, "values"),
         (ADD, &format!(r#"{{"name":"{}"}}"#, ",".repeat(400_000)), 429, "request message"),
+        (ADD, r#"{"unitPrice":9007199254740993.0}"#, 400, "digit"),
+        (ADD, r#"{"weight":1e300,"unitPrice":-9223372036854775809}"#, 400, "small"),
         (ADD, &" ".repeat(800_002), 429, "the body"),
     ] {
         let refusal = call(&shop, request, body).unwrap_err();

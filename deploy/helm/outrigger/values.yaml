@@ -29,6 +29,18 @@ nodeSelector: {}
 tolerations: []
 extraArgs: []
 
+# A gateway for the routes in the ConfigMap outrigger-resources.
+gateway:
+  enabled: false
+  replicas: 2
+  serviceType: LoadBalancer
+  # Each port of the Service, and the port of the listener behind it. Without a Gateway resource, that is 8080.
+  ports: [{port: 80, listener: 8080}]
+  # The Secrets that certificateRefs names.
+  tlsSecrets: []
+  resources: {}
+  extraArgs: []
+
 # Apps by their ids. Each gets a Deployment with the sidecar, and a disruption budget.
 #   orders:
 #     image: orders:1.0   # has to run as a user other than root

@@ -2,7 +2,10 @@
 
 use crate::api::{self, InputBindings};
 use outrigger_kernel::BoxFuture;
-use outrigger_server::{Block, Description, HealthWatch, Host, problems::ListedProblem};
+use outrigger_server::{
+    Block, Description, FoldedPath, HealthWatch, Host, calls::presence::unless_on_standby,
+    problems::ListedProblem,
+};
 use std::{sync::Arc, time::Duration};
 
 /// The block of bindings.
@@ -26,12 +29,24 @@ impl Block for BindingsBlock {
     }
 
     fn start(&self, host: &Arc<Host>, health: HealthWatch) {
+        let health = unless_on_standby(host, health);
         InputBindings::of(host).start(host, health);
     }
 
     fn detach(&self, host: &Arc<Host>) -> BoxFuture<'static, ()> {
         let host = Arc::clone(host);
         Box::pin(async move { InputBindings::of(&host).detach(&*host.world).await })
+    }
+
+    fn is_callback(&self, host: &Host, path: &FoldedPath) -> Option<bool> {
+        let components = host.components.load();
+        Some(
+            components
+                .of::<api::BindingComponent>()
+                .values()
+                .flat_map(|it| &it.input)
+                .any(|it| path.is(&it.route)),
+        )
     }
 
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {

@@ -30,4 +30,20 @@ impl Block for ConfigurationBlock {
         }
         api::Feeds::of(host).use_components(components);
     }
+
+    fn is_callback(
+        &self,
+        host: &outrigger_server::Host,
+        path: &outrigger_server::FoldedPath,
+    ) -> Option<bool> {
+        let store = path.as_str().strip_prefix("configuration/").and_then(|it| it.split_once('/'));
+        let is_known = |(name, _): (&str, _)| {
+            host.components
+                .load()
+                .of::<crate::api::ConfigurationComponent>()
+                .keys()
+                .any(|it| it.eq_ignore_ascii_case(name))
+        };
+        Some(store.is_some_and(is_known))
+    }
 }

@@ -13,7 +13,7 @@ use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
 use outrigger_proto::runtime::v1::GetMetadataResponse;
 use outrigger_server::{
-    Block, Description, FromStore, HealthWatch, Host,
+    Block, Components, Description, FoldedPath, FromStore, HealthWatch, Host,
     metrics::Sample,
     problems::{Apps, ListedProblem},
 };
@@ -39,6 +39,18 @@ impl Block for EventsBlock {
 
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Store(space.clone()));
+    }
+
+    fn use_components(&self, host: &Arc<Host>, components: &Components) {
+        for component in components.of::<api::PubsubComponent>().values() {
+            if let crate::AnyBroker::Embedded(broker) = &component.broker {
+                broker.shared.directory.get_or_init(|| Arc::clone(&host.directory));
+            }
+        }
+    }
+
+    fn is_callback(&self, host: &Host, path: &FoldedPath) -> Option<bool> {
+        Subscriptions::of(host).has_route(path)
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, is_attached: bool) -> BoxFuture<'a, ()> {

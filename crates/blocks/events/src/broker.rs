@@ -104,6 +104,8 @@ pub(crate) struct Shared {
     pub(crate) to_sweep: watch::Sender<BTreeSet<Arc<str>>>,
     pub(crate) peers: Option<Arc<dyn Peers>>,
     groups: Mutex<HashMap<GroupName, RunningDispatcher>>,
+    /// Knows the rollouts of apps.
+    pub(crate) directory: std::sync::OnceLock<Arc<outrigger_calls::Directory>>,
     pub(crate) known_topics: KnownTopics,
     pub(crate) delayed: Delayed,
     pub(crate) retentions: Retentions,
@@ -157,6 +159,7 @@ impl Broker {
             to_sweep: watch::Sender::default(),
             peers,
             groups: Mutex::default(),
+            directory: Default::default(),
             known_topics: KnownTopics::default(),
             retentions: Retentions::default(),
             claim_check: Mutex::default(),

@@ -5,6 +5,7 @@
 
 use crate::{
     dispatch::adoption::Survivor,
+    ledger::Pending,
     limits::WINDOW_MAX,
     subscription::{Left, SubscribeOptions},
     tables::{Message, TopicKeys, id},
@@ -12,6 +13,7 @@ use crate::{
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall};
 use outrigger_keyspace::Stamp;
+use outrigger_resilience::{rollout::Split, sticky_key};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -248,6 +250,8 @@ struct Entry {
     subscriber: Arc<Subscriber>,
     in_flight: usize,
     paused: bool,
+    /// Whether the next message is for another version.
+    is_passed_over: bool,
     leaving: Option<Leaving>,
     /// The messages of its verdicts that are not committed yet, by the number of the verdict.
     uncommitted: Vec<(u64, Stamp)>,
@@ -278,7 +282,14 @@ pub(crate) struct ReadyMessages {
 impl Consumers {
     pub(crate) fn join(&mut self, subscriber: Arc<Subscriber>) {
         let (leaving, uncommitted) = (None, Vec::new());
-        self.entries.push(Entry { subscriber, in_flight: 0, paused: false, leaving, uncommitted });
+        self.entries.push(Entry {
+            subscriber,
+            in_flight: 0,
+            paused: false,
+            is_passed_over: false,
+            leaving,
+            uncommitted,
+        });
     }
 
     pub(crate) fn pause(&mut self, subscriber: &Arc<Subscriber>, paused: bool) {
@@ -364,6 +375,42 @@ impl Consumers {
     /// Whether any consumer is leaving.
     pub(crate) fn any_leaving(&self) -> bool {
         self.entries.iter().any(|entry| entry.leaving.is_some())
+    }
+
+    /// Passes over the consumers of the versions that the `next` message is not for, if their app has a split.
+    pub(crate) fn divide(
+        &mut self,
+        split_of: impl Fn(&str) -> Option<Arc<Split>>,
+        next: Option<&Pending>,
+    ) {
+        self.entries.iter_mut().for_each(|entry| entry.is_passed_over = false);
+        let mut apps = self.entries.iter().map(|entry| &entry.subscriber.options.instance_of.0);
+        let split = apps
+            .find(|app| !app.is_empty())
+            .filter(|_| self.entries.len() > 1)
+            .and_then(|app| split_of(app));
+        let Some((split, next)) = split.zip(next) else { return };
+        let rank = |entry: &Entry, is_for_new| {
+            split.rank(&entry.subscriber.options.instance_of.1, is_for_new)
+        };
+        let Stamp { revision, index } = next.stamp;
+        let hash = next
+            .key
+            .as_ref()
+            .map_or(revision.rotate_left(16) ^ u64::from(index), |key| sticky_key(key.as_bytes()));
+        // A new version that has only a part of the messages must not hold up the rest.
+        let has_room = split.share >= 1.0
+            || self.entries.iter().any(|entry| rank(entry, true) == 0 && entry.credit() > 0);
+        let is_for_new = next.failed == 0 && split.is_for_new(hash) && has_room;
+        let best = self
+            .entries
+            .iter()
+            .filter(|entry| entry.is_active())
+            .map(|entry| rank(entry, is_for_new))
+            .min();
+        self.entries
+            .iter_mut()
+            .for_each(|entry| entry.is_passed_over = Some(rank(entry, is_for_new)) != best);
     }
 
     /// Chooses the consumer of the next delivery, and the most messages that it may get.
@@ -482,7 +529,7 @@ impl Entry {
     }
 
     fn credit(&self) -> usize {
-        if !self.is_active() {
+        if !self.is_active() || self.is_passed_over {
             return 0;
         }
         self.subscriber.in_flight_limit().saturating_sub(self.in_flight)

@@ -314,6 +314,13 @@ impl Ledger {
         Some(message)
     }
 
+    /// The message that a delivery would begin with.
+    pub(crate) fn peek(&self) -> Option<&Pending> {
+        let (first, second) =
+            if self.due_first { (&self.waiting, &self.due) } else { (&self.due, &self.waiting) };
+        [&self.urgent, first, second].into_iter().find_map(|it| it.messages.front())
+    }
+
     /// Requeues messages that got no verdict, at the front.
     pub(crate) fn put_back(&mut self, messages: Vec<Pending>) {
         for message in messages.into_iter().rev() {

@@ -34,6 +34,8 @@ pub struct SubscribeOptions {
     pub metadata: BTreeMap<String, String>,
     /// The storage name of the app, under which the group's backlog and problems are shown.
     pub app: String,
+    /// The app as `id.namespace` and its version, by which a rollout divides the messages.
+    pub instance_of: (String, String),
 }
 
 impl SubscribeOptions {
@@ -51,6 +53,7 @@ impl SubscribeOptions {
             delivery_timeout: None,
             metadata: BTreeMap::new(),
             app: String::new(),
+            instance_of: Default::default(),
         }
     }
 

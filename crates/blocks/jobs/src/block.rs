@@ -6,6 +6,7 @@ use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
 use outrigger_server::{
     Block, Description, FromStore, HealthWatch, Host,
+    calls::presence::unless_on_standby,
     problems::{Apps, ListedProblem, running_apps},
 };
 use outrigger_work::Drain;
@@ -42,7 +43,7 @@ impl Block for JobsBlock {
         running.tasks.spawn(
             &*host.world,
             "jobs",
-            api::run_jobs(Arc::clone(host), health, stop.clone()),
+            api::run_jobs(Arc::clone(host), unless_on_standby(host, health), stop.clone()),
         );
         running.run_until(Some(stop.drop_guard()));
     }

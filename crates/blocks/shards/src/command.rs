@@ -134,12 +134,9 @@ impl Commands for Command {
         let Self::Shard(given) = self;
         let (how, change) = match given.command {
             ShardCommand::Status { at, wait } => {
-                let status =
-                    status(&at.args.runtime.client(&context)?, &at, &context, wait).await?;
-                print(at.args.output.format(), &status);
-                if wait {
-                    output::note("No keys are moving.");
-                }
+                let client = &at.args.runtime.client(&context)?;
+                print(at.args.output.format(), &status(client, &at, &context, wait).await?);
+                wait.then(|| output::note("No keys are moving."));
                 return Ok(ExitCode::SUCCESS);
             }
             ShardCommand::Where { at, key } => {

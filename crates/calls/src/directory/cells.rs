@@ -32,7 +32,7 @@ impl Directory {
     /// The address `id.cell` for a call with these headers, if `address` is the id of an app that has cells.
     ///
     /// # Errors
-    /// [`CallError::BadTarget`] if the headers lead to no cell.
+    /// [`CallError::NoTenant`] or [`CallError::BadTarget`] if the headers lead to no cell.
     pub fn in_cell(&self, address: &str, headers: &HeaderMap) -> Result<Option<String>, CallError> {
         let lookup = self.lookup.load();
         let Some(all) = lookup.as_ref().map(|it| it.cells()).filter(|all| !all.is_empty()) else {
@@ -46,8 +46,9 @@ impl Directory {
         let tenant = tenant
             .map(str::trim)
             .filter(|it| !it.is_empty() && !it.contains(',') && values.next().is_none());
-        let tenant = tenant.ok_or_else(|| {
-            refused("it has cells: name one tenant in the header that nameResolution has for it")
+        let tenant = tenant.ok_or_else(|| CallError::NoTenant {
+            app: app.to_string(),
+            header: cells.header.to_string(),
         })?;
         let cell =
             cells.of(tenant).ok_or_else(|| refused("the tenant is pinned to none of its cells"))?;

@@ -1,12 +1,13 @@
 //! The channel to one app instance: a connection pool with a concurrency limit.
 
-use super::{Requirements, target::REQUIREMENTS};
+use super::{Requirements, requirements::REQUIREMENTS};
 use crate::{
     AccessList, Body, CallError, Caller, ClientTls, Gate, Inbound, Phase, Timeouts, body,
     http_client::{
         Address, Admission, Host, Outgoing, Pool, PoolSettings, Protocol, Security, Spare,
     },
-    invoke::{NoRetryTraces, grpc::GRPC_STATUS},
+    invoke::{CallWatch, NoRetryTraces, Watched, grpc::GRPC_STATUS},
+    marks,
     opaque::Opaque,
     peers::{
         self, AppDescription, CallInfo, DirectRoute, PeerAddress, PeerApp, PeerCredentials,
@@ -171,6 +172,9 @@ impl fmt::Debug for ResponseHook {
     }
 }
 
+/// Tells whether the runtime itself calls the app at a path; `None` while it does not know.
+pub type CallbackTest = Box<dyn Fn(&str) -> Option<bool> + Send + Sync>;
+
 /// The channel to one app instance.
 pub struct AppChannel {
     route: ArcSwap<Route>,
@@ -191,6 +195,9 @@ pub struct AppChannel {
     /// The app's inbound limits.
     inbound: ArcSwapOption<Opaque<Arc<Inbound>>>,
     response_hook: OnceLock<ResponseHook>,
+    is_callback: OnceLock<CallbackTest>,
+    watch: ArcSwapOption<CallWatch>,
+    version: ArcSwap<String>,
     pub(crate) no_retry: NoRetryTraces,
     /// Set for an app of another process.
     peer: Option<PeerApp>,
@@ -315,6 +322,9 @@ impl AppChannel {
             gate: OnceLock::new(),
             inbound: ArcSwapOption::empty(),
             response_hook: OnceLock::new(),
+            is_callback: OnceLock::new(),
+            watch: ArcSwapOption::empty(),
+            version: ArcSwap::default(),
             no_retry: NoRetryTraces::default(),
             peer,
             remote,
@@ -451,6 +461,40 @@ impl AppChannel {
         drop(self.response_hook.set(hook));
     }
 
+    /// Keeps calls from a gateway away from the paths that pass `test`. Only the first call has an effect.
+    pub fn hide_callbacks(&self, test: CallbackTest) {
+        drop(self.is_callback.set(test));
+    }
+
+    /// Replaces the watch of the app's invocations.
+    pub fn set_watch(&self, watch: Option<CallWatch>) {
+        self.watch.store(watch.map(Arc::new));
+    }
+
+    /// Sets the version of the app.
+    pub fn set_version(&self, version: &str) {
+        self.version.store(Arc::new(version.to_owned()));
+    }
+
+    pub(crate) fn version(&self) -> arc_swap::Guard<Arc<String>> {
+        self.version.load()
+    }
+
+    /// The response in place of the app's, if a call from a gateway is for a callback.
+    fn refuse_callback(&self, head: &Parts) -> Result<Option<Response<Body>>, CallError> {
+        let Some(test) =
+            self.is_callback.get().filter(|_| head.headers.contains_key(marks::GATEWAY))
+        else {
+            return Ok(None);
+        };
+        let is_callback = test(head.uri.path())
+            .ok_or_else(|| CallError::Away { app: self.pool().name().to_owned() })?;
+        let refusal = || {
+            Response::builder().status(404).header(marks::CALLBACK, "1").body(body::empty()).ok()
+        };
+        Ok(is_callback.then(refusal).flatten())
+    }
+
     /// Replaces the filter that invocations pass before the app's inbound limits.
     pub fn set_request_filter(&self, request_filter: Option<Arc<dyn RequestFilter>>) {
         self.request_filter.store(request_filter.map(Arc::new));
@@ -489,6 +533,9 @@ impl AppChannel {
         {
             return Ok(response);
         }
+        if let Some(response) = self.refuse_callback(&request.head)? {
+            return Ok(response);
+        }
         if let Some(gate) = self.gate.get().filter(|gate| gate.applies(&request.head, None)) {
             let sending: BoxFuture<'_, _> = Box::pin(self.send_through(&**gate, request, timeouts));
             return sending.await;
@@ -520,7 +567,11 @@ impl AppChannel {
         timeouts: Timeouts,
     ) -> Result<Response<Body>, CallError> {
         let trace = request.head.headers.get(header::TRACE).cloned();
-        let mut response = self.exchange(request, timeouts).await?;
+        let watched =
+            self.watch.load().as_ref().map(|it| Watched::begin(Arc::clone(it), &self.world));
+        let mut result = self.exchange(request, timeouts).await;
+        watched.into_iter().for_each(|it| it.end(&mut result));
+        let mut response = result?;
         if let Some(hook) = self.response_hook.get()
             && response.headers().contains_key(&hook.header)
         {
@@ -551,7 +602,13 @@ impl AppChannel {
             admitted.get_or_init(|| ());
         }
         let Some(peer) = &self.peer else {
-            let result = pool.exchange(request, timeouts, Some(permit)).await;
+            let result = if request.head.method == http::Method::GET
+                && request.head.headers.contains_key(marks::UPGRADE)
+            {
+                Box::pin(pool.upgrade(request, timeouts, permit)).await
+            } else {
+                pool.exchange(request, timeouts, Some(permit)).await
+            };
             match &result {
                 Err(CallError::Connect { .. }) => self.note_closed(),
                 Ok(_) if self.closed.load().is_some() => self.closed.store(None),
@@ -718,7 +775,11 @@ impl AppChannel {
 
     /// The first required capability that the app reports as not ready.
     pub(crate) fn missing(&self, required: &Requirements) -> Option<String> {
-        if required.is_empty() {
+        if let Some(version) =
+            required.version.as_ref().filter(|it| it.as_bytes() != self.version().as_bytes())
+        {
+            return Some(format!("version {}", String::from_utf8_lossy(version.as_bytes())));
+        } else if required.is_empty() {
             return None;
         }
         let unready = self.unready.load();

@@ -10,26 +10,29 @@
 mod cells;
 mod channel;
 mod lookup;
+mod requirements;
 mod resolve;
 mod table;
 mod target;
 
 pub use cells::Cells;
 pub use channel::{
-    AppChannel, AppProtocol, AppTarget, ChannelSettings, RequestFilter, ResponseHook,
+    AppChannel, AppProtocol, AppTarget, CallbackTest, ChannelSettings, RequestFilter, ResponseHook,
     UnknownProtocol,
 };
 pub use lookup::{Lookup, LookupSettings};
+#[cfg(test)]
+pub(crate) use requirements::REQUIREMENTS;
+pub(crate) use requirements::Requirements;
 pub(crate) use resolve::key;
 pub use resolve::split_invocation;
-#[cfg(test)]
-pub(crate) use target::REQUIREMENTS;
+pub(crate) use target::Member;
 pub use target::{Base, HttpEndpoint, Instances, Target};
-pub(crate) use target::{Member, Requirements};
 
 use crate::{CallError, PeerConnector, discovery::Endpoint};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use lookup::{ConnectedSource, ResolvedApp};
+use outrigger_resilience::rollout::Split;
 use resolve::not_found;
 use std::{
     collections::HashMap,
@@ -69,6 +72,10 @@ struct Registered {
     /// The zone of this process, from its own settings.
     own_zone: Option<Arc<str>>,
     endpoints: Vec<Arc<HttpEndpoint>>,
+    /// By `id.namespace`.
+    splits: Arc<HashMap<String, Arc<Split>>>,
+    /// The revision of the store at which they were read.
+    splits_revision: u64,
 }
 
 /// The endpoints that name resolution has found for an app.
@@ -213,6 +220,27 @@ impl Directory {
             let own = registered.apps.iter_mut().filter(|app| app.number == registration.number);
             own.for_each(|app| app.weight = weight);
         });
+    }
+
+    /// Replaces the splits of all apps, each with id and namespace, unless those of a later `revision` are in force.
+    pub fn set_splits<'a>(
+        &self,
+        revision: u64,
+        splits: impl Iterator<Item = ((&'a str, &'a str), Split)>,
+    ) {
+        let splits =
+            splits.map(|((id, namespace), split)| (key(id, namespace), Arc::new(split))).collect();
+        self.change(|registered| {
+            if revision >= registered.splits_revision {
+                (registered.splits, registered.splits_revision) = (Arc::new(splits), revision);
+            }
+        });
+    }
+
+    /// How the work of the app `id.namespace` is divided between its versions, if it has had a rollout.
+    #[must_use]
+    pub fn split(&self, app: &str) -> Option<Arc<Split>> {
+        self.table.load().splits.get(app).cloned()
     }
 
     /// Sets the connector for apps on other hosts; with `None` they are unreachable.

@@ -2,7 +2,7 @@
 
 use super::{Directory, Entry, HttpEndpoint, Instances, Member, Registered, RemoteInstances, key};
 use crate::discovery::{Endpoint, EndpointAddress};
-use outrigger_resilience::WEIGHT_MAX;
+use outrigger_resilience::{WEIGHT_MAX, rollout::Split};
 use std::{
     collections::{HashMap, HashSet},
     sync::{Arc, Weak},
@@ -24,6 +24,7 @@ pub(super) struct Table {
     /// Apps of this process that accept no new calls.
     pub(super) leaving: HashSet<String>,
     pub(super) endpoints: HashMap<String, Arc<HttpEndpoint>>,
+    pub(super) splits: Arc<HashMap<String, Arc<Split>>>,
 }
 
 impl Table {
@@ -44,7 +45,7 @@ impl Table {
         let absent = self.absent(&apps);
         let named = |endpoint: &Arc<HttpEndpoint>| (endpoint.name.clone(), Arc::clone(endpoint));
         let endpoints = registered.endpoints.iter().map(named).collect();
-        Self { apps, hosted, absent, leaving, endpoints }
+        Self { apps, hosted, absent, leaving, endpoints, splits: Arc::clone(&registered.splits) }
     }
 
     /// The apps of this table that have no instance in `apps`.
@@ -89,7 +90,8 @@ impl Registered {
         let made = |(key, (app_id, namespace, members)): (String, (&str, &str, _))| {
             let lookup = elsewhere.get(&key).map(|found| Arc::clone(&found.app));
             let zone = own_zone.cloned();
-            let app = Instances::new(app_id, namespace, members, zone, lookup);
+            let mut app = Instances::new(app_id, namespace, members, zone, lookup);
+            app.split = self.splits.get(&key).cloned();
             (key, Arc::new(app.in_directory(Weak::clone(own))))
         };
         apps.into_iter().map(made).collect()

@@ -1,15 +1,15 @@
 //! Invocation targets (an app, a named HTTP endpoint or a URL), and the round-robin choice among the instances of an app.
 
-use super::{Directory, lookup::ResolvedApp, resolve::named};
+use super::{Directory, Requirements, lookup::ResolvedApp, resolve::named};
 use crate::{
     AppChannel, AppProtocol, BadPath, CallError, ClientTls, External, http_client::Outgoing,
     opaque::Opaque,
 };
-use http::{HeaderMap, HeaderName, HeaderValue, Uri};
+use http::{HeaderName, HeaderValue, Uri};
 use outrigger_kernel::Mono;
+use outrigger_resilience::{rollout::Split, sticky_key, sticky_score};
 use std::{
     borrow::Cow,
-    collections::BTreeSet,
     fmt, iter,
     sync::{
         Arc, Weak,
@@ -102,34 +102,6 @@ impl fmt::Display for Target {
     }
 }
 
-/// The header in which a call lists the capabilities it requires of its callee, separated by commas.
-pub(crate) const REQUIREMENTS: HeaderName = HeaderName::from_static("outrigger-needs");
-
-/// The capabilities that a call requires of its callee; none, for most calls. An instance can report single
-/// capabilities as not ready; any other capability counts as ready.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Requirements(Vec<HeaderValue>);
-
-impl Requirements {
-    pub(crate) const NONE: Self = Self(Vec::new());
-
-    /// The requirements of a call with these headers.
-    pub(crate) fn of(headers: &HeaderMap) -> Self {
-        Self(headers.get_all(REQUIREMENTS).iter().cloned().collect())
-    }
-
-    /// The first requirement that is in `unready`.
-    pub(crate) fn missing(&self, unready: &BTreeSet<String>) -> Option<&str> {
-        let lines = self.0.iter().filter_map(|line| line.to_str().ok());
-        let mut names = lines.flat_map(|line| line.split(',')).map(str::trim);
-        names.find(|name| unready.contains(*name))
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
-
 /// One instance of an app.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
@@ -165,6 +137,8 @@ pub struct Instances {
     directory: Weak<Directory>,
     /// For an app that has lost all instances: its last channel, and when it was lost.
     left: Option<(Arc<AppChannel>, Mono)>,
+    /// How its calls are divided between its versions.
+    pub(super) split: Option<Arc<Split>>,
 }
 
 impl Instances {
@@ -202,6 +176,7 @@ impl Instances {
             turn: AtomicUsize::new(0),
             directory: Weak::new(),
             left: None,
+            split: None,
         }
     }
 
@@ -303,10 +278,26 @@ impl Instances {
         tried: &[Arc<AppChannel>],
         required: &Requirements,
     ) -> Result<Arc<AppChannel>, CallError> {
-        let takes = |channel: &&Arc<AppChannel>| channel.takes(required);
+        let is_due = required.among(&self.channels, tried, false);
+        let takes = |channel: &&Arc<AppChannel>| is_due(channel);
         let untried =
             |channel: &&Arc<AppChannel>| !tried.iter().any(|other| Arc::ptr_eq(channel, other));
         let count = self.channels.len();
+        if let Some(session) = required.session {
+            let score = |it: &Member| {
+                let name = sticky_key(crate::invoke::instance_name(&it.channel, true).as_bytes());
+                sticky_score(session, name, it.weight.into())
+            };
+            let usable = self
+                .members
+                .iter()
+                .filter(|it| takes(&&it.channel) && untried(&&it.channel) && !it.channel.is_away());
+            if let Some((_, found)) =
+                usable.map(|it| (score(it), it)).max_by(|one, other| one.0.total_cmp(&other.0))
+            {
+                return Ok(Arc::clone(&found.channel));
+            }
+        }
         let turn = if count > 1 { self.next_turn(|it| takes(&it) && !it.is_away()) } else { 0 };
         let near_first = || self.near_first(turn);
         let fresh = || near_first().filter(takes).filter(untried);

@@ -92,7 +92,11 @@ fn key(call: &Invocation<'_>) -> String {
         key.push('?');
         key.push_str(query);
     }
-    let is_ignored = |name: &str| IGNORED_HEADERS.contains(&name) || name.starts_with("outrigger-");
+    let selecting = [crate::marks::SUBJECT, crate::marks::GATEWAY, crate::marks::VERSION];
+    let is_ignored = |name: &str| {
+        IGNORED_HEADERS.contains(&name)
+            || name.starts_with("outrigger-") && selecting.iter().all(|it| it != name)
+    };
     let mut headers: Vec<_> =
         call.headers.iter().filter(|(name, _)| !is_ignored(name.as_str())).collect();
     // Sort by name, so that the order of headers does not matter; values of one name keep their order.

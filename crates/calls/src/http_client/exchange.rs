@@ -20,10 +20,10 @@ use super::{
     idle_timeout::{IdleTimeout, with_idle_timeout},
     pool::{Connection, Pool},
 };
-use crate::{Body, BoxError, CallError, Phase, Timeouts, body};
+use crate::{Body, BoxError, CallError, Phase, Timeouts, body, marks};
 use http::{
     HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
-    header::{CONTENT_LENGTH, CONTENT_TYPE, HOST},
+    header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, TRANSFER_ENCODING},
     uri::{Authority, PathAndQuery, Scheme},
 };
 use std::sync::Arc;
@@ -141,7 +141,7 @@ impl Pool {
         Err(Next::Fail(self.broken(error, nothing_sent)))
     }
 
-    fn request_for_http1(&self, outgoing: &mut Outgoing) -> Request<RequestBody> {
+    pub(super) fn request_for_http1(&self, outgoing: &mut Outgoing) -> Request<RequestBody> {
         let upload = std::mem::replace(&mut outgoing.upload, Upload::Gone);
         let mut request = Request::new(RequestBody::new(upload));
         *request.method_mut() = outgoing.head.method.clone();
@@ -149,12 +149,16 @@ impl Pool {
         *request.headers_mut() = std::mem::take(&mut outgoing.head.headers);
         let length = request.body().upload.length();
         let headers = request.headers_mut();
-        headers.insert(HOST, self.authority().clone());
+        headers.insert(HOST, headers.get(marks::GATEWAY).unwrap_or(self.authority()).clone());
+        if length.is_none() && headers.contains_key(marks::UPGRADE) {
+            // The library sends no body with a GET unless it is told how.
+            headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        }
         correct_length(headers, length);
         request
     }
 
-    fn broken(&self, error: impl Into<BoxError>, nothing_sent: bool) -> CallError {
+    pub(super) fn broken(&self, error: impl Into<BoxError>, nothing_sent: bool) -> CallError {
         CallError::Broken { target: self.name().to_owned(), nothing_sent, source: error.into() }
     }
 
@@ -230,7 +234,8 @@ impl Pool {
             target: self.name().to_owned(),
             reason: "its host is not valid in a request",
         };
-        parts.authority = Some(Authority::try_from(self.authority().as_bytes()).map_err(bad)?);
+        let authority = outgoing.head.headers.get(marks::GATEWAY).unwrap_or(self.authority());
+        parts.authority = Some(Authority::try_from(authority.as_bytes()).map_err(bad)?);
         *request.uri_mut() = Uri::from_parts(parts).map_err(|_| CallError::BadTarget {
             target: self.name().to_owned(),
             reason: "the path is not valid in a request",

@@ -18,7 +18,7 @@ use hyper::{
     client::conn::{TrySendError, http1},
 };
 use hyper_util::rt::TokioIo;
-use outrigger_kernel::Mono;
+use outrigger_kernel::{Mono, World};
 use std::{
     future::{Future, poll_fn},
     pin::{Pin, pin},
@@ -113,6 +113,17 @@ impl Http1Connection {
         });
         let response = response.await?;
         Ok((response, connection))
+    }
+
+    /// Sends a request after which the connection is not reused, and may be upgraded.
+    pub(super) async fn send_last(
+        self: Box<Self>,
+        request: Request<RequestBody>,
+        world: &dyn World,
+    ) -> Result<Response<Incoming>, hyper::Error> {
+        let Self { mut sender, driver, .. } = *self;
+        drop(world.spawn("calls: upgrade", Box::pin(async { drop(driver.with_upgrades().await) })));
+        sender.send_request(request).await
     }
 
     /// Prepares the connection for the next exchange. `None` if it cannot be reused.

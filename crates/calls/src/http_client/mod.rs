@@ -30,6 +30,7 @@ mod retry_buffer;
 mod stream;
 mod timeouts;
 mod tls;
+mod upgrade;
 
 pub(crate) use admission::Admission;
 pub use body_error::BodyError;

@@ -138,6 +138,11 @@ impl Upload {
         }
     }
 
+    pub(crate) fn into_body(mut self) -> Body {
+        let frames = futures_util::stream::poll_fn(move |cx| self.poll_frame(cx));
+        body::streamed(http_body_util::StreamBody::new(frames))
+    }
+
     /// Polls for the next frame.
     pub(crate) fn poll_frame(
         &mut self,

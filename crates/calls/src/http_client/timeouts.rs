@@ -75,6 +75,12 @@ impl Timeouts {
         Self { stream_idle, ..self }
     }
 
+    /// Limits the wait for the response to each attempt, counted from when the request last got on. A policy's timeout replaces it.
+    #[must_use]
+    pub fn respond_within(self, time: Duration) -> Self {
+        Self { response: Some(time), ..self }
+    }
+
     /// Sets a deadline for the response headers, in place of the idle timeout of that phase.
     #[must_use]
     pub fn answer_by(self, deadline: Deadline) -> Self {
@@ -95,7 +101,8 @@ impl Timeouts {
     }
 
     /// When the call times out if it makes no progress from now on.
-    pub(crate) fn ends(&self, world: &dyn World) -> Option<Deadline> {
+    #[must_use]
+    pub fn ends(&self, world: &dyn World) -> Option<Deadline> {
         let idle_deadline = self.response.map(|idle| Deadline::after(world, idle));
         self.due().into_iter().chain(idle_deadline).min()
     }

@@ -50,6 +50,10 @@ const RECONNECTS: BudgetSettings = BudgetSettings {
     concurrent_floor: 1_000,
 };
 
+/// The extension of a request that is not the first attempt of its call.
+#[derive(Clone)]
+struct Retried;
+
 /// The target of a request, and the policy, timeouts and context it is sent with.
 #[derive(Clone, Copy)]
 pub(crate) struct Terms<'a> {
@@ -160,14 +164,14 @@ impl Invoker {
                     policy::write_context(&mut sent, target, &attempt, context, world);
                     let mut now = Arc::clone(instances);
                     if attempt.number > 1 {
+                        sent.head.extensions.insert(Retried);
                         now = self.refresh_instances(instances, terms, &mut sent)?;
                         balancing.update(&now, world.mono());
                     }
                     let first = preferred.as_ref();
-                    let has_key = context.idempotency == Idempotency::Key;
-                    terms
-                        .log
-                        .inspect(|log| log.begin(sent.head.method == Method::POST && !has_key));
+                    let has_no_key = context.idempotency != Idempotency::Key;
+                    let is_unsafe = sent.head.method == Method::POST && has_no_key;
+                    terms.log.inspect(|log| log.begin(is_unsafe));
                     let result = match policy.faults(&sent, world) {
                         None => self.attempt(&mut sent, terms, &now, first).await,
                         Some(plan) => {
@@ -326,7 +330,9 @@ pub(crate) async fn any_instance(
     timeouts: Timeouts,
     preferred: Option<&Preferred>,
 ) -> Result<Response<Body>, CallError> {
-    let (mut tried, required) = (Vec::new(), Requirements::of(&request.head.headers));
+    let is_retry = request.head.extensions.get::<Retried>().is_some();
+    let (mut tried, required) =
+        (Vec::new(), Requirements::of_call(&request.head.headers, instances, None, is_retry));
     loop {
         let first = preferred.filter(|first| tried.is_empty() && instances.has(&first.channel));
         let channel = match first {

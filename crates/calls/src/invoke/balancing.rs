@@ -96,7 +96,11 @@ impl InstanceBalancer {
         now: Mono,
     ) -> Balancing<'_> {
         self.update(instances, now);
-        Balancing { known: Some(self), key, required: Requirements::of(headers) }
+        Balancing {
+            known: Some((self, Arc::clone(instances))),
+            key,
+            required: Requirements::of_call(headers, instances, key, false),
+        }
     }
 
     /// Gives the balancer the current instances, if they have changed.
@@ -127,7 +131,7 @@ impl InstanceBalancer {
 
 /// The balancer's name for an instance. Usually the channel's identity, so a new channel to the same address starts
 /// with fresh statistics. For sticky balancing the address, so that all processes map a session to the same instance.
-fn name(channel: &Arc<AppChannel>, is_sticky: bool) -> String {
+pub(crate) fn name(channel: &Arc<AppChannel>, is_sticky: bool) -> String {
     if !is_sticky {
         return format!("{:p}", Arc::as_ptr(channel));
     }
@@ -144,7 +148,8 @@ fn name(channel: &Arc<AppChannel>, is_sticky: bool) -> String {
 /// Chooses the instance for each attempt of a call; without a balancer it leaves that to [`Instances::pick`].
 #[derive(Debug)]
 pub(crate) struct Balancing<'a> {
-    known: Option<&'a InstanceBalancer>,
+    /// The balancer, and the instances at the start of the call.
+    known: Option<(&'a InstanceBalancer, Arc<Instances>)>,
     /// The session key for sticky balancing.
     key: Option<u64>,
     required: Requirements,
@@ -155,7 +160,7 @@ impl Balancing<'_> {
 
     /// Updates the balancer when the target's instances have changed during the call.
     pub(super) fn update(&self, instances: &Arc<Instances>, now: Mono) {
-        if let Some(known) = self.known {
+        if let Some((known, _)) = &self.known {
             known.update(instances, now);
         }
     }
@@ -212,10 +217,13 @@ impl Target for Balancing<'_> {
     type Place = Option<Chosen>;
 
     fn pick(&self, tried: &Tried, now: Mono, world: &dyn World) -> Option<Self::Place> {
-        let Some(InstanceBalancer { balancer, .. }) = self.known else { return Some(None) };
+        let Some((InstanceBalancer { balancer, .. }, instances)) = &self.known else {
+            return Some(None);
+        };
         let constraints = PickConstraints { tried: tried.ids(), key: self.key };
         let random = world.random();
-        let takes = |channel: &Arc<AppChannel>| channel.takes(&self.required);
+        let is_due = self.required.among(instances.channels(), &[], !tried.ids().is_empty());
+        let takes = |channel: &Arc<AppChannel>| is_due(channel);
         // An instance that is suspected or was recently unreachable is used only when there is no other.
         let is_reached = |channel: &Arc<AppChannel>| {
             takes(channel) && channel.is_reached_directly() && !channel.is_refusing()

@@ -2,7 +2,7 @@
 
 use super::headers::remove_timeout_headers;
 use crate::{
-    AppChannel, Body, CallError, Phase, Timeouts, body,
+    AppChannel, Body, CallError, Phase, Timeouts,
     http_client::{Outgoing, Upload},
 };
 use bytes::Bytes;
@@ -83,9 +83,7 @@ impl AppChannel {
         request: &mut Outgoing,
         timeouts: Timeouts,
     ) -> Result<Response<Body>, CallError> {
-        let mut upload = std::mem::replace(&mut request.upload, Upload::Gone);
-        let frames = futures_util::stream::poll_fn(move |cx| upload.poll_frame(cx));
-        let body = body::streamed(http_body_util::StreamBody::new(frames));
+        let body = std::mem::replace(&mut request.upload, Upload::Gone).into_body();
         let content = match gate.read(&request.head, body).await {
             Ok(content) => content,
             Err(refusal) => return Ok(refusal),

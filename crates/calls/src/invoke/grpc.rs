@@ -83,7 +83,9 @@ pub fn code(error: &CallError) -> Code {
     match error {
         CallError::NotFound { .. } => Code::NotFound,
         CallError::NoEndpoint { .. } | CallError::NoRouteToPeer { .. } => Code::FailedPrecondition,
-        CallError::BadTarget { .. } | CallError::BadPath(_) => Code::InvalidArgument,
+        CallError::BadTarget { .. } | CallError::NoTenant { .. } | CallError::BadPath(_) => {
+            Code::InvalidArgument
+        }
         CallError::Forbidden(_) => Code::PermissionDenied,
         CallError::Timeout { .. } => Code::DeadlineExceeded,
         CallError::Overloaded { .. } | CallError::NotAdmitted { .. } => Code::ResourceExhausted,

@@ -22,11 +22,13 @@ mod path;
 mod policy;
 mod response;
 mod target_breaker;
+mod watched;
 
 pub use access::{AccessList, Caller, Over, Refusal};
 pub use attempt_log::AttemptLog;
 pub(crate) use attempts::{Terms, any_instance};
 pub use balancing::StickyBy;
+pub(crate) use balancing::name as instance_name;
 pub(crate) use gate::Admitted;
 pub use gate::{Gate, GatedCall};
 pub use headers::{Forwarding, HeaderEdits};
@@ -38,10 +40,13 @@ pub(crate) use outcome::{Classify, grpc_class};
 pub use path::{BadPath, CanonicalPath, PATH_BYTES_MAX};
 pub use policy::{CallOptions, CallPolicy, RETRY};
 pub(crate) use response::{PolledFrame, observed};
+pub use watched::CallWatch;
+pub(crate) use watched::Watched;
 
 use crate::{
     Alternates, Body, CallError, Instances, OutboundClient, Target, Timeouts,
     http_client::{Outgoing, correct_length, is_grpc},
+    marks,
     peers::CallInfo,
     strip_hop_by_hop,
 };
@@ -140,7 +145,9 @@ impl Invoker {
     ) -> Result<Response<Body>, CallError> {
         let fallback =
             call.policy.and_then(|policy| Some((policy, policy.options().fallback.as_deref()?)));
-        match fallback.filter(|(_, fallback)| fallback.covers(kind, &call)) {
+        match fallback
+            .filter(|(_, it)| it.covers(kind, &call) && !call.headers.contains_key(marks::UPGRADE))
+        {
             // Boxed, to keep the future small for calls without a fallback, which are most.
             Some((policy, fallback)) => {
                 Box::pin(self.with_fallback(policy, fallback, kind, call)).await
@@ -176,7 +183,11 @@ impl Invoker {
         }
         let cache =
             terms.policy.and_then(|policy| Some((policy, policy.options().cache.as_deref()?)));
-        let mut response = match cache.filter(|_| is_http && !is_grpc(&request.head.headers)) {
+        let mut response = match cache.filter(|_| {
+            is_http
+                && !is_grpc(&request.head.headers)
+                && !request.head.headers.contains_key(marks::UPGRADE)
+        }) {
             None => self.send(request, terms).await?,
             Some((policy, cache)) => {
                 Box::pin(self.through_cache(cache, policy, request, terms)).await?

@@ -243,7 +243,9 @@ impl CallPolicy {
         headers: &HeaderMap,
         now: Mono,
     ) -> Balancing<'_> {
-        let Some(balancer) = &self.balancer else { return Balancing::NONE };
+        let balancer =
+            self.balancer.as_ref().filter(|_| !headers.contains_key(crate::marks::SESSION));
+        let Some(balancer) = balancer else { return Balancing::NONE };
         let key = self.options.sticky.as_ref().and_then(|by| by.key(headers));
         balancer.among(instances, key, headers, now)
     }

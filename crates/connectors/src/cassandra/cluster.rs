@@ -1,6 +1,7 @@
 //! The settings of a Cassandra cluster, the session with it, and its errors.
 
 use crate::{CONNECT_WITHIN, ConnectorContext};
+use aws_lc_rs::digest::{SHA256, digest};
 use outrigger_kernel::{Deadline, Mono, World, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_resources::{Issue, Settings, type_catalog};
@@ -171,7 +172,16 @@ impl Cluster {
             let create = format!(
                 "CREATE TABLE IF NOT EXISTS {table} (key text, value blob, PRIMARY KEY (key))"
             );
-            if let Err(error) = session.query_unpaged(create, ()).await {
+            // Two nodes that create a table at once give it different ids, and one of the two is dropped with its rows.
+            let id = uuid::Uuid::from_slice(&digest(&SHA256, table.as_bytes()).as_ref()[..16])?;
+            let made = match session.query_unpaged(format!("{create} WITH ID = {id}"), ()).await {
+                Err(ExecutionError::LastAttemptError(RequestAttemptError::DbError(
+                    DbError::SyntaxError | DbError::Invalid | DbError::ConfigError,
+                    _,
+                ))) => session.query_unpaged(create, ()).await,
+                made => made,
+            };
+            if let Err(error) = made {
                 return Err(created.err().unwrap_or(error).into());
             }
         }
@@ -200,7 +210,14 @@ impl Cluster {
     }
 
     pub(super) fn unread(&self, error: &dyn Display) -> StoreFault {
-        StoreFault::Unavailable(format!("{}: {error}", self.name))
+        let error = error.to_string();
+        let hint = match error.contains("pool is broken") {
+            true => {
+                " (nodes are reached at the addresses that they advertise, which may differ from hosts)"
+            }
+            false => "",
+        };
+        StoreFault::Unavailable(format!("{}: {error}{hint}", self.name))
     }
 
     /// A write may have been sent to several nodes, so the error of one rarely shows that it had no effect.

@@ -25,6 +25,8 @@ pub static BLOCKS: LazyLock<Blocks> = LazyLock::new(|| {
         &outrigger_transactions::TransactionsBlock,
         &outrigger_cryptography::CryptographyBlock,
         &outrigger_insight::InsightBlock,
+        &outrigger_rollouts::RolloutsBlock,
+        &outrigger_gateway::GatewayBlock,
         &outrigger_console::ConsoleBlock,
     ])
 });

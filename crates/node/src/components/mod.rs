@@ -11,6 +11,7 @@ mod cron;
 mod crypto;
 pub(super) mod encryption;
 mod endpoints;
+pub(crate) mod gateway;
 pub(super) mod ineffective;
 mod outbox;
 mod pipelines;
@@ -154,17 +155,26 @@ pub(super) async fn build(
                 "{} {} is left out: this build does not serve that kind",
                 other.kind, other.head.name
             )),
-            Body::Component(_) | Body::Configuration(_) | Body::Resiliency(_) => {}
+            Body::Component(_)
+            | Body::Configuration(_)
+            | Body::Gateway(_)
+            | Body::Resiliency(_) => {}
         }
     }
+    builder.add_gateway(loaded)?;
     let Builder { built: components, endpoints, notices, issues, fetched, .. } = builder;
-    let inbound = policies.inbound(&app.id)?.map(|effective| {
+    let inbound = inbound(&policies, &app.id, node)?;
+    Ok(Built { components, endpoints, inbound, notices, issues, secrets: fetched })
+}
+
+/// The policy of the calls that reach the app.
+fn inbound(policies: &Policies<'_>, app_id: &str, node: &Node) -> Result<Option<Inbound>, Failure> {
+    Ok(policies.inbound(app_id)?.map(|effective| {
         let seed = node.world.random();
         let limits = CallerLimits::new(effective.limit, effective.caller_bulkhead, seed);
         let options = CallOptions { limits, ..CallOptions::default() };
-        Inbound::new(&app.id, CallPolicy::seeded(effective.policy, 1, seed).with(options))
-    });
-    Ok(Built { components, endpoints, inbound, notices, issues, secrets: fetched })
+        Inbound::new(app_id, CallPolicy::seeded(effective.policy, 1, seed).with(options))
+    }))
 }
 
 struct Builder<'a> {

@@ -282,6 +282,7 @@ impl Members {
                     // The other process reports the readiness of its app.
                     channel.set_ready(profile.ready);
                     channel.set_unready(&profile.unready);
+                    channel.set_version(&profile.version);
                     channels.insert(known, Arc::clone(&channel));
                     Some(channel)
                 });

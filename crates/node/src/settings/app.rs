@@ -3,6 +3,7 @@
 use super::{Environment, Layers};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::Profile;
+use outrigger_gateway::GatewaySettings;
 use outrigger_server::{AdminToken, AppConnection, AppHealthCheck, Settings};
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
@@ -31,6 +32,8 @@ pub struct AppSettings {
     pub environment: Environment,
     /// Its working directory; empty for that of the process.
     pub folder: PathBuf,
+    /// Its settings as a gateway, if it is one.
+    pub gateway: Option<GatewaySettings>,
 }
 
 /// A port setting.
@@ -86,7 +89,45 @@ impl AppSettings {
             configuration: paths("config.paths"),
             environment: Environment::default(),
             folder: PathBuf::new(),
+            gateway: None,
         })
+    }
+
+    /// The settings of a gateway. It has no app, and leaves the usual ports to the sidecars of its machine.
+    ///
+    /// # Errors
+    /// When a setting is out of range.
+    pub fn of_gateway(layers: &Layers) -> Result<Self, Failure> {
+        let wrong = |key: &str, why: String| {
+            Failure::new("OUTR-0001", Exit::Usage, why).at(layers.origin(key))
+        };
+        let (key, given) = ("gateway.listen", layers.text("gateway.listen").unwrap_or_default());
+        let listen = given
+            .parse()
+            .ok()
+            .or_else(|| Some(([127, 0, 0, 1], given.trim_start_matches(':').parse().ok()?).into()));
+        let proxies = layers.list("gateway.trusted-proxies");
+        let proxies =
+            proxies.iter().flat_map(|it| it.split(',')).map(str::parse).collect::<Result<_, _>>();
+        let gateway = GatewaySettings {
+            listen: listen.ok_or_else(|| {
+                wrong(
+                    key,
+                    format!("{given:?} is neither a port nor an address such as 0.0.0.0:8080"),
+                )
+            })?,
+            tls_dir: layers.text("gateway.tls-dir").unwrap_or_default().into(),
+            trusted_proxies: proxies.map_err(|why| wrong("gateway.trusted-proxies", why))?,
+        };
+        let mut own =
+            Self { channel: None, gateway: Some(gateway), ..Self::read(layers, "gateway", false)? };
+        let PortSettings { http, grpc, metrics, .. } = &mut own.ports;
+        [http, grpc]
+            .into_iter()
+            .chain(metrics)
+            .filter(|it| !it.explicit)
+            .for_each(|it| it.number = 0);
+        Ok(own)
     }
 }
 

@@ -221,7 +221,7 @@ pub static CATALOGUE: &[Setting] = &[
         .help("Share of the calls that this instance gets in relation to others, 0 to 1000."),
     text("app.zone", "app-zone")
         .help("Location of this instance; callers of the same zone come first."),
-    text("app.version", "app-version").help("Version of the app, shown in the registry."),
+    text("app.version", "app-version").help("Version of the app, by which a rollout divides its work."),
     // Ports.
     port("http.port", "dapr-http-port")
         .short('H')
@@ -249,6 +249,10 @@ pub static CATALOGUE: &[Setting] = &[
     text("metrics.listen-address", "metrics-listen-address")
         .default("127.0.0.1")
         .help("Address of the metrics port."),
+    // The gateway.
+    text("gateway.listen", "gateway-listen").default("127.0.0.1:8080").help("Address of a gateway that has no Gateway resource."),
+    path("gateway.tls-dir", "tls-dir").default("tls").help("Folder with a folder for each certificate of a gateway, with tls.crt and tls.key."),
+    list("gateway.trusted-proxies", "trusted-proxies").help("Addresses and ranges whose forwarding headers a gateway believes."),
     // The console.
     switch("console.enabled", "enable-console")
         .help("Serve the web console [default: with `run`, and wherever its port is set]."),

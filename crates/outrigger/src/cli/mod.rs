@@ -23,6 +23,7 @@ mod metadata;
 mod policy;
 mod postgres;
 mod registry;
+mod route;
 mod run;
 mod sidecar;
 mod state;
@@ -76,6 +77,8 @@ enum CliCommand {
     #[command(alias = "daprd")]
     Sidecar(Box<sidecar::SidecarArgs>),
     Demo(demo::DemoArgs),
+    Gateway(Box<route::GatewayArgs>),
+    Route(Box<route::RouteArgs>),
     Invoke(invoke::InvokeArgs),
     State(state::StateArgs),
     Topic(topic::TopicArgs),
@@ -145,7 +148,10 @@ fn run(
     shown: String,
 ) -> Outcome {
     let mut builder = match subcommand {
-        CliCommand::Run(_) | CliCommand::Sidecar(_) | CliCommand::Demo(_) => {
+        CliCommand::Run(_)
+        | CliCommand::Sidecar(_)
+        | CliCommand::Gateway(_)
+        | CliCommand::Demo(_) => {
             supervise::raise_open_files();
             let cores = std::thread::available_parallelism().map_or(2, usize::from);
             let mut builder = tokio::runtime::Builder::new_multi_thread();
@@ -183,6 +189,8 @@ fn dispatch(subcommand: CliCommand, context: Context) -> Pin<Box<dyn Future<Outp
         CliCommand::DemoService { name } => Box::pin(async move {
             with_code(demo::service(&name, context.world).await.map(|()| ExitCode::SUCCESS))
         }),
+        CliCommand::Gateway(args) => Box::pin(route::serve(*args, context)),
+        CliCommand::Route(args) => Box::pin(ready(route::run(&args, &context))),
         CliCommand::Invoke(args) => Box::pin(invoke::run(args, context)),
         CliCommand::State(args) => Box::pin(state::run(args, context)),
         CliCommand::Topic(args) => Box::pin(topic::run(args, context)),

@@ -252,6 +252,24 @@ fn explain(args: &PolicyExplainArgs, context: &Context) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Prints the policies of the calls that `app` makes to `target`.
+pub(super) fn print_for_calls(
+    loaded: &resources::Loaded,
+    (layers, app): (&Layers, &AppSettings),
+    target: &str,
+) -> Result<(), Failure> {
+    let bodies = || loaded.applying(&app.id, &app.namespace);
+    let resiliencies =
+        bodies().filter_map(|it| if let Body::Resiliency(it) = it { Some(&**it) } else { None });
+    let is_external =
+        bodies().any(|it| matches!(it, Body::HttpEndpoint(it) if it.head.name == target));
+    let rows =
+        call_rows(&Policies::new(resiliencies.collect()), target, end(layers, app), is_external)?;
+    // The first part is the timeout of a sidecar's calls, in place of which the rule has its own.
+    print(OutputFormat::Table, &rows[1..]);
+    Ok(())
+}
+
 /// A warning for each resiliency resource whose scopes exclude `app`.
 fn out_of_scope(resources: &[Resource], app: &AppSettings) -> Vec<String> {
     let namespace = Some(app.namespace.as_str());

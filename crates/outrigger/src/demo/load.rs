@@ -91,17 +91,19 @@ struct OrderBook {
 pub(super) struct Load {
     book: Arc<Mutex<OrderBook>>,
     stopped: Arc<AtomicBool>,
+    gateway: Dapr,
     dapr: Dapr,
     world: Arc<dyn World>,
 }
 
 impl Load {
-    /// Starts sending `rate` orders per second through the runtime on `port`.
-    pub(super) fn start(port: u16, rate: u32, world: Arc<dyn World>) -> Self {
+    /// Starts sending `rate` orders per second to the gateway on `port`, and looks them up through `dapr`.
+    pub(super) fn start(port: u16, dapr: Dapr, rate: u32, world: Arc<dyn World>) -> Self {
         let load = Self {
             book: Arc::default(),
             stopped: Arc::default(),
-            dapr: Dapr::new(port, world.clone()),
+            gateway: Dapr::new(port, world.clone()),
+            dapr,
             world: world.clone(),
         };
         drop(world.spawn("demo load", Box::pin(load.clone().send_all(rate))));
@@ -177,7 +179,7 @@ impl Load {
         let started = self.world.mono();
         let deadline = Deadline::after(&*self.world, RETRY_FOR);
         while !deadline.expired(self.world.mono()) {
-            let response = self.dapr.invoke("gateway", "order", &body).await;
+            let response = self.gateway.post("/orders", &body).await;
             if response.is_ok_and(|(status, _)| status.is_success()) {
                 let took = self.world.mono().since(started);
                 let mut book = self.book();

@@ -1,6 +1,6 @@
 //! `outrigger demo`: an order system whose processes are killed while it works, and an audit that counts the losses.
 //!
-//! Five small services ([`services`]) run under a runtime of their own, started as a child process ([`runtime`]) so that
+//! Four small services ([`services`]) run behind a gateway, under a runtime of their own, started as a child process ([`runtime`]) so that
 //! it can be killed with `kill -9` like anything else. Orders come at a steady rate ([`load`]); a screen shows what
 //! happens ([`screen`]); at the end every order that was accepted is looked up and every cent is counted ([`audit`]).
 //!
@@ -117,15 +117,15 @@ async fn play(
     quit: &Notify,
     world: &Arc<dyn World>,
 ) -> Result<AuditReport> {
-    screen.note("five services are up: gateway, orders, inventory, payments, shipping");
-    let dapr = web::Dapr::new(runtime.gateway_port(), world.clone());
+    screen.note("a gateway and four services are up: orders, inventory, payments, shipping");
+    let dapr = web::Dapr::new(runtime.api_port(), world.clone());
     if let Some(url) = runtime.console() {
         screen.note(&format!("console: {url} (`outrigger console` signs you in)"));
     }
     if let Err(error) = plant_trouble(&dapr).await {
         screen.note(&format!("{error:#}"));
     }
-    let load = Load::start(runtime.gateway_port(), args.rate, world.clone());
+    let load = Load::start(runtime.gateway_port(), dapr.clone(), args.rate, world.clone());
     let end = world.mono().plus(Duration::from_secs(args.seconds));
     let mut next_kill = world.mono().plus(CHAOS_EVERY);
     let mut kills = Vec::new();

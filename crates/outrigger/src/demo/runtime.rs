@@ -26,6 +26,7 @@ pub(super) struct ChildRuntime {
     child: Child,
     folder: PathBuf,
     ports: Vec<AppPorts>,
+    gateway_port: u16,
     world: Arc<dyn World>,
 }
 
@@ -41,11 +42,15 @@ impl ChildRuntime {
     pub(super) async fn start(world: Arc<dyn World>) -> Result<Self> {
         let folder = std::env::temp_dir().join(format!("outrigger-demo-{:016x}", world.random()));
         fs::create_dir_all(folder.join("resources"))?;
-        let ports = AppPorts::free(services::NAMES.len())?;
+        let held = bind_any()?;
+        let (gateway_port, ports) =
+            (held.local_addr()?.port(), AppPorts::free(services::NAMES.len())?);
+        drop(held);
+        fs::write(folder.join("resources/routes.yaml"), ROUTES)?;
         fs::write(folder.join("demo.yaml"), run_file(&folder, &ports)?)?;
         fs::write(folder.join("resources/components.yaml"), COMPONENTS)?;
-        let child = spawn(&folder)?;
-        let mut runtime = Self { child, folder, ports, world };
+        let child = spawn(&folder, gateway_port)?;
+        let mut runtime = Self { child, folder, ports, gateway_port, world };
         runtime.wait_ready().await?;
         Ok(runtime)
     }
@@ -62,14 +67,19 @@ impl ChildRuntime {
         line.split_whitespace().next().map(ToOwned::to_owned)
     }
 
-    /// The HTTP port of the gateway's sidecar, to which the demo sends its requests.
+    /// The port to which the demo sends its orders.
     pub(super) fn gateway_port(&self) -> u16 {
+        self.gateway_port
+    }
+
+    /// The HTTP port of a service's sidecar, through which the demo looks at the store.
+    pub(super) fn api_port(&self) -> u16 {
         self.ports[0].http
     }
 
     /// Kills a random service with SIGKILL; returns a line for the screen, as an error if none was killed.
     pub(super) fn kill_a_service(&self, world: &dyn World) -> Result<String, String> {
-        let index = usize::try_from(world.random() % 5).unwrap_or(0);
+        let index = usize::try_from(world.random() % services::NAMES.len() as u64).unwrap_or(0);
         let name = services::NAMES[index];
         let pid = fs::read_to_string(self.folder.join(format!("{name}.pid")))
             .ok()
@@ -107,7 +117,7 @@ impl ChildRuntime {
                 self.world.sleep(Duration::from_millis(20)).await;
             }
         }
-        self.child = spawn(&self.folder)?;
+        self.child = spawn(&self.folder, self.gateway_port)?;
         self.wait_ready().await
     }
 
@@ -187,7 +197,7 @@ fn bind_any() -> Result<TcpListener> {
     TcpListener::bind(("127.0.0.1", 0)).context("no free port on loopback")
 }
 
-fn spawn(folder: &Path) -> Result<Child> {
+fn spawn(folder: &Path, gateway_port: u16) -> Result<Child> {
     let log = File::options().create(true).append(true).open(folder.join("runtime.log"))?;
     let program = std::env::current_exe().context("the demo cannot find its own program")?;
     // The shim ensures that the runtime does not outlive the demo. Its own process group keeps Ctrl-C from reaching it,
@@ -198,6 +208,7 @@ fn spawn(folder: &Path) -> Result<Child> {
         .arg(&program)
         .args(["run", "--restart", "--components", "embedded", "-f"])
         .arg(folder.join("demo.yaml"))
+        .arg(format!("--gateway-listen={gateway_port}"))
         .arg("--data-dir")
         .arg(folder.join("data"))
         .stdin(Stdio::null())
@@ -228,7 +239,19 @@ fn run_file(folder: &Path, ports: &[AppPorts]) -> Result<String> {
     Ok(text)
 }
 
-/// A store all five services share (keys carry the component's name, not the app's), and a broker. Both are types that
+/// All that the shop offers to its customers.
+const ROUTES: &str = "\
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: place-order}
+spec:
+  rules:
+  - matches: [{method: POST, path: {type: Exact, value: /orders}}]
+    filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: /place}}}]
+    backendRefs: [{name: orders}]
+";
+
+/// A store all services share (keys carry the component's name, not the app's), and a broker. Both are types that
 /// name an outside system, as a team's own files would; the demo's runtime serves them from its embedded store.
 const COMPONENTS: &str = "\
 apiVersion: dapr.io/v1alpha1
@@ -277,6 +300,6 @@ mod tests {
         assert_eq!((resources.len(), issues.len()), (2, 0), "{issues:?}");
         let (file, issues) = outrigger_resources::run_file::load(&folder.join("demo.yaml"));
         assert!(issues.is_empty(), "{issues:?}");
-        assert_eq!(file.unwrap().apps.len(), 5);
+        assert_eq!(file.unwrap().apps.len(), 4);
     }
 }

@@ -1,7 +1,7 @@
-//! The five services of the order system. Each step is idempotent, because it may be retried.
+//! The four services of the order system. Each step is idempotent, because it may be retried.
 //!
 //! ```text
-//!   load -call-> gateway -call-> orders -starts-> the order's workflow -calls-> inventory, payments
+//!   load -HTTP-> gateway -call-> orders -starts-> the order's workflow -calls-> inventory, payments
 //!                                   ^                     |
 //!                                   +--event-- shipping <-event
 //! ```
@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use tokio::sync::{Mutex, MutexGuard};
 
-pub(super) const NAMES: [&str; 5] = ["gateway", "orders", "inventory", "payments", "shipping"];
+pub(super) const NAMES: [&str; 4] = ["orders", "inventory", "payments", "shipping"];
 /// How often a step tries its state transaction, which can conflict with that of a killed predecessor.
 const TRIES_MAX: u32 = 10;
 
@@ -76,8 +76,6 @@ impl Service {
                 Ok((StatusCode::OK, json!({ "status": "DROP" })))
             }
             (.., Some(step)) => self.run_step(step, body).await,
-            // The gateway is stateless, so killing it loses nothing.
-            ("gateway", "order", _) => self.dapr.invoke("orders", "place", body).await,
             ("orders", "place", _) => self.place(body).await,
             (_, "dapr/subscribe", _) if !topic.is_empty() => {
                 let topic = json!({ "pubsubname": "events", "topic": topic, "route": "/event", "deadLetterTopic": "dead-letters" });

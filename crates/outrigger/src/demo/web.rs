@@ -44,7 +44,7 @@ impl Dapr {
     }
 
     /// Posts `body`; returns the status and the JSON of the response (null when empty).
-    async fn post(&self, path: &str, body: &Value) -> Result<(StatusCode, Value)> {
+    pub(super) async fn post(&self, path: &str, body: &Value) -> Result<(StatusCode, Value)> {
         let response = self.send(Method::POST, path, body.to_string()).await?;
         Ok((response.status, serde_json::from_slice(&response.body).unwrap_or_default()))
     }

@@ -372,7 +372,8 @@ impl<B: Clone> ResponseCache<B> {
     /// response has sent `Vary`, these are the headers listed here.
     #[must_use]
     pub fn flight_key(&self, request: &RequestHead<'_>) -> String {
-        const SELECTING: [HeaderName; 7] = [
+        const SELECTING: [HeaderName; 8] = [
+            HeaderName::from_static(crate::header::SUBJECT),
             header::AUTHORIZATION,
             header::COOKIE,
             header::ACCEPT,
@@ -402,7 +403,7 @@ impl<B: Clone> ResponseCache<B> {
 
     fn variant(&self, request: &RequestHead<'_>) -> Option<Arc<Stored<B>>> {
         let variants = self.0.store.get(&key(request))?;
-        let is_authorized = request.headers.contains_key(header::AUTHORIZATION);
+        let is_authorized = super::rules::is_authorized(request.headers);
         let fits = |stored: &&Arc<Stored<B>>| {
             stored.fits(request.headers) && (stored.shareable || !is_authorized)
         };

@@ -94,7 +94,7 @@ fn check_storable(
         if directives.private {
             return Err(Uncacheable::Private);
         }
-        if request.headers.contains_key(header::AUTHORIZATION) && !is_shareable(directives) {
+        if is_authorized(request.headers) && !is_shareable(directives) {
             return Err(Uncacheable::Private);
         }
         // The RFC allows this, but a cookie is usually meant for one user.
@@ -108,6 +108,11 @@ fn check_storable(
         || (!settings.shared && directives.private)
         || response.headers.contains_key(header::EXPIRES);
     if explicit || is_understood { Ok(()) } else { Err(Uncacheable::Status) }
+}
+
+/// Whether a request has credentials, or had some that a gateway has replaced by their subject.
+pub(super) fn is_authorized(headers: &http::HeaderMap) -> bool {
+    headers.contains_key(header::AUTHORIZATION) || headers.contains_key(crate::header::SUBJECT)
 }
 
 /// Whether a shared cache may use the response for requests with `Authorization` (RFC 9111 section 3.5).

@@ -68,7 +68,7 @@ pub(super) fn selection(text: &str) -> Option<Vec<String>> {
 
 impl Expression {
     /// Compiles `text`, which may use `variables`.
-    pub(super) fn new(text: &str, variables: &[&'static str]) -> Result<Self, String> {
+    pub(crate) fn new(text: &str, variables: &[&'static str]) -> Result<Self, String> {
         let text = text.trim();
         let form = match selection(text).filter(|names| variables.contains(&&*names[0])) {
             Some(names) => Form::Selection(names),
@@ -180,7 +180,7 @@ fn expression_length(text: &str) -> Option<usize> {
 
 impl Template {
     /// Reads a text, in which `$${` stands for `${`.
-    pub(super) fn of_text(
+    pub(crate) fn of_text(
         text: &str,
         compile: &mut dyn FnMut(&str) -> Result<Expression, String>,
     ) -> Result<Self, String> {

@@ -7,6 +7,7 @@ pub mod http;
 mod observed;
 mod observed_body;
 mod operation;
+pub mod outside;
 pub mod presence;
 
 pub(crate) use grpc::{RPCS, proxy};

@@ -27,7 +27,9 @@ use std::{
 const START_WAIT: Duration = Duration::from_secs(3);
 
 /// Request headers that are meant for the runtime and not forwarded.
-static RUNTIME_HEADERS: [HeaderName; 4] = [
+pub(super) static RUNTIME_HEADERS: [HeaderName; 5] = [
+    // The first, so that the calls of a gateway can keep it.
+    outrigger_calls::marks::GATEWAY,
     HeaderName::from_static(names::ADMIN_TOKEN),
     HeaderName::from_static(names::API_TOKEN),
     HeaderName::from_static(names::APP_ID),

@@ -1,5 +1,6 @@
 //! Whether the sidecar's own app is there for background work: it is healthy, and accepts connections.
 
+use crate::Host;
 use outrigger_calls::{AppChannel, CallError, Health};
 use outrigger_kernel::{Deadline, Kind};
 use outrigger_work::Away;
@@ -103,4 +104,35 @@ pub fn is_unreachable(error: &CallError) -> bool {
         Kind::Unavailable | Kind::Exhausted | Kind::Timeout | Kind::NotConfigured
     );
     error.nothing_sent() && transient
+}
+
+/// `health`, in which the app also counts as unhealthy while it is on [standby](crate::HostState::standby).
+#[must_use]
+pub fn unless_on_standby(host: &Host, mut health: HealthWatch) -> HealthWatch {
+    let mut standby = host.standby.subscribe();
+    let now = |health: &mut HealthWatch, standby: &mut watch::Receiver<bool>| {
+        let health = health.as_mut().map_or(Health::Healthy, |it| *it.borrow_and_update());
+        if *standby.borrow_and_update() { Health::Unhealthy } else { health }
+    };
+    let (sender, joined) = watch::channel(now(&mut health, &mut standby));
+    let following = async move {
+        loop {
+            let health_changed = async {
+                match &mut health {
+                    Some(health) => health.changed().await,
+                    None => pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                () = sender.closed() => return,
+                changed = standby.changed() => if changed.is_err() { return },
+                changed = health_changed => if changed.is_err() { return },
+            }
+            let now = now(&mut health, &mut standby);
+            sender.send_if_modified(|known| std::mem::replace(known, now) != now);
+        }
+    };
+    drop(host.world.spawn("standby", Box::pin(following)));
+    Some(joined)
 }

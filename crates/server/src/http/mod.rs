@@ -140,6 +140,13 @@ impl<'a> Exchange<'a> {
     }
 }
 
+/// Reads a body within the size limit of `host` and by `deadline`. It counts towards the memory for bodies until it is dropped.
+pub async fn read_body(host: &Host, body: Body, deadline: Deadline) -> Result<Bytes, Fault> {
+    let (memory, limit) = (&host.settings.body_memory, host.settings.max_body_bytes);
+    let content = read(&*host.world, body, limit, deadline, &Held::empty(&**memory)).await?;
+    Whole::of(&content).map_or(Ok(content), |whole| held(memory, whole))
+}
+
 /// Answers one request.
 pub fn handle(
     host: Arc<Host>,

@@ -113,6 +113,10 @@ async fn handle(host: Arc<Host>, call: GatedCall) -> Result<Result<Reply, CallEr
     let (head, app) = (call.head(), host.app.as_ref().ok_or_else(stopping)?);
     let settings = with_settings(&host, Idempotency::clone).unwrap_or(Idempotency::DEFAULT);
     let scope = [names::CALLER_NAMESPACE, names::CALLER_APP_ID].into_iter();
+    // Clients of a gateway choose their keys independently.
+    let scope = scope.chain(
+        Some(outrigger_resilience::header::SUBJECT).filter(|it| head.headers.contains_key(*it)),
+    );
     let scope = scope.chain(settings.scope_headers.iter().map(String::as_str));
     let scope: Vec<_> =
         scope.map(|name| head.headers.get(name).map_or(&[][..], |it| it.as_bytes())).collect();

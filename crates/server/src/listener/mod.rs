@@ -13,6 +13,7 @@
 mod authenticated;
 pub(crate) mod body_memory;
 mod browsers;
+mod clients;
 mod connection;
 mod direct;
 mod hosts;
@@ -52,6 +53,7 @@ use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
 
 pub use body_memory::BodyMemory;
 pub use browsers::{BrowserRequests, serve_browsers};
+pub use clients::{Client, ClientRequests, Upgrading, serve_clients};
 pub use connection::HOST_PING;
 pub use direct::{DirectCallers, serve_direct};
 pub use hosts::{

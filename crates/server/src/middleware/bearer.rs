@@ -11,7 +11,7 @@ const CLOCK_SKEW_SECONDS: u64 = 5 * 60;
 
 /// The claims of a request's token, stored in its extensions for later handlers.
 #[derive(Clone, Debug)]
-pub(super) struct Claims(pub(super) Value);
+pub struct Claims(pub Value);
 
 pub(super) struct Bearer {
     issuer: String,

@@ -24,6 +24,7 @@ use crate::{
     names,
 };
 use bearer::Bearer;
+pub use bearer::Claims;
 use client_credentials::ClientCredentials;
 use condition::RequestCondition;
 use http::{Response, StatusCode, request::Parts};
@@ -136,7 +137,7 @@ impl Middleware {
 
 impl Pipeline {
     /// Runs every handler on the head of a request, in order. `client` identifies the caller.
-    pub(crate) async fn pass(&self, client: &str, head: &mut Parts) -> Result<(), Fault> {
+    pub async fn pass(&self, client: &str, head: &mut Parts) -> Result<(), Fault> {
         for (name, handler) in &self.handlers {
             let passed = match handler {
                 Middleware::Bearer(bearer) => bearer.pass(&self.context, head).await,

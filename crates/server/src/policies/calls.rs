@@ -7,6 +7,7 @@ use outrigger_calls::{CallFallback, CallPolicy, Target};
 use outrigger_resilience::{Backoff, Matching, Retry};
 use std::{
     collections::BTreeMap,
+    ops::Bound,
     sync::{Arc, LazyLock, Mutex, PoisonError},
     time::Duration,
 };
@@ -146,8 +147,22 @@ impl CallPolicies {
             Target::Url(base) if !self.named.contains_key(base.as_str()) => {
                 self.for_target(base.root())
             }
+            Target::App(app) if let Some(policy) = self.named_in_full(app.app_id(), namespace) => {
+                Some(policy)
+            }
             _ => self.for_target(target.id()),
         }
+    }
+
+    /// The policy of a target that is written as `id.namespace`.
+    fn named_in_full(&self, app_id: &str, namespace: &str) -> Option<Arc<CallPolicy>> {
+        let namespace = if namespace.is_empty() { "default" } else { namespace };
+        let from_id = self.named.range::<str, _>((Bound::Included(app_id), Bound::Unbounded));
+        let mut rests =
+            from_id.map_while(|(target, policy)| Some((target.strip_prefix(app_id)?, policy)));
+        rests
+            .find(|(rest, _)| rest.strip_prefix('.') == Some(namespace))
+            .map(|(_, policy)| Arc::clone(policy))
     }
 
     /// The policy for `target`. Each target has breakers of its own, also under the default.
@@ -158,10 +173,11 @@ impl CallPolicies {
         self.derived_for(target, None)
     }
 
-    /// The policy for the app `app_id` of another namespace: the settings for that id, with separate breakers, budgets
+    /// The policy for the app `app_id` of another namespace: that of `id.namespace`, or else the settings for that id, with separate breakers, budgets
     /// and limits, since it is another app.
     fn for_app_of(&self, namespace: &str, app_id: &str) -> Option<Arc<CallPolicy>> {
-        self.derived_for(&format!("{app_id}.{namespace}"), Some(app_id))
+        let derived = || self.derived_for(&format!("{app_id}.{namespace}"), Some(app_id));
+        self.named_in_full(app_id, namespace).or_else(derived)
     }
 
     fn derived_for(&self, target: &str, after: Option<&str>) -> Option<Arc<CallPolicy>> {

@@ -5,25 +5,14 @@
 //! to stop. Each step is judged by itself, so that both sides cover the same period in a fixed proportion, and nothing
 //! is judged once all keys have the variant. Otherwise an hour in which everything failed would count against the side
 //! that was larger then.
-//!
-//! The failure rates are compared by the pooled two-proportion z-test, one-sided. The test runs after every report, so
-//! its threshold is far above that of a single test ([`DEVIATIONS`]): fewer than one in a hundred roll-outs that are no
-//! worse than the other variants are stopped, however often it runs.
 
 use outrigger_kernel::Wall;
+use outrigger_resilience::rollout::Sample;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Most steps of a roll-out.
 pub const STEPS_MAX: usize = 20;
-/// By how many standard deviations the variant's failure rate must exceed that of the others to stop a roll-out.
-pub const DEVIATIONS: f64 = 4.5;
-/// By what factor it must exceed it as well: with enough outcomes the slightest difference is significant.
-pub const RATIO_MIN: f64 = 1.25;
-/// Fewest outcomes on each side before a roll-out is stopped.
-pub const OUTCOMES_MIN: u64 = 30;
-/// Fewest failures of the variant before a roll-out is stopped.
-pub const FAILURES_MIN: u64 = 5;
 
 /// A staged roll-out of a variant.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -147,21 +136,9 @@ impl Tally {
 
 /// Whether calls with the variant fail significantly more often than the others.
 #[must_use]
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "counts beyond 2^53 lose digits that decide nothing"
-)]
 pub fn judge(treated: Tally, others: Tally) -> bool {
-    if treated.count().min(others.count()) < OUTCOMES_MIN || treated.failed < FAILURES_MIN {
-        return false;
-    }
-    let (n, m) = (treated.count() as f64, others.count() as f64);
-    let pooled = (treated.failed as f64 + others.failed as f64) / (n + m);
-    let deviation = (pooled * (1.0 - pooled) * (1.0 / n + 1.0 / m)).sqrt();
-    let difference = treated.failure_rate() - others.failure_rate();
-    // If everything fails, both the deviation and the difference are zero.
-    difference > DEVIATIONS * deviation
-        && treated.failure_rate() >= RATIO_MIN * others.failure_rate()
+    let sample = |it: Tally| Sample { count: it.count(), bad: it.failed };
+    sample(treated).is_worse_than(sample(others))
 }
 
 #[cfg(test)]

@@ -129,7 +129,8 @@ impl Dispatcher {
     /// Starts deliveries of ready messages to the consumers that have credit.
     pub(super) fn start_deliveries(&mut self) {
         while !self.is_blocked() {
-            let now = self.now();
+            let (now, directory) = (self.now(), self.start.shared.directory.get());
+            self.consumers.divide(|app| directory?.split(app), self.ledger.peek());
             let Some((subscriber, max_messages)) = self.consumers.pick(self.ready(), now) else {
                 break;
             };

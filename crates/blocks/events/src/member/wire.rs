@@ -123,6 +123,11 @@ pub(super) struct Join {
     pub(super) survivor: Option<u64>,
     #[prost(message, optional, boxed, tag = "14")]
     offer: Option<Box<Offered>>,
+    /// The app as `id.namespace`, and its version.
+    #[prost(string, tag = "15")]
+    app: String,
+    #[prost(string, tag = "16")]
+    version: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -200,6 +205,8 @@ impl Join {
             dead_letter_topic: options.dead_letter_topic.clone(),
             delivery_timeout_ns: nanos(timeout),
             survivor: Some(survivor.id()),
+            app: options.instance_of.0.clone(),
+            version: options.instance_of.1.clone(),
             offer,
         }
     }
@@ -238,6 +245,7 @@ impl Join {
             retry: Retry { backoff, max_retries: self.max_retries, matching },
             dead_letter_topic: self.dead_letter_topic,
             delivery_timeout: Some(Duration::from_nanos(self.delivery_timeout_ns)),
+            instance_of: (self.app, self.version),
             ..SubscribeOptions::new(self.topic, self.group)
         }
     }

@@ -242,3 +242,15 @@ async fn delete(x: &Exchange<'_>, request: Request<'_, DeleteSlo>) -> Result<Emp
     }
     existed.then_some(Empty).ok_or_else(|| not_found(&name))
 }
+
+/// Why the SLO `name` pages, if it does.
+pub async fn page_of(
+    host: &Arc<outrigger_server::Host>,
+    name: &str,
+) -> Result<Option<String>, Fault> {
+    let all = Insight::of(host)?.slos.evaluate(Some(host)).await;
+    let all = all.map_err(|fault| Fault::new(&codes::INSIGHT_STORE, fault.to_string()))?;
+    let status =
+        all.into_iter().find(|it| it.status.name == name).ok_or_else(|| not_found(name))?.status;
+    Ok(status.alert.filter(|it| it.severity == "page").map(|it| it.reason))
+}

@@ -276,7 +276,7 @@ impl<'a> Search<'a> {
 
     fn too_large(&self) -> Fault {
         let message = format!(
-            "the query would examine more than {} entries or 256 MiB of the state store {}, with the ids of its inbox and the stripes of its counters: narrow it with the metadata prefix",
+            "the query would examine more than {} entries or 256 MiB of the state store {}, with the ids of its inbox and the stripes of its counters",
             QUERY.entries, self.store.component.name
         );
         Fault::new(&codes::STATE_QUERY_TOO_LARGE, message)

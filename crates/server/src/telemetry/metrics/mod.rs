@@ -202,6 +202,7 @@ struct MetricsConfig {
     http: ArcSwapOption<HttpLabels>,
     no_error_codes: AtomicBool,
     observer: OnceLock<Arc<dyn Observer>>,
+    delivery_observer: OnceLock<Arc<dyn Observer>>,
 }
 
 /// Finds the families that count the operations on one kind of component, and record their latency.
@@ -259,8 +260,16 @@ impl AppMetrics {
         self.config.observer.get_or_init(|| observer);
     }
 
+    /// Sets a second observer, of deliveries only. Only the first call has an effect.
+    pub fn observe_deliveries_with(&self, observer: Arc<dyn Observer>) {
+        self.config.delivery_observer.get_or_init(|| observer);
+    }
+
     /// Reports an operation to the observer. The path of a call is replaced by the pattern of `pathMatching` that it matches.
     pub fn observe(&self, observation: &Observation<'_>) {
+        if observation.kind == EdgeKind::Delivery {
+            self.config.delivery_observer.get().into_iter().for_each(|it| it.observe(observation));
+        }
         let Some(observer) = self.config.observer.get() else { return };
         let labels = (observation.kind == EdgeKind::Call).then(|| self.config.http.load());
         let labels = labels.as_ref().and_then(|labels| labels.as_ref());

@@ -8,6 +8,7 @@ import { link, type Parameters, since, useRole } from "../place";
 import { command, count, duration, NONE } from "../words";
 import { Operations } from "./edges";
 import { Problems } from "./problems";
+import { Rollouts } from "./rollouts";
 import { Instances } from "./system";
 
 type Policy = {
@@ -150,6 +151,7 @@ export function App({ at }: { at: Parameters }) {
           <Problems problems={problems} />
         </Card>
       )}
+      <Rollouts app={app} />
       <Card title="What it serves">
         <Charts of={{ servedBy: app }} />
         <Operations of={{ servedBy: app }} />

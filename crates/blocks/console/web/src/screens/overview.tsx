@@ -6,6 +6,7 @@ import { AppLink, appsIn, Badge, Card, Facts, figureColumns, Loaded, Notice, Pag
 import { since } from "../place";
 import { count, NONE, percent, rate } from "../words";
 import { Problems } from "./problems";
+import { Rollouts } from "./rollouts";
 
 function Health({ instances }: { instances: Instance[] }) {
   const up = instances.filter(isUp).length;
@@ -49,6 +50,7 @@ export function Overview() {
       <Card title="Problems" tools={!!problems.data?.more && `${count(problems.data.more)} more are not listed`}>
         <Loaded from={problems}>{(data) => <Problems problems={data.problems} />}</Loaded>
       </Card>
+      <Rollouts />
       <Card title="Apps">
         {traffic.error && <Notice tone="bad">The figures are not current: {traffic.error.message}</Notice>}
         {traffic.data?.isRecording === false && (

@@ -23,7 +23,7 @@ use super::{
     subscription::{Key, Subscription},
 };
 use crate::{
-    Consumer, Delivery, StartOrder, Verdict,
+    Consumer, Delivery, StartOrder, SubscribeOptions, Verdict,
     api::{
         PubsubComponent, event_types, observed,
         upcast::{has_version, upcast},
@@ -84,6 +84,24 @@ pub struct DeliveryTarget {
     pub ask_for_subscriptions: bool,
     /// The schemas by which events are upcast.
     pub schemas: Option<Arc<outrigger_schemas::Checker>>,
+    /// The app as `id.namespace`, and its version.
+    pub instance_of: (String, String),
+    /// Whether another version takes the events of other systems' brokers.
+    pub standby: tokio::sync::watch::Receiver<bool>,
+}
+
+impl DeliveryTarget {
+    /// The options with which this instance takes part in `subscription`.
+    pub(super) fn options(
+        &self,
+        subscription: &Subscription,
+        component: &PubsubComponent,
+    ) -> SubscribeOptions {
+        SubscribeOptions {
+            instance_of: self.instance_of.clone(),
+            ..subscription.options(component)
+        }
+    }
 }
 
 impl fmt::Debug for DeliveryTarget {

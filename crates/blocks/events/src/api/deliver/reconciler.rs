@@ -29,7 +29,7 @@ use outrigger_kernel::{BoxFuture, Deadline, Kind, Problem, within};
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::pending,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 use tokio::sync::{Notify, Semaphore, watch};
@@ -118,7 +118,8 @@ impl Reconciler {
     }
 
     pub(crate) async fn run(mut self) {
-        let mut changes = self.shared.desired.subscribe();
+        let (mut changes, mut standby) =
+            (self.shared.desired.subscribe(), self.shared.target.standby.clone());
         loop {
             let mut desired = changes.borrow_and_update().clone();
             let settled = match desired.stage {
@@ -140,6 +141,7 @@ impl Reconciler {
                 biased;
                 changed = changes.changed() => if changed.is_err() { return },
                 () = changed(&mut desired.health) => {}
+                Ok(()) = standby.changed() => {}
                 () = finished(&mut self.retry_timer) => {}
                 () = finished(&mut self.app.waiting) => self.app.listens = true,
                 () = finished(&mut self.app.returning) => {}
@@ -182,12 +184,22 @@ impl Reconciler {
             let gives_way = self.app.returning.is_some();
             if held_back || gives_way { served.handle.pause() } else { served.handle.resume() }
         }
-        let failed = !held_back && self.serve(&wanted, desired, &channel).await;
+        let mut served = wanted.clone();
+        if *self.shared.target.standby.borrow() {
+            // Only the embedded broker can divide its events between versions.
+            let components = desired.components.of::<PubsubComponent>();
+            served.retain(|one| components.get(&*one.pubsub).is_none_or(|it| is_embedded(it)));
+            self.end_external();
+        }
+        let failed = !held_back && self.serve(&served, desired, &channel).await;
         let waits = !held_back && !self.handovers.is_empty();
         let pause = failed.then_some(RETRY_PAUSE).or(waits.then_some(HANDOVER_PAUSE));
         self.retry_timer = pause.map(|pause| self.shared.target.world.sleep(pause));
         let reason = match waits {
             true => "the subscription that it replaces is finishing its deliveries",
+            false if served.len() < wanted.len() => {
+                "a rollout gives these events to another version"
+            }
             false => "the app is unhealthy or paused",
         };
         self.list(&wanted, reason);
@@ -370,7 +382,8 @@ impl Reconciler {
                 };
             context.absence =
                 Some(Absence { noticed, streams: Arc::clone(&streams), key: key.clone() });
-            let leaving = context.leaving.clone();
+            let (leaving, options) =
+                (context.leaving.clone(), target.options(&subscription, &component));
             let route: Arc<dyn Consumer> = if channel.target().protocol.is_grpc() {
                 Arc::new(AppConsumer { context, transport: GrpcApp::new(channel) })
             } else {
@@ -387,7 +400,6 @@ impl Reconciler {
             if let Some(limit) = limit.filter(|_| component.inbound.timeout.is_none()) {
                 consumer = Arc::new(SlowStart { limit, leaving: leaving.clone(), consumer });
             }
-            let options = subscription.options(&component);
             let deadline = Deadline::after(&*world, OPEN_WAIT);
             let opened =
                 within(&*world, deadline, component.broker.subscribe(options, consumer)).await;
@@ -438,7 +450,10 @@ impl Reconciler {
             let refusal = self.refusals.get(&key).map_or(waiting, |(_, reason)| reason);
             one.listed((!self.serving.contains_key(&key)).then_some(refusal))
         });
+        let is_complete = self.app.programmatic.is_some();
+        self.shared.is_complete.fetch_and(is_complete, Ordering::AcqRel);
         self.shared.listed.store(Arc::new(listed.collect()));
+        self.shared.is_complete.store(is_complete, Ordering::Release);
     }
 
     /// Ends all subscriptions, and forgets the app: the next process that listens may be a different one.

@@ -346,7 +346,7 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
             listeners: Some(Arc::clone(listeners)),
         });
         let component = Arc::clone(&components.borrow_and_update());
-        let options = topic.subscription.options(&component);
+        let options = target.options(&topic.subscription, &component);
         let subscribed = tokio::select! {
             biased;
             _ = until_ended(&guard, &topic) => {

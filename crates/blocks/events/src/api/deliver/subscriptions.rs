@@ -83,6 +83,8 @@ pub(crate) struct Shared {
     /// When and why the app did not say what it subscribes to.
     pub(crate) discovery_failure: ArcSwapOption<(Wall, String)>,
     pub(crate) streams: Arc<StreamingSubscriptions>,
+    /// Whether `listed` has what the running app has said of its subscriptions.
+    pub(crate) is_complete: AtomicBool,
     started: AtomicBool,
 }
 
@@ -106,6 +108,15 @@ impl Subscriptions {
             Self::new(DeliveryTarget {
                 schemas: Checker::of(host).cloned(),
                 app_id: Arc::clone(&host.app_id),
+                instance_of: (
+                    format!(
+                        "{}.{}",
+                        host.app_id,
+                        if host.namespace.is_empty() { "default" } else { &host.namespace }
+                    ),
+                    host.metadata.profile().borrow().version.clone(),
+                ),
+                standby: host.standby.subscribe(),
                 world: Arc::clone(&host.world),
                 app: host.app.clone(),
                 metrics: host.metrics.clone(),
@@ -136,6 +147,7 @@ impl Subscriptions {
                 refusals: ArcSwap::default(),
                 discovery_failure: ArcSwapOption::empty(),
                 streams: Arc::default(),
+                is_complete: AtomicBool::new(false),
                 started: AtomicBool::new(false),
             }),
         }
@@ -183,6 +195,14 @@ impl Subscriptions {
             desired.components = components;
         })
         .await;
+    }
+
+    /// Whether events are delivered at `path`; `None` until the app has been asked for its subscriptions.
+    pub(crate) fn has_route(&self, path: &outrigger_server::FoldedPath) -> Option<bool> {
+        let listed =
+            self.shared.is_complete.load(Ordering::Acquire).then(|| self.shared.listed.load())?;
+        let mut rules = listed.iter().flat_map(|it| &it.rules).flat_map(|it| &it.rules);
+        Some(rules.any(|it| !it.path.is_empty() && path.is(&it.path)))
     }
 
     /// Stops new deliveries until [`Subscriptions::resume`]. Deliveries in flight continue, and so do streams, which

@@ -127,6 +127,8 @@ impl Fixture {
 
     fn target(&self, app: Option<Arc<AppChannel>>) -> DeliveryTarget {
         DeliveryTarget {
+            instance_of: Default::default(),
+            standby: tokio::sync::watch::channel(false).1,
             schemas: None,
             app_id: "app".into(),
             world: self.world.clone(),

@@ -1,0 +1,148 @@
+//! Who has sent a request, and the headers that tell the backend so. What a client says of that counts only if it is a trusted proxy.
+
+use http::{HeaderMap, HeaderName, HeaderValue};
+use outrigger_server::Client;
+use std::{net::IpAddr, str::FromStr};
+
+const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+/// The beginnings of the headers that only runtimes and routes set. A client's timeout could make a backend look as if it failed.
+const OF_RUNTIMES: [&str; 5] =
+    ["dapr-", "outrigger-", "x-envoy-", "request-timeout", "x-request-timeout"];
+/// Those that only proxies set.
+const OF_PROXIES: [&str; 3] = ["x-forwarded-", "forwarded", "x-real-ip"];
+/// Those with which some servers take a request for one of another path.
+const OF_NOBODY: [&str; 2] = ["x-original-url", "x-rewrite-url"];
+
+/// A range of addresses, written as `10.0.0.0/8` or as one address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Network {
+    start: u128,
+    /// The bits in which its addresses differ.
+    rest: u32,
+}
+
+fn bits(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(it) => it.to_ipv6_mapped().to_bits(),
+        IpAddr::V6(it) => it.to_bits(),
+    }
+}
+
+impl FromStr for Network {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (address, length) = text
+            .trim()
+            .split_once('/')
+            .map_or((text.trim(), None), |(it, length)| (it, Some(length)));
+        let read = || {
+            let address: IpAddr = address.parse().ok()?;
+            let all: u32 = if address.is_ipv4() { 32 } else { 128 };
+            Some(Self {
+                start: bits(address),
+                rest: all.checked_sub(length.map_or(Some(all), |it| it.parse().ok())?)?,
+            })
+        };
+        read()
+            .ok_or_else(|| format!("{text:?} is neither an address nor a range such as 10.0.0.0/8"))
+    }
+}
+
+impl Network {
+    fn has(self, address: IpAddr) -> bool {
+        (self.start ^ bits(address)).checked_shr(self.rest).unwrap_or(0) == 0
+    }
+}
+
+/// The sender of a request, behind all trusted proxies.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sender {
+    pub(crate) address: IpAddr,
+    pub(crate) is_secure: bool,
+}
+
+impl Sender {
+    /// What its requests are counted under. One client has a whole network of IPv6 addresses.
+    pub(crate) fn limit_key(self) -> String {
+        if self.address.is_ipv4() {
+            self.address.to_string()
+        } else {
+            format!("{:x}", bits(self.address) >> 64)
+        }
+    }
+}
+
+/// Some servers do not tell `_` from `-`.
+fn begins_with_any(name: &HeaderName, all: &[&str]) -> bool {
+    let name = name.as_str().as_bytes();
+    let is_same = |(wanted, given): (u8, &u8)| {
+        wanted == *given || wanted == b'-' && !given.is_ascii_alphanumeric()
+    };
+    all.iter().any(|start| name.len() >= start.len() && start.bytes().zip(name).all(is_same))
+}
+
+/// Whether no client may set this header.
+pub(crate) fn is_reserved(name: &HeaderName) -> bool {
+    [&OF_RUNTIMES[..], &OF_PROXIES, &OF_NOBODY].iter().any(|all| begins_with_any(name, all))
+}
+
+pub(crate) fn remove_where(headers: &mut HeaderMap, is_removed: impl Fn(&HeaderName) -> bool) {
+    for name in headers.keys().filter(|name| is_removed(name)).cloned().collect::<Vec<_>>() {
+        headers.remove(name);
+    }
+}
+
+/// Removes what `client` may not say, and adds the forwarding headers.
+pub(crate) fn admit(
+    headers: &mut HeaderMap,
+    client: &Client,
+    trusted: &[Network],
+    authority: &HeaderValue,
+) -> Sender {
+    let is_trusted = |address| trusted.iter().any(|it| it.has(address));
+    let is_proxy = is_trusted(client.address);
+    remove_where(headers, |name| {
+        begins_with_any(name, &OF_RUNTIMES)
+            || begins_with_any(name, &OF_NOBODY)
+            || begins_with_any(name, &OF_PROXIES) && (!is_proxy || name.as_str().contains('_'))
+    });
+    let (mut chain, mut address) = (String::new(), client.address);
+    chain.extend(
+        headers.get_all(FOR).iter().flat_map(|it| [it.to_str().unwrap_or("unknown"), ", "]),
+    );
+    for hop in chain.rsplit(',').map(str::trim).filter(|it| !it.is_empty()) {
+        let hop =
+            hop.parse::<IpAddr>().or_else(|_| hop.parse().map(|it: std::net::SocketAddr| it.ip()));
+        match hop {
+            Ok(hop) if is_trusted(address) => address = hop.to_canonical(),
+            _ => break,
+        }
+    }
+    chain.push_str(&client.address.to_string());
+    headers.reserve(8);
+    headers
+        .insert(FOR, HeaderValue::try_from(chain).unwrap_or(HeaderValue::from_static("unknown")));
+    headers.entry(HOST).or_insert_with(|| authority.clone());
+    let own = HeaderValue::from_static(if client.tls_name.is_some() { "https" } else { "http" });
+    Sender { address, is_secure: *headers.entry(PROTO).or_insert(own) == "https" }
+}
+
+#[test]
+fn a_network_has_the_addresses_of_its_prefix() {
+    let has = |network: &str, address: &str| {
+        network.parse::<Network>().unwrap().has(address.parse().unwrap())
+    };
+    assert!(
+        has("10.0.0.0/8", "10.255.0.1")
+            && has("::1", "::1")
+            && has("::/0", "fe80::1")
+            && has("0.0.0.0/0", "1.2.3.4")
+    );
+    assert!(
+        !has("10.0.0.0/8", "11.0.0.1") && !has("0.0.0.0/0", "::1") && !has("10.0.0.1", "10.0.0.2")
+    );
+    assert!(["10.0.0.0/33", "host", "10.0.0.0/"].iter().all(|it| it.parse::<Network>().is_err()));
+}

@@ -1,0 +1,178 @@
+//! [`Composition`]: several calls under one deadline and the client's identity, whose JSON responses make one.
+
+use crate::{
+    api::codes,
+    backend::{Forward, RESPOND_WITHIN},
+    client::remove_where,
+    filters::header_value,
+    matching::canonical,
+    policy::Identity,
+    refusal::Refusal,
+};
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use http::{HeaderName, HeaderValue, Method, StatusCode, header};
+use outrigger_calls::{Timeouts, body};
+use outrigger_kernel::Deadline;
+use outrigger_resources::{
+    gateway as spec,
+    json::{Json, without_bom},
+};
+use outrigger_server::{
+    calls::outside::OutsideCall,
+    http::{Query, Reply, read_body},
+    names,
+};
+use percent_encoding::percent_decode_str;
+use serde_json::json;
+use std::{collections::BTreeMap, sync::Arc};
+
+#[derive(Debug)]
+pub(crate) struct Composition {
+    spec: spec::Composition,
+    path: matchit::Router<()>,
+}
+
+fn failed(part: &spec::Part, status: StatusCode) -> Refusal {
+    Refusal { status, ..Refusal::new(&codes::PART, format!("the part {} has failed", part.name)) }
+}
+
+impl Composition {
+    pub(crate) fn new(spec: &spec::Composition) -> Result<Arc<Self>, String> {
+        let mut path = matchit::Router::new();
+        path.insert(&spec.path, ())
+            .map_err(|why| format!("{} is no path with parameters in braces: {why}", spec.path))?;
+        Ok(Arc::new(Self { spec: spec.clone(), path }))
+    }
+
+    /// The variable `request`.
+    fn request(&self, forward: &Forward<'_>, identity: Option<&Identity>) -> Result<Json, Refusal> {
+        let found = self.path.at(forward.path.as_str()).map_err(|_| Refusal::no_route())?;
+        if ![Method::GET, Method::HEAD].contains(&forward.head.method) {
+            let refusal = Refusal::new(&codes::REQUEST, "only GET is served here")
+                .header(header::ALLOW, "GET, HEAD");
+            return Err(Refusal { status: StatusCode::METHOD_NOT_ALLOWED, ..refusal });
+        }
+        let params: BTreeMap<_, _> = found
+            .params
+            .iter()
+            .map(|(name, it)| (name, percent_decode_str(it).decode_utf8_lossy()))
+            .collect();
+        let query: BTreeMap<_, _> =
+            Query(forward.head.uri.query().unwrap_or_default()).pairs().collect();
+        let headers: BTreeMap<_, _> = forward
+            .head
+            .headers
+            .iter()
+            .map(|(name, it)| (name.as_str(), String::from_utf8_lossy(it.as_bytes())))
+            .collect();
+        Ok(json!({"params": params, "query": query, "headers": headers, "claims": identity.map(|it| &it.claims)}).into())
+    }
+
+    pub(crate) async fn answer(
+        &self,
+        forward: Forward<'_>,
+        identity: Option<&Identity>,
+    ) -> Result<Reply, Refusal> {
+        let request = self.request(&forward, identity)?;
+        let is_of_whole = |name: &str| {
+            ["if-", "range", "accept-encoding", "content-", names::IDEMPOTENCY_KEY]
+                .iter()
+                .any(|it| name.starts_with(it))
+        };
+        remove_where(&mut forward.head.headers, |name| is_of_whole(name.as_str()));
+        forward.head.headers.insert(header::ACCEPT, HeaderValue::from_static(names::JSON));
+        let time = forward.rule.spec.timeout.filter(|it| !it.is_zero()).unwrap_or(RESPOND_WITHIN);
+        let (forward, deadline) = (&forward, Deadline::after(&*forward.x.host.world, time));
+        let scope = |parts: &BTreeMap<String, Json>| {
+            Json::Object(
+                [
+                    ("request".to_owned(), request.clone()),
+                    ("parts".to_owned(), Json::Object(parts.clone())),
+                ]
+                .into(),
+            )
+        };
+        let (mut waiting, mut running) =
+            (self.spec.parts.iter().collect::<Vec<_>>(), FuturesUnordered::new());
+        let (mut parts, mut missing) = (BTreeMap::new(), Vec::new());
+        loop {
+            for part in
+                waiting.extract_if(.., |it| it.after.iter().all(|name| parts.contains_key(name)))
+            {
+                let target = part.get.path(&scope(&parts));
+                running.push(async move { (part, get(forward, part, target, deadline).await) });
+            }
+            let Some((part, result)) = running.next().await else { break };
+            let value = match result {
+                Err(refusal) if !part.is_optional => return Err(refusal),
+                result => result.inspect_err(|_| missing.push(&*part.name)).unwrap_or(Json::NULL),
+            };
+            parts.insert(part.name.clone(), value);
+        }
+        let result = match &self.spec.result {
+            Some(result) => result.value(&scope(&parts)).map_err(|why| {
+                tracing::warn!(
+                    route = &*forward.rule.name,
+                    why,
+                    "the result of a composition cannot be made"
+                );
+                Refusal::new(&codes::PART, "the parts do not make a response")
+            })?,
+            None => Json::Object(parts),
+        };
+        let mut reply = Reply::new(body::full(result.to_string()));
+        reply.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(names::JSON));
+        missing.sort_unstable();
+        reply.headers_mut().extend(
+            header_value(&missing.join(", "))
+                .into_iter()
+                .filter(|it| !it.is_empty())
+                .map(|it| (HeaderName::from_static(names::DEGRADED), it)),
+        );
+        Ok(reply)
+    }
+}
+
+async fn get(
+    forward: &Forward<'_>,
+    part: &spec::Part,
+    target: Result<String, String>,
+    deadline: Deadline,
+) -> Result<Json, Refusal> {
+    let (host, bad) = (forward.x.host, || failed(part, StatusCode::BAD_GATEWAY));
+    let target = target
+        .inspect_err(|why| tracing::debug!(part = part.name, why, "a part has no path"))
+        .map_err(|_| bad())?;
+    let (path, query) =
+        target.split_once('?').map_or((&*target, None), |(path, query)| (path, Some(query)));
+    let (path, timeouts) =
+        (&canonical(path).map_err(|_| bad())?, Timeouts::until(deadline).end_by(deadline));
+    let timeouts = forward
+        .rule
+        .spec
+        .backend_timeout
+        .filter(|it| !it.is_zero())
+        .map_or(timeouts, |it| timeouts.respond_within(it));
+    let whole = forward.call(forward.head.headers.clone(), body::empty());
+    let call = OutsideCall {
+        backend: &part.app,
+        method: Method::GET,
+        path,
+        query,
+        is_grpc: false,
+        timeouts,
+        ..whole
+    };
+    let reply = Box::pin(forward.send(call)).await.map_err(|it| {
+        if it.status == StatusCode::GATEWAY_TIMEOUT { failed(part, it.status) } else { bad() }
+    })?;
+    match reply.status() {
+        StatusCode::NO_CONTENT => Ok(Json::NULL),
+        status if status.is_client_error() => Err(failed(part, status)),
+        status if !status.is_success() => Err(bad()),
+        _ => serde_json::from_slice(without_bom(
+            &read_body(host, reply.into_body(), deadline).await.map_err(|_| bad())?,
+        ))
+        .map_err(|_| bad()),
+    }
+}

@@ -1,0 +1,109 @@
+//! Cross-origin resource sharing. The gateway answers preflights itself, before any policy, since they carry no credentials.
+
+use crate::{client::remove_where, filters::header_value};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use outrigger_calls::body;
+use outrigger_resources::gateway as spec;
+use outrigger_server::http::Reply;
+
+#[derive(Debug)]
+pub(crate) struct Cors {
+    origins: Vec<String>,
+    allows_credentials: bool,
+    methods: HeaderValue,
+    headers: HeaderValue,
+    exposed: HeaderValue,
+    max_age: u32,
+}
+
+impl Cors {
+    pub(crate) fn new(spec: &spec::Cors) -> Result<Self, String> {
+        let list = |all: &[String]| {
+            header_value(&if all.iter().any(|it| it == "*") {
+                "*".to_owned()
+            } else {
+                all.join(", ")
+            })
+        };
+        let origin = |it: &String| {
+            let it = it.to_ascii_lowercase();
+            it.strip_suffix(if it.starts_with("https") { ":443" } else { ":80" })
+                .unwrap_or(&it)
+                .to_owned()
+        };
+        Ok(Self {
+            origins: spec.origins.iter().map(origin).collect(),
+            allows_credentials: spec.allows_credentials,
+            methods: list(&spec.methods)?,
+            headers: list(&spec.headers)?,
+            exposed: list(&spec.exposed)?,
+            max_age: spec.max_age,
+        })
+    }
+
+    fn allows(&self, origin: &HeaderValue) -> bool {
+        let origin = origin.to_str().unwrap_or_default();
+        self.origins.iter().any(|allowed| match allowed.split_once('*') {
+            None => allowed == origin,
+            Some((start, end)) => {
+                origin.len() > start.len() + end.len()
+                    && origin.starts_with(start)
+                    && origin.ends_with(end)
+            }
+        })
+    }
+
+    /// The answer to a preflight, which [`Cors::apply`] completes.
+    pub(crate) fn preflight(&self, request: &HeaderMap) -> Reply {
+        let mut reply = Reply::new(body::empty());
+        *reply.status_mut() = StatusCode::NO_CONTENT;
+        if request.get(header::ORIGIN).is_some_and(|it| self.allows(it)) {
+            for (name, allowed, asked) in [
+                (
+                    header::ACCESS_CONTROL_ALLOW_METHODS,
+                    &self.methods,
+                    header::ACCESS_CONTROL_REQUEST_METHOD,
+                ),
+                (
+                    header::ACCESS_CONTROL_ALLOW_HEADERS,
+                    &self.headers,
+                    header::ACCESS_CONTROL_REQUEST_HEADERS,
+                ),
+            ] {
+                // With credentials, a browser does not take `*` for all.
+                let value = if allowed == "*" { request.get(asked) } else { Some(allowed) };
+                reply
+                    .headers_mut()
+                    .extend(value.filter(|it| !it.is_empty()).map(|it| (name, it.clone())));
+            }
+            reply.headers_mut().insert(header::ACCESS_CONTROL_MAX_AGE, self.max_age.into());
+        }
+        reply
+    }
+
+    /// Replaces what the backend has allowed.
+    pub(crate) fn apply(&self, origin: Option<HeaderValue>, response: &mut HeaderMap) {
+        let own = [
+            header::ACCESS_CONTROL_ALLOW_ORIGIN,
+            header::ACCESS_CONTROL_ALLOW_CREDENTIALS,
+            header::ACCESS_CONTROL_EXPOSE_HEADERS,
+        ];
+        remove_where(response, |name| own.contains(name));
+        response.append(header::VARY, HeaderValue::from_static("origin"));
+        let Some(origin) = origin.filter(|it| self.allows(it)) else { return };
+        let exposed = match self.exposed == "*" && self.allows_credentials {
+            true => {
+                header_value(&response.keys().map(|it| it.as_str()).collect::<Vec<_>>().join(", "))
+                    .ok()
+            }
+            false => Some(self.exposed.clone()).filter(|it| !it.is_empty()),
+        };
+        let values = [
+            Some(origin),
+            self.allows_credentials.then(|| HeaderValue::from_static("true")),
+            exposed,
+        ];
+        response
+            .extend(own.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?))));
+    }
+}

@@ -1,0 +1,249 @@
+//! What `outrigger route` shows: the rules in the order of their precedence, and which of them a request gets.
+
+use crate::{
+    Table, filters,
+    matching::{Asked, Entry, canonical, patterns},
+    refusal::Refusal,
+    serve::choose,
+    table::Site,
+};
+use http::{HeaderMap, Method, Uri};
+use outrigger_calls::CanonicalPath;
+use outrigger_resources::gateway::{PathMatch, ValueMatch};
+use serde::Serialize;
+use std::{cmp::Reverse, net::SocketAddr};
+
+/// One match of a rule at one listener.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ListedRule {
+    listener: String,
+    host: String,
+    #[serde(rename = "match")]
+    conditions: String,
+    route: String,
+    policy: Option<String>,
+    to: String,
+    origin: String,
+    /// Why it does not get the request that is explained, or any.
+    verdict: String,
+}
+
+/// What becomes of a request.
+#[derive(Debug, Default, Serialize)]
+pub struct Explained {
+    /// The response of the gateway itself, or the request as a backend gets it.
+    pub outcome: Vec<String>,
+    /// The apps and endpoints that may get it.
+    pub backends: Vec<String>,
+    /// The rules of its host.
+    pub rules: Vec<ListedRule>,
+}
+
+fn listed(
+    address: &SocketAddr,
+    site: &Site,
+    pattern: &str,
+    entry: &Entry,
+    verdict: String,
+) -> ListedRule {
+    let (spec, rule) = (&entry.spec, &entry.rule);
+    let path = match spec.kind {
+        PathMatch::Exact => spec.path.clone(),
+        PathMatch::Prefix => format!("{}/...", spec.path),
+        PathMatch::Regex => format!("~{}", spec.path),
+    };
+    let shown = |start: &str, it: &ValueMatch| {
+        format!("{start}{}{}{}", it.name, if it.is_regex { "~" } else { "=" }, it.value)
+    };
+    let values = spec
+        .headers
+        .iter()
+        .map(|it| shown("", it))
+        .chain(spec.query.iter().map(|it| shown("?", it)));
+    let words = rule
+        .is_grpc
+        .then_some("gRPC")
+        .into_iter()
+        .chain(spec.method)
+        .map(str::to_owned)
+        .chain([path])
+        .chain(values);
+    let weighted = |it: &crate::rule::Backend| {
+        if rule.backends.len() > 1 {
+            format!("{} ({})", it.name, it.weight)
+        } else {
+            it.name.clone()
+        }
+    };
+    let to = rule.spec.filters.redirect.as_ref().map(|it| format!("redirect {}", it.status));
+    let pattern = if pattern.is_empty() {
+        crate::matching::pattern(&site.listener.hostname)
+    } else {
+        pattern
+    };
+    ListedRule {
+        listener: format!("{address} {}", site.listener.name).trim_end().to_owned(),
+        host: if pattern.is_empty() || pattern.starts_with('.') {
+            format!("*{pattern}")
+        } else {
+            pattern.to_owned()
+        },
+        conditions: words.collect::<Vec<_>>().join(" "),
+        route: rule.name.to_string(),
+        policy: rule.spec.filters.policy.clone(),
+        to: to.unwrap_or_else(|| rule.backends.iter().map(weighted).collect::<Vec<_>>().join(", ")),
+        origin: rule.spec.origin.to_string(),
+        verdict,
+    }
+}
+
+fn answered(line: String) -> Explained {
+    Explained { outcome: vec![line], ..Explained::default() }
+}
+
+/// What the rule of `entry` makes of a request.
+fn outcome(
+    entry: &Entry,
+    (method, url, host): (&Method, &Uri, &str),
+    path: CanonicalPath,
+    mut headers: HeaderMap,
+) -> Result<Explained, Refusal> {
+    let (rule, filters) = (&entry.rule, &entry.rule.spec.filters);
+    let path = filters::rewrite(
+        path,
+        &entry.spec.path,
+        filters.redirect.as_ref().map_or(filters.path.as_ref(), |it| it.path.as_ref()),
+    )?;
+    if let Some(to) = &filters.redirect {
+        let authority =
+            url.authority().cloned().unwrap_or(http::uri::Authority::from_static("localhost"));
+        let reply = filters::redirect(
+            to,
+            (&authority, url.scheme_str() == Some("https")),
+            &path,
+            url.query(),
+        );
+        return Ok(answered(format!(
+            "{} to {:?}",
+            to.status,
+            reply.headers()[http::header::LOCATION]
+        )));
+    }
+    rule.request.apply(&mut headers);
+    let query = url.query().map(|it| format!("?{it}")).unwrap_or_default();
+    let start = [
+        format!("{method} {path}{query}"),
+        format!("host: {}", filters.hostname.as_deref().unwrap_or(host)),
+    ];
+    let lines = headers
+        .iter()
+        .map(|(name, it)| format!("{name}: {}", String::from_utf8_lossy(it.as_bytes())));
+    let backends = rule
+        .backends
+        .iter()
+        .filter(|it| it.composition.is_none())
+        .map(|it| it.name.clone())
+        .collect();
+    Ok(Explained { outcome: start.into_iter().chain(lines).collect(), backends, rules: Vec::new() })
+}
+
+impl Table {
+    /// All rules, for each listener in the order of their precedence.
+    #[must_use]
+    pub fn list(&self) -> Vec<ListedRule> {
+        let mut all = Vec::new();
+        for (address, site) in self
+            .ports
+            .iter()
+            .flat_map(|(address, sites)| sites.values().map(move |it| (address, it)))
+        {
+            let mut hosts: Vec<_> = site.hosts.0.iter().collect();
+            hosts.sort_by_key(|(pattern, _)| {
+                (pattern.is_empty() || pattern.starts_with('.'), Reverse(pattern.len()), *pattern)
+            });
+            for (pattern, paths) in hosts {
+                for (at, entry) in paths.all.iter().enumerate() {
+                    let earlier = paths.all[..at]
+                        .iter()
+                        .find(|it| it.spec == entry.spec && it.rule.is_grpc == entry.rule.is_grpc);
+                    let has_target = entry.rule.backend(0).is_some()
+                        || entry.rule.spec.filters.redirect.is_some();
+                    let verdict = earlier.map(|it| format!("{} has the same match", it.rule.name));
+                    let verdict = verdict
+                        .or((!has_target).then(|| "it has no backend".to_owned()))
+                        .unwrap_or_default();
+                    all.push(listed(address, site, pattern, entry, verdict));
+                }
+            }
+        }
+        all
+    }
+
+    /// What becomes of a request that passes the policy. Without a port in `url`, the first listener for its scheme is meant.
+    ///
+    /// # Errors
+    /// If no port fits.
+    pub fn explain(
+        &self,
+        method: &Method,
+        url: &Uri,
+        headers: HeaderMap,
+    ) -> Result<Explained, String> {
+        let (host, is_secure) = (
+            url.host().unwrap_or("localhost").to_ascii_lowercase(),
+            url.scheme_str() == Some("https"),
+        );
+        let has_scheme = |it: &&SocketAddr| {
+            self.ports[it].values().any(|it| it.listener.certificates.is_empty() != is_secure)
+        };
+        let mut ports = self
+            .ports
+            .keys()
+            .filter(|it| url.port_u16().map_or(has_scheme(it), |port| it.port() == port));
+        let address = ports.next().or(self
+            .ports
+            .keys()
+            .next()
+            .filter(|_| self.ports.len() == 1 && url.port().is_none()));
+        let address = address.ok_or("no listener has that port and scheme")?;
+        let (site, path) = match (self.site(address, &host), canonical(url.path())) {
+            (_, Err(why)) => return Ok(answered(format!("400: {why}"))),
+            (None, _) => {
+                return Ok(answered(format!("404: no listener at {address} has the host {host}")));
+            }
+            (Some(site), Ok(path)) => (site, path),
+        };
+        let is_grpc = headers
+            .get(http::header::CONTENT_TYPE)
+            .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
+        let asked = Asked {
+            method,
+            host: &host,
+            path: path.as_str(),
+            query: url.query().unwrap_or_default(),
+            headers: &headers,
+            is_grpc,
+        };
+        let (chosen, mut rules) = (choose(site, &asked, &mut Vec::new(), true), Vec::new());
+        for (pattern, paths) in patterns(&host).filter_map(|it| site.hosts.0.get_key_value(it)) {
+            rules.extend(paths.all.iter().map(|entry| {
+                let verdict = match entry.mismatch(&asked) {
+                    Some((what, name)) => format!("another {what} {name}").trim_end().to_owned(),
+                    None if chosen.as_ref().is_ok_and(|it| std::ptr::eq(*it, &**entry)) => {
+                        "wins".to_owned()
+                    }
+                    None => "matches, but comes later".to_owned(),
+                };
+                listed(address, site, pattern, entry, verdict)
+            }));
+        }
+        let explained =
+            chosen.and_then(|entry| outcome(entry, (method, url, &host), path, headers));
+        Ok(Explained {
+            rules,
+            ..explained
+                .unwrap_or_else(|it| answered(format!("{}: {}", it.status.as_u16(), it.detail)))
+        })
+    }
+}

@@ -1,0 +1,110 @@
+//! What a rule changes: headers and the path, or the whole response by a redirect.
+
+use crate::{
+    api::codes,
+    matching::{canonical, header_name},
+    refusal::Refusal,
+};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header, uri::Authority};
+use outrigger_calls::{CanonicalPath, body};
+use outrigger_resources::gateway::{self as spec, NewPath, Redirect};
+use outrigger_server::http::Reply;
+
+#[derive(Debug)]
+pub(crate) struct HeaderChanges {
+    set: Vec<(HeaderName, HeaderValue)>,
+    add: Vec<(HeaderName, HeaderValue)>,
+    remove: Vec<HeaderName>,
+}
+
+pub(crate) fn header_value(text: &str) -> Result<HeaderValue, String> {
+    HeaderValue::try_from(text).map_err(|_| format!("{text:?} cannot be the value of a header"))
+}
+
+impl HeaderChanges {
+    pub(crate) fn new(spec: &spec::HeaderChanges) -> Result<Self, String> {
+        let name = |text: &String| match header_name(text)? {
+            header::HOST => Err("Host is changed with the filter URLRewrite".to_owned()),
+            header::CONTENT_LENGTH | header::TRANSFER_ENCODING | header::CONNECTION => {
+                Err(format!("{text} cannot be changed"))
+            }
+            name => Ok(name),
+        };
+        let all = |all: &[(String, String)]| {
+            all.iter()
+                .map(|(it, value)| Ok((name(it)?, header_value(value)?)))
+                .collect::<Result<_, String>>()
+        };
+        Ok(Self {
+            set: all(&spec.set)?,
+            add: all(&spec.add)?,
+            remove: spec.remove.iter().map(name).collect::<Result<_, _>>()?,
+        })
+    }
+
+    pub(crate) fn apply(&self, headers: &mut HeaderMap) {
+        for name in self.remove.iter().chain(self.set.iter().map(|(name, _)| name)) {
+            headers.remove(name);
+        }
+        for (name, value) in self.set.iter().chain(&self.add) {
+            headers.append(name, value.clone());
+        }
+    }
+}
+
+/// `path`, which begins with the `prefix` that has matched, as `new` makes it.
+pub(crate) fn rewrite(
+    path: CanonicalPath,
+    prefix: &str,
+    new: Option<&NewPath>,
+) -> Result<CanonicalPath, Refusal> {
+    let Some(NewPath { text, replaces_prefix }) = new else { return Ok(path) };
+    let rest = path.as_str().get(prefix.len()..).filter(|_| *replaces_prefix).unwrap_or_default();
+    let start = if rest.is_empty() { text } else { text.trim_end_matches('/') };
+    canonical(&[start, rest].concat()).map_err(|why| Refusal::new(&codes::REQUEST, why.to_string()))
+}
+
+/// The response to a request of this `authority`, whose path is rewritten already.
+pub(crate) fn redirect(
+    to: &Redirect,
+    (authority, is_secure): (&Authority, bool),
+    path: &CanonicalPath,
+    query: Option<&str>,
+) -> Reply {
+    let scheme = to.scheme.unwrap_or(if is_secure { "https" } else { "http" });
+    // The client's port, and not the listener's, which may lie behind a mapping.
+    let port = to.port.or(authority.port_u16().filter(|_| to.scheme.is_none()));
+    let port = port
+        .filter(|it| ![("http", 80), ("https", 443)].contains(&(scheme, *it)))
+        .map(|it| format!(":{it}"))
+        .unwrap_or_default();
+    let (host, query) = (
+        to.hostname.as_deref().unwrap_or(authority.host()),
+        query.map(|it| format!("?{it}")).unwrap_or_default(),
+    );
+    let mut reply = Reply::new(body::empty());
+    *reply.status_mut() = StatusCode::from_u16(to.status).unwrap_or(StatusCode::FOUND);
+    let location =
+        HeaderValue::from_bytes(format!("{scheme}://{host}{port}{path}{query}").as_bytes());
+    reply.headers_mut().extend(location.map(|it| (header::LOCATION, it)));
+    reply
+}
+
+#[test]
+fn a_prefix_is_replaced_by_whole_segments() {
+    for (path, prefix, text, expected) in [
+        ("/foo/bar", "/foo", "/xyz/", "/xyz/bar"),
+        ("/foo", "/foo", "/xyz", "/xyz"),
+        ("/foo/", "/foo", "/xyz", "/xyz/"),
+        ("/foo/bar", "/foo", "", "/bar"),
+        ("/foo", "/foo", "", "/"),
+        ("/foo/", "/foo", "/", "/"),
+        ("/a%20b", "", "/v1", "/v1/a%20b"),
+    ] {
+        let new = NewPath { text: text.to_owned(), replaces_prefix: true };
+        assert_eq!(
+            rewrite(canonical(path).unwrap(), prefix, Some(&new)).unwrap().as_str(),
+            expected
+        );
+    }
+}

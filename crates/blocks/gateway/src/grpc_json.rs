@@ -1,0 +1,139 @@
+//! JSON to gRPC: sends the call that a [`Transcoder`] makes of a request, and returns its messages as JSON.
+
+use crate::{
+    backend::Forward, client::remove_where, matching::canonical, refusal::Refusal, upload,
+};
+use futures_util::{StreamExt, stream};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use outrigger_calls::{Body, BoxError, body};
+use outrigger_server::{calls::outside::OutsideCall, http::Reply, names};
+use outrigger_transcoding::{Call, Status, Transcoder};
+
+/// What stands before the name of gRPC metadata in a header, as in grpc-gateway.
+const METADATA: &str = "grpc-metadata-";
+
+/// The response of a call that has not ended yet.
+struct Messages {
+    call: Call,
+    body: Body,
+    /// The headers of the response, which have the status if there are no trailers.
+    ending: HeaderMap,
+}
+
+impl Messages {
+    /// The next JSON; `None` after the last.
+    async fn next(&mut self) -> Result<Option<Vec<u8>>, Status> {
+        while let Some(frame) = self.body.frame().await {
+            match frame.map_err(|_| Status::new(14, "the response has ended early"))?.into_data() {
+                Ok(data) => match self.call.push(&data)? {
+                    json if json.is_empty() => {}
+                    json => return Ok(Some(json)),
+                },
+                Err(other) => self.ending = other.into_trailers().unwrap_or_default(),
+            }
+        }
+        self.call.finish(&self.ending).map(|()| None)
+    }
+}
+
+fn json(status: StatusCode, content: Body) -> Reply {
+    let mut reply = Reply::new(content);
+    *reply.status_mut() = status;
+    reply.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(names::JSON));
+    reply
+}
+
+fn is_protocol(name: &HeaderName) -> bool {
+    ["grpc-", "content-", "accept"].iter().any(|it| name.as_str().starts_with(it))
+        && name != header::ACCEPT_LANGUAGE
+}
+
+fn metadata(mut headers: HeaderMap) -> HeaderMap {
+    let named = headers.iter().filter_map(|(name, value)| {
+        Some((HeaderName::try_from(name.as_str().strip_prefix(METADATA)?).ok()?, value.clone()))
+    });
+    // A client must not reach in this way what it may not send.
+    let named: Vec<_> = named
+        .filter(|(name, _)| !crate::client::is_reserved(name) && !headers.contains_key(name))
+        .collect();
+    headers.extend(named);
+    outrigger_calls::strip_hop_by_hop(&mut headers);
+    remove_where(&mut headers, is_protocol);
+    headers.extend(
+        [(header::CONTENT_TYPE, "application/grpc"), (header::TE, "trailers")]
+            .map(|(name, it)| (name, HeaderValue::from_static(it))),
+    );
+    headers
+}
+
+impl Forward<'_> {
+    pub(crate) async fn transcode(
+        self,
+        transcoder: &Transcoder,
+        content: Body,
+    ) -> Result<Reply, Refusal> {
+        let content = upload::read(self.x.host, content).await?;
+        let call = match transcoder.call(
+            &self.head.method,
+            self.path.as_str(),
+            self.head.uri.query().unwrap_or_default(),
+            &content,
+        ) {
+            Ok(call) => call,
+            Err(status) => return Ok(json(status.http(), body::full(status.json()))),
+        };
+        let (path, headers) = (
+            &canonical(&call.path).map_err(|_| Refusal::no_route())?,
+            metadata(std::mem::take(&mut self.head.headers)),
+        );
+        let (timeouts, message) = (self.timeouts(call.is_stream), body::full(call.message.clone()));
+        let sent = OutsideCall {
+            method: Method::POST,
+            path,
+            query: None,
+            is_grpc: true,
+            timeouts,
+            ..self.call(headers, message)
+        };
+        let (head, body) = self.send(sent).await?.into_parts();
+        let shown = head.headers.iter().filter(|(name, _)| {
+            !is_protocol(name) && !crate::client::is_reserved(name) && *name != header::DATE
+        });
+        let shown: Vec<_> = shown
+            .filter_map(|(name, value)| {
+                Some((HeaderName::try_from(format!("{METADATA}{name}")).ok()?, value.clone()))
+            })
+            .collect();
+        let (is_stream, mut messages) =
+            (call.is_stream, Messages { call, body, ending: head.headers });
+        let mut reply = match messages.next().await {
+            Err(status) => json(
+                status.http(),
+                body::full(if is_stream { status.line() } else { status.json() }),
+            ),
+            Ok(None) => json(StatusCode::OK, body::empty()),
+            Ok(Some(first)) if is_stream => json(StatusCode::OK, lines(first, messages)),
+            Ok(Some(only)) => match messages.next().await {
+                Ok(_) => json(StatusCode::OK, body::full(only)),
+                Err(status) => json(status.http(), body::full(status.json())),
+            },
+        };
+        reply.headers_mut().extend(shown);
+        Ok(reply)
+    }
+}
+
+fn lines(first: Vec<u8>, messages: Messages) -> Body {
+    let rest = stream::unfold(Some(messages), |messages| async {
+        let mut messages = messages?;
+        match messages.next().await {
+            Ok(line) => Some((line?, Some(messages))),
+            Err(status) => Some((status.line(), None)),
+        }
+    });
+    body::streamed(StreamBody::new(
+        stream::iter([first]).chain(rest).map(|it| Ok::<_, BoxError>(Frame::data(it.into()))),
+    ))
+}

@@ -1,0 +1,205 @@
+//! Which rule a request gets. The cost of that does not grow with the number of routes, unless they have regular expressions.
+
+use crate::rule::Rule;
+use http::{HeaderMap, HeaderName, Method};
+use outrigger_calls::CanonicalPath;
+use outrigger_resources::gateway::{Match, PathMatch, ValueMatch};
+use outrigger_server::http::Query;
+use regex::Regex;
+use std::{cmp::Reverse, collections::HashMap, sync::Arc};
+
+/// What rules look at.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Asked<'a> {
+    pub(crate) method: &'a Method,
+    /// In lower case, without a port.
+    pub(crate) host: &'a str,
+    pub(crate) path: &'a str,
+    pub(crate) query: &'a str,
+    pub(crate) headers: &'a HeaderMap,
+    pub(crate) is_grpc: bool,
+}
+
+/// One match of a rule.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub(crate) rule: Arc<Rule>,
+    /// Its path is canonical, and a prefix has no slash at its end.
+    pub(crate) spec: Match,
+    path: Option<Regex>,
+    headers: Vec<(HeaderName, Option<Regex>)>,
+    query: Vec<Option<Regex>>,
+}
+
+fn whole(expression: &str) -> Result<Regex, String> {
+    let compiled = Regex::new(expression).and_then(|_| Regex::new(&format!("^(?:{expression})$")));
+    compiled.map_err(|error| format!("{expression:?} is no regular expression: {error}"))
+}
+
+fn expression(wanted: &ValueMatch) -> Result<Option<Regex>, String> {
+    wanted.is_regex.then(|| whole(&wanted.value)).transpose()
+}
+
+fn fits(wanted: &ValueMatch, expression: Option<&Regex>, value: &str) -> bool {
+    expression.map_or(wanted.value == value, |it| it.is_match(value))
+}
+
+pub(crate) fn header_name(name: &str) -> Result<HeaderName, String> {
+    HeaderName::try_from(name).map_err(|_| format!("{name:?} is no name of a header"))
+}
+
+/// The one form of a path that has no other reading.
+pub(crate) fn canonical(path: &str) -> Result<CanonicalPath, outrigger_calls::BadPath> {
+    CanonicalPath::parse(path).and_then(|it| it.ambiguity().map_or(Ok(it), Err))
+}
+
+/// The patterns that cover `host`, the most specific first.
+pub(crate) fn patterns(host: &str) -> impl Iterator<Item = &str> {
+    std::iter::once(host).chain(host.match_indices('.').map(|(at, _)| &host[at..])).chain([""])
+}
+
+/// A host name as one of [`patterns`].
+pub(crate) fn pattern(hostname: &str) -> &str {
+    hostname.trim_start_matches('*')
+}
+
+impl Entry {
+    pub(crate) fn new(rule: &Arc<Rule>, mut spec: Match) -> Result<Self, String> {
+        let path = (spec.kind == PathMatch::Regex).then(|| whole(&spec.path)).transpose()?;
+        if path.is_none() {
+            let given = canonical(&spec.path)
+                .map_err(|why| format!("{} cannot be matched: {why}", spec.path))?;
+            spec.path = if spec.kind == PathMatch::Prefix {
+                given.as_str().trim_end_matches('/')
+            } else {
+                given.as_str()
+            }
+            .to_owned();
+        }
+        let headers = spec
+            .headers
+            .iter()
+            .map(|it| Ok((header_name(&it.name)?, expression(it)?)))
+            .collect::<Result<_, String>>()?;
+        let query = spec.query.iter().map(expression).collect::<Result<_, _>>()?;
+        Ok(Self { rule: Arc::clone(rule), spec, path, headers, query })
+    }
+
+    /// Among the entries of one host, the least wins. Ties go to the name of the route, and then to the earlier rule.
+    pub(crate) fn precedence(&self) -> impl Ord + use<> {
+        let Match { kind, path, method, headers, query } = &self.spec;
+        let length = if *kind == PathMatch::Regex { 0 } else { path.len() };
+        (
+            *kind,
+            Reverse((length, self.rule.is_grpc, method.is_some(), headers.len(), query.len())),
+            self.rule.order.clone(),
+        )
+    }
+
+    pub(crate) fn header_names(&self) -> impl Iterator<Item = &HeaderName> {
+        self.headers.iter().map(|(name, _)| name)
+    }
+
+    /// The first condition that does not hold, and the name of its header or parameter.
+    pub(crate) fn mismatch(&self, asked: &Asked<'_>) -> Option<(&'static str, &str)> {
+        let Match { kind, path, method, .. } = &self.spec;
+        let has_path = match &self.path {
+            Some(expression) => expression.is_match(asked.path),
+            None => asked.path.strip_prefix(path).is_some_and(|rest| {
+                rest.is_empty() || *kind == PathMatch::Prefix && rest.starts_with('/')
+            }),
+        };
+        if !has_path {
+            return Some(("path", ""));
+        } else if self.rule.is_grpc && !asked.is_grpc {
+            return Some(("protocol", ""));
+        } else if method.is_some_and(|it| it != asked.method) {
+            return Some(("method", ""));
+        }
+        for (wanted, (name, expression)) in self.spec.headers.iter().zip(&self.headers) {
+            let values: Vec<_> = asked
+                .headers
+                .get_all(name)
+                .iter()
+                .map(|it| String::from_utf8_lossy(it.as_bytes()))
+                .collect();
+            if values.is_empty() || !fits(wanted, expression.as_ref(), &values.join(",")) {
+                return Some(("header", &wanted.name));
+            }
+        }
+        let value = |name: &str| {
+            Query(asked.query).pairs().find(|(it, _)| it == name).map(|(_, value)| value)
+        };
+        let mut query = self.spec.query.iter().zip(&self.query);
+        let wrong = query.find(|(wanted, expression)| {
+            !value(&wanted.name).is_some_and(|it| fits(wanted, expression.as_ref(), &it))
+        });
+        wrong.map(|(wanted, _)| ("query parameter", &*wanted.name))
+    }
+}
+
+/// The entries of one listener.
+#[derive(Debug, Default)]
+pub(crate) struct Hosts(pub(crate) HashMap<String, Paths>);
+
+/// The entries of one host pattern.
+#[derive(Debug, Default)]
+pub(crate) struct Paths {
+    /// In the order of their precedence.
+    pub(crate) all: Vec<Arc<Entry>>,
+    exact: HashMap<String, Vec<usize>>,
+    expressions: Vec<usize>,
+    prefixes: HashMap<String, Vec<usize>>,
+    longest_prefix: usize,
+}
+
+impl Paths {
+    /// Must follow the last change of `all`.
+    pub(crate) fn index(&mut self) {
+        self.all.sort_by_cached_key(|it| it.precedence());
+        for (at, Match { kind, path, .. }) in self.all.iter().map(|it| &it.spec).enumerate() {
+            match kind {
+                PathMatch::Exact => self.exact.entry(path.clone()).or_default().push(at),
+                PathMatch::Regex => self.expressions.push(at),
+                PathMatch::Prefix => self.prefixes.entry(path.clone()).or_default().push(at),
+            }
+        }
+        self.longest_prefix = self.prefixes.keys().map(String::len).max().unwrap_or(0);
+    }
+
+    fn candidates<'a>(&'a self, path: &str) -> impl Iterator<Item = &'a Arc<Entry>> {
+        let ends = std::iter::once(path.len()).chain(path.rmatch_indices('/').map(|(at, _)| at));
+        let prefixes = ends
+            .filter(|end| *end <= self.longest_prefix)
+            .filter_map(|end| self.prefixes.get(&path[..end]));
+        self.exact
+            .get(path)
+            .into_iter()
+            .chain([&self.expressions])
+            .chain(prefixes)
+            .flatten()
+            .map(|at| &self.all[*at])
+    }
+}
+
+impl Hosts {
+    /// The entry that wins. `looked_at` gets the headers on which that has depended.
+    pub(crate) fn find(
+        &self,
+        asked: &Asked<'_>,
+        looked_at: &mut Vec<HeaderName>,
+    ) -> Option<&Arc<Entry>> {
+        patterns(asked.host)
+            .filter_map(|it| self.0.get(it))
+            .flat_map(|it| it.candidates(asked.path))
+            .find(|entry| {
+                let mismatch = entry.mismatch(asked);
+                if matches!(mismatch, None | Some(("header", _))) {
+                    entry.header_names().for_each(|name| {
+                        looked_at.extend((!looked_at.contains(name)).then(|| name.clone()))
+                    });
+                }
+                mismatch.is_none()
+            })
+    }
+}

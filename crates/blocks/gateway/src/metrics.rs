@@ -1,0 +1,75 @@
+//! What is recorded of each request: metrics, a span and a line in the log.
+
+use http::{StatusCode, request::Parts};
+use outrigger_server::{
+    Client, Host,
+    metrics::{LabelNames, LabelValue, of_component},
+    trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
+};
+use std::sync::Arc;
+
+const ROUTE: LabelNames<1> = of_component(["route"]);
+const RESULT: LabelNames<3> = of_component(["route", "status", "code"]);
+
+outrigger_server::families! {
+    requests: Counters<3> = "outrigger_gateway_requests", RESULT, "Requests of clients; code is that of a refusal by the gateway";
+    latency: Histograms<1> = "outrigger_gateway_latency", ROUTE, latency_ms, "The time until a response begins, in milliseconds";
+    violations: Counters<1> = "outrigger_gateway_contract_violations", ROUTE, "Requests that break their OpenAPI document and are passed on";
+}
+
+pub(crate) fn violation(host: &Host, route: &str, detail: &str) {
+    host.metrics
+        .families::<Families>()
+        .violations
+        .of(host.metrics.labels(), [LabelValue::shared(route)])
+        .add(1);
+    tracing::info!(route, detail, "a request breaks the contract of its route");
+}
+
+pub(crate) fn served(
+    host: &Host,
+    (trace, started): (&Trace, Started),
+    (head, client): (&Parts, &Client),
+    (route, status, code): (Option<&Arc<str>>, StatusCode, Option<&'static str>),
+) {
+    let (families, app, took): (&Families, _, _) =
+        (host.metrics.families(), host.metrics.labels(), started.elapsed(&*host.world));
+    let route = route.map_or("", |it| it);
+    families
+        .requests
+        .of(app, [route, status.as_str(), code.unwrap_or_default()].map(LabelValue::shared))
+        .add(1);
+    families.latency.of(app, [LabelValue::shared(route)]).observe(took);
+    let (method, path) = (head.method.as_str(), head.uri.path());
+    if host.settings.log_requests || host.configuration.load().api_logging.enabled == Some(true) {
+        let (trace_id, duration_us) = (
+            format!("{:032x}", trace.context.trace_id),
+            u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
+        );
+        tracing::info!(target: "outrigger::api", trace_id, client = %client.address, method, path, route, code = status.as_u16(), error = code, duration_us, "gateway called");
+    }
+    if trace.context.sampled {
+        let status_code = AttributeValue::Number(status.as_u16().into());
+        host.telemetry.span(FinishedSpan {
+            name: format!("{method} {route}").into(),
+            kind: SpanKind::Server,
+            app_id: Arc::clone(&host.app_id),
+            context: trace.context,
+            parent: trace.parent,
+            start: started.wall(),
+            duration: took,
+            attributes: vec![
+                ("http.request.method", method.into()),
+                ("http.route", route.into()),
+                ("url.path", path.into()),
+                ("http.response.status_code", status_code),
+            ],
+            status: if status.is_server_error() {
+                SpanStatus::Error(code.unwrap_or(status.as_str()).to_owned())
+            } else {
+                SpanStatus::Unset
+            },
+            links: Vec::new(),
+        });
+    }
+}

@@ -1,0 +1,187 @@
+//! [`Gateway`]: a table of routes with its ports and certificates. A reload keeps the ports that stay, so it drops no connection.
+
+use crate::{
+    Network, Table, serve,
+    tls::{self, Certificate},
+};
+use http::Request;
+use outrigger_calls::Body;
+use outrigger_command::failure::{Exit, Failure};
+use outrigger_kernel::BoxFuture;
+use outrigger_server::{
+    Client, ClientRequests, Component, Components, Host, Listener, http::Reply, serve_clients,
+};
+use rustls::ServerConfig;
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    path::PathBuf,
+    sync::{Arc, Mutex, PoisonError},
+};
+use tokio::net::{TcpListener, TcpSocket};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// The settings of a gateway that no resource has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GatewaySettings {
+    /// Where it listens if there is no `Gateway` resource.
+    pub listen: SocketAddr,
+    /// The folder with a folder for each certificate.
+    pub tls_dir: PathBuf,
+    /// The proxies whose forwarding headers count.
+    pub trusted_proxies: Vec<Network>,
+}
+
+/// The routes that an app serves to clients.
+#[derive(Debug)]
+pub struct Gateway {
+    pub(crate) table: Table,
+    pub(crate) settings: GatewaySettings,
+    pub(crate) certificates: BTreeMap<String, Arc<Certificate>>,
+    ports: BTreeMap<SocketAddr, (Arc<Port>, Option<Arc<ServerConfig>>)>,
+}
+
+impl Component for Gateway {}
+
+#[derive(Debug)]
+struct Port {
+    /// Taken when it begins to be served.
+    listener: Mutex<Option<TcpListener>>,
+    stop: CancellationToken,
+}
+
+/// A port in use.
+struct Served {
+    host: Arc<Host>,
+    address: SocketAddr,
+}
+
+fn bind(address: SocketAddr) -> std::io::Result<Arc<Port>> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    Ok(Arc::new(Port {
+        listener: Mutex::new(Some(socket.listen(4_096)?)),
+        stop: CancellationToken::new(),
+    }))
+}
+
+impl Gateway {
+    /// Reads the certificates of `table`, and binds the ports that `previous` does not have. They are served once it is a component.
+    ///
+    /// # Errors
+    /// If a certificate cannot be used, or a port is taken.
+    pub fn open(
+        table: Table,
+        settings: &GatewaySettings,
+        previous: Option<&Arc<Self>>,
+    ) -> Result<Self, Failure> {
+        let (mut certificates, mut ports) = (BTreeMap::new(), BTreeMap::new());
+        for name in
+            table.ports.values().flat_map(BTreeMap::values).flat_map(|it| &it.listener.certificates)
+        {
+            let known = previous.and_then(|it| it.certificates.get(name)).cloned();
+            let found = known.map_or_else(|| Certificate::load(settings.tls_dir.join(name)), Ok);
+            let failure = |why| {
+                Failure::new(
+                    "OUTR-0156",
+                    Exit::Usage,
+                    format!("the certificate {name} cannot be used"),
+                )
+                .why(why)
+            };
+            certificates.insert(
+                name.clone(),
+                found.map_err(|why| {
+                    failure(why).help("name the folder that has it with --tls-dir")
+                })?,
+            );
+        }
+        for (address, sites) in &table.ports {
+            let port = previous
+                .and_then(|it| it.ports.get(address))
+                .map_or_else(|| bind(*address), |(port, _)| Ok(Arc::clone(port)));
+            let failure = |why| {
+                Failure::new(
+                    "OUTR-0004",
+                    Exit::Conflict,
+                    format!("the gateway cannot listen at {address}"),
+                )
+                .why(why)
+            };
+            let port = port.map_err(|why| {
+                failure(why).help(
+                    "choose another port, in the Gateway resource or else with --gateway-listen",
+                )
+            })?;
+            ports.insert(*address, (port, tls::configure(sites, &certificates)));
+        }
+        Ok(Self { table, settings: settings.clone(), certificates, ports })
+    }
+
+    /// The gateway among `components`.
+    #[must_use]
+    pub fn among(components: &Components) -> Option<&Arc<Self>> {
+        components.of().values().next()
+    }
+
+    /// Its table.
+    #[must_use]
+    pub fn table(&self) -> &Table {
+        &self.table
+    }
+
+    /// Serves its new ports, and drains those that only `previous` has.
+    pub(crate) fn serve(
+        &self,
+        host: &Arc<Host>,
+        previous: Option<&Arc<Self>>,
+        (serving, stop): (&TaskTracker, &CancellationToken),
+    ) {
+        let gone = previous
+            .iter()
+            .flat_map(|it| &it.ports)
+            .filter(|(address, _)| !self.ports.contains_key(address));
+        gone.for_each(|(_, (port, _))| port.stop.cancel());
+        for (address, (port, tls)) in &self.ports {
+            let Some(listener) =
+                port.listener.lock().unwrap_or_else(PoisonError::into_inner).take()
+            else {
+                continue;
+            };
+            tracing::info!(target: "outrigger::notice", "the gateway listens at http{}://{address}", if tls.is_some() { "s" } else { "" });
+            let (requests, own, all) = (
+                Arc::new(Served { host: Arc::clone(host), address: *address }),
+                port.stop.clone(),
+                stop.clone(),
+            );
+            let mut served = serve_clients(host, requests, Listener::Tcp(listener), own.clone());
+            let until_stopped = async move {
+                if all.run_until_cancelled(&mut served).await.is_none() {
+                    own.cancel();
+                    served.await;
+                }
+            };
+            drop(host.world.spawn("gateway", Box::pin(serving.track_future(until_stopped))));
+        }
+    }
+}
+
+impl ClientRequests for Served {
+    fn tls(&self) -> Option<Arc<ServerConfig>> {
+        Gateway::among(&self.host.components.load())?.ports.get(&self.address)?.1.clone()
+    }
+
+    fn answer(
+        self: Arc<Self>,
+        client: Arc<Client>,
+        request: Request<Body>,
+    ) -> BoxFuture<'static, Reply> {
+        let gateway = Gateway::among(&self.host.components.load())
+            .cloned()
+            .expect("the app of a gateway always has one");
+        Box::pin(async move {
+            serve::answer(&self.host, &gateway, (self.address, &client), request).await
+        })
+    }
+}

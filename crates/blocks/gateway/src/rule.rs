@@ -1,0 +1,99 @@
+//! [`Rule`]: what happens to the requests that match, with all names resolved and all values checked.
+
+use crate::{
+    compose::Composition, cors::Cors, filters::HeaderChanges, matching::canonical, policy::Policy,
+    session::Session,
+};
+use outrigger_resources::gateway as spec;
+use std::{collections::BTreeMap, sync::Arc};
+
+#[derive(Debug)]
+pub(crate) struct Rule {
+    /// The name of its route, and its own if it has one. Counts and traces have it.
+    pub(crate) name: Arc<str>,
+    /// The name of its route, and its place in that.
+    pub(crate) order: (String, usize),
+    pub(crate) is_grpc: bool,
+    pub(crate) spec: spec::Rule,
+    pub(crate) request: HeaderChanges,
+    pub(crate) response: HeaderChanges,
+    pub(crate) cors: Option<Cors>,
+    pub(crate) policy: Option<Arc<Policy>>,
+    pub(crate) session: Option<Session>,
+    pub(crate) backends: Vec<Backend>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Backend {
+    pub(crate) name: String,
+    pub(crate) weight: u64,
+    pub(crate) composition: Option<Arc<Composition>>,
+    pub(crate) request: HeaderChanges,
+    pub(crate) response: HeaderChanges,
+}
+
+/// What rules refer to by name.
+#[derive(Debug, Default)]
+pub(crate) struct Named {
+    pub(crate) policies: BTreeMap<String, Arc<Policy>>,
+    pub(crate) compositions: BTreeMap<String, Arc<Composition>>,
+}
+
+fn find<T>(all: &BTreeMap<String, Arc<T>>, kind: &str, name: &str) -> Result<Arc<T>, String> {
+    all.get(name).cloned().ok_or_else(|| format!("there is no {kind} called {name}"))
+}
+
+impl Rule {
+    pub(crate) fn new(
+        order: (String, usize),
+        is_grpc: bool,
+        spec: &spec::Rule,
+        named: &Named,
+    ) -> Result<Self, String> {
+        let filters = &spec.filters;
+        for path in filters.redirect.iter().flat_map(|it| &it.path).chain(&filters.path) {
+            canonical(&path.text)
+                .map_err(|why| format!("{} cannot replace a path: {why}", path.text))?;
+        }
+        let backend = |it: &spec::Backend| {
+            Ok(Backend {
+                name: it.name.clone(),
+                weight: it.weight.into(),
+                composition: it
+                    .is_composition
+                    .then(|| find(&named.compositions, "Composition", &it.name))
+                    .transpose()?,
+                request: HeaderChanges::new(&it.filters.request)?,
+                response: HeaderChanges::new(&it.filters.response)?,
+            })
+        };
+        Ok(Self {
+            name: spec
+                .name
+                .as_ref()
+                .map_or(order.0.clone(), |own| format!("{}/{own}", order.0))
+                .into(),
+            order,
+            is_grpc,
+            request: HeaderChanges::new(&filters.request)?,
+            response: HeaderChanges::new(&filters.response)?,
+            cors: filters.cors.as_ref().map(Cors::new).transpose()?,
+            policy: filters
+                .policy
+                .as_ref()
+                .map(|it| find(&named.policies, "RoutePolicy", it))
+                .transpose()?,
+            session: spec.session.as_ref().map(Session::new).transpose()?,
+            backends: spec.backends.iter().map(backend).collect::<Result<_, String>>()?,
+            spec: spec.clone(),
+        })
+    }
+
+    /// A backend, by the weights.
+    pub(crate) fn backend(&self, drawn: u64) -> Option<&Backend> {
+        let mut left = drawn.checked_rem(self.backends.iter().map(|it| it.weight).sum())?;
+        self.backends
+            .iter()
+            .find(|it| left.checked_sub(it.weight).map(|rest| left = rest).is_none())
+    }
+}

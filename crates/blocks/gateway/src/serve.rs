@@ -1,0 +1,272 @@
+//! The way of one request, from its head to the call that answers it.
+
+use crate::{
+    api::codes,
+    backend::Forward,
+    client::{self, Sender, remove_where},
+    filters,
+    matching::{Asked, Entry, canonical},
+    metrics,
+    ports::Gateway,
+    refusal::Refusal,
+    table::Site,
+};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Request, header, request::Parts, uri::Authority,
+};
+use outrigger_calls::{Body, CanonicalPath, marks, strip_hop_by_hop};
+use outrigger_resilience::sticky_key;
+use outrigger_server::{
+    Client, FoldedPath, Host, Upgrading,
+    http::Reply,
+    names,
+    trace::{Sampling, Started, Trace},
+};
+use std::{borrow::Cow, net::SocketAddr, sync::Arc};
+
+/// One request.
+pub(crate) struct Exchange<'a> {
+    pub(crate) host: &'a Arc<Host>,
+    pub(crate) trace: Trace,
+    pub(crate) is_grpc: bool,
+    /// The match that has won.
+    entry: Option<&'a Entry>,
+    /// The headers on which that has depended.
+    varies: Vec<HeaderName>,
+    /// The header that issues a session.
+    issued: Option<(HeaderName, HeaderValue)>,
+}
+
+fn malformed(detail: impl ToString) -> Refusal {
+    Refusal::new(&codes::REQUEST, detail.to_string())
+}
+
+fn authority(head: &Parts) -> Result<(Authority, HeaderValue), Refusal> {
+    let mut hosts = head.headers.get_all(header::HOST).iter();
+    let (named, is_single) = (hosts.next(), hosts.next().is_none());
+    let value = match head.uri.authority() {
+        Some(authority) => HeaderValue::try_from(authority.as_str()).ok(),
+        None => named.cloned(),
+    };
+    let is_plain = |it: &HeaderValue| {
+        it.len() < 300
+            && it.as_bytes().iter().all(|it| it.is_ascii_alphanumeric() || b"-._:[]".contains(it))
+    };
+    let read = |value: HeaderValue| Some((Authority::try_from(value.as_bytes()).ok()?, value));
+    value
+        .filter(|it| is_single && is_plain(it))
+        .and_then(read)
+        .ok_or_else(|| malformed("the request must name one valid host"))
+}
+
+fn host_name(authority: &Authority) -> Cow<'_, str> {
+    let host = authority.host().trim_end_matches('.');
+    if host.bytes().any(|it| it.is_ascii_uppercase()) {
+        host.to_ascii_lowercase().into()
+    } else {
+        host.into()
+    }
+}
+
+/// The connection of a request that asks for a WebSocket. Other upgrades are ignored.
+fn websocket(head: &mut Parts) -> Option<Upgrading> {
+    let protocol = head.headers.get(header::UPGRADE).filter(|_| head.method == Method::GET)?;
+    head.extensions.remove().filter(|_| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"))
+}
+
+/// Whether a header of a response is only for runtimes.
+fn is_internal(name: &HeaderName) -> bool {
+    let name = name.as_str();
+    name.starts_with("dapr-")
+        || name.starts_with("outrigger-") && ![names::DEGRADED, names::IDEMPOTENCY].contains(&name)
+}
+
+/// The match for a request. Many servers ignore case, parameters and a final slash, so such a spelling must not get past the policy of
+/// the plain one.
+pub(crate) fn choose<'a>(
+    site: &'a Site,
+    asked: &Asked<'_>,
+    varies: &mut Vec<HeaderName>,
+    has_policies: bool,
+) -> Result<&'a Entry, Refusal> {
+    let entry = site.hosts.find(asked, varies).ok_or_else(Refusal::no_route)?;
+    let is_plain = || {
+        !asked.path.ends_with('/')
+            && !asked.path.bytes().any(|it| it.is_ascii_uppercase() || b";%".contains(&it))
+    };
+    if has_policies && !asked.is_grpc && !is_plain() {
+        let path = &format!("/{}", FoldedPath::new(asked.path).as_str());
+        let other = site.hosts.find(&Asked { path, ..*asked }, &mut Vec::new());
+        let is_narrower = |other: &&Arc<Entry>| other.precedence() < entry.precedence();
+        let skipped = other
+            .filter(is_narrower)
+            .and_then(|it| it.rule.policy.as_ref())
+            .filter(|it| it.is_restricted());
+        if skipped.is_some_and(|skipped| {
+            entry.rule.policy.as_ref().is_none_or(|own| !Arc::ptr_eq(own, skipped))
+        }) {
+            return Err(malformed("the path is another spelling of one that has its own route"));
+        }
+    }
+    Ok(entry)
+}
+
+pub(crate) async fn answer(
+    host: &Arc<Host>,
+    gateway: &Gateway,
+    (port, client): (SocketAddr, &Client),
+    request: Request<Body>,
+) -> Reply {
+    let (started, (mut head, body)) = (Started::now(&*host.world), request.into_parts());
+    let sampling = Sampling { overrules_callers: true, ..host.settings.sampling_rate.get() };
+    let kind = head.headers.get(header::CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
+    let is_grpc =
+        kind.strip_prefix(b"application/grpc").is_some_and(|rest| !rest.starts_with(b"-web"));
+    let trace = Trace::from_headers(&*host.world, &head.headers, sampling);
+    let mut x = Exchange { host, trace, is_grpc, entry: None, varies: Vec::new(), issued: None };
+    let origin = head.headers.get(header::ORIGIN).cloned();
+    let (mut reply, code) = match x.route(gateway, (port, client), &mut head, body).await {
+        Ok(reply) => (reply, None),
+        Err(refusal) => {
+            let code = refusal.entry.code;
+            (refusal.into_reply(&x.trace, is_grpc), Some(code))
+        }
+    };
+    x.complete(reply.headers_mut(), origin);
+    let route = x.entry.map(|it| &it.rule.name);
+    metrics::served(host, (&x.trace, started), (&head, client), (route, reply.status(), code));
+    reply
+}
+
+impl<'a> Exchange<'a> {
+    async fn route(
+        &mut self,
+        gateway: &'a Gateway,
+        (port, client): (SocketAddr, &Client),
+        head: &mut Parts,
+        body: Body,
+    ) -> Result<Reply, Refusal> {
+        if head.method == Method::CONNECT || !head.uri.path().starts_with('/') {
+            return Err(malformed("the request must have a path"));
+        }
+        let (path, (authority, named)) =
+            (canonical(head.uri.path()).map_err(malformed)?, authority(head)?);
+        let (name, table) = (host_name(&authority), &gateway.table);
+        let site = table.site(&port, &name).ok_or_else(Refusal::no_route)?;
+        let is_of_other =
+            |asked: &String| table.site(&port, asked).is_some_and(|it| !Arc::ptr_eq(it, site));
+        if client.tls_name.as_ref().is_some_and(is_of_other) {
+            return Err(Refusal::new(
+                &codes::MISDIRECTED,
+                "the connection was made for another host",
+            ));
+        }
+        let upgrading = websocket(head);
+        // First, so that `Connection` cannot name a header that the gateway sets.
+        strip_hop_by_hop(&mut head.headers);
+        let sender =
+            client::admit(&mut head.headers, client, &gateway.settings.trusted_proxies, &named);
+        let (query, has_policies) =
+            (head.uri.query().unwrap_or_default(), !table.named.policies.is_empty());
+        let asked = Asked {
+            method: &head.method,
+            host: &name,
+            path: path.as_str(),
+            query,
+            headers: &head.headers,
+            is_grpc: self.is_grpc,
+        };
+        if let Some(reply) = self.preflight(site, &asked) {
+            return Ok(reply);
+        }
+        let entry = *self.entry.insert(choose(site, &asked, &mut self.varies, has_policies)?);
+        let mut identity = None;
+        if let Some(policy) = &entry.rule.policy {
+            identity = policy.admit(self.host, head, sender).await?;
+        }
+        let filters = &entry.rule.spec.filters;
+        if let Some(to) = &filters.redirect {
+            let path = filters::rewrite(path, &entry.spec.path, to.path.as_ref())?;
+            return Ok(filters::redirect(
+                to,
+                (&authority, sender.is_secure),
+                &path,
+                head.uri.query(),
+            ));
+        }
+        let path = filters::rewrite(path, &entry.spec.path, filters.path.as_ref())?;
+        let named = filters
+            .hostname
+            .as_deref()
+            .and_then(|it| HeaderValue::try_from(it).ok())
+            .unwrap_or(named);
+        let backend = entry.rule.backend(self.draw(entry, &mut head.headers, sender));
+        let backend =
+            backend.ok_or_else(|| Refusal::new(&codes::NO_BACKEND, "the route has no backend"))?;
+        entry.rule.request.apply(&mut head.headers);
+        backend.request.apply(&mut head.headers);
+        head.headers.insert(marks::GATEWAY, named);
+        let body = self.check(entry, (head, &path), body).await?;
+        let forward = Forward { x: self, rule: &entry.rule, backend: &backend.name, head, path };
+        let mut reply = forward.answer(backend, body, upgrading, identity.as_deref()).await?;
+        remove_where(reply.headers_mut(), is_internal);
+        backend.response.apply(reply.headers_mut());
+        Ok(reply)
+    }
+
+    /// The answer, if this is a preflight of a request that a rule with CORS would get.
+    fn preflight(&mut self, site: &'a Site, asked: &Asked<'_>) -> Option<Reply> {
+        let method = asked
+            .headers
+            .get(header::ACCESS_CONTROL_REQUEST_METHOD)
+            .filter(|_| asked.method == Method::OPTIONS)?;
+        let method = &Method::from_bytes(method.as_bytes())
+            .ok()
+            .filter(|_| asked.headers.contains_key(header::ORIGIN))?;
+        let found =
+            [Asked { method, ..*asked }, *asked].map(|it| site.hosts.find(&it, &mut Vec::new()));
+        let (entry, cors) =
+            found.into_iter().flatten().find_map(|it| Some((it, it.rule.cors.as_ref()?)))?;
+        self.entry = Some(entry);
+        Some(cors.preflight(asked.headers))
+    }
+
+    /// The number that chooses the backend: by the session if the rule has sessions, and else at random.
+    fn draw(&mut self, entry: &Entry, headers: &mut HeaderMap, sender: Sender) -> u64 {
+        let Some(session) = &entry.rule.session else {
+            return if entry.rule.backends.len() > 1 { self.host.world.random() } else { 0 };
+        };
+        let value;
+        (value, self.issued) = session.of(headers, sender.is_secure, &*self.host.world);
+        headers.extend(HeaderValue::try_from(&value).map(|it| (marks::SESSION, it)));
+        sticky_key(value.as_bytes())
+    }
+
+    async fn check(
+        &self,
+        entry: &Entry,
+        request: (&Parts, &CanonicalPath),
+        body: Body,
+    ) -> Result<Body, Refusal> {
+        let Some(policy) = entry.rule.policy.as_ref().filter(|it| it.spec.openapi.is_some()) else {
+            return Ok(body);
+        };
+        let (body, violation) = Box::pin(policy.check_contract(self.host, request, body)).await?;
+        violation.iter().for_each(|it| metrics::violation(self.host, &entry.rule.name, &it.detail));
+        Ok(body)
+    }
+
+    /// The headers of every response, also of a refusal.
+    fn complete(&mut self, headers: &mut HeaderMap, origin: Option<HeaderValue>) {
+        for name in self.varies.drain(..) {
+            headers.append(header::VARY, name.into());
+        }
+        if let Some((name, value)) = self.issued.take() {
+            headers.append(name, value);
+        }
+        if let Some(Entry { rule, .. }) = self.entry {
+            rule.cors.iter().for_each(|it| it.apply(origin.clone(), headers));
+            rule.response.apply(headers);
+        }
+    }
+}

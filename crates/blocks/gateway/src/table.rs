@@ -1,0 +1,203 @@
+//! [`Table`]: all routes of a gateway, by the addresses at which it listens.
+
+use crate::{
+    compose::Composition,
+    matching::{Entry, Hosts, pattern, patterns},
+    policy::Policy,
+    rule::{Named, Rule},
+};
+use outrigger_command::failure::{Exit, Failure};
+use outrigger_resources::{
+    Origin,
+    gateway::{GatewayResource, Listener, Route, Spec},
+};
+use outrigger_server::middleware::MiddlewareContext;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{Ipv4Addr, SocketAddr},
+    sync::Arc,
+};
+
+/// The compiled routes.
+#[derive(Debug, Default)]
+pub struct Table {
+    /// For each address, its listeners by the pattern of their host names.
+    pub(crate) ports: BTreeMap<SocketAddr, BTreeMap<String, Arc<Site>>>,
+    pub(crate) named: Named,
+    /// What has no effect.
+    pub notices: Vec<String>,
+}
+
+/// A listener and its routes.
+#[derive(Debug)]
+pub(crate) struct Site {
+    pub(crate) listener: Listener,
+    pub(crate) hosts: Hosts,
+}
+
+pub(crate) fn refused(origin: &Origin, why: impl Into<String>) -> Failure {
+    Failure::new("OUTR-0156", Exit::Usage, why).at(origin)
+}
+
+/// A route with its entries.
+type Compiled<'a> = (&'a GatewayResource, &'a Route, Vec<Arc<Entry>>);
+
+impl Table {
+    /// Compiles `resources`, which have no mistakes of their own. Without a `Gateway` among them, the listener is `fallback`. Policies
+    /// that `previous` has unchanged keep their counts and keys.
+    ///
+    /// # Errors
+    /// If they do not fit together, or a file that they name cannot be used.
+    pub fn compile(
+        resources: &[&GatewayResource],
+        fallback: SocketAddr,
+        context: &MiddlewareContext,
+        previous: Option<&Self>,
+    ) -> Result<Self, Failure> {
+        let specs = || resources.iter().filter_map(|it| Some((*it, it.spec.as_ref().ok()?)));
+        let (mut table, mut names, mut listeners) = (Self::default(), BTreeSet::new(), Vec::new());
+        for (resource @ GatewayResource { head, kind, origin, .. }, spec) in specs() {
+            let (name, failed) = (head.name.clone(), |why| refused(origin, why));
+            if !names.insert((*kind, &head.name)) {
+                return Err(failed(format!("there are two of the kind {kind} called {name}")));
+            }
+            match spec {
+                Spec::Policy(spec) => {
+                    let policy = Policy::new(
+                        spec,
+                        context,
+                        previous.and_then(|it| it.named.policies.get(&name)),
+                    )
+                    .map_err(failed)?;
+                    table.named.policies.insert(name, policy);
+                }
+                Spec::Composition(spec) => drop(
+                    table.named.compositions.insert(name, Composition::new(spec).map_err(failed)?),
+                ),
+                Spec::Gateway(all) => {
+                    listeners.extend(all.iter().map(|it| (Some(resource), it.clone())))
+                }
+                Spec::Route(_) => {}
+            }
+        }
+        if listeners.is_empty() {
+            let (name, addresses, port) = (String::new(), vec![fallback.ip()], fallback.port());
+            listeners.push((
+                None,
+                Listener {
+                    name,
+                    addresses,
+                    port,
+                    hostname: String::new(),
+                    certificates: Vec::new(),
+                },
+            ));
+        }
+        let routes = specs().filter_map(|(resource, spec)| {
+            if let Spec::Route(route) = spec { Some((resource, route)) } else { None }
+        });
+        let routes = routes
+            .map(|(it, route)| Ok((it, route, table.entries(it, route)?)))
+            .collect::<Result<Vec<_>, Failure>>()?;
+        let mut unused: BTreeSet<_> = routes.iter().map(|(it, ..)| &it.head.name).collect();
+        for (gateway, listener) in listeners {
+            let site = Arc::new(Site::new(
+                gateway.map(|it| &*it.head.name),
+                listener,
+                &routes,
+                &mut unused,
+            ));
+            table.listen(&site).map_err(|why| {
+                refused(&gateway.map_or(Origin::file("".as_ref()), |it| it.origin.clone()), why)
+            })?;
+        }
+        table.notices.extend(unused.iter().map(|name| {
+            format!("the route {name} has no effect: no listener fits its parentRefs and hostnames")
+        }));
+        Ok(table)
+    }
+
+    fn entries(
+        &self,
+        resource: &GatewayResource,
+        route: &Route,
+    ) -> Result<Vec<Arc<Entry>>, Failure> {
+        let mut entries = Vec::new();
+        for (at, spec) in route.rules.iter().enumerate() {
+            let failed = |why| refused(&spec.origin, why);
+            let rule = Arc::new(
+                Rule::new((resource.head.name.clone(), at), route.is_grpc, spec, &self.named)
+                    .map_err(failed)?,
+            );
+            for one in &spec.matches {
+                entries.push(Arc::new(Entry::new(&rule, one.clone()).map_err(failed)?));
+            }
+        }
+        Ok(entries)
+    }
+
+    fn listen(&mut self, site: &Arc<Site>) -> Result<(), String> {
+        let Listener { name, addresses, port, hostname, certificates } = &site.listener;
+        let local = addresses.is_empty().then_some(Ipv4Addr::LOCALHOST.into());
+        for address in addresses.iter().copied().chain(local) {
+            let sites = self.ports.entry(SocketAddr::new(address, *port)).or_default();
+            if sites
+                .values()
+                .any(|it| it.listener.certificates.is_empty() != certificates.is_empty())
+            {
+                return Err(format!("the port {port} has listeners for HTTP and for HTTPS"));
+            } else if let Some(other) = sites.insert(pattern(hostname).to_owned(), Arc::clone(site))
+            {
+                return Err(format!(
+                    "the listeners {} and {name} have the same port and host name",
+                    other.listener.name
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The listener for `host` at an address: the most specific one, whatever its routes.
+    pub(crate) fn site(&self, address: &SocketAddr, host: &str) -> Option<&Arc<Site>> {
+        let sites = self.ports.get(address)?;
+        patterns(host).find_map(|it| sites.get(it))
+    }
+}
+
+impl Site {
+    fn new<'a>(
+        gateway: Option<&str>,
+        listener: Listener,
+        routes: &[Compiled<'a>],
+        unused: &mut BTreeSet<&'a String>,
+    ) -> Self {
+        let (mut hosts, own) = (Hosts::default(), pattern(&listener.hostname));
+        let covers = |wide: &str, narrow: &str| {
+            wide == narrow || (wide.is_empty() || wide.starts_with('.')) && narrow.ends_with(wide)
+        };
+        for (resource, route, entries) in routes {
+            let is_attached = gateway.is_none_or(|name| {
+                route.parents.is_empty()
+                    || route.parents.iter().any(|it| {
+                        it.gateway == name
+                            && it.listener.as_ref().is_none_or(|it| *it == listener.name)
+                            && it.port.is_none_or(|it| it == listener.port)
+                    })
+            });
+            let names = route
+                .hostnames
+                .iter()
+                .map(|it| pattern(it))
+                .chain(route.hostnames.is_empty().then_some(""));
+            for name in names
+                .filter(|name| is_attached && (covers(name, own) || covers(own, name)))
+                .collect::<BTreeSet<_>>()
+            {
+                hosts.0.entry(name.to_owned()).or_default().all.extend(entries.iter().cloned());
+                unused.remove(&resource.head.name);
+            }
+        }
+        hosts.0.values_mut().for_each(crate::matching::Paths::index);
+        Self { listener, hosts }
+    }
+}

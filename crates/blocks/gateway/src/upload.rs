@@ -1,0 +1,132 @@
+//! The body of a request. A small one is read before the backend is called, so that a slow client holds nothing there. A larger one
+//! streams, for as long as it keeps up.
+
+use crate::{api::codes, refusal::Refusal};
+use bytes::Bytes;
+use http::StatusCode;
+use http_body::{Body as _, Frame, SizeHint};
+use outrigger_calls::{Body, BoxError, LazyTimer, REPLAY_BYTES_MAX, body};
+use outrigger_kernel::{Mono, World};
+use outrigger_server::{Host, http::read_body};
+use std::{
+    pin::Pin,
+    sync::{Arc, OnceLock},
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+/// The longest pause in a body, and how long it may take beyond what its bytes allow.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The time that each byte allows: a kilobyte takes a second.
+const PER_BYTE: Duration = Duration::from_millis(1);
+
+/// Why the gateway has ended a body.
+pub(crate) type Ending = Arc<OnceLock<Refusal>>;
+
+struct Guarded {
+    body: Body,
+    world: Arc<dyn World>,
+    bytes_left: usize,
+    /// How long it may keep the gateway waiting. The time in which the backend does not read is not counted.
+    allowed: Duration,
+    waits_since: Option<Mono>,
+    timer: LazyTimer,
+    ending: Ending,
+}
+
+fn too_large() -> Refusal {
+    Refusal::new(&codes::TOO_LARGE, "the body is too large")
+}
+
+fn guard(host: &Host, body: Body) -> Result<(Body, Ending), Refusal> {
+    let (bytes_left, ending) = (host.settings.max_body_bytes, Ending::default());
+    if body.size_hint().lower() > bytes_left as u64 {
+        return Err(too_large());
+    }
+    let (world, timer) = (Arc::clone(&host.world), LazyTimer::default());
+    let guarded = Guarded {
+        body,
+        world,
+        bytes_left,
+        allowed: PATIENCE,
+        waits_since: None,
+        timer,
+        ending: Arc::clone(&ending),
+    };
+    Ok((body::streamed(guarded), ending))
+}
+
+/// Reads all of a body.
+pub(crate) async fn read(host: &Host, body: Body) -> Result<Bytes, Refusal> {
+    let (body, ending) = guard(host, body)?;
+    let deadline = outrigger_kernel::Deadline::after(&*host.world, Duration::from_secs(3_600));
+    Box::pin(read_body(host, body, deadline)).await.map_err(|fault| {
+        match (ending.get(), fault.http()) {
+            (Some(refusal), _) => refusal.clone(),
+            (_, StatusCode::PAYLOAD_TOO_LARGE) => too_large(),
+            (_, StatusCode::BAD_REQUEST) => {
+                Refusal::new(&codes::REQUEST, "the body has ended early")
+            }
+            _ => Refusal::new(&codes::UNAVAILABLE, "too many bodies are being received")
+                .header(http::header::RETRY_AFTER, 1),
+        }
+    })
+}
+
+/// The body for the backend.
+pub(crate) async fn pass(host: &Host, body: Body) -> Result<(Body, Option<Ending>), Refusal> {
+    match body.size_hint().exact() {
+        _ if body.is_end_stream() => Ok((body, None)),
+        Some(length) if length <= REPLAY_BYTES_MAX as u64 => {
+            Ok((body::full(read(host, body).await?), None))
+        }
+        _ => guard(host, body).map(|(body, ending)| (body, Some(ending))),
+    }
+}
+
+impl http_body::Body for Guarded {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let (now, this) = (self.world.mono(), self.get_mut());
+        let refusal = match Pin::new(&mut this.body).poll_frame(cx) {
+            Poll::Pending => {
+                let due = this.waits_since.get_or_insert(now).plus(this.allowed);
+                ready!(this.timer.poll(due, &*this.world, cx));
+                Refusal::new(&codes::TOO_SLOW, "the body arrives too slowly")
+            }
+            Poll::Ready(frame) => {
+                let bytes = frame.iter().flatten().find_map(Frame::data_ref).map_or(0, Bytes::len);
+                let waited =
+                    this.waits_since.take().map_or(Duration::ZERO, |since| now.since(since));
+                this.allowed = (this.allowed.saturating_sub(waited)
+                    + PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX))
+                .min(PATIENCE);
+                let Some(left) = this.bytes_left.checked_sub(bytes) else {
+                    return this.end(too_large());
+                };
+                this.bytes_left = left;
+                return Poll::Ready(frame);
+            }
+        };
+        this.end(refusal)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Guarded {
+    fn end(&self, refusal: Refusal) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        Poll::Ready(Some(Err(self.ending.get_or_init(|| refusal).detail.clone().into())))
+    }
+}

@@ -1,0 +1,310 @@
+//! The routes of rollouts.
+
+use super::{
+    codes,
+    messages::{NewRollout, RolloutList, RolloutStatus, VersionOutcomes},
+};
+use crate::{
+    follow::{app_of, instances},
+    progress::{Next, Seen},
+    store::{Rollouts, fault},
+    tables::{App, Phase, Rollout, Step},
+};
+use outrigger_kernel::Wall;
+use outrigger_resources::spellings;
+use outrigger_server::{
+    clock::{lifetime, rfc3339},
+    errors::{Fault, malformed},
+    http::{
+        Exchange, Request,
+        answer::{Empty, Json},
+    },
+    routes,
+};
+
+const STEPS_MAX: usize = 20;
+/// The longest time of a step, of baking and of waiting.
+const TIME_MAX_MS: u64 = 366 * 24 * 3_600 * 1_000;
+
+routes! {
+    /// Starts the rollout of a version, before its instances are deployed. A repeat returns the one that runs.
+    StartRollout: Admin POST ALPHA1 "rollouts/{app}" {
+        json: NewRollout,
+        answer: Json<RolloutStatus>,
+        handler: start,
+    }
+    /// Returns the latest rollout of an app.
+    GetRollout: Read GET ALPHA1 "rollouts/{app}" {
+        console: Read,
+        answer: Json<RolloutStatus>,
+        handler: get,
+    }
+    /// Lists the latest rollout of each app.
+    ListRollouts: Read GET ALPHA1 "rollouts" {
+        console: Read,
+        answer: Json<RolloutList>,
+        handler: list,
+    }
+    /// Ends the current step, or the baking.
+    PromoteRollout: Admin POST ALPHA1 "rollouts/{app}/promote" {
+        console: Write,
+        answer: Json<RolloutStatus>,
+        handler: promote,
+    }
+    /// Rolls back, also after the rollout is done.
+    AbortRollout: Admin POST ALPHA1 "rollouts/{app}/abort" {
+        console: Write,
+        answer: Json<RolloutStatus>,
+        handler: abort,
+    }
+    /// Deletes a rollout that has ended, so that all versions get work alike.
+    ForgetRollout: Admin DELETE ALPHA1 "rollouts/{app}" {
+        answer: Empty,
+        handler: forget,
+    }
+}
+
+fn named(x: &Exchange<'_>, name: &str) -> Result<App, Fault> {
+    let (id, namespace) = name.split_once('.').unwrap_or((name, &x.host.namespace));
+    let is_name = !id.is_empty()
+        && name.len() <= 320
+        && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it));
+    is_name
+        .then(|| app_of(namespace, id))
+        .ok_or_else(|| malformed("an app is named by its id, or as ID.NAMESPACE"))
+}
+
+fn millis(text: &str) -> Result<u64, Fault> {
+    let time = if ["0", "0s", "0m"].contains(&text.trim()) {
+        Some(Default::default())
+    } else {
+        lifetime(text.trim()).map_err(|why| malformed(&why))?
+    };
+    let time =
+        time.and_then(|it| u64::try_from(it.as_millis()).ok()).filter(|it| *it <= TIME_MAX_MS);
+    time.ok_or_else(|| malformed(&format!("{text:.40?} is no time of up to a year, such as 10m")))
+}
+
+fn steps(text: &str) -> Result<Vec<Step>, Fault> {
+    let step = |it: &str| {
+        let (share, time) = it.split_once(':').ok_or_else(|| {
+            malformed(&format!("{it:.40?} is no step, such as 5%:10m or 0%:manual"))
+        })?;
+        let percent =
+            spellings::percent(share.trim()).map_err(|why| malformed(&why.to_string()))?;
+        Ok(Step {
+            percent,
+            duration_ms: (time.trim() != "manual").then(|| millis(time)).transpose()?,
+        })
+    };
+    let all = text.split(',').take(STEPS_MAX + 1).map(step).collect::<Result<Vec<_>, Fault>>()?;
+    let is_valid = all.len() <= STEPS_MAX
+        && all.is_sorted_by(|one, next| one.percent < next.percent)
+        && all.iter().all(|it| (0.0..100.0).contains(&it.percent));
+    is_valid.then_some(all).ok_or_else(|| malformed("there are up to 20 steps, with rising shares below 100 %; the time at 100 % is that of bake"))
+}
+
+fn shown((namespace, id): &App, rollout: &Rollout, seen: &Seen, now: Wall) -> RolloutStatus {
+    let time = |ms: u64| {
+        if ms.is_multiple_of(60_000) {
+            format!("{}m", ms / 60_000)
+        } else {
+            format!("{}s", ms as f64 / 1_000.0)
+        }
+    };
+    let step =
+        |it: &Step| format!("{}%:{}", it.percent, it.duration_ms.map_or("manual".to_owned(), time));
+    let outcomes = [("new", &seen.new), ("old", &seen.old)]
+        .into_iter()
+        .filter(|_| rollout.is_running())
+        .flat_map(|(side, it)| {
+            let ready = it.is_ready(now);
+            let of_kind = move |(kind, it): (&str, &crate::tables::Outcomes)| VersionOutcomes {
+                side: side.to_owned(),
+                ready,
+                kind: kind.to_owned(),
+                count: it.count,
+                failed: it.failed,
+                p99_ms: it.p99_ms(),
+            };
+            [("calls", &it.counts.calls), ("events", &it.counts.events)].map(of_kind)
+        });
+    RolloutStatus {
+        app: if namespace == "default" { id.clone() } else { format!("{id}.{namespace}") },
+        version: rollout.version.clone(),
+        phase: rollout.phase(),
+        percent: rollout.percent(),
+        steps: rollout.steps.iter().map(step).collect::<Vec<_>>().join(","),
+        step: rollout.step + 1,
+        started_at: rfc3339(Wall(rollout.started_ms)),
+        since: rfc3339(Wall(rollout.since_ms)),
+        waits_for: if let Next::Wait(what) = rollout.next(seen, now, None, false) {
+            Some(what).filter(|it| !it.is_empty())
+        } else {
+            None
+        },
+        cause: rollout.cause.clone(),
+        outcomes: outcomes.collect(),
+        losers: rollout.losers.clone(),
+    }
+}
+
+fn not_found(app: &App) -> Fault {
+    Fault::new(&codes::NOT_FOUND, format!("{} has had no rollout", app.1))
+}
+
+/// Replaces the record by what `change` makes of it, and returns its status.
+async fn change(
+    x: &Exchange<'_>,
+    app: &App,
+    change: impl Fn(Option<&(Rollout, Seen)>, Wall) -> Result<Rollout, Fault>,
+) -> Result<Json<RolloutStatus>, Fault> {
+    let rollouts = Rollouts::of(x.host)?;
+    loop {
+        let (found, now) = (rollouts.read(app).await.map_err(fault)?, rollouts.0.now());
+        let new = change(found.as_ref(), now)?;
+        match &found {
+            Some((old, seen)) if *old == new => return Ok(Json(shown(app, old, seen, now))),
+            _ if rollouts
+                .replace(app, found.as_ref().map(|(it, _)| it), Some(&new))
+                .await
+                .map_err(fault)? =>
+            {
+                return Ok(Json(shown(app, &new, &Seen::default(), now)));
+            }
+            _ => {}
+        }
+    }
+}
+
+async fn start(
+    x: &Exchange<'_>,
+    request: Request<'_, StartRollout>,
+) -> Result<Json<RolloutStatus>, Fault> {
+    let (app, new) = (named(x, &request.path()?[0])?, request.json().await?);
+    let version = new.version.trim().to_owned();
+    if !(1..=128).contains(&version.len()) || version.contains(char::is_control) {
+        return Err(malformed("a version has 1 to 128 bytes"));
+    }
+    let conflict = |why: String| Fault::new(&codes::CONFLICT, why);
+    let mut old: Vec<_> = instances(x.host, &app)
+        .into_iter()
+        .flatten()
+        .map(|(it, _)| it)
+        .filter(|it| *it != version)
+        .collect();
+    old.sort();
+    old.dedup();
+    let plan = Rollout {
+        steps: steps(&new.steps)?,
+        bake_ms: millis(new.bake.as_deref().unwrap_or("10m"))?,
+        ready_within_ms: millis(new.ready_within.as_deref().unwrap_or("10m"))?,
+        outcomes_min: new.outcomes.unwrap_or(200).into(),
+        slo: new.slo,
+        version,
+        ..Rollout::default()
+    };
+    let mut page = None;
+    if let Some(slo) = &plan.slo {
+        page = Box::pin(outrigger_insight::api::slos::page_of(x.host, slo)).await?;
+    }
+    change(x, &app, |found, now| match found.map(|(it, _)| it) {
+        Some(it)
+            if it.is_running()
+                && (&it.version, &it.steps, it.bake_ms)
+                    == (&plan.version, &plan.steps, plan.bake_ms) =>
+        {
+            Ok(it.clone())
+        }
+        Some(it) if it.is_running() => Err(conflict(format!(
+            "another rollout, of {}, is running: wait for it, or abort it",
+            it.version
+        ))),
+        _ if old.is_empty() => Err(malformed(&format!(
+            "no instance of {} with another version than {} is running",
+            app.1, plan.version
+        ))),
+        _ if let Some(page) = &page => {
+            Err(conflict(format!("the SLO {} pages already: {page}", plan.slo())))
+        }
+        before => {
+            let mut losers = before.map(|it| it.losers.clone()).unwrap_or_default();
+            // A loser that is all there is has become the old version.
+            let is_alone = old.iter().all(|it| losers.contains(it));
+            losers.retain(|it| *it != plan.version && !(is_alone && old.contains(it)));
+            let old = old.iter().filter(|it| !losers.contains(it)).cloned().collect();
+            Ok(Rollout {
+                started_ms: now.0,
+                since_ms: now.0,
+                round: before.map_or(0, |it| it.round) + 1,
+                old,
+                losers,
+                ..plan.clone()
+            })
+        }
+    })
+    .await
+}
+
+async fn get(
+    x: &Exchange<'_>,
+    request: Request<'_, GetRollout>,
+) -> Result<Json<RolloutStatus>, Fault> {
+    let app = named(x, &request.path()?[0])?;
+    change(x, &app, |found, _| found.map(|(it, _)| it.clone()).ok_or_else(|| not_found(&app))).await
+}
+
+async fn list(x: &Exchange<'_>, _: Request<'_, ListRollouts>) -> Result<Json<RolloutList>, Fault> {
+    let (rollouts, mut all) = (Rollouts::of(x.host)?, Vec::new());
+    for (app, _) in rollouts.all().await.map_err(fault)?.0 {
+        all.extend(
+            rollouts
+                .read(&app)
+                .await
+                .map_err(fault)?
+                .map(|(it, seen)| shown(&app, &it, &seen, rollouts.0.now())),
+        );
+    }
+    Ok(Json(RolloutList { rollouts: all }))
+}
+
+async fn promote(
+    x: &Exchange<'_>,
+    request: Request<'_, PromoteRollout>,
+) -> Result<Json<RolloutStatus>, Fault> {
+    let app = named(x, &request.path()?[0])?;
+    let conflict = |why: String| Err(Fault::new(&codes::CONFLICT, why));
+    change(x, &app, |found, now| match found.ok_or_else(|| not_found(&app))? {
+        (it, _) if it.phase() == Phase::Done => Ok(it.clone()),
+        (it, _) if it.phase() == Phase::RolledBack => {
+            conflict(format!("{} was rolled back: {}", it.version, it.cause()))
+        }
+        (it, _) if it.phase() == Phase::Waiting => {
+            conflict(format!("no instance of {} is ready yet", it.version))
+        }
+        (it, seen) => Ok(it.promoted(seen, now)),
+    })
+    .await
+}
+
+async fn abort(
+    x: &Exchange<'_>,
+    request: Request<'_, AbortRollout>,
+) -> Result<Json<RolloutStatus>, Fault> {
+    let app = named(x, &request.path()?[0])?;
+    change(x, &app, |found, now| match found.ok_or_else(|| not_found(&app))? {
+        (it, _) if it.phase() == Phase::RolledBack => Ok(it.clone()),
+        (it, _) => Ok(it.rolled_back("an operator aborted it".to_owned(), now)),
+    })
+    .await
+}
+
+async fn forget(x: &Exchange<'_>, request: Request<'_, ForgetRollout>) -> Result<Empty, Fault> {
+    let (app, rollouts) = (named(x, &request.path()?[0])?, Rollouts::of(x.host)?);
+    let (found, _) = rollouts.read(&app).await.map_err(fault)?.ok_or_else(|| not_found(&app))?;
+    let is_deleted =
+        !found.is_running() && rollouts.replace(&app, Some(&found), None).await.map_err(fault)?;
+    is_deleted
+        .then_some(Empty)
+        .ok_or_else(|| Fault::new(&codes::CONFLICT, "the rollout is running: abort it first"))
+}

@@ -1,0 +1,7 @@
+//! Rollouts over HTTP.
+
+pub(crate) mod codes;
+pub mod http;
+pub mod messages;
+
+pub(crate) static ROUTES: &[&[outrigger_server::http::route::Route]] = &[http::ROUTES];

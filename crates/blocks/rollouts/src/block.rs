@@ -1,0 +1,94 @@
+//! The description of the block, and its part in start and drain.
+
+use crate::{api, command::Command, follow::Follower, store::Rollouts, tables::Phase};
+use outrigger_command::CommandSet;
+use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_keyspace::Space;
+use outrigger_server::{
+    Block, Description, FromStore, Host,
+    problems::{Apps, ListedProblem, Severity},
+    storage_name,
+};
+use std::{sync::Arc, time::Duration};
+use tokio_util::sync::CancellationToken;
+
+/// How long a runtime that starts waits to learn of rollouts, before it takes work.
+const FIRST_READ: Duration = Duration::from_secs(3);
+/// How long a rollback is listed as a problem.
+const LISTED_FOR: Duration = Duration::from_secs(3_600);
+
+/// The block of rollouts.
+#[derive(Debug)]
+pub struct RolloutsBlock;
+
+/// Ends the follower.
+struct Following(CancellationToken);
+
+impl Block for RolloutsBlock {
+    fn describe(&self) -> Description {
+        Description {
+            name: "rollouts",
+            routes: api::ROUTES,
+            errors: api::codes::ALL,
+            commands: Some(CommandSet::of::<Command>()),
+            tables: Some(0x1100..=0x11ff),
+            ..Description::default()
+        }
+    }
+
+    fn open(&self, host: &Host, space: &Space) {
+        host.part().get_or_init(|| Rollouts(space.clone()));
+    }
+
+    fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
+        Box::pin(async {
+            let stop = CancellationToken::new();
+            let (Ok(rollouts), Ok(())) =
+                (Rollouts::of(host), host.part().set(Following(stop.clone())))
+            else {
+                return;
+            };
+            let follower = Follower::new(host, rollouts.clone());
+            drop(rollouts.0.unless_away(FIRST_READ, follower.read()).await);
+            drop(host.world.spawn(
+                "rollouts",
+                Box::pin(async move { _ = stop.run_until_cancelled(follower.run()).await }),
+            ));
+        })
+    }
+
+    fn close<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
+        host.part().get().iter().for_each(|Following(stop)| stop.cancel());
+        Box::pin(async {})
+    }
+
+    fn stored_problems<'a>(
+        &self,
+        host: &'a Arc<Host>,
+        apps: &'a Apps,
+    ) -> FromStore<'a, ListedProblem> {
+        Box::pin(async move {
+            let Ok(rollouts) = Rollouts::of(host) else { return Ok(Vec::new()) };
+            let problems =
+                rollouts.all().await?.0.into_iter().filter_map(|((namespace, id), it)| {
+                    let (app, since) = (storage_name(&namespace, &id), Wall(it.since_ms));
+                    let is_listed = it.phase() == Phase::RolledBack
+                        && apps.contains(&app)
+                        && rollouts.0.now().since(since) < LISTED_FOR;
+                    let problem = ListedProblem::new(
+                        Severity::Warning,
+                        "rolled-back",
+                        &app,
+                        format!("the version {} was rolled back", it.version),
+                    );
+                    is_listed.then(|| {
+                        problem
+                            .since(since)
+                            .cause(it.cause())
+                            .next(format!("stop its instances; outrigger rollout status {id}"))
+                    })
+                });
+            Ok(problems.collect())
+        })
+    }
+}

@@ -1,0 +1,228 @@
+//! `outrigger rollout`.
+
+use crate::api::{
+    http::{AbortRollout, ForgetRollout, GetRollout, ListRollouts, PromoteRollout, StartRollout},
+    messages::{NewRollout, Phase, RolloutStatus},
+};
+use outrigger_command::{
+    Commands, Context, Outcome,
+    failure::{Exit, Failure},
+    output::{self, Column, OutputFormat},
+    target::ClientArgs,
+};
+use outrigger_kernel::World;
+use outrigger_server::http::Operation;
+use std::{process::ExitCode, time::Duration};
+
+/// The pause between two looks at a rollout, and for how long no runtime may answer: a deploy stops some.
+const WAITS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Move the calls and events of an app to a new version in steps, and back if it does worse.
+    #[command(subcommand)]
+    Rollout(Box<RolloutCommand>),
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum RolloutCommand {
+    /// Start a rollout. Deploy the new version after this.
+    Start {
+        #[command(flatten)]
+        at: AppArgs,
+        /// The --app-version of the new instances.
+        #[arg(value_name = "VERSION")]
+        new: String,
+        /// Shares with their times; 0%:manual is blue/green.
+        #[arg(default_value = "5%:5m,25%:5m,50%:5m")]
+        steps: String,
+        /// How long the new version has all work before it has won.
+        #[arg(long, value_name = "TIME", default_value = "10m")]
+        bake: String,
+        /// How many calls or events it needs in each step.
+        #[arg(long, value_name = "COUNT", default_value_t = 200)]
+        outcomes: u32,
+        /// How long its first ready instance is waited for.
+        #[arg(long, value_name = "TIME", default_value = "10m")]
+        ready_within: String,
+        /// Roll back when this SLO pages.
+        #[arg(long, value_name = "NAME")]
+        slo: Option<String>,
+    },
+    /// Print how far a rollout has come. It ends with 1 if that was rolled back.
+    Status {
+        #[command(flatten)]
+        at: AppArgs,
+        /// First wait until it is done or rolled back.
+        #[arg(long)]
+        wait: bool,
+    },
+    /// List the latest rollout of each app.
+    List(ClientArgs),
+    /// End the current step, or the baking.
+    Promote(AppArgs),
+    /// Roll back.
+    Abort(AppArgs),
+    /// Delete a rollout that has ended, so that all versions get work alike.
+    Forget(AppArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct AppArgs {
+    /// The app, or ID.NAMESPACE.
+    #[arg(id = "target", value_name = "APP")]
+    app: String,
+    #[command(flatten)]
+    args: ClientArgs,
+}
+
+impl Commands for Command {
+    async fn run(self, context: Context) -> Outcome {
+        let (Self::Rollout(command), what) = (self, "the rollout");
+        let client = |at: &AppArgs| at.args.runtime.client(&context);
+        let (status, at) = match *command {
+            RolloutCommand::Start { at, new, steps, bake, outcomes, ready_within, slo } => {
+                let new = NewRollout {
+                    version: new,
+                    steps,
+                    bake: Some(bake),
+                    outcomes: Some(outcomes),
+                    ready_within: Some(ready_within),
+                    slo,
+                };
+                (StartRollout::call(&client(&at)?, [&at.app]).json(&new).send(what).await?, at)
+            }
+            RolloutCommand::Status { at, wait } => {
+                let status = follow(&at, &context, wait).await?;
+                print(at.args.output.format(), &status);
+                return Ok(if status.phase == Phase::RolledBack {
+                    Exit::Failed.into()
+                } else {
+                    ExitCode::SUCCESS
+                });
+            }
+            RolloutCommand::Promote(at) => {
+                (PromoteRollout::call(&client(&at)?, [&at.app]).send(what).await?, at)
+            }
+            RolloutCommand::Abort(at) => {
+                (AbortRollout::call(&client(&at)?, [&at.app]).send(what).await?, at)
+            }
+            RolloutCommand::Forget(at) => {
+                ForgetRollout::call(&client(&at)?, [&at.app]).send(what).await?;
+                output::note("All versions get work alike.");
+                return Ok(ExitCode::SUCCESS);
+            }
+            RolloutCommand::List(args) => {
+                let all = ListRollouts::call(&args.runtime.client(&context)?, [])
+                    .send("the rollouts")
+                    .await?;
+                let columns = [
+                    Column("APP", "app"),
+                    Column("VERSION", "version"),
+                    Column("PHASE", "phase"),
+                    Column("%", "percent"),
+                    Column("SINCE", "since"),
+                    Column("CAUSE", "cause"),
+                ];
+                output::rows(args.output.format(), &columns, &all.rollouts);
+                return Ok(ExitCode::SUCCESS);
+            }
+        };
+        output::done(at.args.output.format(), &summary(&status), "phase", &status);
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+async fn follow(at: &AppArgs, context: &Context, waits: bool) -> Result<RolloutStatus, Failure> {
+    let (mut told, mut answered, mut awaited) = (String::new(), None, None);
+    loop {
+        // Each time anew, since the runtime that has answered may be of the version that is being replaced.
+        match async {
+            GetRollout::call(&at.args.runtime.client(context)?, [&at.app]).send("the rollout").await
+        }
+        .await
+        {
+            Ok(status)
+                if *awaited.get_or_insert(status.started_at.clone()) != status.started_at =>
+            {
+                return Err(Failure::new(
+                    "OUTR-0021",
+                    Exit::Conflict,
+                    format!(
+                        "a rollout of {} has replaced the one that was awaited",
+                        status.version
+                    ),
+                ));
+            }
+            Ok(status) if !waits || matches!(status.phase, Phase::Done | Phase::RolledBack) => {
+                return Ok(status);
+            }
+            Ok(status) => {
+                let cause = status
+                    .waits_for
+                    .as_deref()
+                    .unwrap_or_default()
+                    .replace(|it: char| it.is_ascii_digit(), "");
+                if std::mem::replace(&mut told, format!("{}{cause}", summary(&status))) != told {
+                    output::note(&format!(
+                        "{}{}",
+                        summary(&status),
+                        status
+                            .waits_for
+                            .map(|it| format!("; it waits for {it}"))
+                            .unwrap_or_default()
+                    ));
+                }
+                answered = Some(context.world.mono());
+            }
+            Err(_) if answered.is_some_and(|at| context.world.mono().since(at) < WAITS.1) => {}
+            // The exit code 1 is that of a rollback.
+            Err(failure) if failure.exit() == Exit::Failed => {
+                return Err(Failure::new(
+                    failure.code(),
+                    Exit::Unavailable,
+                    "the rollout cannot be read",
+                )
+                .why(failure));
+            }
+            Err(failure) => return Err(failure),
+        }
+        context.world.sleep(WAITS.0).await;
+    }
+}
+
+fn summary(
+    RolloutStatus { app, version, phase, percent, step, cause, .. }: &RolloutStatus,
+) -> String {
+    match phase {
+        Phase::Waiting => format!("{version} of {app} gets no work yet"),
+        Phase::Stepping => format!("{version} of {app} has {percent} % in step {step}"),
+        Phase::Baking => format!("{version} of {app} has 100 %, and is baking"),
+        Phase::Checking => {
+            format!("{version} of {app} has done worse, and has 50 % to be compared again")
+        }
+        Phase::Done => format!("{version} of {app} has won: stop the old version"),
+        Phase::RolledBack => {
+            format!("{version} of {app} was rolled back: {}", cause.as_deref().unwrap_or_default())
+        }
+    }
+}
+
+fn print(format: OutputFormat, status: &RolloutStatus) {
+    if format != OutputFormat::Table {
+        return output::document(format, status);
+    }
+    output::line(&summary(status));
+    if let Some(what) = &status.waits_for {
+        output::line(&format!("It waits for {what}."));
+        let columns = [
+            Column("VERSION", "side"),
+            Column("READY", "ready"),
+            Column("KIND", "kind"),
+            Column("COUNT", "count"),
+            Column("FAILED", "failed"),
+            Column("P99 MS", "p99Ms"),
+        ];
+        output::rows(format, &columns, &status.outcomes);
+    }
+}

@@ -1,0 +1,263 @@
+//! What each runtime does for rollouts: it keeps its splits up to date, and for its own app it counts, reports and judges.
+
+use crate::{
+    store::Rollouts,
+    tables::{App, Counts, Phase, ROLLOUTS, Report, Rollout},
+};
+use outrigger_kernel::{Deadline, Mono, World, within};
+use outrigger_keyspace::StoreFault;
+use outrigger_server::{
+    Host,
+    observation::{Observation, Observer, Outcome},
+};
+use outrigger_work::until_done;
+use std::{
+    convert::Infallible,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::sync::watch;
+
+/// The pause between two turns, and the longest between two reports and between two looks at the SLO.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(3));
+/// How long the store must have worked before the lack of reports counts.
+const STEADY_AFTER: Duration = Duration::from_secs(15);
+/// The first outcomes of an instance are not timed, up to this number and for this long: it is warming up.
+const WARM_UP: (u64, Duration) = (100, Duration::from_secs(20));
+/// After this time without an instance, the versions that a rollout has replaced may be deployed again like any other.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
+
+pub(crate) fn app_of(namespace: &str, id: &str) -> App {
+    (if namespace.is_empty() { "default" } else { namespace }.to_owned(), id.to_owned())
+}
+
+/// The version of each registered instance of `app` and whether it is ready; `None` while this runtime has not read the registry.
+pub(crate) fn instances(host: &Host, app: &App) -> Option<Vec<(String, bool)>> {
+    let nodes = Some((host.registry.get()?.read)())
+        .filter(|all| all.iter().any(|it| it.own && it.incarnation > 0))?;
+    let apps =
+        nodes.into_iter().flat_map(|it| it.apps).filter(|it| app_of(&it.namespace, &it.id) == *app);
+    Some(apps.map(|it| (it.profile.version, it.profile.ready)).collect())
+}
+
+/// The outcomes of this instance in the current round.
+struct Tally {
+    world: Arc<dyn World>,
+    state: Mutex<Tallied>,
+}
+
+#[derive(Debug, Default)]
+struct Tallied {
+    /// `None` without a running rollout.
+    round: Option<u64>,
+    counts: Counts,
+    /// How many there have been in all rounds, and when the first was.
+    all: (u64, Option<Mono>),
+}
+
+impl std::fmt::Debug for Tally {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.state.fmt(f)
+    }
+}
+
+impl Tally {
+    fn state(&self) -> MutexGuard<'_, Tallied> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn record(&self, is_event: bool, took: Duration, has_failed: bool) {
+        let Tallied { round: Some(_), counts, all } = &mut *self.state() else { return };
+        let now = self.world.mono();
+        all.0 += 1;
+        let is_warm = all.0 > WARM_UP.0 || now.since(*all.1.get_or_insert(now)) > WARM_UP.1;
+        if is_event { &mut counts.events } else { &mut counts.calls }
+            .record(is_warm.then_some(took), has_failed);
+    }
+}
+
+impl Observer for Tally {
+    fn observe(&self, it: &Observation<'_>) {
+        // Only the old version gets later attempts, and an event that has expired takes no time.
+        if it.attempts <= 1 && it.count > 0 && !it.took.is_zero() {
+            self.record(true, it.took, matches!(it.outcome, Outcome::Failed(_)));
+        }
+    }
+}
+
+pub(crate) struct Follower {
+    host: Arc<Host>,
+    rollouts: Rollouts,
+    app: App,
+    tally: Arc<Tally>,
+    /// The rollout of its own app.
+    own: watch::Sender<Option<Rollout>>,
+}
+
+impl Follower {
+    pub(crate) fn new(host: &Arc<Host>, rollouts: Rollouts) -> Self {
+        let tally = Arc::new(Tally { world: Arc::clone(&host.world), state: Mutex::default() });
+        host.metrics.observe_deliveries_with(Arc::clone(&tally) as _);
+        Self {
+            host: Arc::clone(host),
+            rollouts,
+            app: app_of(&host.namespace, &host.app_id),
+            tally,
+            own: watch::Sender::default(),
+        }
+    }
+
+    fn version(&self) -> String {
+        self.host.metadata.profile().borrow().version.clone()
+    }
+
+    /// Reads all rollouts, and puts them in force here.
+    pub(crate) async fn read(&self) -> Result<(), StoreFault> {
+        let (all, revision) = self.rollouts.all().await?;
+        self.host.directory.set_splits(
+            revision,
+            all.iter().map(|((namespace, id), it)| ((&**id, &**namespace), it.split())),
+        );
+        let own = all.into_iter().find(|(app, _)| *app == self.app).map(|(_, it)| it);
+        let (round, tally) =
+            (own.as_ref().filter(|it| it.is_running()).map(|it| it.round), Arc::clone(&self.tally));
+        {
+            let mut state = self.tally.state();
+            if state.round != round {
+                (state.round, state.counts) = (round, Counts::default());
+            }
+        }
+        if let Some(channel) = &self.host.app {
+            channel.set_watch(round.map(|_| {
+                Box::new(move |took, has_failed| tally.record(false, took, has_failed)) as _
+            }));
+        }
+        self.stand_by(own.as_ref());
+        self.own.send_replace(own);
+        Ok(())
+    }
+
+    fn stand_by(&self, rollout: Option<&Rollout>) {
+        let rank = rollout.map_or(0, |it| it.rank(&self.version()));
+        let is_ahead = |(version, is_ready): &(String, bool)| {
+            *is_ready && rollout.is_some_and(|it| it.rank(version) < rank)
+        };
+        let is_on_standby =
+            rank > 0 && instances(&self.host, &self.app).is_none_or(|all| all.iter().any(is_ahead));
+        self.host
+            .standby
+            .send_if_modified(|it| std::mem::replace(it, is_on_standby) != is_on_standby);
+    }
+
+    pub(crate) async fn run(&self) -> Infallible {
+        let (world, mut changes) = (&*self.host.world, self.rollouts.0.watch(ROLLOUTS.range(&())));
+        let reading = async {
+            loop {
+                until_done(world, "rollouts", || self.read()).await;
+                changes.changed().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            never = reading => never,
+            never = self.take_part() => never,
+        }
+    }
+
+    async fn take_part(&self) -> Infallible {
+        let (world, mut own) = (&*self.host.world, self.own.subscribe());
+        let mut turn = Turn {
+            instance: world.random(),
+            steady_since: world.mono(),
+            losers_seen: world.mono(),
+            ..Turn::default()
+        };
+        loop {
+            let rollout = own.borrow_and_update().clone();
+            let Some(rollout) = rollout.filter(|it| it.is_running() || !it.losers.is_empty())
+            else {
+                drop(own.changed().await);
+                continue;
+            };
+            self.stand_by(Some(&rollout));
+            let began = world.mono();
+            let done = if rollout.is_running() {
+                self.report_and_judge(&rollout, &mut turn).await
+            } else {
+                self.forget_replaced(&rollout, &mut turn).await
+            };
+            if done.is_err()
+                || world.mono().since(turn.ended.replace(world.mono()).unwrap_or(began))
+                    > 2 * PAUSES.1
+            {
+                turn.steady_since = world.mono();
+            }
+            drop(within(world, Deadline::after(world, PAUSES.0), own.changed()).await);
+        }
+    }
+
+    async fn report_and_judge(&self, rollout: &Rollout, turn: &mut Turn) -> Result<(), StoreFault> {
+        let (host, now) = (&self.host, self.host.world.mono());
+        let is_due = turn.reported.as_ref().is_none_or(|(at, _)| now.since(*at) >= PAUSES.1);
+        let is_ready = host.health.is_ready()
+            && host.app.as_ref().is_none_or(|it| it.is_healthy() && it.closed_since().is_none());
+        let (round, counts) = {
+            let state = self.tally.state();
+            (state.round.unwrap_or(0), state.counts.clone())
+        };
+        let last = turn.reported.as_ref().map(|(_, it)| it);
+        if is_due
+            || last.is_none_or(|it| {
+                it.round != round || it.counts != counts || is_ready && it.ready_ms == 0
+            })
+        {
+            let ready_ms =
+                if is_ready { self.rollouts.0.now().0 } else { last.map_or(0, |it| it.ready_ms) };
+            let report = Report { round, version: self.version(), ready_ms, counts };
+            self.rollouts.report(&self.app, turn.instance, &report).await?;
+            turn.reported = Some((now, report));
+        }
+        let mut page = None;
+        if let Some(slo) = rollout.slo.as_ref().filter(|_| now.since(turn.slo_read) >= PAUSES.1) {
+            (page, turn.slo_read) = (
+                Box::pin(outrigger_insight::api::slos::page_of(host, slo)).await.ok().flatten(),
+                now,
+            );
+        }
+        self.rollouts
+            .advance(&self.app, page.as_deref(), now.since(turn.steady_since) >= STEADY_AFTER)
+            .await
+    }
+
+    async fn forget_replaced(&self, rollout: &Rollout, turn: &mut Turn) -> Result<(), StoreFault> {
+        let is_replaced =
+            |version: &String| rollout.phase() == Phase::Done && rollout.old.contains(version);
+        let now = self.host.world.mono();
+        if !rollout.losers.iter().any(is_replaced)
+            || instances(&self.host, &self.app)
+                .is_none_or(|all| all.iter().any(|(it, _)| is_replaced(it)))
+        {
+            turn.losers_seen = now;
+        } else if now.since(turn.losers_seen.max(turn.steady_since)) >= FORGOTTEN_AFTER
+            && self.rollouts.0.now().0 >= rollout.since_ms + 60_000
+        {
+            let losers = rollout.losers.iter().filter(|it| !is_replaced(it)).cloned().collect();
+            self.rollouts
+                .replace(&self.app, Some(rollout), Some(&Rollout { losers, ..rollout.clone() }))
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// What one turn leaves for the next.
+#[derive(Default)]
+struct Turn {
+    instance: u64,
+    reported: Option<(Mono, Report)>,
+    slo_read: Mono,
+    /// Since when no turn has failed or come late.
+    steady_since: Mono,
+    ended: Option<Mono>,
+    losers_seen: Mono,
+}

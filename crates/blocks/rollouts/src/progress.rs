@@ -1,0 +1,219 @@
+//! When a rollout goes on, and when it goes back.
+
+use crate::tables::{Counts, Phase, Report, Rollout};
+use outrigger_kernel::Wall;
+use outrigger_resilience::rollout::{FAILURES_MIN, OUTCOMES_MIN, Sample, Split};
+use std::time::Duration;
+
+/// How long the new version may be without a ready instance.
+const UNREADY_MAX: Duration = Duration::from_secs(60);
+/// An instance counts as ready for this long after it has said so.
+const READY_FOR: Duration = Duration::from_secs(15);
+/// From this many standard deviations on, a step is not ended yet, until it has this many times its outcomes.
+const DOUBT: (f64, u64) = (1.5, 10);
+/// From this many on, a version that is baking is checked. Its baseline counts as at least so many outcomes until then.
+const SUSPICION: (f64, u64) = (3.0, 1_000);
+/// How many losers are remembered.
+const LOSERS_MAX: usize = 16;
+
+/// The reports of one round, by side.
+#[derive(Debug, Default)]
+pub(crate) struct Seen {
+    pub(crate) new: Side,
+    pub(crate) old: Side,
+    old_versions: Vec<String>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Side {
+    pub(crate) counts: Counts,
+    /// When one of its instances was last ready.
+    ready: Wall,
+}
+
+impl Side {
+    pub(crate) fn is_ready(&self, now: Wall) -> bool {
+        self.ready.0 > 0 && now.since(self.ready) < READY_FOR
+    }
+}
+
+/// What a rollout does now.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Next {
+    /// It waits for this.
+    Wait(String),
+    Become(Box<Rollout>),
+}
+
+impl Rollout {
+    pub(crate) fn is_running(&self) -> bool {
+        !matches!(self.phase(), Phase::Done | Phase::RolledBack)
+    }
+
+    /// The share of the new version.
+    pub(crate) fn percent(&self) -> f64 {
+        match self.phase() {
+            Phase::Waiting | Phase::RolledBack => 0.0,
+            Phase::Stepping => self.steps.get(self.step as usize).map_or(0.0, |it| it.percent),
+            Phase::Checking => 50.0,
+            Phase::Baking | Phase::Done => 100.0,
+        }
+    }
+
+    pub(crate) fn split(&self) -> Split {
+        let new = self.is_running().then(|| self.version.clone());
+        Split {
+            new,
+            share: self.percent() / 100.0,
+            seed: self.started_ms,
+            losers: self.losers.clone(),
+        }
+    }
+
+    /// An instance does jobs, bindings and workflows only while none of a lower rank is ready.
+    pub(crate) fn rank(&self, version: &str) -> u8 {
+        self.split().rank(version, matches!(self.phase(), Phase::Baking | Phase::Checking))
+    }
+
+    pub(crate) fn seen<'a>(&self, reports: impl IntoIterator<Item = &'a Report>) -> Seen {
+        let mut seen = Seen::default();
+        for report in reports
+            .into_iter()
+            .filter(|it| it.round == self.round && !self.losers.contains(&it.version))
+        {
+            let side = if report.version == self.version { &mut seen.new } else { &mut seen.old };
+            side.counts.add(&report.counts);
+            side.ready = side.ready.max(Wall(report.ready_ms));
+            seen.old_versions
+                .extend((report.version != self.version).then(|| report.version.clone()));
+        }
+        seen
+    }
+
+    fn in_phase(&self, phase: Phase, seen: &Seen, now: Wall) -> Self {
+        let mut next =
+            Self { phase: phase.into(), round: self.round + 1, since_ms: now.0, ..self.clone() };
+        next.old.extend(seen.old_versions.iter().cloned());
+        next.old.sort();
+        next.old.dedup();
+        next.old.truncate(LOSERS_MAX);
+        next
+    }
+
+    pub(crate) fn rolled_back(&self, cause: String, now: Wall) -> Self {
+        let mut next =
+            Self { cause: Some(cause), ..self.in_phase(Phase::RolledBack, &Seen::default(), now) };
+        next.losers.retain(|it| !self.old.contains(it));
+        next.with_losers(vec![self.version.clone()])
+    }
+
+    fn with_losers(mut self, new: Vec<String>) -> Self {
+        self.losers.retain(|it| !new.contains(it));
+        self.losers.splice(0..0, new);
+        self.losers.truncate(LOSERS_MAX);
+        self
+    }
+
+    /// After the current step, or after baking.
+    pub(crate) fn promoted(&self, seen: &Seen, now: Wall) -> Self {
+        match self.phase() {
+            Phase::Waiting => self.in_phase(Phase::Stepping, seen, now),
+            Phase::Stepping if self.step as usize + 1 < self.steps.len() => {
+                Self { step: self.step + 1, ..self.in_phase(Phase::Stepping, seen, now) }
+            }
+            Phase::Stepping if self.bake_ms > 0 => Self {
+                baking_since_ms: now.0,
+                baseline: seen.old.counts.clone(),
+                ..self.in_phase(Phase::Baking, seen, now)
+            },
+            _ => {
+                let done = self.in_phase(Phase::Done, seen, now);
+                let old = done.old.clone();
+                done.with_losers(old)
+            }
+        }
+    }
+
+    /// `page` is why its SLO pages. Unless the store has been `is_steady` for a while, the lack of reports shows nothing.
+    pub(crate) fn next(&self, seen: &Seen, now: Wall, page: Option<&str>, is_steady: bool) -> Next {
+        let (phase, (new, old)) = (self.phase(), (&seen.new, &seen.old));
+        let back = |cause: String| Next::Become(Box::new(self.rolled_back(cause, now)));
+        let patience = if phase == Phase::Waiting {
+            Duration::from_millis(self.ready_within_ms)
+        } else {
+            UNREADY_MAX
+        };
+        if !self.is_running() {
+            return Next::Wait(String::new());
+        } else if is_steady && now.since(new.ready.max(Wall(self.since_ms))) >= patience {
+            return back(format!("no instance of it was ready for {} s", patience.as_secs()));
+        } else if let Some(worse) = new.counts.compare(&old.counts).find(|it| {
+            phase != Phase::Baking && self.percent() > 0.0 && it.new.is_worse_than(it.old)
+        }) {
+            return back(worse.describe());
+        } else if let Some(page) = page.filter(|_| self.percent() > 0.0) {
+            return back(format!("the SLO {} pages: {page}", self.slo()));
+        } else if phase == Phase::Baking && old.is_ready(now) && self.is_suspected(&new.counts) {
+            return Next::Become(Box::new(self.in_phase(Phase::Checking, seen, now)));
+        }
+        match (self.awaits(seen, now), phase) {
+            (Some(what), _) => Next::Wait(what),
+            (None, Phase::Checking) => Next::Become(Box::new(Self {
+                baseline: old.counts.clone(),
+                was_checked: true,
+                ..self.in_phase(Phase::Baking, seen, now)
+            })),
+            (None, _) => Next::Become(Box::new(self.promoted(seen, now))),
+        }
+    }
+
+    /// Whether it does worse than the old version did. That may be an outage which would hit both.
+    fn is_suspected(&self, new: &Counts) -> bool {
+        let padded = |it: Sample| Sample {
+            count: it.count.max(if self.was_checked { 0 } else { SUSPICION.1 }),
+            ..it
+        };
+        new.compare(&self.baseline)
+            .any(|it| it.new.bad >= FAILURES_MIN && it.new.excess(padded(it.old)) > SUSPICION.0)
+    }
+
+    /// What the round lacks to end.
+    fn awaits(&self, Seen { new, old, .. }: &Seen, now: Wall) -> Option<String> {
+        let end = match self.phase() {
+            Phase::Stepping => {
+                self.steps.get(self.step as usize)?.duration_ms.map(|it| self.since_ms + it)
+            }
+            Phase::Baking => Some(self.baking_since_ms + self.bake_ms),
+            _ => Some(0),
+        };
+        let (count, is_compared) =
+            (new.counts.count(), self.phase() != Phase::Baking && old.is_ready(now));
+        let is_doubtful = || {
+            new.counts
+                .compare(&old.counts)
+                .any(|it| it.new.bad >= 3 && it.new.excess(it.old) > DOUBT.0)
+        };
+        // The old version may not have reported in this round yet.
+        let is_young = self.phase() != Phase::Waiting
+            && now.since(Wall(self.since_ms)) < Duration::from_secs(2);
+        Some(match end {
+            _ if !new.is_ready(now) => format!("a ready instance of {}", self.version),
+            None => "outrigger rollout promote".to_owned(),
+            Some(end) if now.0 < end || is_young => {
+                format!("{} s more", end.saturating_sub(now.0).div_ceil(1_000).max(1))
+            }
+            _ if self.percent() == 0.0 => return None,
+            _ if count < self.outcomes_min => format!(
+                "calls or events: {} has had {count} of {}",
+                self.version, self.outcomes_min
+            ),
+            _ if is_compared && old.counts.count() < OUTCOMES_MIN.min(self.outcomes_min) => {
+                "calls or events of the old version".to_owned()
+            }
+            _ if is_compared && count < DOUBT.1 * self.outcomes_min && is_doubtful() => {
+                format!("more calls or events, since {} may be worse", self.version)
+            }
+            _ => return None,
+        })
+    }
+}

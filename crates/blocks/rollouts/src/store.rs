@@ -1,0 +1,120 @@
+//! Reading and changing rollouts. Each change is one commit that depends on the record, so any number of runtimes may try it.
+
+use crate::{
+    api::codes,
+    progress::{Next, Seen},
+    tables::{App, REPORTS, ROLLOUTS, Report, Rollout},
+};
+use outrigger_kernel::Deadline;
+use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx, Write};
+use outrigger_server::{Host, errors::Fault};
+use outrigger_work::Scan;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone)]
+pub(crate) struct Rollouts(pub(crate) Space);
+
+pub(crate) fn fault(failure: StoreFault) -> Fault {
+    Fault::new(&codes::STORE, format!("the rollouts cannot be reached: {failure}"))
+        .of_store(&failure)
+}
+
+impl Rollouts {
+    pub(crate) fn of(host: &Host) -> Result<&Self, Fault> {
+        host.part().get().ok_or_else(|| Fault::new(&codes::STORE, "this runtime has no store"))
+    }
+
+    /// Those of all apps, and the revision at which they were read.
+    pub(crate) async fn all(&self) -> Result<(Vec<(App, Rollout)>, u64), StoreFault> {
+        let snapshot = self.0.snapshot(Level::Linearizable).await?;
+        let rows = Scan::new(&*snapshot, &ROLLOUTS, ROLLOUTS.range(&())).rows().await?;
+        Ok((rows.into_iter().map(|row| (row.key, row.value)).collect(), snapshot.revision()))
+    }
+
+    pub(crate) async fn read(&self, app: &App) -> Result<Option<(Rollout, Seen)>, StoreFault> {
+        let snapshot = self.0.snapshot(Level::Linearizable).await?;
+        let Some(found) = snapshot.get(&ROLLOUTS.key(app)).await? else { return Ok(None) };
+        let (rollout, reports) = (
+            ROLLOUTS.decode(found.bytes)?,
+            Scan::new(&*snapshot, &REPORTS, REPORTS.range(app)).rows().await?,
+        );
+        let seen = rollout.seen(reports.iter().map(|it| &it.value));
+        Ok(Some((rollout, seen)))
+    }
+
+    /// Replaces or deletes the record if it is `old`, and returns whether it was.
+    pub(crate) async fn replace(
+        &self,
+        app: &App,
+        old: Option<&Rollout>,
+        new: Option<&Rollout>,
+    ) -> Result<bool, StoreFault> {
+        let body = |tx: Tx| async move {
+            if tx.get(&ROLLOUTS, app).await?.map(|(it, _)| it).as_ref() != old {
+                return Ok(false);
+            }
+            match new {
+                Some(new) => tx.put(&ROLLOUTS, app, new, None),
+                None => tx.delete(&ROLLOUTS, app),
+            }
+            tx.write(Write::DeleteRange { range: REPORTS.range(app) });
+            // A full disk must not keep a bad version in service.
+            tx.making_room();
+            Ok::<_, TransactError<StoreFault>>(true)
+        };
+        let is_done = self
+            .0
+            .transact(Deadline::after(&**self.0.world(), TIMEOUT), body)
+            .await
+            .map_err(TransactError::into_error)?
+            .0;
+        if let Some(new) = new.filter(|new| is_done && old.is_none_or(|old| old.round != new.round))
+        {
+            let (phase, percent) = (new.phase(), new.percent());
+            tracing::info!(
+                app = app.1,
+                version = new.version,
+                ?phase,
+                percent,
+                cause = new.cause,
+                "a rollout has changed"
+            );
+        }
+        Ok(is_done)
+    }
+
+    pub(crate) async fn report(
+        &self,
+        app: &App,
+        instance: u64,
+        report: &Report,
+    ) -> Result<(), StoreFault> {
+        let body = |tx: Tx| async move {
+            tx.put(&REPORTS, &(app.0.clone(), app.1.clone(), instance), report, None);
+            tx.relaxed();
+            tx.making_room();
+            Ok::<_, TransactError<StoreFault>>(())
+        };
+        self.0
+            .transact(Deadline::after(&**self.0.world(), TIMEOUT), body)
+            .await
+            .map(drop)
+            .map_err(TransactError::into_error)
+    }
+
+    /// Takes the next step, if it is due.
+    pub(crate) async fn advance(
+        &self,
+        app: &App,
+        page: Option<&str>,
+        is_steady: bool,
+    ) -> Result<(), StoreFault> {
+        let Some((rollout, seen)) = self.read(app).await? else { return Ok(()) };
+        match rollout.next(&seen, self.0.now(), page, is_steady) {
+            Next::Become(next) => self.replace(app, Some(&rollout), Some(&next)).await.map(drop),
+            Next::Wait(_) => Ok(()),
+        }
+    }
+}

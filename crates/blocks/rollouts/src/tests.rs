@@ -1,0 +1,154 @@
+//! Simulated rollouts: the real decisions, on ten calls a second. `OUTRIGGER_SEEDS` sets how many of each kind.
+
+use crate::{
+    progress::Next,
+    tables::{Counts, Phase, Report, Rollout, Step},
+};
+use outrigger_kernel::Wall;
+use outrigger_resilience::sticky_key;
+use std::time::Duration;
+
+const MINUTE: u64 = 60_000;
+
+/// The chance that a call fails and its usual time in milliseconds, by whether the new version gets it and by the minute.
+type Release = fn(bool, u64) -> (f64, f64);
+
+fn plan(steps: &[(f64, u64)]) -> Rollout {
+    let steps = steps
+        .iter()
+        .map(|(percent, minutes)| Step { percent: *percent, duration_ms: Some(minutes * MINUTE) })
+        .collect();
+    Rollout {
+        version: "2".to_owned(),
+        steps,
+        bake_ms: 10 * MINUTE,
+        outcomes_min: 200,
+        ready_within_ms: 10 * MINUTE,
+        ..Rollout::default()
+    }
+}
+
+fn reports(round: u64, ready_ms: u64) -> [Report; 2] {
+    ["1", "2"].map(|version| Report {
+        round,
+        version: version.to_owned(),
+        ready_ms,
+        counts: Counts::default(),
+    })
+}
+
+fn run(mut rollout: Rollout, release: Release, seed: u64) -> Rollout {
+    let (mut drawn, mut all) = (seed << 32, reports(0, 0));
+    let mut draw = || {
+        drawn += 1;
+        (sticky_key(&drawn.to_le_bytes()) >> 11) as f64 / (1_u64 << 53) as f64
+    };
+    for now in (1..600 * MINUTE).step_by(500) {
+        let mut has_failed = false;
+        for _ in 0..5 {
+            let is_new = draw() * 100.0 < rollout.percent();
+            let (chance, millis) = release(is_new, now / MINUTE);
+            let (is_failure, took) =
+                (draw() < chance, Duration::from_secs_f64(millis * -(1.0 - draw()).ln() / 1_000.0));
+            all[usize::from(is_new)].counts.calls.record(Some(took), is_failure);
+            has_failed |= is_failure && is_new;
+        }
+        // Only a failure of the new version can tip the test of failures.
+        if has_failed || now % 5_000 == 1 {
+            all.iter_mut().for_each(|it| it.ready_ms = now);
+            if let Next::Become(next) = rollout.next(&rollout.seen(&all), Wall(now), None, true) {
+                (all, rollout) = (reports(next.round, 0), *next);
+            }
+        }
+        if !rollout.is_running() {
+            return rollout;
+        }
+    }
+    panic!("seed {seed} has not ended: {rollout:?}");
+}
+
+/// The share of canaries and blue/green rollouts that are rolled back.
+fn rolled_back(release: Release) -> f64 {
+    let seeds: u64 = std::env::var("OUTRIGGER_SEEDS").map_or(20, |it| it.parse().unwrap());
+    let plans = [plan(&[(5.0, 5), (25.0, 5), (50.0, 5)]), plan(&[(0.0, 1)])];
+    let count = (0..seeds)
+        .filter(|seed| {
+            run(plans[usize::from(seed % 4 == 3)].clone(), release, *seed).phase()
+                == Phase::RolledBack
+        })
+        .count();
+    eprintln!("{count} of {seeds} were rolled back");
+    count as f64 / seeds as f64
+}
+
+#[test]
+fn a_good_release_stays() {
+    assert!(rolled_back(|_, _| (0.005, 20.0)) <= 0.005);
+}
+
+#[test]
+fn a_good_release_outlasts_outages_in_its_steps_and_while_it_bakes() {
+    assert!(
+        rolled_back(|_, minute| if matches!(minute, 3..5 | 12 | 20..23) {
+            (0.4, 300.0)
+        } else {
+            (0.005, 20.0)
+        }) <= 0.005
+    );
+}
+
+#[test]
+fn a_release_that_fails_one_call_in_twenty_goes_back() {
+    assert_eq!(rolled_back(|is_new, _| (if is_new { 0.05 } else { 0.001 }, 20.0)), 1.0);
+}
+
+#[test]
+fn a_release_that_is_slow_or_fails_only_while_it_bakes_goes_back() {
+    assert_eq!(rolled_back(|is_new, _| (0.001, if is_new { 200.0 } else { 20.0 })), 1.0);
+    let late = run(
+        plan(&[(50.0, 5)]),
+        |is_new, minute| (if is_new && minute > 8 { 0.2 } else { 0.001 }, 20.0),
+        1,
+    );
+    assert!(late.cause().contains("calls failed") && late.losers == ["2"], "{late:?}");
+}
+
+#[test]
+fn a_version_without_a_ready_instance_goes_back_unless_the_store_was_away() {
+    let stepping = Rollout { phase: Phase::Stepping.into(), ..plan(&[(5.0, 5)]) };
+    let next = |rollout: &Rollout, at, is_steady| match rollout.next(
+        &rollout.seen(&reports(0, 1)[..1]),
+        Wall(at),
+        None,
+        is_steady,
+    ) {
+        Next::Become(it) => Some(it.phase()),
+        Next::Wait(_) => None,
+    };
+    assert_eq!(
+        [
+            next(&stepping, 59_000, true),
+            next(&stepping, MINUTE, false),
+            next(&stepping, MINUTE, true)
+        ],
+        [None, None, Some(Phase::RolledBack)]
+    );
+    assert_eq!(
+        [9, 10].map(|it| next(&plan(&[(5.0, 5)]), it * MINUTE, true)),
+        [None, Some(Phase::RolledBack)]
+    );
+}
+
+#[test]
+fn a_step_waits_for_outcomes_and_a_page_ends_it() {
+    let (stepping, now) =
+        (Rollout { phase: Phase::Stepping.into(), ..plan(&[(5.0, 5)]) }, Wall(60 * MINUTE));
+    let seen = stepping.seen(&reports(0, now.0));
+    assert_eq!(
+        stepping.next(&seen, now, None, true),
+        Next::Wait("calls or events: 2 has had 0 of 200".to_owned())
+    );
+    assert!(
+        matches!(stepping.next(&seen, now, Some("it burns"), true), Next::Become(it) if it.cause().ends_with("pages: it burns"))
+    );
+}

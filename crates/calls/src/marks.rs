@@ -1,0 +1,17 @@
+//! The request headers that steer a call through the runtimes on its way.
+
+use http::HeaderName;
+
+/// Marks a call from outside. Its value is the host that the app sees in the request.
+pub const GATEWAY: HeaderName = HeaderName::from_static("outrigger-gateway");
+/// Who the client is.
+pub const SUBJECT: HeaderName = HeaderName::from_static(outrigger_resilience::header::SUBJECT);
+/// Calls with the same value go to the same instance.
+pub const SESSION: HeaderName = HeaderName::from_static("outrigger-session");
+/// The version that must take the call, if the app has had a rollout.
+pub const VERSION: HeaderName = HeaderName::from_static("outrigger-version");
+/// In a `GET`: the protocol to which the connection to the app is upgraded. In the response: that it was. The two bodies are then
+/// the two directions of that connection.
+pub const UPGRADE: HeaderName = HeaderName::from_static("outrigger-upgrade");
+/// In a 404: the path is one at which the runtime calls the app, and the app has not seen the request.
+pub const CALLBACK: HeaderName = HeaderName::from_static("outrigger-callback");

@@ -1,0 +1,131 @@
+//! `Composition`: several calls whose responses make one.
+
+use super::wrong;
+use crate::{
+    fields::{Fields, Report},
+    saga::{Expression, Template},
+};
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+const PARTS_MAX: usize = 16;
+
+/// A backend that calls others.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Composition {
+    /// The path that it serves, with parameters in braces.
+    pub path: String,
+    /// Its parts, each after those that it needs.
+    pub parts: Vec<Part>,
+    /// The response; without it, an object with a member for each part.
+    pub result: Option<Template>,
+}
+
+/// One call.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Part {
+    /// Its name.
+    pub name: String,
+    /// The app or endpoint.
+    pub app: String,
+    /// The path and query.
+    pub get: Template,
+    /// The parts that must end before it begins.
+    pub after: BTreeSet<String>,
+    /// Whether the response can do without it.
+    pub is_optional: bool,
+}
+
+fn template(value: Value) -> Result<Template, String> {
+    Ok(match value {
+        Value::String(text) => {
+            Template::of_text(&text, &mut |it| Expression::new(it, &["request", "parts"]))?
+        }
+        Value::Array(items) => {
+            Template::List(items.into_iter().map(template).collect::<Result<_, _>>()?)
+        }
+        Value::Object(members) => Template::Map(
+            members
+                .into_iter()
+                .map(|(name, it)| Ok((name, template(it)?)))
+                .collect::<Result<_, String>>()?,
+        ),
+        other => Template::Literal(other),
+    })
+}
+
+fn read_template(report: &mut Report, fields: &Fields<'_>, name: &str, value: Value) -> Template {
+    template(value)
+        .inspect_err(|why| wrong(report, fields, name, &format!("cannot be read: {why}")))
+        .unwrap_or(Template::List(Vec::new()))
+}
+
+impl Composition {
+    pub(super) fn read(report: &mut Report, spec: &mut Fields<'_>) -> Self {
+        let (mut left, mut parts) = (Vec::new(), Vec::<Part>::new());
+        for (name, node, path) in spec.entries(report, "parts").unwrap_or_default() {
+            let Some(mut fields) = Fields::open(report, node, path) else { continue };
+            left.push(Part::read(report, &mut fields, name));
+            fields.finish(report);
+        }
+        if !(1..=PARTS_MAX).contains(&left.len()) {
+            wrong(report, spec, "parts", "has 1 to 16 parts");
+            left.clear();
+        }
+        while let Some(at) = left
+            .iter()
+            .position(|it| it.after.iter().all(|name| parts.iter().any(|done| done.name == *name)))
+        {
+            parts.push(left.remove(at));
+        }
+        if let Some(Part { name, .. }) = left.first() {
+            wrong(
+                report,
+                spec,
+                "parts",
+                &format!("has {name}, which needs a part that does not exist, or that needs it"),
+            );
+        }
+        let result =
+            spec.get("result").map(|it| read_template(report, spec, "result", it.to_json()));
+        Self { path: spec.required(report, "path"), parts, result }
+    }
+}
+
+impl Part {
+    fn read(report: &mut Report, fields: &mut Fields<'_>, name: &str) -> Self {
+        let (get, app) = (fields.required(report, "get"), fields.required(report, "app"));
+        if !get.starts_with('/') || get.contains("/{") || get.contains("={") {
+            wrong(
+                report,
+                fields,
+                "get",
+                "is a path, in which a value is written as ${request.params.id}",
+            );
+        }
+        let expressions = get.split_once("${").map_or("", |(_, rest)| rest);
+        let used = expressions.match_indices("parts").filter_map(|(at, word)| {
+            let is_variable = !expressions[..at]
+                .ends_with(|it: char| it.is_alphanumeric() || "._/-".contains(it));
+            let rest = Some(&expressions[at + word.len()..]).filter(|_| is_variable)?;
+            match rest.strip_prefix('.') {
+                Some(rest) => rest.split(|it: char| !it.is_alphanumeric() && it != '_').next(),
+                None => rest.strip_prefix('[')?.split(['"', '\'']).nth(1),
+            }
+        });
+        let after = fields
+            .texts(report, "after")
+            .into_iter()
+            .flatten()
+            .chain(used.map(str::to_owned))
+            .collect();
+        let is_optional = fields.switch(report, "optional").unwrap_or(false);
+        Self {
+            name: name.to_owned(),
+            app,
+            get: read_template(report, fields, "get", get.into()),
+            after,
+            is_optional,
+        }
+    }
+}

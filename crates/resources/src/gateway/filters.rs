@@ -1,0 +1,196 @@
+//! The filters of a rule or a backend.
+
+use super::{OWN_GROUP, each, hostname, one_of, section, wrong};
+use crate::fields::{Fields, Report};
+
+/// The type of each filter, and the field with its settings. A backend can have the first two.
+const TYPES: [(&str, &str); 6] = [
+    ("RequestHeaderModifier", "requestHeaderModifier"),
+    ("ResponseHeaderModifier", "responseHeaderModifier"),
+    ("RequestRedirect", "requestRedirect"),
+    ("URLRewrite", "urlRewrite"),
+    ("CORS", "cors"),
+    ("ExtensionRef", "extensionRef"),
+];
+
+/// What is changed in a request and its response.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Filters {
+    /// The headers of the request.
+    pub request: HeaderChanges,
+    /// Those of the response.
+    pub response: HeaderChanges,
+    /// The redirect that answers in place of a backend.
+    pub redirect: Option<Redirect>,
+    /// The host that the backend sees.
+    pub hostname: Option<String>,
+    /// The path that it sees.
+    pub path: Option<NewPath>,
+    /// What pages of other origins may do.
+    pub cors: Option<Cors>,
+    /// The name of the `RoutePolicy`.
+    pub policy: Option<String>,
+}
+
+/// Changes of headers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HeaderChanges {
+    /// These replace all values.
+    pub set: Vec<(String, String)>,
+    /// These join them.
+    pub add: Vec<(String, String)>,
+    /// These are removed.
+    pub remove: Vec<String>,
+}
+
+/// A redirect. What it does not name is as in the request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Redirect {
+    /// `http` or `https`.
+    pub scheme: Option<&'static str>,
+    /// The host.
+    pub hostname: Option<String>,
+    /// The port.
+    pub port: Option<u16>,
+    /// The path.
+    pub path: Option<NewPath>,
+    /// The status.
+    pub status: u16,
+}
+
+/// What replaces a path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewPath {
+    /// The replacement.
+    pub text: String,
+    /// Whether it replaces only the prefix that has matched.
+    pub replaces_prefix: bool,
+}
+
+/// Cross-origin resource sharing. A list may have `*`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cors {
+    /// The origins, in which `*` stands for a part of the host.
+    pub origins: Vec<String>,
+    /// Whether requests may have cookies and the like.
+    pub allows_credentials: bool,
+    /// The methods.
+    pub methods: Vec<String>,
+    /// The headers of requests.
+    pub headers: Vec<String>,
+    /// The headers of responses that a page may read.
+    pub exposed: Vec<String>,
+    /// For how many seconds a browser keeps the answer to a preflight.
+    pub max_age: u32,
+}
+
+impl Filters {
+    pub(super) fn read(report: &mut Report, owner: &mut Fields<'_>, is_of_rule: bool) -> Self {
+        let (mut all, mut seen) = (Self::default(), Vec::new());
+        let types = &TYPES[..if is_of_rule { TYPES.len() } else { 2 }];
+        each(report, owner, "filters", |report, filter| {
+            let Some(field) = filter.choice(report, "type", types) else {
+                if !filter.has("type") {
+                    filter.missing(report, "type");
+                }
+                return;
+            };
+            if seen.contains(&field) {
+                wrong(report, filter, "type", "is that of an earlier filter: join the two");
+            }
+            seen.push(field);
+            if section(report, filter, field, |report, it| all.add(report, it, field)).is_none() {
+                filter.missing(report, field);
+            }
+        });
+        all
+    }
+
+    fn add(&mut self, report: &mut Report, it: &mut Fields<'_>, field: &str) {
+        let host = |report: &mut Report, it: &mut Fields<'_>| {
+            it.text(report, "hostname").map(|text| hostname(report, it, "hostname", text))
+        };
+        match field {
+            "requestHeaderModifier" => self.request = HeaderChanges::read(report, it),
+            "responseHeaderModifier" => self.response = HeaderChanges::read(report, it),
+            "urlRewrite" => {
+                (self.hostname, self.path) =
+                    (host(report, it), section(report, it, "path", NewPath::read))
+            }
+            "requestRedirect" => {
+                let statuses =
+                    [("301", 301), ("302", 302), ("303", 303), ("307", 307), ("308", 308)];
+                self.redirect = Some(Redirect {
+                    scheme: one_of(report, it, "scheme", &["http", "https"]),
+                    hostname: host(report, it),
+                    port: it.integer(report, "port", 1..=u16::MAX),
+                    path: section(report, it, "path", NewPath::read),
+                    status: it.choice(report, "statusCode", &statuses).unwrap_or(302),
+                });
+            }
+            "cors" => self.cors = Some(Cors::read(report, it)),
+            _ => {
+                one_of(report, it, "group", &[OWN_GROUP]);
+                one_of(report, it, "kind", &["RoutePolicy"]);
+                self.policy = Some(it.required(report, "name"));
+            }
+        }
+    }
+}
+
+impl HeaderChanges {
+    fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
+        let header = |report: &mut Report, it: &mut Fields<'_>| {
+            (it.required(report, "name"), it.string(report, "value").unwrap_or_default())
+        };
+        let (set, add) = (each(report, fields, "set", header), each(report, fields, "add", header));
+        Self { set, add, remove: fields.texts(report, "remove").unwrap_or_default() }
+    }
+}
+
+impl NewPath {
+    fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
+        let kind = one_of(report, fields, "type", &["ReplaceFullPath", "ReplacePrefixMatch"]);
+        let replaces_prefix =
+            kind.map_or(fields.has("replacePrefixMatch"), |it| it == "ReplacePrefixMatch");
+        let name = if replaces_prefix { "replacePrefixMatch" } else { "replaceFullPath" };
+        let text = fields.string(report, name).unwrap_or_default();
+        if !fields.has(name) {
+            fields.missing(report, name);
+        } else if !text.is_empty() && !text.starts_with('/') {
+            wrong(report, fields, name, "begins with /");
+        }
+        Self { text, replaces_prefix }
+    }
+}
+
+impl Cors {
+    fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
+        let [origins, methods, headers, exposed] =
+            ["allowOrigins", "allowMethods", "allowHeaders", "exposeHeaders"]
+                .map(|name| fields.texts(report, name).unwrap_or_default());
+        let is_origin = |it: &String| {
+            it == "*"
+                || it
+                    .split_once("://")
+                    .is_some_and(|(_, host)| !host.is_empty() && !host.contains('/'))
+        };
+        if !origins.iter().all(is_origin) {
+            wrong(
+                report,
+                fields,
+                "allowOrigins",
+                "takes * or origins such as https://shop.example.com, without a path",
+            );
+        }
+        let allows_credentials = fields.switch(report, "allowCredentials").unwrap_or(false);
+        Self {
+            origins,
+            allows_credentials,
+            methods,
+            headers,
+            exposed,
+            max_age: fields.integer(report, "maxAge", 0..=u32::MAX).unwrap_or(5),
+        }
+    }
+}

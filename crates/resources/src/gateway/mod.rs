@@ -1,0 +1,226 @@
+//! The documents of a gateway: `Gateway`, `HTTPRoute` and `GRPCRoute` of the Kubernetes Gateway API, `RoutePolicy` and `Composition`.
+//!
+//! Their mistakes stay with the resource, and stop only a gateway. Other apps read the same folder, and have no use for them.
+
+mod composition;
+mod filters;
+mod policy;
+mod route;
+
+pub use composition::{Composition, Part};
+pub use filters::{Cors, Filters, HeaderChanges, NewPath, Redirect};
+pub use policy::{File, Jwt, RateLimit, RoutePolicy};
+pub use route::{Backend, Match, Parent, PathMatch, Route, Rule, Session, ValueMatch};
+
+use crate::{
+    Head, Issue, Origin, codes,
+    fields::{Fields, Report},
+    load::{Body, Resource},
+    saga::API_VERSION,
+    yaml::Node,
+};
+use std::net::IpAddr;
+
+const GROUP: &str = "gateway.networking.k8s.io";
+const OWN_GROUP: &str = "outrigger.dev";
+
+/// One document.
+#[derive(Clone, Debug, PartialEq)]
+pub struct GatewayResource {
+    /// Its name and scopes.
+    pub head: Head,
+    /// Its kind.
+    pub kind: &'static str,
+    /// Where it begins.
+    pub origin: Origin,
+    /// What it says, or its mistakes.
+    pub spec: Result<Spec, Vec<Issue>>,
+}
+
+/// What a document says.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Spec {
+    /// Where requests arrive.
+    Gateway(Vec<Listener>),
+    /// Where they go.
+    Route(Route),
+    /// Who may send them.
+    Policy(Box<RoutePolicy>),
+    /// A backend that joins several calls.
+    Composition(Composition),
+}
+
+/// A port of a gateway, for one host name or all.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listener {
+    /// Its name.
+    pub name: String,
+    /// The addresses of its gateway.
+    pub addresses: Vec<IpAddr>,
+    /// Its port.
+    pub port: u16,
+    /// A name, `*.` and a domain, or empty for all.
+    pub hostname: String,
+    /// The folders of its certificates. It has TLS if there are any.
+    pub certificates: Vec<String>,
+}
+
+impl GatewayResource {
+    /// Whether it is a route.
+    #[must_use]
+    pub fn is_route(&self) -> bool {
+        self.kind.ends_with("Route")
+    }
+}
+
+/// `None` if the document is of another kind.
+pub(crate) fn read(origin: Origin, root: &Node) -> Option<Resource> {
+    let mut own = Report::new(&origin.file);
+    let report = &mut own;
+    let mut top = Fields::open(report, root, String::new())?;
+    let fields = &mut top;
+    let (version, given) = (fields.text(report, "apiVersion")?, fields.text(report, "kind")?);
+    let kinds: &[&'static str] = match version.split_once('/')? {
+        (GROUP, _) => &["Gateway", "HTTPRoute", "GRPCRoute"],
+        _ if version == API_VERSION => &["RoutePolicy", "Composition"],
+        _ => return None,
+    };
+    let kind = *kinds.iter().find(|it| it.eq_ignore_ascii_case(given))?;
+    report.strict = Some(codes::BAD_ROUTE);
+    let head = Head::read(report, fields, true);
+    head.require_name(report, fields);
+    let spec = section(report, fields, "spec", |report, spec| match kind {
+        "Gateway" => Spec::Gateway(listeners(report, spec)),
+        "RoutePolicy" => Spec::Policy(Box::new(RoutePolicy::read(report, spec))),
+        "Composition" => Spec::Composition(Composition::read(report, spec)),
+        _ => Spec::Route(Route::read(report, spec, kind == "GRPCRoute")),
+    });
+    fields.get("status");
+    if spec.is_none() {
+        fields.missing(report, "spec");
+    }
+    top.finish(report);
+    let spec = spec.filter(|_| report.errors() == 0).ok_or_else(|| own.into_issues());
+    let body =
+        Body::Gateway(Box::new(GatewayResource { head, kind, origin: origin.clone(), spec }));
+    Some(Resource { origin, body })
+}
+
+/// Reads the mapping `name`, if there is one.
+fn section<T>(
+    report: &mut Report,
+    fields: &mut Fields<'_>,
+    name: &'static str,
+    read: impl FnOnce(&mut Report, &mut Fields<'_>) -> T,
+) -> Option<T> {
+    let mut inner = fields.object(report, name)?;
+    let found = read(report, &mut inner);
+    inner.finish(report);
+    Some(found)
+}
+
+/// Reads each mapping of the list `name`.
+fn each<T>(
+    report: &mut Report,
+    fields: &mut Fields<'_>,
+    name: &'static str,
+    mut read: impl FnMut(&mut Report, &mut Fields<'_>) -> T,
+) -> Vec<T> {
+    let items = fields.objects(report, name).unwrap_or_default();
+    let read = |mut item| {
+        let found = read(report, &mut item);
+        item.finish(report);
+        found
+    };
+    items.into_iter().map(read).collect()
+}
+
+/// Reports that the field `name` is wrong. `why` is the rest of a sentence about it.
+fn wrong(report: &mut Report, fields: &Fields<'_>, name: &str, why: &str) {
+    report.error(
+        codes::BAD_ROUTE,
+        fields.position_of(name),
+        format!("{} {why}", fields.path_of(name)),
+    );
+}
+
+/// Reports the field `name` if it is there and is none of `allowed`, and returns it.
+fn one_of(
+    report: &mut Report,
+    fields: &mut Fields<'_>,
+    name: &'static str,
+    allowed: &[&'static str],
+) -> Option<&'static str> {
+    fields.choice(report, name, &allowed.iter().map(|it| (*it, *it)).collect::<Vec<_>>())
+}
+
+fn hostname(report: &mut Report, fields: &Fields<'_>, name: &str, text: &str) -> String {
+    let is_label = |it: &str| {
+        !it.is_empty() && it.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+    };
+    if text.len() > 253 || !text.strip_prefix("*.").unwrap_or(text).split('.').all(is_label) {
+        wrong(
+            report,
+            fields,
+            name,
+            &format!("takes a host name without a port, perhaps after *., not {text:?}"),
+        );
+    }
+    text.to_ascii_lowercase()
+}
+
+fn listeners(report: &mut Report, spec: &mut Fields<'_>) -> Vec<Listener> {
+    spec.get("gatewayClassName");
+    let addresses = each(report, spec, "addresses", |report, it| {
+        one_of(report, it, "type", &["IPAddress"]);
+        let address = it.required(report, "value").parse();
+        address
+            .inspect_err(|_| wrong(report, it, "value", "is an IP address, such as 0.0.0.0"))
+            .ok()
+    });
+    let addresses: Vec<IpAddr> = addresses.into_iter().flatten().collect();
+    let all = each(report, spec, "listeners", |report, it| {
+        let port = it.integer(report, "port", 1..=u16::MAX);
+        let is_tls = one_of(report, it, "protocol", &["HTTP", "HTTPS"]) == Some("HTTPS");
+        let certificates = section(report, it, "tls", certificates).unwrap_or_default();
+        if !it.has("port") {
+            it.missing(report, "port");
+        } else if is_tls == certificates.is_empty() {
+            wrong(report, it, "tls", "has certificateRefs exactly if the protocol is HTTPS");
+        }
+        section(report, it, "allowedRoutes", |report, allowed| {
+            section(report, allowed, "namespaces", |report, from| {
+                one_of(report, from, "from", &["Same", "All"])
+            })
+        });
+        let hostname = it
+            .text(report, "hostname")
+            .map(|text| hostname(report, it, "hostname", text))
+            .unwrap_or_default();
+        Listener {
+            name: it.required(report, "name"),
+            addresses: addresses.clone(),
+            port: port.unwrap_or(0),
+            hostname,
+            certificates,
+        }
+    });
+    if all.is_empty() {
+        spec.missing(report, "listeners");
+    }
+    all
+}
+
+fn certificates(report: &mut Report, tls: &mut Fields<'_>) -> Vec<String> {
+    one_of(report, tls, "mode", &["Terminate"]);
+    each(report, tls, "certificateRefs", |report, it| {
+        it.get("group");
+        it.get("namespace");
+        one_of(report, it, "kind", &["Secret"]);
+        let name = it.required(report, "name");
+        if name.contains(['/', '\\']) || name.starts_with('.') {
+            wrong(report, it, "name", "is the name of a folder in that of --tls-dir");
+        }
+        name
+    })
+}

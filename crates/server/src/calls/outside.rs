@@ -1,0 +1,137 @@
+//! The call that a gateway makes for a client: like one of an app, but marked as from outside, and with the gateway's own forwarding
+//! headers.
+
+use super::{
+    http::HttpCall,
+    observed::ObservedCall,
+    operation::{FallbackTargets, RUNTIME_HEADERS, fault, invocation, record_result, resolve},
+};
+use crate::{Host, errors::http_of, http::Reply, trace::Trace};
+use http::{HeaderMap, Method};
+use outrigger_calls::{
+    Alternate, Alternates, Body, CallError, CanonicalPath, HeaderEdits, Invocation, Target,
+    Timeouts, grpc,
+};
+use outrigger_kernel::{BoxFuture, Deadline, Kind};
+use std::sync::Arc;
+
+/// A request from outside, as it goes to a backend.
+#[derive(Debug)]
+pub struct OutsideCall<'a> {
+    /// The app or endpoint.
+    pub backend: &'a str,
+    /// What stands for the path in counts and traces, since clients can make up any number of paths.
+    pub operation: &'a str,
+    /// The method.
+    pub method: Method,
+    /// The path.
+    pub path: &'a CanonicalPath,
+    /// The query.
+    pub query: Option<&'a str>,
+    /// The headers, with [`outrigger_calls::marks::GATEWAY`].
+    pub headers: HeaderMap,
+    /// Whether an endpoint, too, gets the host of that header, and not its own.
+    pub names_host: bool,
+    /// Whether it is a gRPC call.
+    pub is_grpc: bool,
+    /// The body.
+    pub body: Body,
+    /// Its time limits.
+    pub timeouts: Timeouts,
+}
+
+fn from_outside(edits: HeaderEdits<'_>, keeps_mark: bool) -> HeaderEdits<'_> {
+    HeaderEdits { remove: &RUNTIME_HEADERS[usize::from(keeps_mark)..], forwarding: None, ..edits }
+}
+
+/// The targets of a fallback must know as well that the call is from outside.
+#[derive(Debug)]
+struct MarkedTargets<'a>(FallbackTargets<'a>);
+
+impl Alternates for MarkedTargets<'_> {
+    fn find<'f>(
+        &'f self,
+        name: &'f str,
+        headers: &HeaderMap,
+        deadline: Deadline,
+    ) -> BoxFuture<'f, Result<Alternate<'f>, CallError>> {
+        let finding = self.0.find(name, headers, deadline);
+        Box::pin(async {
+            let found = finding.await?;
+            Ok(Alternate {
+                edits: from_outside(found.edits, matches!(found.target, Target::App(_))),
+                ..found
+            })
+        })
+    }
+}
+
+impl OutsideCall<'_> {
+    /// Makes the call as the app of `host`. A response is returned whatever its status.
+    ///
+    /// # Errors
+    /// When there is none.
+    pub async fn send(self, host: &Arc<Host>, trace: &Trace) -> Result<Reply, CallError> {
+        let Self { backend, path, is_grpc, method, .. } = self;
+        let callee = resolve(host, (backend, &self.headers), None).await;
+        if !is_grpc && callee.as_ref().is_ok_and(|it| it.is_grpc_app()) {
+            let deadline = self.timeouts.ends(&*host.world);
+            let call =
+                HttpCall::new(host, trace, (&method, self.query.unwrap_or_default()), deadline);
+            return Box::pin(call.send(backend, path.as_str(), self.headers, self.body))
+                .await
+                .map_err(|fault| {
+                    let code =
+                        grpc::Code::from_number(fault.grpc() as u8).unwrap_or(grpc::Code::Unknown);
+                    let kind = if code == grpc::Code::DeadlineExceeded {
+                        Kind::Timeout
+                    } else {
+                        Kind::Internal
+                    };
+                    CallError::Relayed {
+                        kind,
+                        code,
+                        nothing_sent: false,
+                        reason: fault.message().to_owned(),
+                        advice: Vec::new(),
+                    }
+                });
+        }
+        let mut observed =
+            ObservedCall::begin(host, trace, backend, (method.as_str(), self.operation));
+        let callee = callee.inspect_err(|error| observed.unresolved(error))?;
+        let (targets, defaults) = (
+            MarkedTargets(FallbackTargets { host, trace, is_grpc }),
+            invocation(host, trace, &callee, path, None),
+        );
+        let call = Invocation {
+            method: method.clone(),
+            query: self.query,
+            headers: self.headers,
+            edits: from_outside(
+                defaults.edits,
+                self.names_host || matches!(callee.target, Target::App(_)),
+            ),
+            body: self.body,
+            timeouts: self.timeouts,
+            alternates: Some(&targets),
+            ..defaults
+        };
+        let answer = if is_grpc {
+            Box::pin(host.invoker.proxy(call)).await
+        } else {
+            host.invoker.invoke(call).await
+        };
+        record_result(host, trace, &callee, &answer);
+        let mut answer = answer.map_err(|error| callee.reported_error(error));
+        let status = match &answer {
+            Ok(reply) => reply
+                .headers()
+                .get(grpc::GRPC_STATUS)
+                .map_or(reply.status(), |code| http_of(tonic::Code::from_bytes(code.as_bytes()))),
+            Err(error) => fault(backend, error).http(),
+        };
+        observed.end(&callee, (&method, status), answer.as_mut().ok());
+        answer
+    }
+}

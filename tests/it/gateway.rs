@@ -1,0 +1,524 @@
+//! The gateway, in a process of its own, in front of apps with theirs.
+#![cfg(test)]
+
+use crate::commands::{run, stdout_of};
+use anyhow::Result;
+use outrigger_tests::{
+    App, Folder, Node, Reply, Start,
+    app::{Incoming, subscriptions},
+    components::component,
+    eventually,
+    http::{self, Connection, Response},
+    ports, servers, tools, wait,
+};
+use serde_json::{Value, json};
+use std::{
+    fs,
+    process::Command,
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::Duration,
+};
+
+const TO_SHOP: &str = "backendRefs: [{name: shop}]";
+
+pub(crate) fn route(name: &str, rules: &[&str]) -> String {
+    let rules: Vec<_> = rules.iter().map(|it| format!("{{{it}}}")).collect();
+    format!(
+        "---\napiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata: {{name: {name}}}\nspec: {{rules: [{}]}}\n",
+        rules.join(", ")
+    )
+}
+
+fn own(kind: &str, name: &str, spec: &str) -> String {
+    format!(
+        "---\napiVersion: outrigger.dev/v1\nkind: {kind}\nmetadata: {{name: {name}}}\nspec: {spec}\n"
+    )
+}
+
+/// A route for the prefix `/name` with a policy of that name.
+fn guarded(name: &str, policy: &str) -> String {
+    let rule = format!(
+        "matches: [{{path: {{value: /{name}}}}}], filters: [{{type: ExtensionRef, extensionRef: {{kind: RoutePolicy, name: {name}}}}}], {TO_SHOP}"
+    );
+    route(name, &[&rule]) + &own("RoutePolicy", name, policy)
+}
+
+fn echo(it: &Incoming) -> Reply {
+    let headers: serde_json::Map<_, _> =
+        it.headers.iter().map(|(name, value)| (name.clone(), json!(value))).collect();
+    match it.path.as_str() {
+        "/dapr/subscribe" => Reply::json(&subscriptions("pubsub", &["paid"])),
+        "/orders/7" => {
+            Reply::status(200).body(r#"{"customer": "a b", "cents": 9007199254740993123}"#)
+        }
+        "/orders/8" => Reply::status(404),
+        "/slow" => {
+            wait::poll(Duration::from_secs(3), || None::<()>);
+            Reply::status(200)
+        }
+        path => Reply::json(&json!({"path": path, "headers": headers, "bytes": it.body.len()}))
+            .with("cache-control", "max-age=600"),
+    }
+}
+
+struct Shop {
+    port: u16,
+    gateway: Node,
+    sidecar: Node,
+    app: App,
+}
+
+impl Shop {
+    fn open(routes: &str, adjust: impl FnOnce(Start) -> Start) -> Result<Self> {
+        let (app, port) = (App::start(echo)?, ports::free());
+        let tick = component("tick", "bindings.cron", "v1", &[("schedule", "@every 24h")]);
+        let sidecar = Start::sidecar("shop")
+            .app_port(app.port)
+            .components()
+            .resource("tick.yaml", &tick)
+            .ready()?;
+        let gateway = adjust(Start::gateway(port, routes).data(&sidecar.data)).ready()?;
+        eventually("the shop", || {
+            http::send(
+                gateway.ports.http,
+                "GET",
+                "/v1.0/invoke/shop/method/a",
+                &[("outrigger-gateway", "a")],
+                b"",
+            )
+            .ok()
+            .filter(|it| it.status == 200)
+        });
+        Ok(Self { port, gateway, sidecar, app })
+    }
+
+    fn get(&self, path: &str, headers: &[(&str, &str)]) -> Response {
+        http::send(self.port, "GET", path, headers, b"").unwrap()
+    }
+
+    fn raw(&self, request: &str) -> Result<Response> {
+        let mut connection = Connection::open(self.port)?;
+        connection.raw(request.as_bytes())?;
+        connection.response(false)
+    }
+}
+
+fn refusal(response: &Response) -> (u16, String) {
+    assert_eq!(response.header("content-type"), Some("application/problem+json"), "{response:?}");
+    (response.status, response.json()["code"].as_str().unwrap().replace("ERR_GATEWAY_", ""))
+}
+
+#[test]
+fn a_request_gets_its_rule_and_the_command_says_why() -> Result<()> {
+    let rewrite = |to| {
+        format!(
+            "filters: [{{type: URLRewrite, urlRewrite: {{path: {{replacePrefixMatch: {to}}}}}}}], {TO_SHOP}"
+        )
+    };
+    let routes = route(
+        "api",
+        &[
+            &format!("matches: [{{path: {{value: /api}}}}], {}", rewrite("/v1")),
+            &format!(
+                "matches: [{{path: {{value: /api}}, headers: [{{name: accept, type: RegularExpression, value: '.*v2.*'}}]}}], {}",
+                rewrite("/v2")
+            ),
+            "matches: [{path: {type: Exact, value: /api/old}}], filters: [{type: RequestRedirect, requestRedirect: {scheme: https, statusCode: 308}}]",
+            "matches: [{path: {value: /gone}}], backendRefs: [{name: nobody}]",
+            &format!(
+                "matches: [{{path: {{value: /slow}}}}], timeouts: {{request: 200ms}}, {TO_SHOP}"
+            ),
+            &format!(
+                "matches: [{{method: PUT}}], filters: [{{type: CORS, cors: {{allowOrigins: ['https://*.example.com'], allowMethods: [PUT]}}}}], {TO_SHOP}"
+            ),
+        ],
+    );
+    let shop = Shop::open(&routes, |it| it)?;
+    let first = shop.get("/api/a%20b?n=1", &[]);
+    assert_eq!(
+        (&first.json()["path"], first.header("vary")),
+        (&json!("/v1/a%20b?n=1"), Some("accept"))
+    );
+    assert_eq!(
+        shop.get("/api", &[("accept", "application/vnd.shop.v2+json")]).json()["path"],
+        "/v2"
+    );
+    assert_eq!(
+        shop.get("/api/old?n=1", &[]).header("location"),
+        Some("https://127.0.0.1/api/old?n=1")
+    );
+    for (path, status, code) in [
+        ("/apis", 404, "NO_ROUTE"),
+        ("/api/../a", 400, "REQUEST"),
+        ("/gone", 503, "UNAVAILABLE"),
+        ("/slow", 504, "TIMEOUT"),
+    ] {
+        assert_eq!(refusal(&shop.get(path, &[])), (status, code.to_owned()));
+    }
+    for (origin, is_allowed) in [("https://a.example.com", true), ("https://example.org", false)] {
+        let preflight = http::send(
+            shop.port,
+            "OPTIONS",
+            "/a",
+            &[("origin", origin), ("access-control-request-method", "PUT")],
+            b"",
+        )?;
+        assert_eq!(preflight.header("access-control-allow-origin"), is_allowed.then_some(origin));
+    }
+    let explained: Value = serde_json::from_str(&stdout_of(
+        &shop.gateway,
+        &["route", "explain", "GET", "/api/7", "-H", "accept: v2", "-o", "json"],
+    )?)?;
+    assert_eq!(
+        [&explained["outcome"][0], &explained["rules"][0]["verdict"]],
+        ["GET /v2/7", "another path"]
+    );
+    Ok(())
+}
+
+#[test]
+fn a_route_is_one_operation_in_the_map_and_in_an_slo() -> Result<()> {
+    let shop = Shop::open(&route("api", &[TO_SHOP]), |it| it)?;
+    assert_eq!(["/tea", "/milk"].map(|it| shop.get(it, &[]).status), [200, 200]);
+    let slo =
+        json!({"calls": {"app": "shop", "from": "gateway", "operation": "/api"}, "target": "99%"});
+    shop.sidecar.send("PUT", "/v1.0-alpha1/slos/api", &[], slo.to_string().as_bytes())?;
+    for (path, wanted) in
+        [("insight/edges?app=gateway&operations=true", "\"GET /api\""), ("slos/api", "\"total\":2")]
+    {
+        eventually(path, || {
+            shop.sidecar
+                .get(&format!("/v1.0-alpha1/{path}"))
+                .ok()
+                .filter(|it| it.text().contains(wanted))
+        });
+    }
+    Ok(())
+}
+
+#[test]
+fn a_client_reaches_no_callback_and_sets_no_header_of_the_runtime() -> Result<()> {
+    let into = format!(
+        "matches: [{{path: {{value: /x}}}}], filters: [{{type: URLRewrite, urlRewrite: {{path: {{replacePrefixMatch: /on}}}}}}], {TO_SHOP}"
+    );
+    let shop = Shop::open(&route("all", &[TO_SHOP, &into]), |it| it)?;
+    let paths = "/on/paid /ON/Paid/ /on/%70aid /on/%2570aid /on;a/paid;b /on/paid.json /on/paid?a //on/paid /a/../on/paid /on%2Fpaid /on\\paid /x/paid \
+        http://a/on/paid /tick /dapr/subscribe /dapr/config /job/a /actors/A/7/method/m /configuration/configstore/a /dapr.proto.runtime.v1.AppCallback/OnTopicEvent";
+    for path in paths.split_whitespace() {
+        for more in [
+            ("connection", "outrigger-gateway"),
+            ("content-type", "application/grpc"),
+            ("outrigger-gateway", ""),
+        ] {
+            let response = http::send(shop.port, "POST", path, &[more], b"forged")?;
+            assert!(
+                response.header("grpc-status").is_some() || [400, 404].contains(&response.status),
+                "{path}: {response:?}"
+            );
+        }
+    }
+    assert!(shop.app.seen().iter().all(|it| it.body != b"forged"), "{:?}", shop.app.seen());
+    shop.sidecar.post("/v1.0/publish/pubsub/paid", &json!(1))?;
+    assert_eq!(shop.app.wait_for("/on/paid", 1)[0]["data"], 1);
+
+    let forged = [
+        "dapr-app-id",
+        "dapr-caller-app-id",
+        "outrigger-subject",
+        "outrigger_claims",
+        "x-forwarded-for",
+        "forwarded",
+    ]
+    .map(|it| (it, "forged"));
+    let seen = shop.get("/on/paid/list", &forged);
+    assert!(!seen.text().contains("forged"), "{}", seen.text());
+    assert_eq!(
+        ["host", "x-forwarded-for", "dapr-caller-app-id"]
+            .map(|it| seen.json()["headers"][it].clone()),
+        ["127.0.0.1", "127.0.0.1", "gateway"]
+    );
+    Ok(())
+}
+
+#[test]
+fn keys_rules_limits_and_caches_tell_clients_apart() -> Result<()> {
+    let cache = "---\n{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: r}, spec: {policies: {caches: {c: {freshFor: 10m}}}, targets: {apps: {shop: {cache: c}}}}}\n";
+    let policy = r#"{apiKey: {}, allow: 'request.method == "GET" || "write" in request.claims.roles', rateLimit: {calls: 3, period: 1h}}"#;
+    let shop = Shop::open(&(route("all", &[TO_SHOP]) + &guarded("mine", policy) + cache), |it| it)?;
+    let create = |more: &[&str]| {
+        stdout_of(&shop.sidecar, &[&["api-key", "create"], more].concat())
+            .map(|it| it.trim().to_owned())
+    };
+    let (ada, bob) = (create(&["ada", "--role", "write"])?, create(&["bob"])?);
+    let send = |method, key: &str| {
+        http::send(shop.port, method, "/mine", &[("x-api-key", key)], b"").unwrap()
+    };
+    for (key, subject) in [(&bob, "bob"), (&ada, "ada")] {
+        let seen = eventually("the key", || Some(send("GET", key)).filter(|it| it.status == 200));
+        assert!(
+            seen.json()["headers"]["outrigger-subject"] == subject && !seen.text().contains(key),
+            "{}",
+            seen.text()
+        );
+    }
+    assert_eq!(
+        [
+            send("POST", &ada),
+            send("POST", &bob),
+            send("GET", "wrong"),
+            shop.get("/mine", &[]),
+            shop.get("/Mine", &[])
+        ]
+        .map(|it| it.status),
+        [200, 403, 401, 401, 400]
+    );
+    assert_eq!(
+        [&ada, &ada, &bob].map(|key| send("GET", key).header("retry-after").is_some()),
+        [false, true, false]
+    );
+    stdout_of(&shop.sidecar, &["api-key", "revoke", "bob"])?;
+    eventually("the revocation", || (send("GET", &bob).status == 401).then_some(()));
+    assert_eq!([shop.get("/public", &[]).status, shop.get("/public", &[]).status], [200, 200]);
+    assert_eq!(shop.app.bodies("/public").len(), 1);
+    Ok(())
+}
+
+#[test]
+fn slow_large_and_malformed_requests_are_refused_while_others_are_served() -> Result<()> {
+    let shop = Shop::open(&route("all", &[TO_SHOP]), |it| it.flag("--max-body-size", "1Mi"))?;
+    let stalled = (0..200).map(|number| {
+        let mut connection = Connection::open(shop.port)?;
+        connection.raw(
+            format!(
+                "POST /stalled HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\na",
+                if number == 0 { 500_000 } else { 100 }
+            )
+            .as_bytes(),
+        )?;
+        Ok(connection)
+    });
+    let stalled = stalled.collect::<Result<Vec<_>>>()?;
+    assert_eq!(
+        http::send(shop.port, "POST", "/a", &[], &vec![0; 1 << 20])?.json()["bytes"],
+        1 << 20
+    );
+    let chunks =
+        format!("transfer-encoding: chunked\r\n\r\n100001\r\n{}\r\n", "a".repeat(0x10_0001));
+    for (rest, status) in [
+        ("content-length: 1048577\r\n\r\n", 413),
+        (&chunks, 413),
+        ("host: b\r\n\r\n", 400),
+        ("content-length: 1\r\ncontent-length: 2\r\n\r\nab", 400),
+    ] {
+        assert_eq!(
+            shop.raw(&format!("POST /a HTTP/1.1\r\nhost: a\r\n{rest}"))?.status,
+            status,
+            "{rest:.40}"
+        );
+    }
+    for mut connection in stalled {
+        assert_eq!(refusal(&connection.response(false)?), (408, "TOO_SLOW".to_owned()));
+    }
+    assert_eq!(shop.app.bodies("/stalled").len(), 0);
+    Ok(())
+}
+
+#[test]
+fn a_reload_under_load_drops_nothing_and_a_wrong_file_changes_nothing() -> Result<()> {
+    let routes = |round: &str| {
+        route(
+            "all",
+            &[&format!(
+                "filters: [{{type: ResponseHeaderModifier, responseHeaderModifier: {{set: [{{name: round, value: '{round}'}}]}}}}], {TO_SHOP}"
+            )],
+        )
+    };
+    let (shop, is_over) = (Shop::open(&routes("0"), |it| it)?, AtomicBool::new(false));
+    let replace = |text: &str| {
+        anyhow::Ok(fs::rename(
+            shop.gateway.home.write("new", text)?,
+            shop.gateway.home.join("resources/routes.yaml"),
+        )?)
+    };
+    thread::scope(|scope| {
+        let clients = [(); 2].map(|()| {
+            scope.spawn(|| {
+                let (mut connection, limit) =
+                    (Connection::open(shop.port).unwrap(), wait::WaitLimit::of(wait::SOON * 4));
+                while !is_over.load(Ordering::Relaxed) && !limit.is_over() {
+                    assert_eq!(connection.request("POST", "/a", &[], b"{}").unwrap().status, 200);
+                }
+            })
+        });
+        for round in ["1", "2"] {
+            replace(&routes(round))?;
+            eventually("the new route", || {
+                (shop.get("/a", &[]).header("round") == Some(round)).then_some(())
+            });
+        }
+        replace(&route("all", &["retry: {attempts: 2}"]))?;
+        eventually("the refusal", || shop.gateway.log().contains("Resiliency").then_some(()));
+        is_over.store(true, Ordering::Relaxed);
+        clients.into_iter().for_each(|it| it.join().unwrap());
+        assert_eq!(shop.get("/a", &[]).header("round"), Some("2"));
+        Ok(())
+    })
+}
+
+#[test]
+fn a_new_certificate_is_served_without_a_restart() -> Result<()> {
+    let (folder, port) = (Folder::new("tls")?, ports::free());
+    let renew = || {
+        servers::make_certificate(folder.path())?;
+        ["crt", "key"].iter().try_for_each(|it| {
+            folder
+                .write(
+                    &format!("shop/tls.{it}"),
+                    &fs::read_to_string(folder.join(&format!("server.{it}")))?,
+                )
+                .map(drop)
+        })
+    };
+    renew()?;
+    let gateway = format!(
+        "---\n{{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {{name: g}}, \
+         spec: {{listeners: [{{name: l, port: {port}, protocol: HTTPS, tls: {{certificateRefs: [{{name: shop}}]}}}}]}}}}\n"
+    );
+    let _shop = Shop::open(&(gateway + &route("all", &[TO_SHOP])), |it| {
+        it.flag("--tls-dir", &folder.path().to_string_lossy())
+    })?;
+    for version in ["--http1.1", "--http2"] {
+        let mut curl = Command::new("curl");
+        curl.args([
+            "-s",
+            "--noproxy",
+            "*",
+            version,
+            &format!("https://localhost:{port}/a"),
+            "--cacert",
+        ])
+        .arg(folder.join("server.crt"));
+        let seen: Value = eventually("the certificate", || {
+            serde_json::from_slice(&curl.output().ok()?.stdout).ok()
+        });
+        assert_eq!(seen["headers"]["x-forwarded-proto"], "https");
+        renew()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_session_stays_with_one_instance() -> Result<()> {
+    let shop = Shop::open(
+        &route("all", &[&format!("sessionPersistence: {{sessionName: s}}, {TO_SHOP}")]),
+        |it| it,
+    )?;
+    let app = App::start(|_| Reply::status(204))?;
+    let _second = Start::sidecar("shop").app_port(app.port).data(&shop.sidecar.data).ready()?;
+    for status in [204, 200] {
+        let first = eventually("that instance", || {
+            Some(shop.get("/a", &[])).filter(|it| it.status == status)
+        });
+        let cookie =
+            format!("a=b; {}", first.header("set-cookie").unwrap().split(';').next().unwrap());
+        for next in (0..20).map(|_| shop.get("/a", &[("cookie", &cookie)])) {
+            assert_eq!((next.status, next.header("set-cookie")), (status, None));
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_contract_guards_a_route_and_finds_a_breaking_change() -> Result<()> {
+    let document = |kind| {
+        let body = json!({"content": {"application/json": {"schema": {"type": "object", "properties": {"count": {"type": kind}}}}}});
+        let paths = json!({"/carts": {"post": {"requestBody": body, "responses": {"200": {"description": "saved"}}}}});
+        json!({"openapi": "3.0.3", "info": {"title": "shop", "version": "1"}, "paths": paths})
+            .to_string()
+    };
+    let files = |it: Start| {
+        it.resource("api/old.json", &document("integer"))
+            .resource("api/new.json", &document("number"))
+    };
+    let shop = Shop::open(&guarded("carts", "{openapi: {file: api/old.json}}"), files)?;
+    let post = |body: &str| {
+        http::send(
+            shop.port,
+            "POST",
+            "/carts",
+            &[("content-type", "application/json")],
+            body.as_bytes(),
+        )
+    };
+    assert_eq!(post(r#"{"count": 2}"#)?.json()["bytes"], 12);
+    assert!(
+        post(r#"{"count": 2.5}"#)?.json()["detail"].as_str().unwrap().starts_with("body.count")
+    );
+    assert_eq!(shop.get("/carts", &[]).header("allow"), Some("POST"));
+    let diff = |old, new| run(&shop.gateway, &["openapi", "diff", old, new]).unwrap().status.code();
+    let (old, new) = ("resources/api/old.json", "resources/api/new.json");
+    assert_eq!([diff(old, new), diff(new, old), diff(old, "none")], [Some(0), Some(4), Some(2)]);
+    Ok(())
+}
+
+#[test]
+fn a_composition_joins_its_parts_and_does_without_an_optional_one() -> Result<()> {
+    let parts = "{order: {app: shop, get: '/orders/${request.params.id}'}, customer: {app: shop, get: '/customers/${parts.order.customer}'}, \
+        tips: {app: shop, get: /dapr/subscribe, optional: true}}";
+    let page = own("Composition", "page", &format!("{{path: '/pages/{{id}}', parts: {parts}}}"));
+    let shop = Shop::open(
+        &(page + &route("page", &["backendRefs: [{kind: Composition, name: page}]"])),
+        |it| it,
+    )?;
+    let page = shop.get("/pages/7", &[]);
+    assert_eq!(
+        (&page.json()["customer"]["path"], &page.json()["tips"]),
+        (&json!("/customers/a%20b"), &Value::Null),
+        "{page:?}"
+    );
+    assert_eq!(
+        (&page.json()["order"]["cents"], page.header("outrigger-degraded")),
+        (&json!(9_007_199_254_740_993_123_u64), Some("tips"))
+    );
+    assert_eq!(refusal(&shop.get("/pages/8", &[])), (404, "PART".to_owned()));
+    Ok(())
+}
+
+#[test]
+fn real_clients_use_websockets_events_grpc_and_tokens() -> Result<()> {
+    let (data, [port, web, grpc]) = (Folder::new("data")?, [(); 3].map(|()| ports::free()));
+    let program = tools::root().join("tests/apps/python/gateway_app.py");
+    let proto = "syntax = 'proto3'; package test; import 'google/api/annotations.proto'; message Word { string text = 1; }
+        service Echo { rpc Say(Word) returns (Word) { option (google.api.http) = {get: '/words/{text}'}; } }";
+    let routes = [
+        route("web", &[TO_SHOP]),
+        route("grpc", &["matches: [{method: {service: test.Echo}}], backendRefs: [{name: echo}]"])
+            .replace("HTTPRoute", "GRPCRoute"),
+        guarded("words", "{grpcJson: {proto: api/echo.proto}}").replace("name: shop", "name: echo"),
+        guarded(
+            "mine",
+            &format!(
+                "{{jwt: {{issuer: 'http://127.0.0.1:{web}', audience: shop, jwksURL: 'http://127.0.0.1:{web}/keys'}}}}"
+            ),
+        ),
+    ];
+    let _gateway = Start::gateway(port, &routes.concat())
+        .resource("api/echo.proto", proto)
+        .data(data.path())
+        .ready()?;
+    let _echo = Start::sidecar("echo")
+        .app_port(grpc)
+        .flag("--app-protocol", "grpc")
+        .data(data.path())
+        .launch()?;
+    let (python, ports) = (tools::python()?, [port, grpc].map(|it| it.to_string()));
+    let command = [python.as_os_str(), program.as_os_str(), ports[0].as_ref(), ports[1].as_ref()];
+    let mut shop = Start::run("shop", &command).app_port(web).data(data.path()).launch()?;
+    assert!(
+        shop.wait(wait::SOON * 4)?.success() && shop.log().contains("all hold"),
+        "{}",
+        shop.log()
+    );
+    Ok(())
+}

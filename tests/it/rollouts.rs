@@ -1,0 +1,122 @@
+//! Rollouts between two real versions of an app, each with a runtime of its own.
+#![cfg(test)]
+
+use crate::commands::{run, stdout_of};
+use anyhow::Result;
+use outrigger_tests::{App, Node, Reply, Start, app::subscriptions, eventually};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// An instance that answers calls and events with these statuses.
+fn deploy(
+    caller: &Node,
+    version: &'static str,
+    (calls, events): (u16, u16),
+) -> Result<(Node, App)> {
+    let app = App::start(move |it| match it.path.as_str() {
+        "/dapr/subscribe" => Reply::json(&subscriptions("pubsub", &["paid"])),
+        "/work" => Reply::status(calls).body(version),
+        "/on/paid" => Reply::status(events),
+        path => Reply::status(if path.starts_with("/job/") { 200 } else { 404 }),
+    })?;
+    let start = Start::sidecar("shop").app_port(app.port).flag("--app-version", version);
+    Ok((start.components().data(&caller.data).ready()?, app))
+}
+
+/// A caller, the first version, and a rollout of the second.
+fn begin(plan: &[&str]) -> Result<(Node, (Node, App))> {
+    let caller = Start::sidecar("web").components().ready()?;
+    let old = deploy(&caller, "v1", (200, 200))?;
+    eventually("the rollout", || {
+        stdout_of(&caller, &[&["rollout", "start", "shop", "v2"], plan].concat()).ok()
+    });
+    Ok((caller, old))
+}
+
+fn status(caller: &Node) -> Value {
+    caller.get("/v1.0-alpha1/rollouts/shop").unwrap().json()
+}
+
+fn call(caller: &Node, headers: &[(&str, &str)]) -> String {
+    caller.send("GET", "/v1.0/invoke/shop/method/work", headers, b"").unwrap().text()
+}
+
+fn until_all_calls_reach(caller: &Node, version: &str) {
+    eventually(version, || (0..50).all(|_| call(caller, &[]) == version).then_some(()));
+}
+
+#[test]
+fn a_version_that_fails_calls_goes_back_and_stays_out_after_a_restart() -> Result<()> {
+    let (caller, (mut old, _app)) = begin(&["20%:10m"])?;
+    let mut new = deploy(&caller, "v2", (500, 200))?;
+    let verdict = eventually("the rollback", || {
+        (0..10).for_each(|_| drop(call(&caller, &[])));
+        Some(status(&caller)).filter(|it| it["phase"] == "rolledBack")
+    });
+    assert!(verdict["cause"].as_str().unwrap().contains("calls failed"), "{verdict}");
+    assert_eq!(run(&caller, &["rollout", "status", "shop", "--wait"])?.status.code(), Some(1));
+    new.0.kill()?;
+    let _new = deploy(&caller, "v2", (500, 200))?;
+    eventually("a preview", || {
+        (call(&caller, &[("outrigger-version", "v2")]) == "v2").then_some(())
+    });
+    assert!((0..50).all(|_| call(&caller, &[]) == "v1"));
+    old.stop()?;
+    until_all_calls_reach(&caller, "v2");
+    Ok(())
+}
+
+#[test]
+fn a_version_that_fails_events_goes_back_and_each_is_handled_once() -> Result<()> {
+    let (caller, (_old, old)) = begin(&["30%:10m"])?;
+    let ((_new, new), mut sent) = (deploy(&caller, "v2", (200, 500))?, 0);
+    let mut publish = |count| {
+        for _ in 0..count {
+            sent += 1;
+            assert_eq!(caller.post("/v1.0/publish/pubsub/paid", &json!(sent)).unwrap().status, 204);
+        }
+        sent
+    };
+    eventually("the rollback", || {
+        (publish(2) > 0 && status(&caller)["phase"] == "rolledBack").then_some(())
+    });
+    drop(old.wait_for("/on/paid", publish(0)));
+    let (failed, all) = (new.bodies("/on/paid").len(), publish(50));
+    let handled = old.wait_for("/on/paid", all);
+    let distinct: BTreeSet<_> = handled.iter().map(|it| it["data"].as_u64()).collect();
+    assert_eq!((handled.len(), distinct.len(), new.bodies("/on/paid").len()), (all, all, failed));
+    Ok(())
+}
+
+#[test]
+fn blue_green_moves_calls_and_jobs_when_it_is_promoted() -> Result<()> {
+    let (caller, (old, old_app)) = begin(&["0%:manual", "--bake", "1s", "--outcomes", "20"])?;
+    let (new, new_app) = deploy(&caller, "v2", (200, 200))?;
+    eventually("the first step", || (status(&caller)["phase"] == "stepping").then_some(()));
+    let schedule = |at: &Node, name: &str| {
+        (0..8).try_for_each(|it| {
+            at.post(&format!("/v1.0-alpha1/jobs/{name}{it}"), &json!({"dueTime": "0s"})).map(drop)
+        })
+    };
+    schedule(&new, "early")?;
+    (0..8).for_each(|it| drop(old_app.wait_for(&format!("/job/early{it}"), 1)));
+    assert!((0..50).all(|_| call(&caller, &[]) == "v1"));
+
+    stdout_of(&caller, &["rollout", "promote", "shop"])?;
+    eventually("the end", || {
+        (call(&caller, &[]) == "v2" && status(&caller)["phase"] == "done").then_some(())
+    });
+    stdout_of(&caller, &["rollout", "status", "shop", "--wait"])?;
+    until_all_calls_reach(&caller, "v2");
+    schedule(&old, "late")?;
+    (0..8).for_each(|it| drop(new_app.wait_for(&format!("/job/late{it}"), 1)));
+    assert_eq!(
+        [old_app, new_app].map(|it| it
+            .seen()
+            .iter()
+            .filter(|it| it.path.starts_with("/job/"))
+            .count()),
+        [8, 8]
+    );
+    Ok(())
+}
