@@ -177,3 +177,28 @@ fn a_delete_clears_a_pending_key_that_the_store_cannot_have() -> Result<()> {
     eventually("room", || save("last").filter(|it| *it == 204));
     Ok(())
 }
+
+#[test]
+fn a_read_does_not_take_the_value_of_a_load_that_is_older_than_the_lifetime() -> Result<()> {
+    let (redis, tenth) = (Redis::start(&[])?, std::time::Duration::from_millis(100));
+    let distant = format!(
+        "127.0.0.1:{}",
+        outrigger_tests::proxy::start(&redis.address(), 6 * tenth, Default::default())?
+    );
+    let files = [
+        component("near", "state.redis", "v1", &[("redisHost", &redis.address())]),
+        component("db", "state.redis", "v1", &[("redisHost", &distant), ("dialTimeout", "30s")]),
+        component("cache", "state.cached", "v1", &[("store", "db"), ("ttl", "100ms")]),
+    ];
+    let node = Start::sidecar("shop").resource("all.yaml", &files.join("\n---\n")).ready()?;
+    set(&node, "near", json!({"key": "k", "value": 1}))?;
+    eventually("the connection", || (get(&node, "db/k") == "1").then_some(()));
+    std::thread::scope(|scope| {
+        scope.spawn(|| get(&node, "cache/k"));
+        wait::poll(7 * tenth, || None::<()>);
+        set(&node, "near", json!({"key": "k", "value": 2}))?;
+        wait::poll(2 * tenth, || None::<()>);
+        assert_eq!(get(&node, "cache/k"), "2");
+        Ok(())
+    })
+}

@@ -260,6 +260,15 @@ async fn the_keys_of_a_cluster_are_not_listed_without_one_of_its_primaries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_listing_passes_over_a_key_that_is_not_text() {
+    let server = Redis::start(&[]).unwrap();
+    let store = open("state.redis", &[("redisHost", &server.address())]);
+    set(&store, Set::new("k", "1")).await.unwrap();
+    server.cli(&["EVAL", r"return redis.call('SET', 'k\255', 1)", "0"]).unwrap();
+    assert_eq!(store.list("k", None, 10).await.unwrap().entries.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_listing_does_not_go_on_in_another_process() {
     let mut server = Redis::start(&[]).unwrap();
     let store = open("state.redis", &[("redisHost", &server.address())]);

@@ -319,3 +319,50 @@ fn a_shard_is_apart_from_other_stores_and_one_that_evicts_is_reported() -> Resul
     assert_eq!(node.post(SHARDS, &pin)?.code(), "ERR_SHARD_CHANGE");
     Ok(())
 }
+
+#[test]
+fn a_runtime_that_still_uses_the_store_directly_knows_the_inbox_ids_of_one_with_shards()
+-> Result<()> {
+    let redis = Redis::start(&[])?;
+    let store = |name| component(name, "state.redis", "v1", &[("redisHost", &redis.address())]);
+    let (old, new) = (
+        Start::sidecar("shop").resource("store.yaml", &store("orders")).ready()?,
+        shop(&[store("a")], &[("shards", "a")]).ready()?,
+    );
+    for (id, order) in [("1", [&old, &new]), ("2", [&new, &old])] {
+        let is_repeat = |node| {
+            transact(node, &["order"], id).unwrap().header("outrigger-already-done").is_some()
+        };
+        assert_eq!(order.map(is_repeat), [false, true], "{id}");
+    }
+    Ok(())
+}
+
+#[test]
+fn the_store_that_an_accepted_one_replaces_is_refused() -> Result<()> {
+    for replaced in [0, 1] {
+        let redis = [Redis::start(&[])?, Redis::start(&[])?, Redis::start(&[])?];
+        let start = |places: [usize; 2]| {
+            let stores = [0, 1].map(|at| {
+                component(
+                    ["a", "b"][at],
+                    "state.redis",
+                    "v1",
+                    &[("redisHost", &redis[places[at]].address())],
+                )
+            });
+            shop(&stores, &[("shards", "a, b")]).ready()
+        };
+        let old = start([0, 1])?;
+        fill(&old, "orders", 20)?;
+        let new = start([[2, 1], [0, 2]][replaced])?;
+        change(&new, json!({"action": "accept", "shard": (["a", "b"][replaced])}))?;
+        eventually("the refusal", || {
+            old.get(SHARDS).ok()?.json()["shards"][replaced]["state"]
+                .as_str()
+                .filter(|it| it.contains("has gone back"))
+                .map(drop)
+        });
+    }
+    Ok(())
+}

@@ -20,9 +20,10 @@ use std::{
     time::Duration,
 };
 
+const CACHE: &str = "---\n{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: r}, spec: {policies: {caches: {c: {freshFor: 10m}}}, targets: {apps: {shop: {cache: c}}}}}\n";
 const TO_SHOP: &str = "backendRefs: [{name: shop}]";
 
-pub(crate) fn route(name: &str, rules: &[&str]) -> String {
+fn route(name: &str, rules: &[&str]) -> String {
     let rules: Vec<_> = rules.iter().map(|it| format!("{{{it}}}")).collect();
     format!(
         "---\napiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata: {{name: {name}}}\nspec: {{rules: [{}]}}\n",
@@ -37,7 +38,7 @@ fn own(kind: &str, name: &str, spec: &str) -> String {
 }
 
 /// A route for the prefix `/name` with a policy of that name.
-fn guarded(name: &str, policy: &str) -> String {
+pub(crate) fn guarded(name: &str, policy: &str) -> String {
     let rule = format!(
         "matches: [{{path: {{value: /{name}}}}}], filters: [{{type: ExtensionRef, extensionRef: {{kind: RoutePolicy, name: {name}}}}}], {TO_SHOP}"
     );
@@ -184,9 +185,10 @@ fn a_route_is_one_operation_in_the_map_and_in_an_slo() -> Result<()> {
     let slo =
         json!({"calls": {"app": "shop", "from": "gateway", "operation": "/api"}, "target": "99%"});
     shop.sidecar.send("PUT", "/v1.0-alpha1/slos/api", &[], slo.to_string().as_bytes())?;
-    for (path, wanted) in
-        [("insight/edges?app=gateway&operations=true", "\"GET /api\""), ("slos/api", "\"total\":2")]
-    {
+    for (path, wanted) in [
+        ("insight/edges?app=gateway&byOperation=true", "\"GET /api\""),
+        ("slos/api", "\"total\":2"),
+    ] {
         eventually(path, || {
             shop.sidecar
                 .get(&format!("/v1.0-alpha1/{path}"))
@@ -243,9 +245,8 @@ fn a_client_reaches_no_callback_and_sets_no_header_of_the_runtime() -> Result<()
 
 #[test]
 fn keys_rules_limits_and_caches_tell_clients_apart() -> Result<()> {
-    let cache = "---\n{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: r}, spec: {policies: {caches: {c: {freshFor: 10m}}}, targets: {apps: {shop: {cache: c}}}}}\n";
     let policy = r#"{apiKey: {}, allow: 'request.method == "GET" || "write" in request.claims.roles', rateLimit: {calls: 3, period: 1h}}"#;
-    let shop = Shop::open(&(route("all", &[TO_SHOP]) + &guarded("mine", policy) + cache), |it| it)?;
+    let shop = Shop::open(&(route("all", &[TO_SHOP]) + &guarded("mine", policy) + CACHE), |it| it)?;
     let create = |more: &[&str]| {
         stdout_of(&shop.sidecar, &[&["api-key", "create"], more].concat())
             .map(|it| it.trim().to_owned())
@@ -281,6 +282,26 @@ fn keys_rules_limits_and_caches_tell_clients_apart() -> Result<()> {
     eventually("the revocation", || (send("GET", &bob).status == 401).then_some(()));
     assert_eq!([shop.get("/public", &[]).status, shop.get("/public", &[]).status], [200, 200]);
     assert_eq!(shop.app.bodies("/public").len(), 1);
+    Ok(())
+}
+
+#[test]
+fn a_get_keeps_its_streamed_body_and_rules_with_other_headers_share_no_cached_response()
+-> Result<()> {
+    let rule = |it| {
+        let tenant = format!(
+            "{{type: RequestHeaderModifier, requestHeaderModifier: {{set: [{{name: tenant, value: {it}}}]}}}}"
+        );
+        format!(
+            "matches: [{{path: {{value: /{it}}}}}], filters: [{tenant}, {{type: URLRewrite, urlRewrite: {{path: {{replaceFullPath: /}}}}}}], {TO_SHOP}"
+        )
+    };
+    let shop = Shop::open(&(route("all", &[&rule("a"), &rule("b"), TO_SHOP]) + CACHE), |it| it)?;
+    assert_eq!(
+        ["/a", "/b", "/a"].map(|it| shop.get(it, &[]).json()["headers"]["tenant"].take()),
+        ["a", "b", "a"]
+    );
+    assert_eq!(shop.raw("GET /find HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n3\r\ntea\r\n0\r\n\r\n")?.json()["bytes"], 3);
     Ok(())
 }
 
@@ -503,7 +524,7 @@ fn real_clients_use_websockets_events_grpc_and_tokens() -> Result<()> {
             ),
         ),
     ];
-    let _gateway = Start::gateway(port, &routes.concat())
+    let gateway = Start::gateway(port, &routes.concat())
         .resource("api/echo.proto", proto)
         .data(data.path())
         .ready()?;
@@ -512,8 +533,15 @@ fn real_clients_use_websockets_events_grpc_and_tokens() -> Result<()> {
         .flag("--app-protocol", "grpc")
         .data(data.path())
         .launch()?;
-    let (python, ports) = (tools::python()?, [port, grpc].map(|it| it.to_string()));
-    let command = [python.as_os_str(), program.as_os_str(), ports[0].as_ref(), ports[1].as_ref()];
+    let (python, ports) =
+        (tools::python()?, [port.into(), grpc.into(), gateway.pid()].map(|it| it.to_string()));
+    let command = [
+        python.as_os_str(),
+        program.as_os_str(),
+        ports[0].as_ref(),
+        ports[1].as_ref(),
+        ports[2].as_ref(),
+    ];
     let mut shop = Start::run("shop", &command).app_port(web).data(data.path()).launch()?;
     assert!(
         shop.wait(wait::SOON * 4)?.success() && shop.log().contains("all hold"),

@@ -61,6 +61,10 @@ fn a_version_that_fails_calls_goes_back_and_stays_out_after_a_restart() -> Resul
         (call(&caller, &[("outrigger-version", "v2")]) == "v2").then_some(())
     });
     assert!((0..50).all(|_| call(&caller, &[]) == "v1"));
+    // The pipeline of the commit that reverts it.
+    assert!(stdout_of(&caller, &["rollout", "start", "shop", "v1"])?.contains("has won"));
+    assert!(!run(&caller, &["rollout", "abort", "shop"])?.status.success());
+    assert!((0..50).all(|_| call(&caller, &[]) == "v1"));
     old.stop()?;
     until_all_calls_reach(&caller, "v2");
     Ok(())
@@ -90,7 +94,7 @@ fn a_version_that_fails_events_goes_back_and_each_is_handled_once() -> Result<()
 
 #[test]
 fn blue_green_moves_calls_and_jobs_when_it_is_promoted() -> Result<()> {
-    let (caller, (old, old_app)) = begin(&["0%:manual", "--bake", "1s", "--outcomes", "20"])?;
+    let (caller, (old, old_app)) = begin(&["0%:manual", "--bake", "1s", "--outcomes", "30"])?;
     let (new, new_app) = deploy(&caller, "v2", (200, 200))?;
     eventually("the first step", || (status(&caller)["phase"] == "stepping").then_some(()));
     let schedule = |at: &Node, name: &str| {

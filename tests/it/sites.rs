@@ -438,3 +438,27 @@ fn one_context_passes_through_two_stores() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn the_command_lists_more_conflicts_than_a_page_has() -> Result<()> {
+    let pair = Pair::new()?;
+    let fill = |node: &Node, value| {
+        node.post(
+            "/v1.0/state/carts",
+            &(0..250).map(|key| json!({"key": key.to_string(), "value": value})).collect(),
+        )
+    };
+    let first = fill(&pair.us(&[]).ready()?, 1)?;
+    let eu = pair.eu(&[]).ready()?;
+    fill(&eu, 2)?;
+    let _us = pair.us(&[]).ready()?;
+    read(&eu, "/v1.0/state/carts/0", &first);
+    assert_eq!(
+        stdout_of(&eu, &["site", "conflicts", "carts", "-o", "name"])?
+            .lines()
+            .collect::<std::collections::BTreeSet<_>>()
+            .len(),
+        250
+    );
+    Ok(())
+}

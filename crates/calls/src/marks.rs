@@ -15,3 +15,5 @@ pub const VERSION: HeaderName = HeaderName::from_static("outrigger-version");
 pub const UPGRADE: HeaderName = HeaderName::from_static("outrigger-upgrade");
 /// In a 404: the path is one at which the runtime calls the app, and the app has not seen the request.
 pub const CALLBACK: HeaderName = HeaderName::from_static("outrigger-callback");
+/// Differs between the rules of a gateway that change a request differently, so that they share no cached response.
+pub const VARIANT: HeaderName = HeaderName::from_static("outrigger-variant");

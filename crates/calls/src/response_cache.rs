@@ -21,6 +21,7 @@ use crate::{
     fault_injection::is_fault_injected,
     http_client::{Outgoing, Upload},
     invoke::{AccessQuery, Terms},
+    marks,
 };
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
@@ -167,9 +168,11 @@ impl CacheState {
             scope.push('\n');
             scope.push_str(&writes.load(Ordering::Acquire).to_string());
         }
-        for name in
-            self.settings.key_headers.iter().chain(&[crate::marks::GATEWAY, crate::marks::VERSION])
-        {
+        for name in self.settings.key_headers.iter().chain(&[
+            marks::GATEWAY,
+            marks::VERSION,
+            marks::VARIANT,
+        ]) {
             for value in headers.get_all(name) {
                 // Values have no line breaks, so the key is unambiguous.
                 scope.push('\n');

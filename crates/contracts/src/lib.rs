@@ -21,5 +21,5 @@ fn bounded(text: impl std::fmt::Display) -> String {
     let text = text.to_string();
     let mut characters = text.chars().map(|one| if one.is_control() { ' ' } else { one });
     let head: String = characters.by_ref().take(TEXT_MAX - 1).collect();
-    if characters.next().is_some() { head + "…" } else { head }
+    if characters.next().is_some() { head + "\u{2026}" } else { head }
 }

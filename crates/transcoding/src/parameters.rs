@@ -203,7 +203,7 @@ fn nanoseconds(text: &str) -> Option<i64> {
         let (unit, after) = after.split_at(after.find(is_numeric).unwrap_or(after.len()));
         let unit: i128 = match unit {
             "ns" => 1,
-            "us" | "µs" => 1_000,
+            "us" | "\u{b5}s" => 1_000,
             "ms" => 1_000_000,
             "s" => 1_000_000_000,
             "m" => 60_000_000_000,

@@ -209,7 +209,8 @@ fn an_error_has_its_message_and_details() {
         ("grpc-status-details-bin", &details),
     ];
     let status = call(&shop(), ADD, "").unwrap().finish(&trailers(&pairs)).unwrap_err();
-    let expected = r#"{"code":5,"message":"no \"é\"","details":[{"@type":"x/google.rpc.LocalizedMessage","locale":"de","message":""},{"@type":"x/Own"}]}"#;
+    let expected = r#"{"code":5,"message":"no \"E\"","details":[{"@type":"x/google.rpc.LocalizedMessage","locale":"de","message":""},{"@type":"x/Own"}]}"#.replace("\"E", "\"\u{e9}");
+    let expected = &*expected;
     assert_eq!((status.http().as_u16(), status.json()), (404, expected.into()));
     assert_eq!(status.line(), format!("{{\"error\":{expected}}}\n").as_bytes());
 }

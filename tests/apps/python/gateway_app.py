@@ -1,7 +1,8 @@
-"""Serves over HTTP and gRPC, and uses both through a gateway: `gateway_app.py GATEWAY_PORT GRPC_PORT`."""
+"""Serves over HTTP and gRPC, and uses both through a gateway: `gateway_app.py GATEWAY_PORT GRPC_PORT GATEWAY_PID`."""
 
 import asyncio
 import os
+import signal
 import sys
 import time
 
@@ -104,6 +105,12 @@ async def main():
         await use_http(client)
     async with grpc.aio.insecure_channel("127.0.0.1:" + sys.argv[1]) as channel:
         await use_grpc(channel)
+    async with aiohttp.ClientSession() as client, client.ws_connect(f"ws://127.0.0.1:{sys.argv[1]}/socket") as ws:
+        await ws.receive_str()
+        os.kill(int(sys.argv[3]), signal.SIGTERM)
+        await asyncio.sleep(0.5)
+        await ws.send_bytes(b"while it drains")
+        assert await ws.receive_bytes() == b"while it drains"
     await server.stop(None)
     print("all hold")
 

@@ -99,7 +99,9 @@ impl Forward<'_> {
             let may_be_own =
                 call.path.as_str().as_bytes().get(1).is_some_and(|it| b"dD%;".contains(it));
             let folded = may_be_own.then(|| FoldedPath::new(call.path.as_str()));
-            if folded.is_some_and(|it| it.is_reserved() && it.as_str().starts_with("dapr")) {
+            if folded.is_some_and(|it| {
+                it.is_reserved() && it.as_str().starts_with(crate::api::RUNTIME_NAME)
+            }) {
                 return Err(Refusal::no_route());
             }
             let reply = call.send(host, trace).await.map_err(|error| Refusal::of_call(&error))?;

@@ -1,5 +1,6 @@
 //! Who has sent a request, and the headers that tell the backend so. What a client says of that counts only if it is a trusted proxy.
 
+use crate::api::RUNTIME_PREFIX;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use outrigger_server::Client;
 use std::{net::IpAddr, str::FromStr};
@@ -9,7 +10,7 @@ const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// The beginnings of the headers that only runtimes and routes set. A client's timeout could make a backend look as if it failed.
 const OF_RUNTIMES: [&str; 5] =
-    ["dapr-", "outrigger-", "x-envoy-", "request-timeout", "x-request-timeout"];
+    [RUNTIME_PREFIX, "outrigger-", "x-envoy-", "request-timeout", "x-request-timeout"];
 /// Those that only proxies set.
 const OF_PROXIES: [&str; 3] = ["x-forwarded-", "forwarded", "x-real-ip"];
 /// Those with which some servers take a request for one of another path.

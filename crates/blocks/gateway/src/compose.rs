@@ -140,9 +140,15 @@ async fn get(
     deadline: Deadline,
 ) -> Result<Json, Refusal> {
     let (host, bad) = (forward.x.host, || failed(part, StatusCode::BAD_GATEWAY));
+    let lacking = || {
+        Refusal::new(
+            &codes::REQUEST,
+            format!("the request lacks a value that the part {} needs", part.name),
+        )
+    };
     let target = target
         .inspect_err(|why| tracing::debug!(part = part.name, why, "a part has no path"))
-        .map_err(|_| bad())?;
+        .map_err(|_| if part.after.is_empty() { lacking() } else { bad() })?;
     let (path, query) =
         target.split_once('?').map_or((&*target, None), |(path, query)| (path, Some(query)));
     let (path, timeouts) =

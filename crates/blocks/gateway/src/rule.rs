@@ -28,6 +28,8 @@ pub(crate) struct Backend {
     pub(crate) name: String,
     pub(crate) weight: u64,
     pub(crate) composition: Option<Arc<Composition>>,
+    /// A hash of the changes to the headers of its requests, if there are any.
+    pub(crate) variant: Option<u64>,
     pub(crate) request: HeaderChanges,
     pub(crate) response: HeaderChanges,
 }
@@ -56,9 +58,13 @@ impl Rule {
                 .map_err(|why| format!("{} cannot replace a path: {why}", path.text))?;
         }
         let backend = |it: &spec::Backend| {
+            let changes = [&filters.request, &it.filters.request];
+            let is_changed = changes.iter().any(|it| **it != spec::HeaderChanges::default());
             Ok(Backend {
                 name: it.name.clone(),
                 weight: it.weight.into(),
+                variant: is_changed
+                    .then(|| outrigger_resilience::sticky_key(format!("{changes:?}").as_bytes())),
                 composition: it
                     .is_composition
                     .then(|| find(&named.compositions, "Composition", &it.name))

@@ -1,7 +1,7 @@
 //! The way of one request, from its head to the call that answers it.
 
 use crate::{
-    api::codes,
+    api::{RUNTIME_PREFIX, codes},
     backend::Forward,
     client::{self, Sender, remove_where},
     filters,
@@ -77,7 +77,7 @@ fn websocket(head: &mut Parts) -> Option<Upgrading> {
 /// Whether a header of a response is only for runtimes.
 fn is_internal(name: &HeaderName) -> bool {
     let name = name.as_str();
-    name.starts_with("dapr-")
+    name.starts_with(RUNTIME_PREFIX)
         || name.starts_with("outrigger-") && ![names::DEGRADED, names::IDEMPOTENCY].contains(&name)
 }
 
@@ -206,6 +206,7 @@ impl<'a> Exchange<'a> {
         entry.rule.request.apply(&mut head.headers);
         backend.request.apply(&mut head.headers);
         head.headers.insert(marks::GATEWAY, named);
+        head.headers.extend(backend.variant.map(|it| (marks::VARIANT, it.into())));
         let body = self.check(entry, (head, &path), body).await?;
         let forward = Forward { x: self, rule: &entry.rule, backend: &backend.name, head, path };
         let mut reply = forward.answer(backend, body, upgrading, identity.as_deref()).await?;

@@ -39,7 +39,7 @@ pub(crate) enum RolloutCommand {
         /// How long the new version has all work before it has won.
         #[arg(long, value_name = "TIME", default_value = "10m")]
         bake: String,
-        /// How many calls or events it needs in each step.
+        /// How many calls or events it needs in each step, at least 30.
         #[arg(long, value_name = "COUNT", default_value_t = 200)]
         outcomes: u32,
         /// How long its first ready instance is waited for.

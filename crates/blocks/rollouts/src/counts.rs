@@ -1,4 +1,4 @@
-//! The outcomes of a version, and how they compare with those of another: by failures and by latency, for calls and for events.
+//! The outcomes of a version, and how they compare with those of another: by failures, latency and hangs, for calls and for events.
 
 use crate::tables::{Counts, Outcomes};
 use outrigger_resilience::rollout::Sample;
@@ -8,6 +8,8 @@ use std::time::Duration;
 const PER_DOUBLING: usize = 4;
 /// The first bucket that can count as slow: above 27 ms. Below that, scheduling decides more than the app.
 const SLOW_MIN: usize = 20;
+/// The first that can count as hanging: above 4.9 s.
+const HANGING_MIN: usize = 50;
 /// The share of slow outcomes below which latency is not judged, since a few slow ones come together.
 const SLOW_SHARE_MIN: f64 = 0.05;
 /// The timed outcomes that each version needs for that.
@@ -21,24 +23,33 @@ fn millis(bucket: usize) -> f64 {
     (bucket as f64 / PER_DOUBLING as f64).exp2()
 }
 
+fn add(buckets: &mut Vec<u64>, (bucket, count): (usize, &u64)) {
+    buckets.resize(buckets.len().max(bucket + 1), 0);
+    buckets[bucket] += count;
+}
+
+fn sum_from(buckets: &[u64], first: usize) -> u64 {
+    buckets.iter().skip(first).sum()
+}
+
 impl Outcomes {
     pub(crate) fn record(&mut self, took: Option<Duration>, has_failed: bool) {
         (self.count, self.failed) = (self.count + 1, self.failed + u64::from(has_failed));
-        took.into_iter().for_each(|took| *self.at(bucket(took)) += 1);
+        took.into_iter().for_each(|took| add(&mut self.times, (bucket(took), &1)));
     }
 
-    fn at(&mut self, bucket: usize) -> &mut u64 {
-        self.times.resize(self.times.len().max(bucket + 1), 0);
-        &mut self.times[bucket]
+    pub(crate) fn record_open(&mut self, age: Duration) {
+        add(&mut self.open, (bucket(age), &1));
     }
 
     fn add(&mut self, other: &Self) {
         (self.count, self.failed) = (self.count + other.count, self.failed + other.failed);
-        other.times.iter().enumerate().for_each(|(bucket, count)| *self.at(bucket) += count);
+        other.times.iter().enumerate().for_each(|it| add(&mut self.times, it));
+        other.open.iter().enumerate().for_each(|it| add(&mut self.open, it));
     }
 
     fn p99(&self) -> Option<usize> {
-        let mut above = self.times.iter().sum::<u64>() / 100;
+        let mut above = sum_from(&self.times, 0) / 100;
         self.times
             .iter()
             .rposition(|count| above.checked_sub(*count).map(|rest| above = rest).is_none())
@@ -48,25 +59,61 @@ impl Outcomes {
         self.p99().map(|it| millis(it).round())
     }
 
-    fn slower_than(&self, bucket: usize) -> Sample {
-        Sample { count: self.times.iter().sum(), bad: self.times.iter().skip(bucket).sum() }
+    fn compare(&self, old: &Self, kind: &'static str) -> impl Iterator<Item = Comparison> + use<> {
+        let by = |what, sample: &dyn Fn(&Self) -> Sample| Comparison {
+            kind,
+            what,
+            new: sample(self),
+            old: sample(old),
+        };
+        let twice = old.p99().map(|p99| p99 + PER_DOUBLING + 1);
+        let slow = twice.map(|it| it.max(SLOW_MIN)).map(|at| {
+            by(Bad::Slow(at), &|it| Sample {
+                count: sum_from(&it.times, 0),
+                bad: sum_from(&it.times, at),
+            })
+        });
+        let slow = slow.filter(|it| {
+            it.new.rate() >= SLOW_SHARE_MIN && it.new.count.min(it.old.count) >= TIMED_MIN
+        });
+        let at = twice.unwrap_or(0).max(HANGING_MIN);
+        // Those that have ended as late count for the old version, whose rare long handlers may not be running just now.
+        let mut hanging = by(Bad::Hanging(at), &|it| Sample {
+            count: it.count + sum_from(&it.open, at),
+            bad: sum_from(&it.open, at),
+        });
+        hanging.old.bad += sum_from(&old.times, at);
+        [by(Bad::Failed, &|it| Sample { count: it.count, bad: it.failed }), hanging]
+            .into_iter()
+            .chain(slow)
     }
+}
+
+/// What makes an outcome bad; perhaps from a bucket on.
+#[derive(Clone, Copy, Debug)]
+enum Bad {
+    Failed,
+    Slow(usize),
+    Hanging(usize),
 }
 
 /// One respect in which two versions are compared.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Comparison {
     kind: &'static str,
-    /// The time above which an outcome is bad; without it, a failure is.
-    slow_ms: Option<f64>,
+    what: Bad,
     pub(crate) new: Sample,
     pub(crate) old: Sample,
 }
 
 impl Comparison {
     pub(crate) fn describe(&self) -> String {
-        let Self { kind, slow_ms, new, old } = self;
-        let what = slow_ms.map_or("failed".to_owned(), |it| format!("took more than {it:.0} ms"));
+        let Self { kind, what, new, old } = self;
+        let what = match what {
+            Bad::Failed => "failed".to_owned(),
+            Bad::Slow(at) => format!("took more than {:.0} ms", millis(at - 1)),
+            Bad::Hanging(at) => format!("had not ended after {:.0} s", millis(at - 1) / 1_000.0),
+        };
         format!(
             "{} of its {} {kind} {what}, and {} of {} of the old version",
             new.bad, new.count, old.bad, old.count
@@ -75,6 +122,10 @@ impl Comparison {
 }
 
 impl Counts {
+    pub(crate) fn of(&mut self, is_event: bool) -> &mut Outcomes {
+        if is_event { &mut self.events } else { &mut self.calls }
+    }
+
     pub(crate) fn add(&mut self, other: &Self) {
         self.calls.add(&other.calls);
         self.events.add(&other.events);
@@ -84,32 +135,7 @@ impl Counts {
         self.calls.count + self.events.count
     }
 
-    pub(crate) fn compare<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Comparison> + 'a {
-        [("calls", &self.calls, &old.calls), ("events", &self.events, &old.events)]
-            .into_iter()
-            .flat_map(|(kind, new, old)| {
-                let failures = |it: &Outcomes| Sample { count: it.count, bad: it.failed };
-                let slow = old.p99().map(|p99| (p99 + PER_DOUBLING + 1).max(SLOW_MIN));
-                let slow = slow.map(|at| Comparison {
-                    kind,
-                    slow_ms: Some(millis(at - 1)),
-                    new: new.slower_than(at),
-                    old: old.slower_than(at),
-                });
-                let slow = slow.filter(|it| {
-                    it.new.rate() >= SLOW_SHARE_MIN && it.new.count.min(it.old.count) >= TIMED_MIN
-                });
-                [
-                    Some(Comparison {
-                        kind,
-                        slow_ms: None,
-                        new: failures(new),
-                        old: failures(old),
-                    }),
-                    slow,
-                ]
-                .into_iter()
-                .flatten()
-            })
+    pub(crate) fn compare(&self, old: &Self) -> impl Iterator<Item = Comparison> {
+        self.calls.compare(&old.calls, "calls").chain(self.events.compare(&old.events, "events"))
     }
 }

@@ -2,28 +2,20 @@
 
 use crate::{
     store::Rollouts,
-    tables::{App, Counts, Phase, ROLLOUTS, Report, Rollout},
+    tables::{App, Phase, ROLLOUTS, Report, Rollout},
+    tally::Tally,
 };
-use outrigger_kernel::{Deadline, Mono, World, within};
+use outrigger_kernel::{Deadline, Mono, within};
 use outrigger_keyspace::StoreFault;
-use outrigger_server::{
-    Host,
-    observation::{Observation, Observer, Outcome},
-};
+use outrigger_server::Host;
 use outrigger_work::until_done;
-use std::{
-    convert::Infallible,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// The pause between two turns, and the longest between two reports and between two looks at the SLO.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(3));
 /// How long the store must have worked before the lack of reports counts.
 const STEADY_AFTER: Duration = Duration::from_secs(15);
-/// The first outcomes of an instance are not timed, up to this number and for this long: it is warming up.
-const WARM_UP: (u64, Duration) = (100, Duration::from_secs(20));
 /// After this time without an instance, the versions that a rollout has replaced may be deployed again like any other.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 
@@ -40,51 +32,6 @@ pub(crate) fn instances(host: &Host, app: &App) -> Option<Vec<(String, bool)>> {
     Some(apps.map(|it| (it.profile.version, it.profile.ready)).collect())
 }
 
-/// The outcomes of this instance in the current round.
-struct Tally {
-    world: Arc<dyn World>,
-    state: Mutex<Tallied>,
-}
-
-#[derive(Debug, Default)]
-struct Tallied {
-    /// `None` without a running rollout.
-    round: Option<u64>,
-    counts: Counts,
-    /// How many there have been in all rounds, and when the first was.
-    all: (u64, Option<Mono>),
-}
-
-impl std::fmt::Debug for Tally {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.state.fmt(f)
-    }
-}
-
-impl Tally {
-    fn state(&self) -> MutexGuard<'_, Tallied> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn record(&self, is_event: bool, took: Duration, has_failed: bool) {
-        let Tallied { round: Some(_), counts, all } = &mut *self.state() else { return };
-        let now = self.world.mono();
-        all.0 += 1;
-        let is_warm = all.0 > WARM_UP.0 || now.since(*all.1.get_or_insert(now)) > WARM_UP.1;
-        if is_event { &mut counts.events } else { &mut counts.calls }
-            .record(is_warm.then_some(took), has_failed);
-    }
-}
-
-impl Observer for Tally {
-    fn observe(&self, it: &Observation<'_>) {
-        // Only the old version gets later attempts, and an event that has expired takes no time.
-        if it.attempts <= 1 && it.count > 0 && !it.took.is_zero() {
-            self.record(true, it.took, matches!(it.outcome, Outcome::Failed(_)));
-        }
-    }
-}
-
 pub(crate) struct Follower {
     host: Arc<Host>,
     rollouts: Rollouts,
@@ -96,7 +43,7 @@ pub(crate) struct Follower {
 
 impl Follower {
     pub(crate) fn new(host: &Arc<Host>, rollouts: Rollouts) -> Self {
-        let tally = Arc::new(Tally { world: Arc::clone(&host.world), state: Mutex::default() });
+        let tally = Tally::new(&host.world);
         host.metrics.observe_deliveries_with(Arc::clone(&tally) as _);
         Self {
             host: Arc::clone(host),
@@ -119,18 +66,10 @@ impl Follower {
             all.iter().map(|((namespace, id), it)| ((&**id, &**namespace), it.split())),
         );
         let own = all.into_iter().find(|(app, _)| *app == self.app).map(|(_, it)| it);
-        let (round, tally) =
-            (own.as_ref().filter(|it| it.is_running()).map(|it| it.round), Arc::clone(&self.tally));
-        {
-            let mut state = self.tally.state();
-            if state.round != round {
-                (state.round, state.counts) = (round, Counts::default());
-            }
-        }
+        let round = own.as_ref().filter(|it| it.is_running()).map(|it| it.round);
+        self.tally.set_round(round);
         if let Some(channel) = &self.host.app {
-            channel.set_watch(round.map(|_| {
-                Box::new(move |took, has_failed| tally.record(false, took, has_failed)) as _
-            }));
+            channel.set_watch(round.map(|_| Arc::clone(&self.tally) as _));
         }
         self.stand_by(own.as_ref());
         self.own.send_replace(own);
@@ -201,10 +140,7 @@ impl Follower {
         let is_due = turn.reported.as_ref().is_none_or(|(at, _)| now.since(*at) >= PAUSES.1);
         let is_ready = host.health.is_ready()
             && host.app.as_ref().is_none_or(|it| it.is_healthy() && it.closed_since().is_none());
-        let (round, counts) = {
-            let state = self.tally.state();
-            (state.round.unwrap_or(0), state.counts.clone())
-        };
+        let (round, counts) = self.tally.read();
         let last = turn.reported.as_ref().map(|(_, it)| it);
         if is_due
             || last.is_none_or(|it| {

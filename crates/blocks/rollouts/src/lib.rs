@@ -13,7 +13,7 @@
 //! | file | what |
 //! |---|---|
 //! | `progress.rs`, `counts.rs` | when a rollout goes on or back; what is compared. Both are pure |
-//! | `store.rs`, `follow.rs` | the commits; what each runtime does in the background |
+//! | `store.rs`, `follow.rs`, `tally.rs` | the commits; what each runtime does in the background; what an instance counts |
 #![forbid(unsafe_code)]
 
 pub mod api;
@@ -24,6 +24,7 @@ mod follow;
 mod progress;
 mod store;
 mod tables;
+mod tally;
 #[cfg(test)]
 mod tests;
 

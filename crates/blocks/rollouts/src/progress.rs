@@ -1,14 +1,19 @@
 //! When a rollout goes on, and when it goes back.
 
-use crate::tables::{Counts, Phase, Report, Rollout};
+use crate::{
+    counts::Comparison,
+    tables::{Counts, Phase, Report, Rollout},
+};
 use outrigger_kernel::Wall;
 use outrigger_resilience::rollout::{FAILURES_MIN, OUTCOMES_MIN, Sample, Split};
 use std::time::Duration;
 
 /// How long the new version may be without a ready instance.
 const UNREADY_MAX: Duration = Duration::from_secs(60);
-/// An instance counts as ready for this long after it has said so.
-const READY_FOR: Duration = Duration::from_secs(15);
+/// An instance counts as ready for this long after it has said so, which it does every three seconds.
+const READY_FOR: Duration = Duration::from_secs(5);
+/// The share of bad outcomes below which a version wins when there is no other to compare it with.
+const ALONE_BAD_MAX: f64 = 0.01;
 /// From this many standard deviations on, a step is not ended yet, until it has this many times its outcomes.
 const DOUBT: (f64, u64) = (1.5, 10);
 /// From this many on, a version that is baking is checked. Its baseline counts as at least so many outcomes until then.
@@ -90,9 +95,22 @@ impl Rollout {
         seen
     }
 
+    /// This plan as the rollout that follows `before`.
+    pub(crate) fn after(&self, before: Option<&Self>, now: Wall) -> Self {
+        Self {
+            started_ms: now.0,
+            since_ms: now.0,
+            round: before.map_or(0, |it| it.round) + 1,
+            ..self.clone()
+        }
+    }
+
     fn in_phase(&self, phase: Phase, seen: &Seen, now: Wall) -> Self {
         let mut next =
             Self { phase: phase.into(), round: self.round + 1, since_ms: now.0, ..self.clone() };
+        if seen.old.counts.count() >= OUTCOMES_MIN {
+            next.baseline = seen.old.counts.clone();
+        }
         next.old.extend(seen.old_versions.iter().cloned());
         next.old.sort();
         next.old.dedup();
@@ -121,11 +139,9 @@ impl Rollout {
             Phase::Stepping if self.step as usize + 1 < self.steps.len() => {
                 Self { step: self.step + 1, ..self.in_phase(Phase::Stepping, seen, now) }
             }
-            Phase::Stepping if self.bake_ms > 0 => Self {
-                baking_since_ms: now.0,
-                baseline: seen.old.counts.clone(),
-                ..self.in_phase(Phase::Baking, seen, now)
-            },
+            Phase::Stepping if self.bake_ms > 0 => {
+                Self { baking_since_ms: now.0, ..self.in_phase(Phase::Baking, seen, now) }
+            }
             _ => {
                 let done = self.in_phase(Phase::Done, seen, now);
                 let old = done.old.clone();
@@ -153,13 +169,25 @@ impl Rollout {
             return back(worse.describe());
         } else if let Some(page) = page.filter(|_| self.percent() > 0.0) {
             return back(format!("the SLO {} pages: {page}", self.slo()));
-        } else if phase == Phase::Baking && old.is_ready(now) && self.is_suspected(&new.counts) {
+        } else if phase == Phase::Baking
+            && old.is_ready(now)
+            && self.suspicion(&new.counts).is_some()
+        {
             return Next::Become(Box::new(self.in_phase(Phase::Checking, seen, now)));
         }
+        let alone = self
+            .suspicion(&new.counts)
+            .filter(|it| !old.is_ready(now) && it.new.rate() >= ALONE_BAD_MAX);
         match (self.awaits(seen, now), phase) {
             (Some(what), _) => Next::Wait(what),
+            (None, _) if let Some(worse) = alone.filter(|_| self.percent() > 0.0) => {
+                if is_steady && now.since(old.ready.max(Wall(self.since_ms))) >= 3 * READY_FOR {
+                    back(format!("{}, which has no ready instance now", worse.describe()))
+                } else {
+                    Next::Wait("a ready instance of the old version".to_owned())
+                }
+            }
             (None, Phase::Checking) => Next::Become(Box::new(Self {
-                baseline: old.counts.clone(),
                 was_checked: true,
                 ..self.in_phase(Phase::Baking, seen, now)
             })),
@@ -167,14 +195,14 @@ impl Rollout {
         }
     }
 
-    /// Whether it does worse than the old version did. That may be an outage which would hit both.
-    fn is_suspected(&self, new: &Counts) -> bool {
+    /// How it does worse than the old version did. That may be an outage which would hit both.
+    fn suspicion(&self, new: &Counts) -> Option<Comparison> {
         let padded = |it: Sample| Sample {
             count: it.count.max(if self.was_checked { 0 } else { SUSPICION.1 }),
             ..it
         };
         new.compare(&self.baseline)
-            .any(|it| it.new.bad >= FAILURES_MIN && it.new.excess(padded(it.old)) > SUSPICION.0)
+            .find(|it| it.new.bad >= FAILURES_MIN && it.new.excess(padded(it.old)) > SUSPICION.0)
     }
 
     /// What the round lacks to end.
@@ -207,7 +235,7 @@ impl Rollout {
                 "calls or events: {} has had {count} of {}",
                 self.version, self.outcomes_min
             ),
-            _ if is_compared && old.counts.count() < OUTCOMES_MIN.min(self.outcomes_min) => {
+            _ if is_compared && old.counts.count() < OUTCOMES_MIN => {
                 "calls or events of the old version".to_owned()
             }
             _ if is_compared && count < DOUBT.1 * self.outcomes_min && is_doubtful() => {

@@ -123,4 +123,7 @@ pub(crate) struct Outcomes {
     /// At index N, how many took up to 2^(N/4) milliseconds, and longer than those before.
     #[prost(uint64, repeated, tag = "3")]
     pub(crate) times: Vec<u64>,
+    /// The same for those that have not ended yet, by their age. They are not in `count`.
+    #[prost(uint64, repeated, tag = "4")]
+    pub(crate) open: Vec<u64>,
 }

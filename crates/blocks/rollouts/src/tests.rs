@@ -2,7 +2,7 @@
 
 use crate::{
     progress::Next,
-    tables::{Counts, Phase, Report, Rollout, Step},
+    tables::{Counts, Outcomes, Phase, Report, Rollout, Step},
 };
 use outrigger_kernel::Wall;
 use outrigger_resilience::sticky_key;
@@ -151,4 +151,32 @@ fn a_step_waits_for_outcomes_and_a_page_ends_it() {
     assert!(
         matches!(stepping.next(&seen, now, Some("it burns"), true), Next::Become(it) if it.cause().ends_with("pages: it burns"))
     );
+}
+
+/// What follows a last step in which the new version has had these calls, and the old one 200 good ones.
+fn verdict(new: impl Fn(&mut Outcomes), ready_ms: [u64; 2]) -> Option<(Phase, String)> {
+    let rollout = Rollout { phase: Phase::Stepping.into(), bake_ms: 0, ..plan(&[(50.0, 1)]) };
+    let mut all = reports(0, 0);
+    for (report, ready_ms) in all.iter_mut().zip(ready_ms) {
+        report.ready_ms = ready_ms;
+        let count = if ready_ms > 0 { 200 } else { 0 };
+        (0..count).for_each(|_| report.counts.calls.record(Some(Duration::from_millis(20)), false));
+    }
+    new(&mut all[1].counts.calls);
+    match rollout.next(&rollout.seen(&all), Wall(MINUTE), None, true) {
+        Next::Become(it) => Some((it.phase(), it.cause().to_owned())),
+        Next::Wait(_) => None,
+    }
+}
+
+#[test]
+fn a_version_that_hangs_has_died_or_fails_alone_does_not_win() {
+    let open = |seconds| {
+        move |it: &mut Outcomes| (0..40).for_each(|_| it.record_open(Duration::from_secs(seconds)))
+    };
+    assert_eq!(verdict(open(1), [MINUTE; 2]).unwrap().0, Phase::Done);
+    assert!(verdict(open(20), [MINUTE; 2]).unwrap().1.contains("had not ended after 5 s"));
+    assert_eq!(verdict(|_| (), [MINUTE, MINUTE - 6_000]), None);
+    assert_eq!(verdict(|_| (), [0, MINUTE]).unwrap().0, Phase::Done);
+    assert_eq!(verdict(|it| it.failed = 200, [0, MINUTE]).unwrap().0, Phase::RolledBack);
 }

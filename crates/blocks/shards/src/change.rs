@@ -305,16 +305,29 @@ impl Sharded {
             .epoch_min;
         let changes = guard.as_ref().is_none_or(|(epoch, _)| *epoch < epoch_min);
         if changes && !is_dry_run {
-            self.put(shard, guard.as_ref().map(|(_, etag)| &**etag), map).await?;
-            if !matches!(map.phase, Phase::Moving(_)) {
-                let phase = Phase::Sweeping(map.shards.iter().map(|it| it.name.clone()).collect());
-                // Other shards may be waiting to be accepted, so only the first is asked.
-                let (first, next) =
-                    (&map.shards[0].name, Map { epoch: map.epoch + 1, phase, ..map.clone() });
-                if let Ok(Some(etag)) = self.confirmed(first, map).await {
-                    self.put(first, Some(&etag), &next).await?;
-                }
-            }
+            let phase = Phase::Sweeping(map.shards.iter().map(|it| it.name.clone()).collect());
+            let (first, mut next) =
+                (&map.shards[0].name, Map { epoch: map.epoch + 1, phase, ..map.clone() });
+            // Only this store gets that epoch. So the one that it replaces is refused, if another runtime still reaches it.
+            next.shards
+                .iter_mut()
+                .filter(|it| it.name == shard)
+                .for_each(|it| it.epoch_min = map.epoch + 1);
+            // Other shards may be waiting to be accepted, so only the first is asked.
+            let is_next = match map.phase {
+                Phase::Moving(_) => false,
+                _ if first == shard => true,
+                _ => match self.confirmed(first, map).await {
+                    Ok(Some(etag)) => self.put(first, Some(&etag), &next).await?,
+                    _ => false,
+                },
+            };
+            self.put(
+                shard,
+                guard.as_ref().map(|(_, etag)| &**etag),
+                if is_next { &next } else { map },
+            )
+            .await?;
         }
         Ok(plan(map, &Units::of(&map.layout, None, None), None, changes))
     }

@@ -128,7 +128,7 @@ impl Sharded {
         let mut units = Units::of(&layout, None, None);
         units.balance(&shards, 0.0);
         layout.ranges = units.ranges(0);
-        let adopted_at_ms = if is_adopted { self.world.wall().0 } else { 0 };
+        let adopted_at_ms = if is_adopted || stores.len() == 1 { self.world.wall().0 } else { 0 };
         let map = Map {
             id: self.world.random() >> 11,
             epoch: 1,

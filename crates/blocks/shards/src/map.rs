@@ -24,7 +24,7 @@ pub(crate) struct Map {
     pub(crate) id: u64,
     /// Grows with each decision.
     pub(crate) epoch: u64,
-    /// When the first shard, which had keys before, was taken over; 0 if it had none.
+    /// When the first shard, which had keys before or was the only one, was taken over; 0 otherwise.
     pub(crate) adopted_at_ms: u64,
     /// The first one decides the next map.
     pub(crate) shards: Vec<Shard>,

@@ -10,7 +10,7 @@ use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
     ANSWER_BYTES_MAX, ApplyError, Change, ExternalStore, GetError, Item, Listing, OPERATIONS_MAX,
-    Refusal,
+    Refusal, Set,
 };
 use outrigger_work::planted::Bug;
 use std::{collections::BTreeMap, time::Duration};
@@ -241,7 +241,22 @@ impl Sharded {
             };
             *etag = Some(own.to_owned());
         }
-        self.commit((shard, &guard), changes, deadline).await
+        // Until keys have moved, runtimes may still use the store directly, and know an inbox id only by its old key.
+        let is_shared = map.adopted_at_ms > 0 && map.layout.version == 0;
+        let twin = changes.iter().filter(|_| is_shared).find_map(|it| match it {
+            Change::Set(set) => Some((
+                set.key.clone(),
+                Set { key: self.old_key(&set.key)?.to_owned(), ..set.clone() },
+            )),
+            _ => None,
+        });
+        changes.extend(twin.iter().map(|(_, set)| Change::Set(set.clone())));
+        match (self.commit((shard, &guard), changes, deadline).await, twin) {
+            (Err(ApplyError::EtagMismatch { key }), Some((id, old))) if key == old.key => {
+                Err(ApplyError::EtagMismatch { key: id })
+            }
+            (applied, _) => applied,
+        }
     }
 
     /// Applies changes if the shard's guard has this etag, and returns whether it had.
@@ -271,16 +286,17 @@ impl Sharded {
         }
     }
 
+    /// The key that an inbox id has in a store without shards, if `key` is that of an id.
+    fn old_key<'a>(&self, key: &'a str) -> Option<&'a str> {
+        let (old, _) = key.split_once(BESIDE)?;
+        (self.prefix.shard_key(old).is_some() && old[self.prefix.0.len()..].starts_with("inbox:"))
+            .then_some(old)
+    }
+
     /// The marker of an inbox id from before the store was sharded, if `key` is that of an id.
     async fn old_id(&self, key: &str) -> Result<Option<Item>, GetError> {
-        let Some((old, _)) =
-            key.split_once(BESIDE).filter(|(old, _)| self.prefix.shard_key(old).is_some())
-        else {
-            return Ok(None);
-        };
-        if self.world.wall().since(Wall(self.map().await?.adopted_at_ms)) > OLD_IDS_KEPT
-            || !old[self.prefix.0.len()..].starts_with("inbox:")
-        {
+        let Some(old) = self.old_key(key) else { return Ok(None) };
+        if self.world.wall().since(Wall(self.map().await?.adopted_at_ms)) > OLD_IDS_KEPT {
             return Ok(None);
         }
         Ok(Box::pin(self.read(&[old.to_owned()])).await?.pop().flatten())

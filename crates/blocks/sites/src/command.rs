@@ -2,7 +2,7 @@
 
 use crate::api::{
     http::{GetSite, ListConflicts, PromoteSite, ResetSite},
-    messages::{Promotion, SiteConflict, SiteReset, SiteStatus},
+    messages::{ConflictQuery, Promotion, SiteConflict, SiteReset, SiteStatus},
 };
 use outrigger_command::{
     Commands, Context, Outcome,
@@ -33,7 +33,7 @@ enum SiteCommand {
         #[command(flatten)]
         at: StoreArgs,
     },
-    /// Print the latest conflicts, with the values that have won and lost.
+    /// Print the conflicts of the last day, with the values that have won and lost.
     Conflicts {
         #[command(flatten)]
         at: StoreArgs,
@@ -73,17 +73,28 @@ impl Commands for Command {
             (&at.args.runtime.client(&context)?, at.args.output.format(), &*at.store);
         match &given.command {
             Status { .. } => print(format, &GetSite::call(client, [store]).send("the site").await?),
-            Conflicts { .. } => conflicts(
-                format,
-                &ListConflicts::call(client, [store]).send("the conflicts").await?.conflicts,
-            ),
+            Conflicts { .. } => {
+                let (mut all, mut after) = (Vec::new(), None);
+                loop {
+                    let query = ConflictQuery { after: after.into() };
+                    let page = ListConflicts::call(&at.args.runtime.client(&context)?, [store])
+                        .query(&query)
+                        .send("the conflicts")
+                        .await?;
+                    all.extend(page.conflicts);
+                    after = page.next;
+                    if after.is_none() {
+                        break conflicts(format, &all);
+                    }
+                }
+            }
             Promote { force, .. } => {
                 let done = PromoteSite::call(client, [store])
                     .json(&Promotion { force: *force })
                     .send("the promotion")
                     .await
                     .inspect_err(|failure| if failure.exit() == Exit::Timeout {
-                        output::note("The request stands for 20 seconds from its start. See with outrigger site status who takes the writes.");
+                        output::note("The request stands for 20 seconds from its start. If the old writer has got it, that has stopped, and this site takes over when the last writes have arrived. See with outrigger site status who takes the writes.");
                     })?;
                 output::done(
                     format,

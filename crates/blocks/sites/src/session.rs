@@ -249,6 +249,10 @@ impl ExternalStore for Session {
         }))
     }
 
+    fn unlisted(&self) -> Option<&'static str> {
+        Some("sets, maps and earlier siblings")
+    }
+
     fn for_session(&self, context: &str) -> Option<Arc<dyn ExternalStore>> {
         Some(Arc::new(Self::new(Arc::clone(&self.site), context)))
     }

@@ -55,11 +55,11 @@ impl Site {
             .map(|it| Some(it.at_ms).filter(|at| *at > 0).unwrap_or(acknowledged.at_ms))
             .filter(|at| *at > 0);
         let is_connected = now.since(Wall(at_ms)) < CONNECTED_WITHIN;
-        let cause = if heard.cause.is_empty() {
-            "it has not connected, or a copy is under way".to_owned()
-        } else {
-            heard.cause
-        };
+        let cause = match heard.cause {
+cause if !cause.is_empty() => cause,
+_ if heard.at_ms == 0 => "it has not connected".to_owned(),
+_ => "nothing has been confirmed for ten seconds; a large write or a copy may be under way".to_owned(),
+};
         Ok(PeerStatus {
             site: name.to_owned(),
             connected: is_connected,

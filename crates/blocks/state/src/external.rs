@@ -115,6 +115,11 @@ pub trait ExternalStore: Send + Sync + 'static {
         None
     }
 
+    /// What it can hold that no listing shows, in words.
+    fn unlisted(&self) -> Option<&'static str> {
+        None
+    }
+
     /// What the keys that it takes begin with.
     fn key_prefix(&self) -> &str {
         ""

@@ -1,6 +1,6 @@
 //! The channel to one app instance: a connection pool with a concurrency limit.
 
-use super::{Requirements, requirements::REQUIREMENTS};
+use super::{AppProtocol, Requirements, requirements::REQUIREMENTS};
 use crate::{
     AccessList, Body, CallError, Caller, ClientTls, Gate, Inbound, Phase, Timeouts, body,
     http_client::{
@@ -24,7 +24,6 @@ use std::{
     fmt,
     net::SocketAddr,
     path::PathBuf,
-    str::FromStr,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -32,78 +31,6 @@ use std::{
     time::Duration,
 };
 use tokio::sync::OwnedSemaphorePermit;
-
-/// The protocol that an app serves on its port.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum AppProtocol {
-    /// HTTP/1.1.
-    #[default]
-    Http,
-    /// HTTP/1.1 over TLS. The certificate is not verified: it is the local app's, and self-signed.
-    Https,
-    /// HTTP/2 without TLS, with prior knowledge.
-    H2c,
-    /// gRPC.
-    Grpc,
-    /// gRPC over TLS; the certificate is not verified.
-    Grpcs,
-}
-
-impl AppProtocol {
-    /// Whether the app speaks gRPC.
-    #[must_use]
-    pub fn is_grpc(self) -> bool {
-        matches!(self, Self::Grpc | Self::Grpcs)
-    }
-
-    /// Whether the app speaks HTTP/2, which is what gRPC travels on.
-    #[must_use]
-    pub fn is_http2(self) -> bool {
-        self.wire().0 == Protocol::Http2
-    }
-
-    /// The protocol's name in settings.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Http => "http",
-            Self::Https => "https",
-            Self::H2c => "h2c",
-            Self::Grpc => "grpc",
-            Self::Grpcs => "grpcs",
-        }
-    }
-
-    fn wire(self) -> (Protocol, Security) {
-        match self {
-            Self::Http => (Protocol::Http1, Security::Plain),
-            Self::Https => (Protocol::Http1, Security::Unchecked),
-            Self::H2c | Self::Grpc => (Protocol::Http2, Security::Plain),
-            Self::Grpcs => (Protocol::Http2, Security::Unchecked),
-        }
-    }
-}
-
-/// The error for an unknown protocol name.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not an app protocol: http, https, h2c, grpc or grpcs")]
-pub struct UnknownProtocol(pub String);
-
-impl FromStr for AppProtocol {
-    type Err = UnknownProtocol;
-
-    fn from_str(name: &str) -> Result<Self, UnknownProtocol> {
-        let all = [Self::Http, Self::Https, Self::H2c, Self::Grpc, Self::Grpcs];
-        let found = all.into_iter().find(|p| p.as_str().eq_ignore_ascii_case(name));
-        found.ok_or_else(|| UnknownProtocol(name.to_owned()))
-    }
-}
-
-impl fmt::Display for AppProtocol {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
 
 /// Where an app listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -196,7 +123,7 @@ pub struct AppChannel {
     inbound: ArcSwapOption<Opaque<Arc<Inbound>>>,
     response_hook: OnceLock<ResponseHook>,
     is_callback: OnceLock<CallbackTest>,
-    watch: ArcSwapOption<CallWatch>,
+    watch: ArcSwapOption<Arc<dyn CallWatch>>,
     version: ArcSwap<String>,
     pub(crate) no_retry: NoRetryTraces,
     /// Set for an app of another process.
@@ -467,7 +394,7 @@ impl AppChannel {
     }
 
     /// Replaces the watch of the app's invocations.
-    pub fn set_watch(&self, watch: Option<CallWatch>) {
+    pub fn set_watch(&self, watch: Option<Arc<dyn CallWatch>>) {
         self.watch.store(watch.map(Arc::new));
     }
 
@@ -568,7 +495,7 @@ impl AppChannel {
     ) -> Result<Response<Body>, CallError> {
         let trace = request.head.headers.get(header::TRACE).cloned();
         let watched =
-            self.watch.load().as_ref().map(|it| Watched::begin(Arc::clone(it), &self.world));
+            self.watch.load().as_ref().map(|it| Watched::begin(Arc::clone(&**it), &self.world));
         let mut result = self.exchange(request, timeouts).await;
         watched.into_iter().for_each(|it| it.end(&mut result));
         let mut response = result?;

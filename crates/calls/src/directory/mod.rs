@@ -10,6 +10,7 @@
 mod cells;
 mod channel;
 mod lookup;
+mod protocol;
 mod requirements;
 mod resolve;
 mod table;
@@ -17,10 +18,10 @@ mod target;
 
 pub use cells::Cells;
 pub use channel::{
-    AppChannel, AppProtocol, AppTarget, CallbackTest, ChannelSettings, RequestFilter, ResponseHook,
-    UnknownProtocol,
+    AppChannel, AppTarget, CallbackTest, ChannelSettings, RequestFilter, ResponseHook,
 };
 pub use lookup::{Lookup, LookupSettings};
+pub use protocol::{AppProtocol, UnknownProtocol};
 #[cfg(test)]
 pub(crate) use requirements::REQUIREMENTS;
 pub(crate) use requirements::Requirements;

@@ -150,7 +150,7 @@ impl Pool {
         let length = request.body().upload.length();
         let headers = request.headers_mut();
         headers.insert(HOST, headers.get(marks::GATEWAY).unwrap_or(self.authority()).clone());
-        if length.is_none() && headers.contains_key(marks::UPGRADE) {
+        if length.is_none() && outgoing.head.method == Method::GET {
             // The library sends no body with a GET unless it is told how.
             headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }

@@ -6,12 +6,19 @@ use http::{HeaderMap, Response};
 use outrigger_kernel::{Mono, World};
 use std::{sync::Arc, time::Duration};
 
-/// Is told of each call how long its response took to begin, and whether the app has failed at it.
-pub type CallWatch = Box<dyn Fn(Duration, bool) + Send + Sync>;
+/// Is told of each call of an app.
+pub trait CallWatch: Send + Sync {
+    /// A call begins. The result is dropped when its response does.
+    fn begin(&self) -> Box<dyn Send + Sync>;
+
+    /// A call has ended. Its response `took` so long to begin.
+    fn end(&self, took: Duration, has_failed: bool);
+}
 
 /// One call. It is reported when this is dropped, so also if its caller has given up.
 pub(crate) struct Watched {
-    watch: Option<Arc<CallWatch>>,
+    watch: Option<Arc<dyn CallWatch>>,
+    open: Option<Box<dyn Send + Sync>>,
     world: Arc<dyn World>,
     began: Mono,
     took: Option<Duration>,
@@ -26,8 +33,9 @@ fn is_failure(headers: &HeaderMap) -> bool {
 }
 
 impl Watched {
-    pub(crate) fn begin(watch: Arc<CallWatch>, world: &Arc<dyn World>) -> Box<Self> {
+    pub(crate) fn begin(watch: Arc<dyn CallWatch>, world: &Arc<dyn World>) -> Box<Self> {
         Box::new(Self {
+            open: Some(watch.begin()),
             watch: Some(watch),
             world: Arc::clone(world),
             began: world.mono(),
@@ -37,7 +45,7 @@ impl Watched {
     }
 
     pub(crate) fn end(mut self: Box<Self>, result: &mut Result<Response<Body>, CallError>) {
-        self.took = Some(self.world.mono().since(self.began));
+        (self.open, self.took) = (None, Some(self.world.mono().since(self.began)));
         match result {
             Err(error) if error.nothing_sent() || matches!(error, CallError::RequestBody(_)) => {
                 self.watch = None
@@ -63,7 +71,7 @@ impl Watched {
 impl Drop for Watched {
     fn drop(&mut self) {
         if let Some(watch) = &self.watch {
-            watch(
+            watch.end(
                 self.took.unwrap_or_else(|| self.world.mono().since(self.began)),
                 self.has_failed,
             );

@@ -74,6 +74,7 @@ type Connected = (Connection, Option<Address>);
 /// One page of a `SCAN`.
 pub(super) struct Scanned {
     pub(super) cursor: String,
+    /// Those that are not UTF-8 are left out, since no request can name them.
     pub(super) keys: Vec<String>,
     /// The id of the server's process, for which alone the cursor is valid; empty if it is not known.
     pub(super) run: String,
@@ -211,9 +212,11 @@ impl RedisClient {
     pub(super) async fn scan(&self, slot: u16, command: &Cmd) -> Result<Scanned, RedisFault> {
         let (shared, mut all) = (self.shared().await?, Pipeline::new());
         all.add_command(command.clone()).cmd("INFO").arg("server");
-        let scanned = |(cursor, keys), info: Option<redis::InfoDict>, nodes| Scanned {
+        let scanned = |(cursor, keys): (String, Vec<Vec<u8>>),
+                       info: Option<redis::InfoDict>,
+                       nodes| Scanned {
             cursor,
-            keys,
+            keys: keys.into_iter().filter_map(|key| String::from_utf8(key).ok()).collect(),
             run: info.and_then(|it| it.get("run_id")).unwrap_or_default(),
             nodes,
             is_of_another: false,

@@ -144,7 +144,7 @@ fn bodies_in_both_versions() {
 #[test]
 fn a_violation_is_short() {
     let contract = load(&taking("3.1.0", "A: {additionalProperties: {type: string}}")).unwrap();
-    let body = format!(r#"{{"{}": 1}}"#, "é".repeat(9000));
+    let body = format!(r#"{{"{}": 1}}"#, "\u{e9}".repeat(9000));
     assert_eq!(answer(&contract, POST, &body).chars().count(), "400 ".len() + 300);
 }
 

@@ -40,7 +40,9 @@ pub struct OutsideCall<'a> {
     pub timeouts: Timeouts,
 }
 
-fn from_outside(edits: HeaderEdits<'_>, keeps_mark: bool) -> HeaderEdits<'_> {
+fn from_outside(mut edits: HeaderEdits<'_>, keeps_mark: bool) -> HeaderEdits<'_> {
+    // Servers that were not written for Dapr may take all metadata for text.
+    edits.set.retain(|(name, _)| name != crate::names::GRPC_TRACE_BIN);
     HeaderEdits { remove: &RUNTIME_HEADERS[usize::from(keeps_mark)..], forwarding: None, ..edits }
 }
 

@@ -22,7 +22,7 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio_rustls::TlsAcceptor;
-use tokio_util::{either::Either, sync::CancellationToken};
+use tokio_util::{either::Either, sync::CancellationToken, task::task_tracker::TaskTrackerToken};
 
 /// The streams of one HTTP/2 connection, and how long the client may leave a response unread.
 const STREAMS: (u32, Duration) = (256, Duration::from_secs(60));
@@ -56,17 +56,18 @@ pub trait ClientRequests: Send + Sync + 'static {
 #[derive(Clone, Debug)]
 pub struct Upgrading {
     connection: OnUpgrade,
-    /// The connection goes on counting as open and in use.
-    _held: Arc<(InFlight, Arc<Client>)>,
+    cut: CancellationToken,
+    /// The connection goes on counting as open and in use, and a drain waits for it.
+    _held: Arc<(InFlight, Arc<Client>, TaskTrackerToken)>,
 }
 
 impl Upgrading {
-    /// Gives `received` what the client sends, and sends it `content`, until that ends.
+    /// Gives `received` what the client sends, and sends it `content`, until that ends or the time to drain is over.
     pub async fn relay(self, received: oneshot::Sender<Body>, content: Body) {
         let Ok(upgraded) = self.connection.clone().await else { return };
         let (reader, writer) = tokio::io::split(TokioIo::new(upgraded));
         drop(received.send(body::from_reader(reader)));
-        body::write_to(content, writer).await;
+        self.cut.run_until_cancelled(body::write_to(content, writer)).await;
     }
 }
 
@@ -101,6 +102,7 @@ pub fn serve_clients(
                 Arc::clone(&requests),
                 builder.clone(),
             );
+            let (open, cut) = (server.open.clone(), shutdown.cut.clone());
             async move {
                 let address =
                     client(&socket).map_or(Ipv4Addr::LOCALHOST.into(), |it| it.to_canonical());
@@ -129,9 +131,13 @@ pub fn serve_clients(
                 );
                 let answer = move |mut request: Request<Incoming>| {
                     if request.headers().contains_key(UPGRADE) {
-                        let held = Arc::new((counted.begin(), Arc::clone(&client)));
+                        let held = Arc::new((counted.begin(), Arc::clone(&client), open.token()));
                         let connection = hyper::upgrade::on(&mut request);
-                        request.extensions_mut().insert(Upgrading { connection, _held: held });
+                        request.extensions_mut().insert(Upgrading {
+                            connection,
+                            cut: cut.clone(),
+                            _held: held,
+                        });
                     }
                     Arc::clone(&requests).answer(Arc::clone(&client), request.map(body::streamed))
                 };

@@ -11,6 +11,11 @@ use std::{fmt, time::Duration};
 pub trait Observer: fmt::Debug + Send + Sync + 'static {
     /// Takes an operation that has just ended.
     fn observe(&self, observation: &Observation<'_>);
+
+    /// The first attempt of a delivery begins. The result is dropped when it ends.
+    fn begin_delivery(&self) -> Option<Box<dyn Send + Sync>> {
+        None
+    }
 }
 
 /// The kind of an operation. The numbers are stored.

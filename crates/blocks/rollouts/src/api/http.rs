@@ -11,6 +11,7 @@ use crate::{
     tables::{App, Phase, Rollout, Step},
 };
 use outrigger_kernel::Wall;
+use outrigger_resilience::rollout::OUTCOMES_MIN;
 use outrigger_resources::spellings;
 use outrigger_server::{
     clock::{lifetime, rfc3339},
@@ -21,6 +22,7 @@ use outrigger_server::{
     },
     routes,
 };
+use std::collections::BTreeSet;
 
 const STEPS_MAX: usize = 20;
 /// The longest time of a step, of baking and of waiting.
@@ -51,7 +53,7 @@ routes! {
         answer: Json<RolloutStatus>,
         handler: promote,
     }
-    /// Rolls back, also after the rollout is done.
+    /// Rolls back; also after the rollout is done, while the old version is there.
     AbortRollout: Admin POST ALPHA1 "rollouts/{app}/abort" {
         console: Write,
         answer: Json<RolloutStatus>,
@@ -78,7 +80,7 @@ fn millis(text: &str) -> Result<u64, Fault> {
     let time = if ["0", "0s", "0m"].contains(&text.trim()) {
         Some(Default::default())
     } else {
-        lifetime(text.trim()).map_err(|why| malformed(&why))?
+        lifetime(text.trim()).ok().flatten()
     };
     let time =
         time.and_then(|it| u64::try_from(it.as_millis()).ok()).filter(|it| *it <= TIME_MAX_MS);
@@ -177,33 +179,41 @@ async fn change(
     }
 }
 
+fn plan(new: NewRollout) -> Result<Rollout, Fault> {
+    let (version, outcomes_min) =
+        (new.version.trim().to_owned(), new.outcomes.unwrap_or(200).into());
+    if !(1..=128).contains(&version.len()) || version.contains(char::is_control) {
+        return Err(malformed("a version has 1 to 128 bytes"));
+    } else if outcomes_min < OUTCOMES_MIN {
+        return Err(malformed(&format!(
+            "versions cannot be compared by fewer than {OUTCOMES_MIN} outcomes"
+        )));
+    }
+    Ok(Rollout {
+        steps: steps(&new.steps)?,
+        bake_ms: millis(new.bake.as_deref().unwrap_or("10m"))?,
+        ready_within_ms: millis(new.ready_within.as_deref().unwrap_or("10m"))?,
+        outcomes_min,
+        slo: new.slo,
+        version,
+        ..Rollout::default()
+    })
+}
+
+/// The versions of `app` that have an instance, or a ready one.
+fn versions(x: &Exchange<'_>, app: &App, must_be_ready: bool) -> BTreeSet<String> {
+    let all = instances(x.host, app).into_iter().flatten();
+    all.filter(|(_, is_ready)| *is_ready || !must_be_ready).map(|(it, _)| it).collect()
+}
+
 async fn start(
     x: &Exchange<'_>,
     request: Request<'_, StartRollout>,
 ) -> Result<Json<RolloutStatus>, Fault> {
-    let (app, new) = (named(x, &request.path()?[0])?, request.json().await?);
-    let version = new.version.trim().to_owned();
-    if !(1..=128).contains(&version.len()) || version.contains(char::is_control) {
-        return Err(malformed("a version has 1 to 128 bytes"));
-    }
+    let (app, plan) = (named(x, &request.path()?[0])?, plan(request.json().await?)?);
     let conflict = |why: String| Fault::new(&codes::CONFLICT, why);
-    let mut old: Vec<_> = instances(x.host, &app)
-        .into_iter()
-        .flatten()
-        .map(|(it, _)| it)
-        .filter(|it| *it != version)
-        .collect();
-    old.sort();
-    old.dedup();
-    let plan = Rollout {
-        steps: steps(&new.steps)?,
-        bake_ms: millis(new.bake.as_deref().unwrap_or("10m"))?,
-        ready_within_ms: millis(new.ready_within.as_deref().unwrap_or("10m"))?,
-        outcomes_min: new.outcomes.unwrap_or(200).into(),
-        slo: new.slo,
-        version,
-        ..Rollout::default()
-    };
+    let mut old = versions(x, &app, false);
+    let is_deployed = old.remove(&plan.version);
     let mut page = None;
     if let Some(slo) = &plan.slo {
         page = Box::pin(outrigger_insight::api::slos::page_of(x.host, slo)).await?;
@@ -220,6 +230,21 @@ async fn start(
             "another rollout, of {}, is running: wait for it, or abort it",
             it.version
         ))),
+        // It has all work already, and a loser must not get any back.
+        Some(it)
+            if is_deployed
+                && !it.losers.contains(&plan.version)
+                && old.iter().all(|one| it.losers.contains(one)) =>
+        {
+            Ok(match it.version == plan.version {
+                true => it.clone(),
+                false => Rollout {
+                    phase: Phase::Done.into(),
+                    losers: it.losers.clone(),
+                    ..plan.after(Some(it), now)
+                },
+            })
+        }
         _ if old.is_empty() => Err(malformed(&format!(
             "no instance of {} with another version than {} is running",
             app.1, plan.version
@@ -233,14 +258,7 @@ async fn start(
             let is_alone = old.iter().all(|it| losers.contains(it));
             losers.retain(|it| *it != plan.version && !(is_alone && old.contains(it)));
             let old = old.iter().filter(|it| !losers.contains(it)).cloned().collect();
-            Ok(Rollout {
-                started_ms: now.0,
-                since_ms: now.0,
-                round: before.map_or(0, |it| it.round) + 1,
-                old,
-                losers,
-                ..plan.clone()
-            })
+            Ok(Rollout { old, losers, ..plan.after(before, now) })
         }
     })
     .await
@@ -279,8 +297,12 @@ async fn promote(
         (it, _) if it.phase() == Phase::RolledBack => {
             conflict(format!("{} was rolled back: {}", it.version, it.cause()))
         }
-        (it, _) if it.phase() == Phase::Waiting => {
-            conflict(format!("no instance of {} is ready yet", it.version))
+        (it, seen)
+            if it.phase() == Phase::Waiting
+                || !versions(x, &app, true).contains(&it.version)
+                || !seen.new.is_ready(now) && now.since(Wall(it.since_ms)).as_secs() > 1 =>
+        {
+            conflict(format!("no instance of {} is ready", it.version))
         }
         (it, seen) => Ok(it.promoted(seen, now)),
     })
@@ -294,6 +316,18 @@ async fn abort(
     let app = named(x, &request.path()?[0])?;
     change(x, &app, |found, now| match found.ok_or_else(|| not_found(&app))? {
         (it, _) if it.phase() == Phase::RolledBack => Ok(it.clone()),
+        (it, _)
+            if it.phase() == Phase::Done
+                && !versions(x, &app, true).iter().any(|one| it.old.contains(one)) =>
+        {
+            Err(Fault::new(
+                &codes::CONFLICT,
+                format!(
+                    "{} has won, and the old version has no ready instance to go back to",
+                    it.version
+                ),
+            ))
+        }
         (it, _) => Ok(it.rolled_back("an operator aborted it".to_owned(), now)),
     })
     .await

@@ -12,7 +12,7 @@ outrigger_server::catalogue! {
     SIBLINGS = "ERR_SITE_SIBLINGS", "", 409, FailedPrecondition,
         "Read the siblings, and save their merged value with their etag.";
     NO_HAND_OVER = "ERR_SITE_NO_HAND_OVER", "", 504, DeadlineExceeded,
-        "See outrigger site status. If the old writer is lost, --force promotes without its last writes.";
+        "See outrigger site status. On a slow link the old writer may have stopped already, and this site takes over when its last writes have arrived. If it is lost, --force promotes without its last writes.";
     TOO_LARGE = "ERR_SITE_TOO_LARGE", "", 413, ResourceExhausted,
         "Split the write.";
     STORE = "ERR_SITE", "", 500, Internal, "";

@@ -2,13 +2,15 @@
 
 use super::{
     codes,
-    messages::{Promoted, Promotion, Siblings, SiteConflicts, SiteReset, SiteStatus},
+    messages::{
+        ConflictQuery, Promoted, Promotion, Siblings, SiteConflicts, SiteReset, SiteStatus,
+    },
 };
 use crate::{
     ReplicatedComponent, Row, Session, SiteError, announce::is_own, block::Shared, rows::etag,
     tables::CONFLICTS,
 };
-use outrigger_keyspace::Direction;
+use outrigger_keyspace::{Direction, KeyRange, Stamp};
 use outrigger_server::{
     Host,
     errors::{Fault, malformed},
@@ -21,7 +23,7 @@ use outrigger_server::{
 use outrigger_state::{ApplyError, CONTEXT, ExternalStore, GetError, KEY_SEPARATOR};
 use std::sync::Arc;
 
-/// The most conflicts that are looked at, and that are returned.
+/// The most conflicts that a page looks at, and that it has.
 const CONFLICTS_MAX: (usize, usize) = (1_000, 100);
 
 routes! {
@@ -31,9 +33,10 @@ routes! {
         answer: Json<SiteStatus>,
         handler: status,
     }
-    /// Lists the latest conflicts of the app's keys.
+    /// Lists the conflicts of the app's keys, the newest first.
     ListConflicts: Read GET ALPHA1 "sites/{store}/conflicts" {
         console: Read,
+        query: ConflictQuery,
         answer: Json<SiteConflicts>,
         handler: conflicts,
     }
@@ -121,12 +124,39 @@ async fn conflicts(
     request: Request<'_, ListConflicts>,
 ) -> Result<Json<SiteConflicts>, Fault> {
     let Shared { site, prefix, .. } = &*find(x.host, &request.path()?[0])?;
-    let all = site
-        .conflicts(&CONFLICTS.range(&site.name), CONFLICTS_MAX.0, Direction::Backward)
-        .await
-        .map_err(fault)?;
-    let own = all.iter().filter(|(_, it)| is_own(&it.row.key, prefix)).take(CONFLICTS_MAX.1);
-    Ok(Json(SiteConflicts { conflicts: own.map(|(_, it)| site.described(it, prefix)).collect() }))
+    let mut range = CONFLICTS.range(&site.name);
+    if let Some(after) = request.query().after.get() {
+        let stamp = after.split_once('-').and_then(|(revision, index)| {
+            Some(Stamp { revision: revision.parse().ok()?, index: index.parse().ok()? })
+        });
+        let end = CONFLICTS
+            .key(&site.and(stamp.ok_or_else(|| malformed("after is the next of a page"))?));
+        range = KeyRange::new(range.start, end);
+    }
+    let (mut conflicts, mut next) = (Vec::new(), None);
+    for (at, conflict) in
+        site.conflicts(&range, CONFLICTS_MAX.0, Direction::Backward).await.map_err(fault)?
+    {
+        conflicts
+            .extend(is_own(&conflict.row.key, prefix).then(|| site.described(&conflict, prefix)));
+        next = Some(at);
+        if conflicts.len() == CONFLICTS_MAX.1 {
+            break;
+        }
+    }
+    if let Some(at) = next {
+        let earlier = KeyRange::new(range.start, CONFLICTS.key(&site.and(at)));
+        next = site
+            .conflicts(&earlier, 1, Direction::Backward)
+            .await
+            .map_err(fault)?
+            .first()
+            .map(|_| at);
+    }
+    Ok(Json(SiteConflicts {
+        conflicts,
+        next: next.map(|at| format!("{}-{}", at.revision, at.index)),
+    }))
 }
 
 async fn promote(

@@ -14,6 +14,14 @@ parameters! {
     }
 }
 
+parameters! {
+    /// Which conflicts are read.
+    ConflictQuery {
+        /// The `next` of the page before.
+        after: Parameter = "after",
+    }
+}
+
 /// One site of a replicated store.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -57,7 +65,7 @@ pub struct SiteVersion {
     pub site: String,
     /// The time, by its clock.
     pub written_at: String,
-    /// The value: JSON, or else text; null if it is neither. A conflict has none above 64 KiB.
+    /// The value: JSON, or else text; null if it is neither. A conflict has neither this nor `base64` above 64 KiB.
     pub value: Option<Json>,
     /// Its bytes in Base64, if it is not JSON.
     pub base64: Option<String>,
@@ -84,6 +92,9 @@ pub struct SiteConflict {
 pub struct SiteConflicts {
     /// Up to 100, the newest first.
     pub conflicts: Vec<SiteConflict>,
+    /// The `after` of the page with earlier ones; null on the last.
+    #[serde(default)]
+    pub next: Option<String>,
 }
 
 /// The values of a key that no write has replaced.

@@ -1,7 +1,8 @@
 //! The responses of the state API over HTTP.
 
 use super::{
-    operation::{StateStore, item_error, response_metadata},
+    metadata::response_metadata,
+    operation::{StateStore, item_error},
     search::Found,
 };
 use crate::Item;

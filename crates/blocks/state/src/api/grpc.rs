@@ -1,9 +1,8 @@
 //! State over gRPC.
 
 use super::{
-    operation::{
-        self, BULK_DELETE, DELETE, SAVE, StateStore, WriteOptions, find, response_metadata,
-    },
+    metadata::response_metadata,
+    operation::{self, BULK_DELETE, DELETE, SAVE, StateStore, WriteOptions, find},
     outbox::Transaction,
     search::{Found, Search},
 };
@@ -146,7 +145,7 @@ async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>)
         let item = step.request.ok_or_else(|| malformed("an operation has no request"))?;
         let change = if operation::is_upsert(&step.operation_type)? { set } else { remove };
         let own = store.outbox().map(|_| item.metadata.clone()).unwrap_or_default();
-        let metadata = || operation::merged(own, &request.metadata);
+        let metadata = || super::metadata::merged(own, &request.metadata);
         changes.add(change(&store, item, &request.metadata)?, metadata)?;
     }
     let committing = changes.commit_with((key, &request.metadata), fences, &x.trace, x.deadline);
@@ -233,7 +232,7 @@ fn write_options(
     own: Metadata,
     metadata: &Metadata,
 ) -> WriteOptions {
-    let own = operation::merged(own, metadata);
+    let own = super::metadata::merged(own, metadata);
     let concurrency = options.and_then(|options| match options.concurrency() {
         StateConcurrency::ConcurrencyUnspecified => None,
         StateConcurrency::ConcurrencyFirstWrite => Some(Concurrency::FirstWrite),

@@ -221,7 +221,7 @@ fn of_steps<'a>(
         let (item, body) = (step.request.unwrap_or_default(), is_upsert.then_some(body));
         let own = store.outbox().and(item.metadata.as_ref()).map(|own| own.0.clone());
         changes.add(change(store, item, body, metadata)?, || {
-            operation::merged(own.unwrap_or_default(), metadata)
+            super::metadata::merged(own.unwrap_or_default(), metadata)
         })?;
     }
     Ok(changes)

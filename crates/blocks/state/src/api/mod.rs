@@ -8,6 +8,7 @@ mod grpc;
 pub mod http;
 mod inbox;
 pub mod messages;
+mod metadata;
 mod operation;
 mod outbox;
 mod outbox_publisher;

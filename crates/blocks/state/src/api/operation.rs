@@ -1,6 +1,6 @@
 //! State operations shared by HTTP and gRPC: applies key prefix, TTL and encryption, the store's resiliency policy, and metrics.
 
-use super::{CachedComponent, outbox::Outbox, pending::Pending, telemetry};
+use super::{CachedComponent, metadata::size, outbox::Outbox, pending::Pending, telemetry};
 use crate::{
     AnyStore, ApplyError, CONTEXT, Change, Concurrency, Consistency, Delete, Encryption,
     EncryptionError, GetError, IllegalKey, Item, KeyPrefix, Set, StoreStatus, Ttl, api::codes,
@@ -12,7 +12,6 @@ use outrigger_coordination::Fence;
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::{Space, StoreFault, Write};
 use outrigger_resilience::{Class, GaveUp};
-use outrigger_resources::spellings;
 use outrigger_server::{
     Component, Host,
     clock::lifetime,
@@ -39,8 +38,6 @@ pub const CAPABILITIES: &[&str] = &["ETAG", "TRANSACTIONAL", "TTL"];
 
 /// Most bytes of metadata that one request passes to a store. Each key gets a copy of the request's.
 const METADATA_BYTES_MAX: usize = 32 << 20;
-/// What an entry of metadata takes besides its text.
-const METADATA_ENTRY_BYTES: usize = 64;
 
 /// How often a request that yields to sagas reads values that keep changing, with a look at the marks after each read.
 const READS_MAX: u32 = 3;
@@ -182,10 +179,6 @@ pub(super) fn find<'a>(
         receipt: OnceLock::new(),
     };
     Ok(store.with_metadata(&BTreeMap::new()))
-}
-
-fn size(metadata: &BTreeMap<String, String>) -> usize {
-    metadata.iter().map(|(name, value)| name.len() + value.len() + METADATA_ENTRY_BYTES).sum()
 }
 
 /// Rejects anything but `strong` and `eventual`.
@@ -746,34 +739,9 @@ impl WriteOptions {
     }
 }
 
-/// The metadata of an item, with the metadata of its request as defaults.
-pub(super) fn merged(
-    mut own: BTreeMap<String, String>,
-    request: &BTreeMap<String, String>,
-) -> BTreeMap<String, String> {
-    for (name, value) in request {
-        own.entry(name.clone()).or_insert_with(|| value.clone());
-    }
-    own
-}
-
-/// Parses a boolean in the metadata; false if it is absent.
-pub(super) fn flag(metadata: &BTreeMap<String, String>, name: &str) -> Result<bool, Fault> {
-    let found = metadata.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
-    let Some((_, text)) = found else { return Ok(false) };
-    let wrong = || malformed(&format!("{name} is true or false, not {text:?}"));
-    spellings::switch(text).map_err(|_| wrong())
-}
-
 /// The error of one key of a bulk read, which has no field for a code.
 pub(super) fn item_error(fault: &Fault) -> String {
     format!("{}: {}", fault.code(), fault.message())
-}
-
-/// The response metadata of a value.
-pub(super) fn response_metadata(item: &Item) -> BTreeMap<String, String> {
-    let expiry = item.expires_at.map(outrigger_server::clock::rfc3339);
-    expiry.map(|time| (names::TTL_EXPIRE_TIME.to_owned(), time)).into_iter().collect()
 }
 
 fn with_status(fault: Fault, status: &StoreStatus) -> Fault {

@@ -1,7 +1,8 @@
 //! Transactional outbox: the values that a state transaction sets are published as events, atomically with its commit.
 
 use super::{
-    operation::{StateStore, TRANSACT, flag},
+    metadata::flag,
+    operation::{StateStore, TRANSACT},
     outbox_publisher::OutboxPublisher,
 };
 use crate::{Change, Set};

@@ -6,7 +6,8 @@
 use super::{
     codes,
     inbox::{PREFIX, is_marker},
-    operation::{StateStore, flag, read_class},
+    metadata::flag,
+    operation::{StateStore, read_class},
 };
 use crate::{ANSWER_BYTES_MAX, Item, KEY_SEPARATOR, Listed, query::Query};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};

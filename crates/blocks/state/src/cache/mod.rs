@@ -178,7 +178,19 @@ impl Cache {
             return self.read_fresh(&self.store, keys).await;
         }
         let (entries, world) = (&self.entries(), self.space.world());
-        let get = |at: usize| entries.get(world, keys[at].clone(), self.loader(&keys[at]));
+        let (asked, now) = (world.mono(), world.wall());
+        let is_old = move |(item, began): &Entry| {
+            asked.since(*began) > self.settings.ttl
+                || item.iter().flat_map(|it| it.expires_at).any(|at| at <= now)
+        };
+        let get = |at: usize| async move {
+            let get = || entries.get(world, keys[at].clone(), self.loader(&keys[at]));
+            match get().await {
+                // The load that it has joined was slow. The next begins after this read.
+                Ok(served) if is_old(&served.value) => get().await,
+                served => served,
+            }
+        };
         let (mut all, mut items, mut bytes) =
             (stream::iter(0..keys.len()).map(get).buffered(LOADS_AT_ONCE), Vec::new(), 0);
         while let Some(served) = all.next().await {

@@ -265,6 +265,12 @@ impl AppMetrics {
         self.config.delivery_observer.get_or_init(|| observer);
     }
 
+    /// Tells that observer that the first attempt of a delivery begins. It lasts until the result is dropped.
+    #[must_use]
+    pub fn begin_delivery(&self) -> Option<Box<dyn Send + Sync>> {
+        self.config.delivery_observer.get()?.begin_delivery()
+    }
+
     /// Reports an operation to the observer. The path of a call is replaced by the pattern of `pathMatching` that it matches.
     pub fn observe(&self, observation: &Observation<'_>) {
         if observation.kind == EdgeKind::Delivery {

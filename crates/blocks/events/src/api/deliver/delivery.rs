@@ -156,6 +156,10 @@ impl Consumer for TopicConsumer {
 
 impl TopicConsumer {
     async fn forward(&self, batch: Vec<Delivery>) -> Vec<Verdict> {
+        let _open = batch
+            .first()
+            .filter(|it| it.attempt <= 1)
+            .and_then(|_| self.target.metrics.begin_delivery());
         if let Some(route) = &self.route
             && !self.streams.ever_opened.load(Ordering::Acquire)
         {

@@ -1,0 +1,97 @@
+//! [`Tally`]: the outcomes of this instance in the current round.
+
+use crate::tables::Counts;
+use outrigger_calls::CallWatch;
+use outrigger_kernel::{Mono, World};
+use outrigger_server::observation::{Observation, Observer, Outcome};
+use outrigger_work::Tracker;
+use std::{
+    fmt,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+/// The first outcomes of an instance are not timed, up to this number and for this long: it is warming up.
+const WARM_UP: (u64, Duration) = (100, Duration::from_secs(20));
+
+pub(crate) struct Tally {
+    world: Arc<dyn World>,
+    state: Mutex<Tallied>,
+}
+
+#[derive(Debug, Default)]
+struct Tallied {
+    /// `None` without a running rollout.
+    round: Option<u64>,
+    counts: Counts,
+    /// What has begun in this round and not ended: whether it is an event, and when it began.
+    open: Tracker<(bool, Mono)>,
+    /// How many there have been in all rounds, and when the first was.
+    all: (u64, Option<Mono>),
+}
+
+impl fmt::Debug for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.state.fmt(f)
+    }
+}
+
+impl Tally {
+    pub(crate) fn new(world: &Arc<dyn World>) -> Arc<Self> {
+        Arc::new(Self { world: Arc::clone(world), state: Mutex::default() })
+    }
+
+    fn state(&self) -> MutexGuard<'_, Tallied> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Begins anew if the round is another.
+    pub(crate) fn set_round(&self, round: Option<u64>) {
+        let mut state = self.state();
+        if state.round != round {
+            *state = Tallied { round, all: state.all, ..Tallied::default() };
+        }
+    }
+
+    /// The round and its outcomes.
+    pub(crate) fn read(&self) -> (u64, Counts) {
+        let (state, now) = (self.state(), self.world.mono());
+        let mut counts = state.counts.clone();
+        for (is_event, began) in state.open.select(|it| Some(*it)) {
+            counts.of(is_event).record_open(now.since(began));
+        }
+        (state.round.unwrap_or(0), counts)
+    }
+
+    fn record(&self, is_event: bool, took: Duration, has_failed: bool) {
+        let Tallied { round: Some(_), counts, all, .. } = &mut *self.state() else { return };
+        let now = self.world.mono();
+        all.0 += 1;
+        let is_warm = all.0 > WARM_UP.0 || now.since(*all.1.get_or_insert(now)) > WARM_UP.1;
+        counts.of(is_event).record(is_warm.then_some(took), has_failed);
+    }
+}
+
+impl CallWatch for Tally {
+    fn begin(&self) -> Box<dyn Send + Sync> {
+        Box::new(self.state().open.add((false, self.world.mono())))
+    }
+
+    fn end(&self, took: Duration, has_failed: bool) {
+        self.record(false, took, has_failed);
+    }
+}
+
+impl Observer for Tally {
+    fn observe(&self, it: &Observation<'_>) {
+        // Only the old version gets later attempts, and an event that has expired takes no time.
+        if it.attempts <= 1 && it.count > 0 && !it.took.is_zero() {
+            self.record(true, it.took, matches!(it.outcome, Outcome::Failed(_)));
+        }
+    }
+
+    fn begin_delivery(&self) -> Option<Box<dyn Send + Sync>> {
+        let state = self.state();
+        state.round.map(|_| Box::new(state.open.add((true, self.world.mono()))) as _)
+    }
+}
