@@ -111,7 +111,7 @@ fn the_api_server_accepts_all_of_it_under_the_restricted_policy() -> Result<()> 
     }
 
     let gateway = "apps.orders.image=orders,gateway.enabled=true,gateway.tlsSecrets={shop.example}";
-install("outrigger", &chart, gateway)?;
+    install("outrigger", &chart, gateway)?;
     assert_eq!(
         cluster.get(&format!("{CORE}/services/outrigger-gateway"))?["spec"]["ports"][0]["targetPort"],
         8080

@@ -366,3 +366,25 @@ fn the_store_that_an_accepted_one_replaces_is_refused() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn the_last_copies_of_keys_that_have_moved_are_not_accepted_away() -> Result<()> {
+    let redis = [Redis::start(&[])?, Redis::start(&[])?];
+    let stores = [0, 1].map(|at| {
+        component(["a", "b"][at], "state.redis", "v1", &[("redisHost", &redis[at].address())])
+    });
+    let node = shop(&stores, &[("shards", "a, b:0")]).ready()?;
+    fill(&node, "orders", 20)?;
+    redis[0].cli(&["EVAL", "for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('COPY', key, key, 'DB', 1) end", "0"])?;
+    change(&node, json!({"action": "add", "shard": "b", "weight": 1}))?;
+    redis[1].cli(&["flushall"])?;
+    redis[0].cli(&["swapdb", "0", "1"])?;
+    for shard in ["b", "a"] {
+        assert!(
+            node.post(SHARDS, &json!({"action": "accept", "shard": shard}))?
+                .text()
+                .contains("would be deleted")
+        );
+    }
+    Ok(())
+}

@@ -136,6 +136,11 @@ fn a_request_gets_its_rule_and_the_command_says_why() -> Result<()> {
         ],
     );
     let shop = Shop::open(&routes, |it| it)?;
+    let _staging = Start::sidecar("nobody")
+        .flag("--namespace", "staging")
+        .app_port(shop.app.port)
+        .data(&shop.sidecar.data)
+        .ready()?;
     let first = shop.get("/api/a%20b?n=1", &[]);
     assert_eq!(
         (&first.json()["path"], first.header("vary")),

@@ -1,6 +1,6 @@
 //! What does the gateway cost beside Traefik and nginx, and how soon does a rollback reach callers?
 
-use super::data::{compared, load};
+use super::{data::compared, http::over_http_for};
 use crate::{
     field::{SleepServer, nginx},
     process::{Folder, Server, bare, binary, outrigger, port},
@@ -16,6 +16,7 @@ use std::{
 };
 
 const CONNECTIONS: usize = 32;
+const ROUND: Duration = Duration::from_millis(700);
 
 fn route(name: &str, path: &str, (backend, policy): (&str, Option<&str>)) -> String {
     let filters: Vec<_> = policy.iter().map(|name| json!({"type": "ExtensionRef", "extensionRef": {"kind": "RoutePolicy", "name": name}})).collect();
@@ -78,8 +79,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         (gateway(&home, &app, 0)?, gateway(&home, &app, 1_000)?, traefik(&home, &app)?);
     let nginx = nginx(&home, "plain", &format!("    server 127.0.0.1:{};\n", app.port), "")?;
     let rate = |server, path, headers| {
-        let bytes = request("GET", path, headers, b"");
-        move |_| load(server, CONNECTIONS, &|_, _| bytes.clone())
+        let scripts = vec![vec![request("GET", path, headers, b"")]; CONNECTIONS];
+        move |_| Ok(over_http_for(ROUND, server, &scripts, &[200])?.rate)
     };
     let (open, other) = (rate(&ours, "/open/work", &[]), rate(&traefik, "/open/work", &[]));
     Ok(vec![

@@ -26,7 +26,7 @@ const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 /// The result of one server in one round.
 #[derive(Clone, Copy)]
 pub(crate) struct Turn {
-    rate: f64,
+    pub(crate) rate: f64,
     /// Nanoseconds.
     p50: f64,
     p99: f64,

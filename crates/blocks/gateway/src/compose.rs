@@ -122,6 +122,8 @@ impl Composition {
         };
         let mut reply = Reply::new(body::full(result.to_string()));
         reply.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(names::JSON));
+        // Its parts may be private. A route can replace this.
+        reply.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
         missing.sort_unstable();
         reply.headers_mut().extend(
             header_value(&missing.join(", "))

@@ -77,7 +77,10 @@ impl Rollout {
 
     /// An instance does jobs, bindings and workflows only while none of a lower rank is ready.
     pub(crate) fn rank(&self, version: &str) -> u8 {
-        self.split().rank(version, matches!(self.phase(), Phase::Baking | Phase::Checking))
+        // While it is checked, both take part, so that a broker can divide its events between them.
+        let is_for_new = self.phase() == Phase::Baking
+            || self.phase() == Phase::Checking && version == self.version;
+        self.split().rank(version, is_for_new)
     }
 
     pub(crate) fn seen<'a>(&self, reports: impl IntoIterator<Item = &'a Report>) -> Seen {
@@ -174,6 +177,10 @@ impl Rollout {
             && self.suspicion(&new.counts).is_some()
         {
             return Next::Become(Box::new(self.in_phase(Phase::Checking, seen, now)));
+        } else if phase == Phase::Checking
+            && let Some(next) = self.one_sided(seen, now)
+        {
+            return Next::Become(Box::new(next));
         }
         let alone = self
             .suspicion(&new.counts)
@@ -197,12 +204,31 @@ impl Rollout {
 
     /// How it does worse than the old version did. That may be an outage which would hit both.
     fn suspicion(&self, new: &Counts) -> Option<Comparison> {
-        let padded = |it: Sample| Sample {
-            count: it.count.max(if self.was_checked { 0 } else { SUSPICION.1 }),
-            ..it
-        };
-        new.compare(&self.baseline)
-            .find(|it| it.new.bad >= FAILURES_MIN && it.new.excess(padded(it.old)) > SUSPICION.0)
+        let padded = |it: Sample, count: u64| Sample { count: it.count.max(count), ..it };
+        let old_min = if self.was_checked { 0 } else { SUSPICION.1 };
+        // After a few failures, the circuit breakers of its callers may let no more calls through.
+        new.compare(&self.baseline).find(|it| {
+            it.new.bad >= FAILURES_MIN
+                && padded(it.new, OUTCOMES_MIN).excess(padded(it.old, old_min)) > SUSPICION.0
+        })
+    }
+
+    /// The end of a check in which one version has all the work, as when a broker has one partition.
+    fn one_sided(&self, seen: &Seen, now: Wall) -> Option<Self> {
+        let (new, old) = (seen.new.counts.count(), seen.old.counts.count());
+        let is_over = new.min(old) == 0
+            && new.max(old) >= self.outcomes_min
+            && now.since(Wall(self.since_ms)) >= UNREADY_MAX;
+        let cause = self.suspicion(&seen.new.counts).map(|it| it.describe());
+        let cause = cause.or((new == 0).then(|| {
+            "it did worse while baking, and has had no work to be compared by".to_owned()
+        }));
+        is_over.then(|| {
+            cause.map_or_else(
+                || self.in_phase(Phase::Baking, seen, now),
+                |it| self.rolled_back(it, now),
+            )
+        })
     }
 
     /// What the round lacks to end.

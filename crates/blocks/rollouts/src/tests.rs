@@ -180,3 +180,22 @@ fn a_version_that_hangs_has_died_or_fails_alone_does_not_win() {
     assert_eq!(verdict(|_| (), [0, MINUTE]).unwrap().0, Phase::Done);
     assert_eq!(verdict(|it| it.failed = 200, [0, MINUTE]).unwrap().0, Phase::RolledBack);
 }
+
+#[test]
+fn a_few_failures_begin_a_check_and_one_that_divides_nothing_ends() {
+    let next = |phase: Phase, outcomes: [(u64, u64); 2]| {
+        let (rollout, mut all) =
+            (Rollout { phase: phase.into(), ..plan(&[(0.0, 1)]) }, reports(0, MINUTE));
+        all.iter_mut()
+            .zip(outcomes)
+            .for_each(|(it, own)| (it.counts.calls.count, it.counts.calls.failed) = own);
+        let Next::Become(next) = rollout.next(&rollout.seen(&all), Wall(MINUTE), None, true) else {
+            return phase;
+        };
+        next.phase()
+    };
+    assert_eq!(next(Phase::Baking, [(0, 0), (5, 5)]), Phase::Checking);
+    let ends = [[(0, 0), (300, 0)], [(0, 0), (300, 300)], [(300, 0), (0, 0)], [(9, 0), (0, 0)]]
+        .map(|it| next(Phase::Checking, it));
+    assert_eq!(ends, [Phase::Baking, Phase::RolledBack, Phase::RolledBack, Phase::Checking]);
+}

@@ -293,6 +293,29 @@ impl Sharded {
         if is_joined { Ok(()) } else { Err(busy()) }
     }
 
+    /// A shard that was restored to before a move may have the only copies of the keys that have left it.
+    async fn check_last_copies(&self, map: &Map) -> Result<(), GetError> {
+        let mut behind = Vec::new();
+        for it in &map.shards {
+            if self.read_guard(&it.name).await?.is_none_or(|(epoch, _)| epoch < it.epoch_min) {
+                behind.push(&it.name);
+            }
+        }
+        for shard in behind.iter().filter(|_| behind.len() > 1) {
+            let owner = |key: &str| &map.layout.place(self.shard_key(key)).shard;
+            if let Some(key) = self
+                .find(shard, |it| owner(&it.key) != *shard && behind.contains(&owner(&it.key)))
+                .await?
+            {
+                return Err(refused(format!(
+                    "{shard} has keys from before they moved to {}, which has lost data too, and they would be deleted. Restore all shards to one time and restart all runtimes; or copy what {shard} has elsewhere with outrigger state copy, and empty it",
+                    owner(&key)
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// The keys that the shard no longer owns are swept, or they would return with a later move.
     async fn accept(&self, shard: &str, is_dry_run: bool) -> Result<ShardPlan, GetError> {
         for other in &self.map().await?.shards {
@@ -304,6 +327,9 @@ impl Sharded {
             .ok_or_else(|| refused(format!("{shard} is none of the shards")))?
             .epoch_min;
         let changes = guard.as_ref().is_none_or(|(epoch, _)| *epoch < epoch_min);
+        if changes {
+            self.check_last_copies(map).await?;
+        }
         if changes && !is_dry_run {
             let phase = Phase::Sweeping(map.shards.iter().map(|it| it.name.clone()).collect());
             let (first, mut next) =

@@ -264,8 +264,14 @@ impl Sharded {
                     )));
                 }
                 None => {
+                    let is_embedded = matches!(self.store(shard)?, AnyStore::Embedded(_));
+                    let place = if is_embedded {
+                        "; this runtime looks for it in its embedded store"
+                    } else {
+                        ""
+                    };
                     return Err(unusable(format!(
-                        "{shard} has lost its data, or leads to another store"
+                        "{shard} has lost its data, or leads to another store{place}"
                     )));
                 }
             };

@@ -6,9 +6,12 @@ use http::{HeaderMap, Response};
 use outrigger_kernel::{Mono, World};
 use std::{sync::Arc, time::Duration};
 
+/// A call whose caller gives up after this time, without a response, has failed.
+const ABANDONED_AFTER: Duration = Duration::from_secs(1);
+
 /// Is told of each call of an app.
 pub trait CallWatch: Send + Sync {
-    /// A call begins. The result is dropped when its response does.
+    /// A call begins. The result is dropped when its response is complete, or has begun as a stream.
     fn begin(&self) -> Box<dyn Send + Sync>;
 
     /// A call has ended. Its response `took` so long to begin.
@@ -45,7 +48,11 @@ impl Watched {
     }
 
     pub(crate) fn end(mut self: Box<Self>, result: &mut Result<Response<Body>, CallError>) {
-        (self.open, self.took) = (None, Some(self.world.mono().since(self.began)));
+        self.took = Some(self.world.mono().since(self.began));
+        // A body without a length may be a stream.
+        self.open.take_if(|_| {
+            !result.as_ref().is_ok_and(|it| it.headers().contains_key(http::header::CONTENT_LENGTH))
+        });
         match result {
             Err(error) if error.nothing_sent() || matches!(error, CallError::RequestBody(_)) => {
                 self.watch = None
@@ -71,10 +78,8 @@ impl Watched {
 impl Drop for Watched {
     fn drop(&mut self) {
         if let Some(watch) = &self.watch {
-            watch.end(
-                self.took.unwrap_or_else(|| self.world.mono().since(self.began)),
-                self.has_failed,
-            );
+            let took = self.took.unwrap_or_else(|| self.world.mono().since(self.began));
+            watch.end(took, self.has_failed || self.took.is_none() && took >= ABANDONED_AFTER);
         }
     }
 }

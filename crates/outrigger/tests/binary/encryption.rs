@@ -129,7 +129,12 @@ fn many_values_are_encrypted_anew_while_the_app_changes_them() {
 }
 
 #[test]
-fn a_pending_write_with_the_old_key_stops_the_rotation() {
+fn a_pending_write_with_the_old_key_or_none_stops_the_rotation() {
+    rotate_with_a_pending_write(&["old"]);
+    rotate_with_a_pending_write(&[]);
+}
+
+fn rotate_with_a_pending_write(keys: &[&str]) {
     let sandbox = Sandbox::new();
     let (old, new) = ("a1".repeat(16), "b2".repeat(32));
     sandbox.file("keys.json", &format!(r#"{{"old": "{old}", "new": "{new}"}}"#));
@@ -137,7 +142,7 @@ fn a_pending_write_with_the_old_key_stops_the_rotation() {
     let cache = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: statestore}\nspec: {type: state.cached, version: v1, \
         metadata: [{name: store, value: db}, {name: writes, value: back}, {name: flushInterval, value: 1m}]}\n";
     sandbox.file("resources/cache.yaml", cache);
-    declare(&sandbox, "db", &["old"]);
+    declare(&sandbox, "db", keys);
     let (running, port) = sandbox.sidecar(&FLAGS);
     // The pause after a flush holds the next write back.
     assert_eq!(set(port, "a", "1"), 204);

@@ -4,7 +4,9 @@
 use super::{
     http::HttpCall,
     observed::ObservedCall,
-    operation::{FallbackTargets, RUNTIME_HEADERS, fault, invocation, record_result, resolve},
+    operation::{
+        Callee, FallbackTargets, RUNTIME_HEADERS, fault, invocation, record_result, resolve,
+    },
 };
 use crate::{Host, errors::http_of, http::Reply, trace::Trace};
 use http::{HeaderMap, Method};
@@ -46,6 +48,23 @@ fn from_outside(mut edits: HeaderEdits<'_>, keeps_mark: bool) -> HeaderEdits<'_>
     HeaderEdits { remove: &RUNTIME_HEADERS[usize::from(keeps_mark)..], forwarding: None, ..edits }
 }
 
+/// An id alone also finds an app of another namespace. That is a convenience for apps, and no backend of a route.
+async fn resolve_backend(
+    host: &Host,
+    name: &str,
+    headers: &HeaderMap,
+) -> Result<Callee, CallError> {
+    let callee = resolve(host, (name, headers), None).await?;
+    let is_elsewhere = matches!(&callee.target, Target::App(app) if !app.is_of(&host.namespace));
+    if is_elsewhere && !name.contains('.') && host.directory.in_cell(name, headers)?.is_none() {
+        return Err(CallError::NotFound {
+            app: name.to_owned(),
+            namespace: host.namespace.to_string(),
+        });
+    }
+    Ok(callee)
+}
+
 /// The targets of a fallback must know as well that the call is from outside.
 #[derive(Debug)]
 struct MarkedTargets<'a>(FallbackTargets<'a>);
@@ -75,7 +94,7 @@ impl OutsideCall<'_> {
     /// When there is none.
     pub async fn send(self, host: &Arc<Host>, trace: &Trace) -> Result<Reply, CallError> {
         let Self { backend, path, is_grpc, method, .. } = self;
-        let callee = resolve(host, (backend, &self.headers), None).await;
+        let callee = resolve_backend(host, backend, &self.headers).await;
         if !is_grpc && callee.as_ref().is_ok_and(|it| it.is_grpc_app()) {
             let deadline = self.timeouts.ends(&*host.world);
             let call =

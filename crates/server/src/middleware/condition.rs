@@ -8,6 +8,7 @@ use crate::{errors::Fault, http::Query};
 use http::{HeaderMap, StatusCode, request::Parts};
 use outrigger_conditions::{Condition, Subject};
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
 pub(super) struct RequestCondition(Condition);
 
@@ -18,12 +19,18 @@ impl RequestCondition {
     }
 
     pub(super) fn pass(&self, client: &str, head: &Parts) -> Result<(), Fault> {
-        let query = Query(head.uri.query().unwrap_or_default()).pairs();
-        let query = query.map(|(name, value)| (name.into_owned(), value.into()));
+        // Servers differ in which value of a repeated parameter they take, so the rule sees all.
+        let mut query = BTreeMap::<_, String>::new();
+        for (name, value) in Query(head.uri.query().unwrap_or_default()).pairs() {
+            query
+                .entry(name)
+                .and_modify(|all| all.extend([",", &value]))
+                .or_insert_with(|| value.into_owned());
+        }
         let request = json!({
             "method": head.method.as_str(),
             "path": decoded_path(head),
-            "query": query.collect::<Map<String, Value>>(),
+            "query": query,
             "headers": headers(&head.headers),
             "client": client,
             "claims": head.extensions.get::<Claims>().map(|claims| &claims.0),

@@ -102,6 +102,7 @@ async fn patterns_and_conditions_filter_requests() {
         ("POST", "/list?page=2"),
         ("GET", "/%61dmin?page=2"),
         ("GET", "/list?page=3"),
+        ("GET", "/list?page=3&page=2"),
         ("GET", "/"),
     ] {
         assert_eq!(status(&condition, "", head(method, uri)).await, 403, "{method} {uri}");

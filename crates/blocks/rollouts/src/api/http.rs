@@ -246,7 +246,7 @@ async fn start(
             })
         }
         _ if old.is_empty() => Err(malformed(&format!(
-            "no instance of {} with another version than {} is running",
+            "no instance of {} with another version than {} is running; an app of another namespace is named as ID.NAMESPACE",
             app.1, plan.version
         ))),
         _ if let Some(page) = &page => {

@@ -106,29 +106,29 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
 
 /// Tells what will differ between the two stores.
 fn warn(args: &CopyArgs, source: &OpenStateStore, target: &OpenStateStore) {
-let CopyArgs { from, to, .. } = args;
-        if args.keep_existing && !target.store.has_etags() {
-            output::note(&format!(
-                "{to} has no etags, so what an app writes there during the copy may be replaced. Stop the apps first."
-            ));
-        }
-        if let AnyStore::External(store) = &source.store
-            && let Some(what) = store.unlisted()
-        {
-            output::note(&format!(
-                "The {what} of {from} are NOT copied. If apps use them, keep {from}."
-            ));
-        }
-        source.notices.iter().chain(&target.notices).for_each(|notice| output::note(notice));
-        if source.encryption.primary.is_some() && target.encryption.primary.is_none() {
-            output::note(&format!("{from} is encrypted, and its copy in {to} is not."));
-        }
-        if source.prefix != target.prefix && ![from, to].iter().any(|it| it.starts_with(EMBEDDED)) {
-            let (old, new) = (&source.prefix, &target.prefix);
-            output::note(&format!(
-                "Keys keep their prefix, which is {old:?} in {from}, but {to} uses {new:?}. Apps find the copies only with a keyPrefix that gives the same."
-            ));
-        }
+    let CopyArgs { from, to, .. } = args;
+    if args.keep_existing && !target.store.has_etags() {
+        output::note(&format!(
+            "{to} has no etags, so what an app writes there during the copy may be replaced. Stop the apps first."
+        ));
+    }
+    if let AnyStore::External(store) = &source.store
+        && let Some(what) = store.unlisted()
+    {
+        output::note(&format!(
+            "The {what} of {from} are NOT copied. If apps use them, keep {from}."
+        ));
+    }
+    source.notices.iter().chain(&target.notices).for_each(|notice| output::note(notice));
+    if source.encryption.primary.is_some() && target.encryption.primary.is_none() {
+        output::note(&format!("{from} is encrypted, and its copy in {to} is not."));
+    }
+    if source.prefix != target.prefix && ![from, to].iter().any(|it| it.starts_with(EMBEDDED)) {
+        let (old, new) = (&source.prefix, &target.prefix);
+        output::note(&format!(
+            "Keys keep their prefix, which is {old:?} in {from}, but {to} uses {new:?}. Apps find the copies only with a keyPrefix that gives the same."
+        ));
+    }
 }
 
 /// The prefix of all keys that are copied. A sharded store has the keys of one app alone.

@@ -53,11 +53,11 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
         }
         // First, since such a write may reach the store behind the pages that are read.
         if let Some(space) = node.space_of_caches(app)? {
-            let found = has_pending_write(&space, &store.prefix, |it| needs_old_key(&store, it));
+            let found = has_pending_write(&space, &store.prefix, |it| is_outdated(&store, it));
             if found.await.map_err(|error| failed(name, "read", &error))? {
-                let why = "writes that wait in a cache still need the secondary key";
+                let why = "writes that wait in a cache still need the secondary key, or are not encrypted";
                 return Err(failed(name, "encrypted anew", &why)
-                    .help("keep that key, and run this again once they are flushed"));
+                    .help("keep the keys, and run this again once they are flushed"));
             }
         }
         if let AnyStore::External(own) = &store.store
@@ -169,4 +169,9 @@ async fn check_outbox(name: &str, store: &OpenStateStore) -> Result<(), Failure>
 fn needs_old_key(store: &OpenStateStore, item: &Item) -> bool {
     let plain = store.encryption.decrypt(item.clone());
     !store.encryption.is_current(item) && plain.is_ok_and(|plain| plain.data != item.data)
+}
+
+/// Whether it has the old key or none. A write for an unencrypted store of the app looks the same.
+fn is_outdated(store: &OpenStateStore, item: &Item) -> bool {
+    !store.encryption.is_current(item) && store.encryption.decrypt(item.clone()).is_ok()
 }
