@@ -198,7 +198,7 @@ fn a_store_becomes_the_first_shard_and_is_split_pinned_and_removed() -> Result<(
             "{id}"
         );
     }
-    node.post("/v1.0-alpha1/counters/orders/visits", &json!({"add": 5, "inboxId": "1"}))?;
+    node.post("/v1.0-alpha1/counters/orders/visits?metadata.inboxId=1", &json!({"add": 5}))?;
     assert_eq!(node.get("/v1.0-alpha1/counters/orders/visits")?.json()["value"], 5);
     assert_eq!(app.wait_for("/on/placed", 2).len(), 2);
 

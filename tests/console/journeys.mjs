@@ -121,15 +121,6 @@ const journeys = {
     await act("Terminate", "is terminated");
     await see("It was stopped");
   },
-  async "a rollout shows on the first page, and is rolled back there"() {
-    await shop.command("rollout", "start", "stock", MARKUP, "10%:manual");
-    await open("Overview");
-    await see(`a ready instance of ${MARKUP}`);
-    await inspect("rollout");
-    await act("Roll back", "is rolled back");
-    await see("an operator aborted it");
-    await shop.command("rollout", "forget", "stock");
-  },
   async "a history of 20,000 events draws only the rows in view"() {
     const events = Array.from({ length: 20_000 }, (_, at) => (
       { at: new Date(at * 10).toISOString(), event: at % 2 ? "activity done" : "activity wanted", number: at >> 1, name: `step-${at >> 1}` }
@@ -141,6 +132,15 @@ const journeys = {
     await see("step-9999");
     assert.ok((await page.locator(".step").count()) < 100);
     await page.unroute(/\/history$/);
+  },
+  async "a rollout shows on the first page, and is rolled back there"() {
+    await shop.command("rollout", "start", "stock", MARKUP, "10%:manual");
+    await open("Overview");
+    await see(`a ready instance of ${MARKUP}`);
+    await inspect("rollout");
+    await act("Roll back", "is rolled back");
+    await see("an operator aborted it");
+    await shop.command("rollout", "forget", "stock");
   },
   async "a map of 120 apps becomes a table, and can be narrowed to the neighbours of one"() {
     const figures = { total: 100, failed: 1, degraded: 0, retries: 0, rate: 2, p50Ms: 3, p99Ms: 20 };

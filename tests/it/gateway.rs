@@ -425,10 +425,14 @@ fn a_new_certificate_is_served_without_a_restart() -> Result<()> {
             "--cacert",
         ])
         .arg(folder.join("server.crt"));
+        curl.args(["-H", "cookie: a=1", "-H", "cookie: b=2"]);
         let seen: Value = eventually("the certificate", || {
             serde_json::from_slice(&curl.output().ok()?.stdout).ok()
         });
-        assert_eq!(seen["headers"]["x-forwarded-proto"], "https");
+        assert_eq!(
+            [&seen["headers"]["x-forwarded-proto"], &seen["headers"]["cookie"]],
+            ["https", "a=1; b=2"]
+        );
         renew()?;
     }
     Ok(())

@@ -106,6 +106,8 @@ fn blue_green_moves_calls_and_jobs_when_it_is_promoted() -> Result<()> {
     (0..8).for_each(|it| drop(old_app.wait_for(&format!("/job/early{it}"), 1)));
     assert!((0..50).all(|_| call(&caller, &[]) == "v1"));
 
+    let limited = ["rollout", "status", "shop", "--wait", "--at-most=1s"];
+    assert_eq!(run(&caller, &limited)?.status.code(), Some(7));
     stdout_of(&caller, &["rollout", "promote", "shop"])?;
     eventually("the end", || {
         (call(&caller, &[]) == "v2" && status(&caller)["phase"] == "done").then_some(())

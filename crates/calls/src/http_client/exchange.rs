@@ -23,7 +23,7 @@ use super::{
 use crate::{Body, BoxError, CallError, Phase, Timeouts, body, marks};
 use http::{
     HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
-    header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, TRANSFER_ENCODING},
+    header::{CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TRANSFER_ENCODING},
     uri::{Authority, PathAndQuery, Scheme},
 };
 use std::sync::Arc;
@@ -155,6 +155,7 @@ impl Pool {
             headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
         correct_length(headers, length);
+        join_cookies(headers);
         request
     }
 
@@ -289,4 +290,13 @@ fn timeouts_for(headers: &HeaderMap, timeouts: Timeouts) -> Timeouts {
     let is_message_stream =
         kind.starts_with(b"application/grpc") || kind.starts_with(b"text/event-stream");
     if is_message_stream { Timeouts { idle: timeouts.stream_idle, ..timeouts } } else { timeouts }
+}
+
+/// Over HTTP/2 a browser sends each cookie as a field of its own, and HTTP/1.1 has one field for all (RFC 9113, 8.2.3).
+fn join_cookies(headers: &mut http::HeaderMap) {
+    let all = headers.get_all(COOKIE);
+    if all.iter().nth(1).is_some() {
+        let joined = all.iter().map(HeaderValue::as_bytes).collect::<Vec<_>>().join(&b"; "[..]);
+        headers.extend(HeaderValue::from_bytes(&joined).map(|it| (Some(COOKIE), it)));
+    }
 }

@@ -178,8 +178,10 @@ async fn add(
     let store = find(x.host, x.trace, &store)?.in_session(&x.parts.headers).without_cache();
     let (Addition { add, inbox_id }, physical) = (request.json().await?, store.physical(&key)?);
     store.count_uses([&*physical].into_iter(), true);
-    let id = inbox_id.filter(|id| !id.is_empty()).map(|id| format!("{}:{key}:{id}", key.len()));
-    let marker = id.map(|id| store.marker(&id, Some(&physical), &x.metadata())).transpose()?;
+    let metadata = x.metadata();
+    let id = inbox_id.as_deref().or(super::inbox::entry(&metadata, names::INBOX_ID));
+    let id = id.filter(|id| !id.is_empty()).map(|id| format!("{}:{key}:{id}", key.len()));
+    let marker = id.map(|id| store.marker(&id, Some(&physical), &metadata)).transpose()?;
     let (mut answer, store) = (WithHeaders::new(Empty), &store);
     let duplicate = &mut answer;
     let change = |deadline| async move {

@@ -118,7 +118,7 @@ pub(super) fn is_marker(key: &str, value: &[u8]) -> bool {
     key.starts_with(PREFIX) && value == MARKER
 }
 
-fn entry<'a>(metadata: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
+pub(super) fn entry<'a>(metadata: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
     let found = metadata.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
     found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
 }
