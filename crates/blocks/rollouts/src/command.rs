@@ -55,10 +55,10 @@ pub(crate) enum RolloutCommand {
         at: AppArgs,
         /// First wait until it is done or rolled back.
         #[arg(long)]
-wait: bool,
-/// Give that up after this time, and end with 7. --timeout is for each look.
-#[arg(long, value_name = "TIME", value_parser = outrigger_command::target::seconds, requires = "wait")]
-at_most: Option<Duration>,
+        wait: bool,
+        /// Give that up after this time, and end with 7. --timeout is for each look.
+        #[arg(long, value_name = "TIME", value_parser = outrigger_command::target::seconds, requires = "wait")]
+        at_most: Option<Duration>,
     },
     /// List the latest rollout of each app.
     List(ClientArgs),
@@ -96,7 +96,8 @@ impl Commands for Command {
                 (StartRollout::call(&client(&at)?, [&at.app]).json(&new).send(what).await?, at)
             }
             RolloutCommand::Status { at, wait, at_most } => {
-let status = follow(&at, &context, wait.then(|| at_most.unwrap_or(Duration::MAX))).await?;
+                let status =
+                    follow(&at, &context, wait.then(|| at_most.unwrap_or(Duration::MAX))).await?;
                 print(at.args.output.format(), &status);
                 return Ok(if status.phase == Phase::RolledBack {
                     Exit::Failed.into()
@@ -136,8 +137,12 @@ let status = follow(&at, &context, wait.then(|| at_most.unwrap_or(Duration::MAX)
     }
 }
 
-async fn follow(at: &AppArgs, context: &Context, wait: Option<Duration>) -> Result<RolloutStatus, Failure> {
-let began = context.world.mono();
+async fn follow(
+    at: &AppArgs,
+    context: &Context,
+    wait: Option<Duration>,
+) -> Result<RolloutStatus, Failure> {
+    let began = context.world.mono();
     let (mut told, mut answered, mut awaited) = (String::new(), None, None);
     loop {
         // Each time anew, since the runtime that has answered may be of the version that is being replaced.
@@ -158,13 +163,17 @@ let began = context.world.mono();
                     ),
                 ));
             }
-            Ok(status) if wait.is_none() || matches!(status.phase, Phase::Done | Phase::RolledBack) => {
+            Ok(status)
+                if wait.is_none() || matches!(status.phase, Phase::Done | Phase::RolledBack) =>
+            {
                 return Ok(status);
             }
             Ok(status) if wait.is_some_and(|it| context.world.mono().since(began) >= it) => {
-return Err(Failure::new("OUTR-0021", Exit::Timeout, "the rollout goes on").why(summary(&status)));
-}
-Ok(status) => { let cause = status
+                return Err(Failure::new("OUTR-0021", Exit::Timeout, "the rollout goes on")
+                    .why(summary(&status)));
+            }
+            Ok(status) => {
+                let cause = status
                     .waits_for
                     .as_deref()
                     .unwrap_or_default()
