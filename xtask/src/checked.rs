@@ -1,6 +1,6 @@
 //! Compiles the tests and doc tests so that every crate is built only once.
 //!
-//! Dependencies are compiled as for the release, so tests and release share them. Workspace crates are compiled
+//! Most dependencies are compiled as for the release, so tests and release share them. Workspace crates are compiled
 //! unoptimised, with assertions and overflow checks, by clippy's driver, which also lints them. Cargo's messages
 //! tell whether there was a warning. This program stands in
 //! for `rustdoc`: it runs the doc tests and then checks the doc links.
@@ -25,6 +25,10 @@ const TESTED: [&str; 5] =
 /// Crates that are optimised in tests too, because they simulate hundreds of seeds and thousands of crashes.
 const OPTIMISED: [&str; 4] =
     ["outrigger-kernel", "outrigger-keyspace", "outrigger-engine-local", "outrigger-sim"];
+/// Dependencies that are not optimised in tests, because that takes longer than the tests spend in them.
+const UNOPTIMISED: &str = "apache-avro async-nats aws-lc-sys cel dapr-durabletask fancy-regex hickory-proto hickory-resolver jiff \
+    jsonschema nix openraft openssl-sys prost-reflect rdkafka rdkafka-sys redis referencing scylla scylla-cql-core time x509-cert \
+    x509-parser zstd-sys";
 /// The `rustdoc` test options that take a value.
 const TEST_VALUES: [&str; 4] =
     ["--test-run-directory", "--test-args", "--test-runtool", "--test-runtool-arg"];
@@ -125,6 +129,9 @@ pub(crate) fn cargo(arguments: &[&str]) -> Result<Command> {
         profile.push_str(&format!(
             "[profile.release.package.{package}]\nopt-level = {level}\ndebug-assertions = true\noverflow-checks = true\n"
         ));
+    }
+    for package in UNOPTIMISED.split_whitespace() {
+        profile.push_str(&format!("[profile.release.package.{package}]\nopt-level = 0\n"));
     }
     let file = shell::target()?.join("checked.toml");
     // Steps overlap, so another cargo may be reading it.
