@@ -199,7 +199,7 @@ impl Site {
         self.run(|tx, view: View| async move {
             let found =
                 self.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), &view.origins()).await?;
-            Ok((rows.iter().map(|row| found.live(row)).collect(), view.context()))
+            Ok((rows.iter().map(|row| found.live(row)).collect(), view.client_context()))
         })
         .await
     }

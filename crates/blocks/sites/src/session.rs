@@ -50,7 +50,8 @@ impl Session {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note(&self, context: Vector, siblings: usize) {
+    async fn note(&self, context: Vector, siblings: usize) {
+        let context = self.site.shorten(context).await;
         *self.seen() = Some((context, siblings));
     }
 
@@ -106,7 +107,7 @@ impl Session {
             }
             _ => 0,
         };
-        self.note(context, siblings);
+        self.note(context, siblings).await;
         Ok(found)
     }
 
@@ -131,10 +132,10 @@ impl Session {
             let values = rows
                 .into_iter()
                 .filter_map(|row| self.value(&row, &found.live(&row)).map(|item| (row, item)));
-            Ok((values.collect(), next, view.context()))
+            Ok((values.collect(), next, view.client_context()))
         });
         let (found, next, context) = reading.await.map_err(SiteError::of_read)?;
-        self.note(context, 0);
+        self.note(context, 0).await;
         Ok((found, next))
     }
 
@@ -168,7 +169,8 @@ impl Session {
         }
         self.catch_up().await.map_err(SiteError::of_write)?;
         if !edits.is_empty() {
-            self.note(self.site.write(edits, deadline).await.map_err(SiteError::of_write)?, 0);
+            self.note(self.site.write(edits, deadline).await.map_err(SiteError::of_write)?, 0)
+                .await;
         }
         Ok(())
     }

@@ -112,6 +112,13 @@ impl View {
         context
     }
 
+    /// The context for a client. Sites apply writes in causal order, so one that has it has all of [`View::context`].
+    pub(crate) fn client_context(&self) -> Vector {
+        let mut context = self.context();
+        context.revisions.retain(|id, revision| *revision > self.state.implied.get(*id));
+        context
+    }
+
     /// The site ids that versions may have.
     pub(crate) fn origins(&self) -> BTreeSet<u64> {
         self.context().revisions.into_keys().chain([self.id]).collect()

@@ -89,8 +89,7 @@ _ => "nothing has been confirmed for ten seconds; a large write or a copy may be
         let data = self.plain(version);
         let value =
             (!data.is_empty() && std::str::from_utf8(&data).is_ok()).then(|| Json::or_text(&data));
-        let is_json =
-            value.is_some() && serde_json::from_slice::<serde::de::IgnoredAny>(&data).is_ok();
+        let is_json = value.is_some() && serde_json::from_slice::<Json>(&data).is_ok();
         SiteVersion {
             site: version.origin.site.clone(),
             written_at: rfc3339(HybridStamp::from_bits(version.origin.stamp).wall()),

@@ -62,6 +62,9 @@ pub(crate) struct State {
     /// What each peer had when this site first met it. Until this site has that too, it is new.
     #[prost(btree_map = "string, message", tag = "6")]
     pub(crate) first_met: BTreeMap<String, Vector>,
+    /// Writes that a later write of this site has seen. A client's context names only that one.
+    #[prost(message, required, tag = "7")]
+    pub(crate) implied: Vector,
 }
 
 /// A copy of another site that is under way.

@@ -14,6 +14,9 @@ use outrigger_keyspace::{Record, Tx, Write};
 use outrigger_state::Refusal;
 use std::collections::BTreeMap;
 
+/// The most site ids in the context of a client, at 19 bytes each.
+const CONTEXT_IDS_MAX: usize = 32;
+
 /// A change of one row.
 #[derive(Clone, Debug)]
 pub(crate) struct Edit {
@@ -57,9 +60,37 @@ impl Site {
             self.edit(&tx, &view, edits).await.map(|()| view)
         };
         let (view, revision) = self.transact(deadline, body).await?;
-        let mut context = view.context();
+        let mut context = view.client_context();
         context.add(view.id, revision);
         Ok(context)
+    }
+
+    /// Returns a context that is short and implies `context`. Each site that starts empty adds an id to it, so at times an empty
+    /// write stands in for all of them.
+    pub(crate) async fn shorten(&self, context: Vector) -> Vector {
+        let is_long = |context: &Vector| context.revisions.len() > CONTEXT_IDS_MAX;
+        if !is_long(&context) {
+            return context;
+        }
+        let long = &context;
+        let body = |tx: Tx, mut view: View| async move {
+            if !long.is_within(&view.context()) {
+                return abort(SiteError::link("this site was restored or reset"));
+            } else if !is_long(&view.client_context()) {
+                return Ok((view.client_context(), None));
+            }
+            self.edit(&tx, &view, &[]).await?;
+            view.state.implied = view.context();
+            view.state.implied.revisions.remove(&view.id);
+            self.store(&tx, &view.state).await.map(|()| (Vector::default(), Some(view.id)))
+        };
+        match Box::pin(self.transact(self.deadline(), body)).await {
+            Ok(((mut short, writer), revision)) => {
+                writer.into_iter().for_each(|id| short.add(id, revision));
+                short
+            }
+            Err(_) => context,
+        }
     }
 
     /// Adds edits to a transaction, as one entry of the log.

@@ -67,7 +67,7 @@ pub struct SiteVersion {
     pub written_at: String,
     /// The value: JSON, or else text; null if it is neither. A conflict has neither this nor `base64` above 64 KiB.
     pub value: Option<Json>,
-    /// Its bytes in Base64, if it is not JSON.
+    /// Its bytes in Base64, if `value` does not have it as JSON.
     pub base64: Option<String>,
 }
 

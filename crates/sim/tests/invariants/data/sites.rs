@@ -34,6 +34,57 @@ fn finds_planted_bugs() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_context_stays_short_however_often_a_site_starts_empty() {
+    let world: Arc<dyn World> = outrigger_sim::SimWorld::new(1);
+    let site = |name: &str, peers: &[&str]| {
+        let settings = SiteSettings {
+            store: "carts".to_owned(),
+            site: name.to_owned(),
+            peers: peers.iter().map(|it| (*it).to_owned()).collect(),
+            keeps_siblings: false,
+            writer: None,
+            keep_log: 3_600 * SECOND,
+            encryption: Encryption::default(),
+        };
+        Site::new(Space::new(Memory::new(Arc::clone(&world)), Arc::clone(&world)), settings)
+    };
+    let follow = async |follower: &Site, (name, server): (&str, &Site)| {
+        let (there, back) = (mpsc::channel(2), mpsc::channel(2));
+        let (one, other) = (
+            Link { outgoing: there.0, incoming: back.1 },
+            Link { outgoing: back.0, incoming: there.1 },
+        );
+        let linked = async { tokio::join!(follower.call(one, name, true), server.answer(other)) };
+        drop(outrigger_kernel::within(&*world, Deadline::after(&*world, SECOND), linked).await);
+    };
+    let (hub, far, keys) = (site("hub", &["edge", "far"]), site("far", &["hub"]), ["a".to_owned()]);
+    let mut context = String::new();
+    for start in 0..100 {
+        let (edge, change) =
+            (site("edge", &["hub"]), Change::Set(Set::new("a", start.to_string())));
+        Session::new(Arc::clone(&edge), "")
+            .apply(vec![change], Deadline::after(&*world, SECOND))
+            .await
+            .unwrap();
+        follow(&far, ("hub", &hub)).await;
+        follow(&hub, ("edge", &edge)).await;
+        let read = Session::new(Arc::clone(&hub), &context);
+        assert_eq!(
+            read.get_many(&keys).await.unwrap()[0].as_ref().unwrap().data,
+            start.to_string()
+        );
+        context = read.response_headers().remove(0).1;
+        assert!(context.len() < 700, "{context}");
+        assert!(Session::new(Arc::clone(&far), &context).get_many(&keys).await.is_err(), "{start}");
+    }
+    follow(&far, ("hub", &hub)).await;
+    assert_eq!(
+        Session::new(far, &context).get_many(&keys).await.unwrap()[0].as_ref().unwrap().data,
+        "99"
+    );
+}
+
 fn run(seed: u64, findings: &Findings, with_lines: bool) -> Outcome {
     super::run(seed, findings, with_lines, play)
 }
