@@ -238,8 +238,8 @@ impl http_body::Body for RequestBody {
 /// A response body on an HTTP/1.1 connection; the connection goes back to its pool when the body is at its end.
 pub(super) struct Http1Body {
     incoming: Incoming,
-    /// The frame read while checking whether the whole body had arrived already.
-    first: Option<Frame<Bytes>>,
+    /// What was read while checking whether the whole body had arrived already. An error is reported only once.
+    first: Option<Result<Frame<Bytes>, hyper::Error>>,
     /// The connection, unless a task of its own drives it.
     connection: Option<Box<Http1Connection>>,
     traffic: Arc<Traffic>,
@@ -276,15 +276,13 @@ impl Http1Body {
             }
             // Poll once without a waker; the reader will poll again.
             let cx = &mut Context::from_waker(Waker::noop());
-            if let Poll::Ready(Some(Ok(frame))) = Pin::new(&mut incoming).poll_frame(cx) {
-                match frame.into_data() {
-                    Ok(data) if incoming.is_end_stream() => {
-                        pool.take_back(connection);
-                        return ResponseBody::Whole(Some(data));
-                    }
-                    Ok(data) => first = Some(Frame::data(data)),
-                    Err(trailers) => first = Some(trailers),
+            match Pin::new(&mut incoming).poll_frame(cx) {
+                Poll::Ready(Some(Ok(frame))) if frame.is_data() && incoming.is_end_stream() => {
+                    pool.take_back(connection);
+                    return ResponseBody::Whole(frame.into_data().ok());
                 }
+                Poll::Ready(read) => first = read,
+                Poll::Pending => {}
             }
         } else if let Some(connection) = connection.take() {
             connection.drive_in_background(pool, timeouts);
@@ -300,6 +298,9 @@ impl Http1Body {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        if let Some(first) = self.first.take() {
+            return Poll::Ready(Some(first));
+        }
         let Some(connection) = &mut self.connection else {
             return Pin::new(&mut self.incoming).poll_frame(cx);
         };
@@ -346,9 +347,6 @@ impl http_body::Body for Http1Body {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = self.get_mut();
-        if let Some(first) = this.first.take() {
-            return Poll::Ready(Some(Ok(first)));
-        }
         if this.ended {
             return Poll::Ready(None);
         }
@@ -384,7 +382,9 @@ impl http_body::Body for Http1Body {
         if self.ended && self.first.is_none() {
             return SizeHint::with_exact(0);
         }
-        let first = self.first.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len) as u64;
+        let first =
+            self.first.as_ref().and_then(|it| it.as_ref().ok()?.data_ref()).map_or(0, Bytes::len)
+                as u64;
         let rest = self.incoming.size_hint();
         match rest.exact() {
             Some(rest) => SizeHint::with_exact(rest.saturating_add(first)),
