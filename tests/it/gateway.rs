@@ -444,6 +444,9 @@ fn a_session_stays_with_one_instance() -> Result<()> {
         &route("all", &[&format!("sessionPersistence: {{sessionName: s}}, {TO_SHOP}")]),
         |it| it,
     )?;
+    let issued =
+        |_| shop.get("/a", &[]).header("set-cookie").unwrap().split(';').next().unwrap().to_owned();
+    let earlier: Vec<_> = (0..20).map(issued).collect();
     let app = App::start(|_| Reply::status(204))?;
     let _second = Start::sidecar("shop").app_port(app.port).data(&shop.sidecar.data).ready()?;
     for status in [204, 200] {
@@ -456,6 +459,7 @@ fn a_session_stays_with_one_instance() -> Result<()> {
             assert_eq!((next.status, next.header("set-cookie")), (status, None));
         }
     }
+    assert!(earlier.iter().all(|it| shop.get("/a", &[("cookie", it)]).status == 200));
     Ok(())
 }
 

@@ -6,7 +6,7 @@ use http::HeaderName;
 pub const GATEWAY: HeaderName = HeaderName::from_static("outrigger-gateway");
 /// Who the client is.
 pub const SUBJECT: HeaderName = HeaderName::from_static(outrigger_resilience::header::SUBJECT);
-/// Calls with the same value go to the same instance.
+/// Calls with the same value go to the same instance. After a `~` it may name a [`SessionInstance`] in hexadecimal, which comes first.
 pub const SESSION: HeaderName = HeaderName::from_static("outrigger-session");
 /// The version that must take the call, if the app has had a rollout.
 pub const VERSION: HeaderName = HeaderName::from_static("outrigger-version");
@@ -17,3 +17,15 @@ pub const UPGRADE: HeaderName = HeaderName::from_static("outrigger-upgrade");
 pub const CALLBACK: HeaderName = HeaderName::from_static("outrigger-callback");
 /// Differs between the rules of a gateway that change a request differently, so that they share no cached response.
 pub const VARIANT: HeaderName = HeaderName::from_static("outrigger-variant");
+
+/// An extension of the response to a call with a [`SESSION`]: a hash of the name of the instance that has answered.
+#[derive(Clone, Copy, Debug)]
+pub struct SessionInstance(pub u64);
+
+impl SessionInstance {
+    pub(crate) fn of(channel: &std::sync::Arc<crate::AppChannel>) -> Self {
+        Self(outrigger_resilience::sticky_key(
+            crate::invoke::instance_name(channel, true).as_bytes(),
+        ))
+    }
+}

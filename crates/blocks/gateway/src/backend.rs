@@ -66,11 +66,12 @@ impl Forward<'_> {
         if let Some(time) = spec.timeout.filter(|it| !it.is_zero()) {
             timeouts = timeouts.end_by(Deadline::after(&*host.world, time));
         }
-        // The first message of a stream may take long, and its headers often wait for it.
-        let wait = spec
-            .backend_timeout
-            .or((spec.timeout.is_none() && !is_stream).then_some(RESPOND_WITHIN));
-        wait.filter(|it| !it.is_zero()).map_or(timeouts, |it| timeouts.respond_within(it))
+        match spec.backend_timeout {
+            Some(time) if !time.is_zero() => timeouts.always_respond_within(time),
+            // The first message of a stream may take long, and its headers often wait for it.
+            None if spec.timeout.is_none() && !is_stream => timeouts.respond_within(RESPOND_WITHIN),
+            _ => timeouts,
+        }
     }
 
     /// The request as it is.

@@ -9,13 +9,14 @@ use crate::{
     metrics,
     ports::Gateway,
     refusal::Refusal,
+    rule::{Backend, Rule},
+    session::Visit,
     table::Site,
 };
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, header, request::Parts, uri::Authority,
 };
 use outrigger_calls::{Body, CanonicalPath, marks, strip_hop_by_hop};
-use outrigger_resilience::sticky_key;
 use outrigger_server::{
     Client, FoldedPath, Host, Upgrading,
     http::Reply,
@@ -33,8 +34,7 @@ pub(crate) struct Exchange<'a> {
     entry: Option<&'a Entry>,
     /// The headers on which that has depended.
     varies: Vec<HeaderName>,
-    /// The header that issues a session.
-    issued: Option<(HeaderName, HeaderValue)>,
+    session: Option<Visit<'a>>,
 }
 
 fn malformed(detail: impl ToString) -> Refusal {
@@ -123,7 +123,7 @@ pub(crate) async fn answer(
     let is_grpc =
         kind.strip_prefix(b"application/grpc").is_some_and(|rest| !rest.starts_with(b"-web"));
     let trace = Trace::from_headers(&*host.world, &head.headers, sampling);
-    let mut x = Exchange { host, trace, is_grpc, entry: None, varies: Vec::new(), issued: None };
+    let mut x = Exchange { host, trace, is_grpc, entry: None, varies: Vec::new(), session: None };
     let origin = head.headers.get(header::ORIGIN).cloned();
     let (mut reply, code) = match x.route(gateway, (port, client), &mut head, body).await {
         Ok(reply) => (reply, None),
@@ -200,7 +200,7 @@ impl<'a> Exchange<'a> {
             .as_deref()
             .and_then(|it| HeaderValue::try_from(it).ok())
             .unwrap_or(named);
-        let backend = entry.rule.backend(self.draw(entry, &mut head.headers, sender));
+        let backend = self.backend(&entry.rule, &mut head.headers, sender);
         let backend =
             backend.ok_or_else(|| Refusal::new(&codes::NO_BACKEND, "the route has no backend"))?;
         entry.rule.request.apply(&mut head.headers);
@@ -210,6 +210,7 @@ impl<'a> Exchange<'a> {
         let body = self.check(entry, (head, &path), body).await?;
         let forward = Forward { x: self, rule: &entry.rule, backend: &backend.name, head, path };
         let mut reply = forward.answer(backend, body, upgrading, identity.as_deref()).await?;
+        self.session.iter_mut().for_each(|it| it.note_instance(&reply));
         remove_where(reply.headers_mut(), is_internal);
         backend.response.apply(reply.headers_mut());
         Ok(reply)
@@ -232,15 +233,18 @@ impl<'a> Exchange<'a> {
         Some(cors.preflight(asked.headers))
     }
 
-    /// The number that chooses the backend: by the session if the rule has sessions, and else at random.
-    fn draw(&mut self, entry: &Entry, headers: &mut HeaderMap, sender: Sender) -> u64 {
-        let Some(session) = &entry.rule.session else {
-            return if entry.rule.backends.len() > 1 { self.host.world.random() } else { 0 };
+    /// The backend of the session if the rule has sessions, and else a random one.
+    fn backend(
+        &mut self,
+        rule: &'a Rule,
+        headers: &mut HeaderMap,
+        sender: Sender,
+    ) -> Option<&'a Backend> {
+        let world = &*self.host.world;
+        let Some(session) = &rule.session else {
+            return rule.backend(if rule.backends.len() > 1 { world.random() } else { 0 });
         };
-        let value;
-        (value, self.issued) = session.of(headers, sender.is_secure, &*self.host.world);
-        headers.extend(HeaderValue::try_from(&value).map(|it| (marks::SESSION, it)));
-        sticky_key(value.as_bytes())
+        self.session.insert(session.of(headers, sender.is_secure, world)).backend(rule, headers)
     }
 
     async fn check(
@@ -262,7 +266,7 @@ impl<'a> Exchange<'a> {
         for name in self.varies.drain(..) {
             headers.append(header::VARY, name.into());
         }
-        if let Some((name, value)) = self.issued.take() {
+        if let Some((name, value)) = self.session.take().and_then(Visit::issued) {
             headers.append(name, value);
         }
         if let Some(Entry { rule, .. }) = self.entry {

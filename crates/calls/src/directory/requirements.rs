@@ -16,13 +16,15 @@ pub(crate) struct Requirements {
     pub(super) version: Option<HeaderValue>,
     /// The hash of its session.
     pub(super) session: Option<u64>,
+    /// The instance that its session has had.
+    pub(super) instance: Option<u64>,
     /// The split of the app, and whether the call is for its new version.
     side: Option<(Arc<Split>, bool)>,
 }
 
 impl Requirements {
     pub(crate) const NONE: Self =
-        Self { capabilities: Vec::new(), version: None, session: None, side: None };
+        Self { capabilities: Vec::new(), version: None, session: None, instance: None, side: None };
 
     /// The requirements of a call with these headers.
     pub(crate) fn of(headers: &HeaderMap) -> Self {
@@ -38,8 +40,12 @@ impl Requirements {
     ) -> Self {
         let session =
             (instances.channels().len() > 1).then(|| headers.get(marks::SESSION)).flatten();
-        let mut required =
-            Self { session: session.map(|it| sticky_key(it.as_bytes())), ..Self::of(headers) };
+        let mut parts =
+            session.into_iter().flat_map(|it| it.as_bytes().splitn(2, |it| *it == b'~'));
+        let session = parts.next().map(sticky_key);
+        let instance =
+            parts.next().and_then(|it| u64::from_str_radix(std::str::from_utf8(it).ok()?, 16).ok());
+        let mut required = Self { session, instance, ..Self::of(headers) };
         if let Some(split) = &instances.split {
             let trace_id = || Some(sticky_key(headers.get(header::TRACE)?.as_bytes().get(3..35)?));
             let hash = required.session.or(key).or_else(trace_id);

@@ -7,7 +7,7 @@ use crate::{
 };
 use http::{HeaderName, HeaderValue, Uri};
 use outrigger_kernel::Mono;
-use outrigger_resilience::{rollout::Split, sticky_key, sticky_score};
+use outrigger_resilience::{rollout::Split, sticky_score};
 use std::{
     borrow::Cow,
     fmt, iter,
@@ -285,8 +285,12 @@ impl Instances {
         let count = self.channels.len();
         if let Some(session) = required.session {
             let score = |it: &Member| {
-                let name = sticky_key(crate::invoke::instance_name(&it.channel, true).as_bytes());
-                sticky_score(session, name, it.weight.into())
+                let name = crate::marks::SessionInstance::of(&it.channel).0;
+                if required.instance == Some(name) {
+                    f64::INFINITY
+                } else {
+                    sticky_score(session, name, it.weight.into())
+                }
             };
             let usable = self
                 .members

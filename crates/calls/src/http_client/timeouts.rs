@@ -34,6 +34,8 @@ pub struct Timeouts {
     /// How long the response headers may take after the last byte of the request; a slow upload does not time out while
     /// it makes progress. `None` only if `answer_by`, or the timeout of a policy, replaces it.
     pub(crate) response: Option<Duration>,
+    /// Whether `response` was asked for, and so also holds beside the timeout of a policy.
+    pub(crate) is_response_fixed: bool,
     /// How long both bodies may be idle after the response headers have arrived.
     pub(crate) idle: Duration,
     /// The same for gRPC and server-sent events, which are idle between messages.
@@ -66,7 +68,15 @@ impl Timeouts {
     #[must_use]
     pub fn stream(idle: Duration) -> Self {
         let (response, stream_idle) = (Some(idle), idle);
-        Self { answer_by: None, response, idle, stream_idle, end_by: None, connect: None }
+        Self {
+            answer_by: None,
+            response,
+            is_response_fixed: false,
+            idle,
+            stream_idle,
+            end_by: None,
+            connect: None,
+        }
     }
 
     /// Sets the idle timeout for responses that are streams of messages.
@@ -79,6 +89,12 @@ impl Timeouts {
     #[must_use]
     pub fn respond_within(self, time: Duration) -> Self {
         Self { response: Some(time), ..self }
+    }
+
+    /// The same, whatever the timeout of a policy is.
+    #[must_use]
+    pub fn always_respond_within(self, time: Duration) -> Self {
+        Self { is_response_fixed: true, ..self.respond_within(time) }
     }
 
     /// Sets a deadline for the response headers, in place of the idle timeout of that phase.

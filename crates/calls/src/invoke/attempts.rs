@@ -31,6 +31,7 @@ use crate::{
     directory::{Requirements, key},
     fault_injection,
     http_client::{NEVER, Outgoing, Upload, is_grpc},
+    marks::{SESSION, SessionInstance},
     peers::CallInfo,
 };
 use http::{Method, Response};
@@ -317,7 +318,7 @@ fn attempt_timeouts(settings: &Policy, timeouts: Timeouts) -> Timeouts {
     let timed = settings.timeout.is_some_and(|timeout| !timeout.is_zero());
     Timeouts {
         answer_by: None,
-        response: timeouts.response.filter(|_| !timed),
+        response: timeouts.response.filter(|_| !timed || timeouts.is_response_fixed),
         connect: settings.connect.or(timeouts.connect),
         ..timeouts
     }
@@ -331,6 +332,7 @@ pub(crate) async fn any_instance(
     preferred: Option<&Preferred>,
 ) -> Result<Response<Body>, CallError> {
     let is_retry = request.head.extensions.get::<Retried>().is_some();
+    let has_session = request.head.headers.contains_key(SESSION);
     let (mut tried, required) =
         (Vec::new(), Requirements::of_call(&request.head.headers, instances, None, is_retry));
     loop {
@@ -340,7 +342,10 @@ pub(crate) async fn any_instance(
             None => instances.pick(&tried, &required)?,
         };
         let (world, was_direct) = (&*channel.world, channel.is_called_directly());
-        let result = channel.send_invocation(request, timeouts).await;
+        let mut result = channel.send_invocation(request, timeouts).await;
+        if let (true, Ok(response)) = (has_session, &mut result) {
+            response.extensions_mut().insert(SessionInstance::of(&channel));
+        }
         let is_silent = is_silent(&result, timeouts, world);
         if !result.as_ref().is_err_and(|error| {
             (is_silent || error.is_of_one_instance()) && is_unsent(error, request)
