@@ -339,6 +339,35 @@ fn a_runtime_that_still_uses_the_store_directly_knows_the_inbox_ids_of_one_with_
 }
 
 #[test]
+fn inbox_ids_are_known_after_a_copy_into_shards_and_back() -> Result<()> {
+    let redis = [Redis::start(&[])?, Redis::start(&[])?, Redis::start(&[])?];
+    let store = |name, at: usize| {
+        component(name, "state.redis", "v1", &[("redisHost", &redis[at].address())])
+    };
+    let plain = Start::sidecar("shop").resource("store.yaml", &store("orders", 0)).ready()?;
+    let sharded =
+        shop(&[store("plain", 0), store("a", 1), store("b", 2)], &[("shards", "a, b")]).ready()?;
+    let is_repeat = |node, id| {
+        transact(node, &["order"], id).unwrap().header("outrigger-already-done").is_some()
+    };
+    for (id, [first, second], names) in [
+        ("1", [&plain, &sharded], ["plain", "orders"]),
+        ("2", [&sharded, &plain], ["orders", "plain"]),
+    ] {
+        assert!(!is_repeat(first, id));
+        let mut copy = std::process::Command::new(outrigger_tests::tools::binary()?);
+        copy.args(["state", "copy", "--app-id", "shop"])
+            .args(names)
+            .arg("--data-dir")
+            .arg(&sharded.data);
+        let copied = copy.arg("--resources-path").arg(sharded.home.join("resources")).output()?;
+        assert!(copied.status.success(), "{copied:?}");
+        assert!(is_repeat(second, id), "{id}");
+    }
+    Ok(())
+}
+
+#[test]
 fn the_store_that_an_accepted_one_replaces_is_refused() -> Result<()> {
     for replaced in [0, 1] {
         let redis = [Redis::start(&[])?, Redis::start(&[])?, Redis::start(&[])?];

@@ -75,11 +75,19 @@ fn known(map: &Map, name: &str) -> Result<usize, GetError> {
         .ok_or_else(|| refused(format!("{name} is none of the shards")))
 }
 
+/// Refuses a split at a key that has nothing to do with its two shards.
+fn check_cut(map: &Map, (from, to): (&str, &str), at: Option<&str>) -> Result<(), GetError> {
+    let owner = at.map(|at| &*map.layout.range_at(at).shard).filter(|it| ![from, to].contains(it));
+    owner.map_or(Ok(()), |owner| {
+        Err(refused(format!("that key is in a range of {owner}, not of {from}")))
+    })
+}
+
 pub(crate) fn refused(why: impl Into<String>) -> GetError {
     GetError::Refused(Refusal(&codes::CHANGE, why.into()))
 }
 
-fn busy() -> GetError {
+pub(crate) fn busy() -> GetError {
     GetError::Refused(Refusal(&codes::BUSY, "keys are moving for another change".to_owned()))
 }
 
@@ -207,8 +215,9 @@ impl Sharded {
                     "only the strategy range is split at a key, of up to 256 bytes",
                 ));
             }
-            MapChange::Split { from, to, .. } => {
+            MapChange::Split { from, to, at } => {
                 known(next, from)?;
+                check_cut(next, (from, to), at.as_deref())?;
                 if self.listed(next, to, None)?.0.weight == 0 {
                     return Err(refused(format!(
                         "{to} has the weight 0, and takes only pinned keys"

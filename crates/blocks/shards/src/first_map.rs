@@ -133,6 +133,7 @@ impl Sharded {
             id: self.world.random() >> 11,
             epoch: 1,
             adopted_at_ms,
+            ids_copied_at_ms: 0,
             shards,
             layout,
             phase: Phase::Joining,

@@ -26,6 +26,9 @@ pub(crate) struct Map {
     pub(crate) epoch: u64,
     /// When the first shard, which had keys before or was the only one, was taken over; 0 otherwise.
     pub(crate) adopted_at_ms: u64,
+    /// When inbox ids were last copied here from a store without shards.
+    #[serde(default)]
+    pub(crate) ids_copied_at_ms: u64,
     /// The first one decides the next map.
     pub(crate) shards: Vec<Shard>,
     pub(crate) layout: Layout,

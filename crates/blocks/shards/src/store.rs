@@ -15,7 +15,7 @@ use outrigger_state::{
 use outrigger_work::planted::Bug;
 use std::{collections::BTreeMap, time::Duration};
 
-/// How long the inbox ids of a store that has become the first shard are looked up under their keys of that time.
+/// How long the inbox ids of a store that has become the first shard, or was copied here, are looked up under their keys of that time.
 const OLD_IDS_KEPT: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// PostgreSQL cannot index much longer keys.
@@ -154,13 +154,24 @@ impl Sharded {
     }
 
     /// Applies the changes of each shard atomically.
-    async fn write(&self, mut changes: Vec<Change>, deadline: Deadline) -> Result<(), ApplyError> {
+    async fn write(
+        &self,
+        mut changes: Vec<Change>,
+        is_atomic: bool,
+        deadline: Deadline,
+    ) -> Result<(), ApplyError> {
         let mut has_effect = false;
         let failed =
             |error: ApplyError, has_effect| if has_effect { error.in_part() } else { error };
         while !changes.is_empty() {
             let map =
                 &self.map().await.map_err(|error| failed(error.before_write(), has_effect))?;
+            if let Some(id) =
+                changes.iter().map(Change::key).find(|it| is_atomic && it.contains(BESIDE))
+                && self.old_id(id).await.map_err(GetError::before_write)?.is_some()
+            {
+                return Err(ApplyError::EtagMismatch { key: id.to_owned() });
+            }
             let mut groups = BTreeMap::<&str, Vec<Change>>::new();
             for change in changes.drain(..) {
                 groups
@@ -296,7 +307,9 @@ impl Sharded {
     /// The marker of an inbox id from before the store was sharded, if `key` is that of an id.
     async fn old_id(&self, key: &str) -> Result<Option<Item>, GetError> {
         let Some(old) = self.old_key(key) else { return Ok(None) };
-        if self.world.wall().since(Wall(self.map().await?.adopted_at_ms)) > OLD_IDS_KEPT {
+        let map = self.map().await?;
+        if self.world.wall().since(Wall(map.adopted_at_ms.max(map.ids_copied_at_ms))) > OLD_IDS_KEPT
+        {
             return Ok(None);
         }
         Ok(Box::pin(self.read(&[old.to_owned()])).await?.pop().flatten())
@@ -329,13 +342,11 @@ impl Sharded {
                 return Err(ApplyError::Refused(Refusal::unsupported(format!(
                     "a transaction has one shard key, and this has {other:.100?} and {one:.100?}: give its keys the same part in braces"
                 ))));
-            } else if let Some(id) = changes.iter().map(Change::key).find(|it| it.contains(BESIDE))
-                && self.old_id(id).await.map_err(GetError::before_write)?.is_some()
-            {
-                return Err(ApplyError::EtagMismatch { key: id.to_owned() });
             }
         }
-        let written = within(&*self.world, deadline, Box::pin(self.write(changes, deadline))).await;
+        let written =
+            within(&*self.world, deadline, Box::pin(self.write(changes, is_atomic, deadline)))
+                .await;
         written.unwrap_or(Err(StoreFault::Elapsed.into()))
     }
 }
@@ -391,6 +402,29 @@ impl ExternalStore for Sharded {
             same if same == self.shard_key(&key) => key,
             other => [&key, BESIDE, other].concat(),
         }
+    }
+
+    fn alone<'a>(&self, key: &'a str) -> &'a str {
+        self.old_key(key).unwrap_or(key)
+    }
+
+    fn expect_ids_alone(&self) -> BoxFuture<'_, Result<(), GetError>> {
+        Box::pin(async move {
+            loop {
+                let map = &*self.current_map().await?;
+                if !matches!(map.phase, Phase::Settled) {
+                    return Err(crate::change::busy());
+                }
+                let next = Map {
+                    epoch: map.epoch + 1,
+                    ids_copied_at_ms: self.world.wall().0,
+                    ..map.clone()
+                };
+                if self.advance(map, next.clone()).await? {
+                    return self.spread(&next).await.map(drop);
+                }
+            }
+        })
     }
 
     fn key_prefix(&self) -> &str {

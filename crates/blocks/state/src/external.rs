@@ -4,6 +4,9 @@ use crate::{ApplyError, Change, GetError, Guarded, Item, Listing};
 use outrigger_kernel::{BoxFuture, Deadline};
 use std::{collections::BTreeMap, sync::Arc};
 
+/// The words in the error of a store whose user lacks a permission. Waiting does not end such an error.
+pub const DENIED: &str = "does not let the user";
+
 /// The header that tells what a client has read and written, so that another site can wait for that.
 pub const CONTEXT: &str = "outrigger-context";
 
@@ -103,6 +106,16 @@ pub trait ExternalStore: Send + Sync + 'static {
     /// The key under which `key` can be in one transaction with `sibling`.
     fn beside(&self, key: String, _sibling: &str) -> String {
         key
+    }
+
+    /// The key of which [`ExternalStore::beside`] has made `key`.
+    fn alone<'a>(&self, key: &'a str) -> &'a str {
+        key
+    }
+
+    /// Notes that inbox ids are copied here whose keys are not [beside](ExternalStore::beside) those of their transactions.
+    fn expect_ids_alone(&self) -> BoxFuture<'_, Result<(), GetError>> {
+        Box::pin(async { Ok(()) })
     }
 
     /// Encrypts the values under `prefix` with the primary key in place, if a write would mean more to this store than a new

@@ -21,7 +21,11 @@ use outrigger_state::{
     has_pending_write,
 };
 use serde_json::json;
-use std::{collections::BTreeSet, process::ExitCode, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    process::ExitCode,
+    sync::Arc,
+};
 
 /// Prefix of a component name that selects the component's entries in the embedded store.
 const EMBEDDED: &str = "embedded:";
@@ -141,7 +145,7 @@ fn only_prefix(stores: [&AnyStore; 2]) -> String {
     });
     if let Some(prefix) = &prefix {
         output::note(&format!(
-            "A sharded store has the keys of one app, so only those with the prefix {prefix:?} are copied."
+            "A sharded store has the keys of one app, so only those with the prefix {prefix:?} are copied. --app-id names the app."
         ));
     }
     prefix.unwrap_or_default()
@@ -171,7 +175,7 @@ struct Copy<'a> {
 
 impl Copy<'_> {
     async fn all(&mut self) -> Result<(), Failure> {
-        let mut after = None;
+        let (mut after, mut has_ids) = (None, self.args.dry_run);
         let mut last_report = self.world.mono();
         loop {
             let mut page =
@@ -183,9 +187,21 @@ impl Copy<'_> {
             self.counters(counters.collect()).await?;
             let entries = page.entries.into_iter().map(|Listed { key, item }| {
                 let item = decrypt(&self.source, &self.args.from, &key, item)?;
-                Ok(Listed { key, item })
+                Ok((self.key_in_target(key), item))
             });
-            self.page(entries.collect::<Result<_, Failure>>()?).await?;
+            let entries = entries.collect::<Result<BTreeMap<_, _>, Failure>>()?;
+            let ids = format!("{}inbox:", self.prefix);
+            if let (AnyStore::External(target), false) = (&self.target.store, has_ids)
+                && entries.keys().any(|key| key.starts_with(&ids) && target.alone(key) == key)
+            {
+                target
+                    .expect_ids_alone()
+                    .await
+                    .map_err(|error| failed(&self.args.to, "written", &error))?;
+                has_ids = true;
+            }
+            self.page(entries.into_iter().map(|(key, item)| Listed { key, item }).collect())
+                .await?;
             let now = self.world.mono();
             if now.since(last_report) >= PROGRESS_EVERY {
                 last_report = now;
@@ -196,6 +212,15 @@ impl Copy<'_> {
                 Some(next) => after = Some(next),
                 None => return Ok(()),
             }
+        }
+    }
+
+    /// The key of an inbox id names a shard key only in a store with shards.
+    fn key_in_target(&self, key: String) -> String {
+        match (&self.source.store, &self.target.store) {
+            (_, AnyStore::External(target)) if target.alone(&key) != key => key,
+            (AnyStore::External(source), _) => source.alone(&key).to_owned(),
+            _ => key,
         }
     }
 
