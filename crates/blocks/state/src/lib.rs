@@ -79,7 +79,7 @@ pub use change::{Change, Concurrency, Delete, Set, Ttl};
 pub use counter::{Tally, counter_of};
 pub use encryption::{Encryption, EncryptionError, EncryptionKey};
 pub use error::{ApplyError, GetError, Refusal, StoreStatus};
-pub use external::{CONTEXT, Consistency, ExternalStore};
+pub use external::{CONTEXT, Consistency, DENIED, ExternalStore};
 pub use guard::{Guarded, GuardedItems};
 pub use list::{Listed, Listing};
 pub use outrigger_server::key_prefix::{IllegalKey, KEY_SEPARATOR, KeyPrefix};

@@ -130,7 +130,10 @@ fn describe(target: &PostgresTarget, error: &Error) -> String {
             )
         }
         code if *code == SqlState::INSUFFICIENT_PRIVILEGE => {
-            format!("does not let the user {user} do this: {text}; grant the right to that user")
+            format!(
+                "{} {user} do this: {text}; grant the right to that user",
+                outrigger_state::DENIED
+            )
         }
         code if *code == SqlState::READ_ONLY_SQL_TRANSACTION => READ_ONLY.to_owned(),
         code if *code == SqlState::DISK_FULL => {

@@ -156,7 +156,8 @@ fn describe(target: &RedisTarget, error: &RedisError, code: Option<&str>, text: 
         _ if code == Some("NOPERM") || has("can't run this command") || has("ACL failure") => {
             let user = target.user.as_deref().unwrap_or("default");
             return format!(
-                "does not let the user {user} do this: {}; grant it with ACL SETUSER",
+                "{} {user} do this: {}; grant it with ACL SETUSER",
+                outrigger_state::DENIED,
                 error.detail().unwrap_or("no permission")
             );
         }

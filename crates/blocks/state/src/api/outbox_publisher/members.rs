@@ -96,11 +96,13 @@ impl Shared {
                         self.scan_within(Duration::ZERO);
                     }
                 }
-                Err(_) if was_failing => {}
-                Err(why) => tracing::warn!(
-                    why,
-                    "committed events wait: the outbox cannot store its heartbeat"
-                ),
+                Err(why) => {
+                    let why = format!("the outbox cannot store its heartbeat: {why}");
+                    if !was_failing {
+                        tracing::warn!(why, "committed events wait");
+                    }
+                    self.backlog().failing.fail(self.world.wall(), why);
+                }
             }
             self.world.sleep(HEARTBEAT).await;
         }

@@ -8,7 +8,7 @@ use super::{
     Backlog, Shared, TIMEOUT,
     record::{Origin, Record},
 };
-use crate::{Change, Item, Listed};
+use crate::{Change, DENIED, Item, Listed};
 use futures_util::future::join_all;
 use outrigger_events::{AnyBroker, forward};
 use outrigger_kernel::{Deadline, Wall, within};
@@ -67,20 +67,16 @@ pub(super) async fn run(shared: Arc<Shared>, broker: AnyBroker, topic: String) {
 
 impl Task<'_> {
     async fn work(&mut self) -> Result<(), GaveUp> {
-        let Shared { store, prefix, world, changed, closing, .. } = self.shared;
-        let listed = within(&**world, self.deadline(), store.list(prefix, None, 1));
-        if let Some(Ok(Ok(_))) = closing.run_until_cancelled(listed).await {
-            self.shared.scan_within(Duration::ZERO);
-        }
+        let Shared { world, changed, closing, .. } = self.shared;
+        self.first_scan().await?;
         loop {
             let (scan_at, is_behind) = {
                 let backlog = self.shared.backlog();
                 (backlog.scan_at, backlog.has_overflowed && !backlog.queue.is_empty())
             };
             let wait = scan_at.map_or(SCAN_PAUSES.2, |at| at.since(world.mono()));
-            // Records that overflowed are younger than those in the queue.
             if wait.is_zero() && !is_behind && !closing.is_cancelled() {
-                self.scan().await?;
+                drop(self.scan().await?);
             }
             let batch = self.dequeue();
             if !batch.is_empty() {
@@ -96,6 +92,24 @@ impl Task<'_> {
         }
     }
 
+    /// Tries until the store is scanned: until then, any event might overtake one that an earlier publisher has left.
+    async fn first_scan(&mut self) -> Result<(), GaveUp> {
+        let (Shared { store, prefix, world, closing, .. }, mut failures) = (self.shared, 0);
+        while store.can_list() {
+            let listed = within(&**world, self.deadline(), store.list(prefix, None, 1));
+            let why = match closing.run_until_cancelled(listed).await {
+                None if failures == 0 => break,
+                None => return Err(GaveUp),
+                Some(Ok(Ok(_))) => self.scan().await?.err(),
+                Some(Ok(Err(error))) => Some(error.to_string()),
+                Some(Err(elapsed)) => Some(elapsed.to_string()),
+            };
+            let Some(why) = why.filter(|why| !why.contains(DENIED)) else { break };
+            self.pause(&mut failures, &why).await?;
+        }
+        Ok(())
+    }
+
     fn dequeue(&self) -> Vec<Record> {
         let (mut backlog, mut batch) = (self.shared.backlog(), Vec::new());
         while !is_full(&batch)
@@ -108,13 +122,16 @@ impl Task<'_> {
         batch
     }
 
-    /// Publishes the stored records that are this publisher's concern and that it does not have in memory.
-    async fn scan(&mut self) -> Result<(), GaveUp> {
+    /// Publishes the stored records that are this publisher's concern and that it does not have in memory. The inner error is
+    /// why the store could not be read.
+    async fn scan(&mut self) -> Result<Result<(), String>, GaveUp> {
         let (shared, started) = (self.shared, self.shared.world.wall());
         let newest = {
             let mut backlog = shared.backlog();
-            (backlog.scan_at, backlog.has_overflowed) = (None, false);
-            Wall(backlog.newest.0)
+            // Records that overflowed are younger than those in the queue, and wait for a later scan.
+            backlog.has_overflowed &= !backlog.queue.is_empty();
+            backlog.scan_at = None;
+            if backlog.has_overflowed { Wall(0) } else { Wall(backlog.newest.0) }
         };
         let mut after = String::new();
         let outcome = 'scan: loop {
@@ -157,8 +174,11 @@ impl Task<'_> {
             );
         }
         self.is_scan_failing = outcome.is_err();
+        if shared.backlog().has_overflowed {
+            shared.scan_within(Duration::ZERO);
+        }
         shared.scan_within(if outcome.is_ok() { SCAN_PAUSES.2 } else { SCAN_PAUSES.0 });
-        Ok(())
+        Ok(outcome)
     }
 
     /// Decrypts and parses a record. One that cannot be decrypted stays in the store.

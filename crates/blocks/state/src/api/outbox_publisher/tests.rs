@@ -24,6 +24,7 @@ struct Systems {
     world: Arc<dyn World>,
     store: Store,
     latency: Duration,
+    is_listing_away: AtomicBool,
     /// The broker refuses an event with this text.
     refused: Mutex<&'static str>,
     published: Mutex<Vec<String>>,
@@ -68,8 +69,9 @@ impl ExternalStore for Link {
         limit: usize,
     ) -> BoxFuture<'a, Result<Listing, GetError>> {
         Box::pin(async move {
-            if !self.can_list {
-                return Err(GetError::Store(StoreFault::Unavailable("no list".to_owned())));
+            if !self.can_list || self.systems.is_listing_away.load(Ordering::Relaxed) {
+                let why = if self.can_list { "a shard is away" } else { crate::DENIED };
+                return Err(GetError::Store(StoreFault::Unavailable(why.to_owned())));
             }
             self.store().await.list(prefix, after, limit).await
         })
@@ -118,6 +120,7 @@ impl Systems {
             world,
             store: Store::new(space, "s".to_owned()),
             latency: Duration::from_secs(latency_seconds),
+            is_listing_away: false.into(),
             refused: Mutex::new("nothing"),
             published: Mutex::default(),
             encryption: Mutex::new(Encryption { is_external: true, ..Encryption::default() }),
@@ -350,4 +353,20 @@ async fn encrypted_events_wait_for_a_publisher_that_has_their_key() {
     second.close().await;
     let _third = start(key("b"), key("a"));
     assert_eq!(systems.after(60).await, ["early", "own", "late"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_keeps_the_order_of_a_key_while_a_part_of_the_store_is_away() {
+    let systems = Systems::new(0);
+    let (first, link) = systems.start(true);
+    systems.after(5).await;
+    systems.commit(&first, ("k", "0"), false).await;
+    link.is_dead.store(true, Ordering::Relaxed);
+    systems.is_listing_away.store(true, Ordering::Relaxed);
+    let (second, _) = systems.start(true);
+    systems.commit(&second, ("k", "1"), true).await;
+    assert_eq!(systems.after(40).await, [""; 0]);
+    assert!(second.trouble().unwrap().1.contains("a shard is away"));
+    systems.is_listing_away.store(false, Ordering::Relaxed);
+    assert_eq!(systems.after(15).await, ["0", "1"]);
 }
